@@ -22,7 +22,7 @@ impl Node {
         }
         self.acceptor.record_counter(term.counter);
         let promised = self.acceptor.promised();
-        if term < promised || !self.peers.of(from).alive || self.follows_another_coordinator(from) {
+        if term < promised || !self.peers.is_alive(from) || self.follows_another_coordinator(from) {
             return step.send(NodeSet::of(from), Message::Refuse { term, promised });
         }
         self.promise_term(term, step);

@@ -180,14 +180,14 @@ impl Acceptor {
 
     /// The view that a later one has to follow because of this proposal: the proposed view, or its base if the proposal
     /// was withdrawn.
-    pub fn effective(&self, proposal: &Proposal, phase: Phase) -> Option<View> {
+    pub fn effective<'a>(&self, proposal: &'a Proposal, phase: Phase) -> Option<&'a View> {
         let withdrawn = phase == Phase::Withdrawn || self.is_withdrawn(proposal.view.id);
-        if withdrawn { proposal.base } else { Some(proposal.view) }
+        if withdrawn { proposal.base.as_ref() } else { Some(&proposal.view) }
     }
 
     /// `effective` of the proposal that this node has accepted.
-    pub fn effective_own(&self) -> Option<View> {
-        self.accepted.and_then(|held| self.effective(&held, self.phase))
+    pub fn effective_own(&self) -> Option<&View> {
+        self.effective(self.accepted.as_ref()?, self.phase)
     }
 
     /// Queues an answer. It replaces an earlier one to the same proposer.

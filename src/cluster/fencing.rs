@@ -101,7 +101,7 @@ impl Node {
     /// The committed view, if this node coordinates it and has not proposed the next one.
     pub(super) fn led_view(&self) -> Option<View> {
         let leading = self.proposer.leading()?;
-        self.committed.filter(|view| leading.outstanding.is_none() && leading.release.id == view.id)
+        self.committed.as_ref().filter(|view| leading.outstanding.is_none() && leading.release.id == view.id).copied()
     }
 
     fn release_progress(&self) -> Option<&ReleaseProgress> {

@@ -19,7 +19,7 @@ impl Node {
             // A node with another configuration may count other votes, so its votes are not counted here.
             let heard = self.peers.suspect_at_ms(node, &self.settings).is_some_and(|at| self.now_ms <= at);
             let alive = heard && foreign.is_none();
-            if alive == self.peers.of(node).alive {
+            if alive == self.peers.is_alive(node) {
                 continue;
             }
             self.peers.set_alive(node, alive, self.now_ms);

@@ -18,7 +18,7 @@ use crate::wire::Message;
 impl Node {
     /// The committed view, if this incarnation is a member of it.
     pub(super) fn joined_view(&self) -> Option<View> {
-        self.committed.filter(|view| view.has_member(self.me(), self.incarnation))
+        self.committed.as_ref().filter(|view| view.has_member(self.me(), self.incarnation)).copied()
     }
 
     /// Handles a view that is committed or released. Older views and lower phases are ignored.
@@ -168,8 +168,8 @@ impl Node {
     fn poll_exclusion(&mut self, exclusion: PendingExclusion, step: &mut Step<'_>) {
         // As long as the proposer is heard, it will report whether the view was committed or withdrawn. A later
         // incarnation of the proposer does not know.
-        let proposer = exclusion.id.term.node.map(|node| self.peers.of(node));
-        if proposer.is_some_and(|peer| peer.alive && peer.incarnation == exclusion.id.term.incarnation) {
+        let proposer = exclusion.id.term.node.filter(|node| self.peers.is_alive(*node));
+        if proposer.is_some_and(|node| self.peers.of(node).incarnation == exclusion.id.term.incarnation) {
             self.pending_exclusion = None;
             return;
         }

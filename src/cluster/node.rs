@@ -32,8 +32,9 @@ pub struct Node {
     pub(super) settings: Settings,
     /// Version and checksum of `settings`.
     pub(super) config: ConfigStamp,
-    /// The configuration that becomes active once a view is committed under it (see `reconfigure`).
-    pub(super) staged: Option<Settings>,
+    /// The configuration that becomes active once a view is committed under it (see `reconfigure`), with its version
+    /// and checksum.
+    pub(super) staged: Option<(Settings, ConfigStamp)>,
     /// The configurations of a view that was found in promises. This node lacks one of them, and stepped down for that
     /// reason.
     pub(super) configs_in_promises: Option<(ViewId, NamedConfigs)>,

@@ -175,7 +175,7 @@ impl Node {
             return self.eviction_request();
         }
         let peer = self.peers.of(node);
-        peer.heartbeat.filter(|_| peer.alive).and_then(|heartbeat| heartbeat.eviction_request)
+        peer.heartbeat.filter(|_| self.peers.is_alive(node)).and_then(|heartbeat| heartbeat.eviction_request)
     }
 
     /// The members that the next view evicts by request. Requests are taken in the order of their senders' ids, as long

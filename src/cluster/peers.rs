@@ -38,9 +38,7 @@ pub struct Peer {
     pub slot_changed_ms: Option<u64>,
     /// The latest time at which the peer is known not to have announced a view that evicts this node (see `watchdog`).
     pub no_eviction_ms: Option<u64>,
-    /// Heartbeats pass in both directions, and the peer runs the same configuration.
-    pub alive: bool,
-    /// When `alive` last became true.
+    /// When the peer last became alive.
     pub alive_since_ms: u64,
     /// The peer's configuration, if it is not the one of this node.
     pub foreign_config: Option<ConfigStamp>,
@@ -80,7 +78,6 @@ impl Peer {
         slot: None,
         slot_changed_ms: None,
         no_eviction_ms: None,
-        alive: false,
         alive_since_ms: 0,
         foreign_config: None,
         acked_view: ViewId::ZERO,
@@ -99,6 +96,7 @@ impl Peer {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Peers {
     all: [Peer; NODES_MAX],
+    alive: NodeSet,
     /// Number of the last heartbeat sent.
     pub number: u32,
     sent: [Sent; SENT_RING],
@@ -130,6 +128,7 @@ impl Peers {
     pub fn new() -> Peers {
         Peers {
             all: [const { Peer::UNKNOWN }; NODES_MAX],
+            alive: NodeSet::EMPTY,
             number: 0,
             sent: [Sent { at_ms: 0, paused_ms: 0 }; SENT_RING],
             paused_ms: 0,
@@ -152,9 +151,14 @@ impl Peers {
         &mut self.all[node.index()]
     }
 
-    /// Peers that are alive, see `Peer::alive`.
+    /// Peers that are alive: heartbeats pass in both directions, and they run the same configuration.
     pub fn alive(&self) -> NodeSet {
-        (0..NODES_MAX).filter(|&index| self.all[index].alive).filter_map(NodeId::from_index).collect()
+        self.alive
+    }
+
+    /// Is this peer alive?
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        self.alive.contains(node)
     }
 
     // ---- heartbeats --------------------------------------------------------------------------------------------------
@@ -173,7 +177,7 @@ impl Peers {
 
     /// Finds the session of a frame. A newer incarnation begins a new one.
     pub fn update_session(&mut self, node: NodeId, incarnation: Incarnation, nonce: Nonce, now_ms: u64) -> Session {
-        let peer = self.of_mut(node);
+        let peer = &mut self.all[node.index()];
         if incarnation < peer.incarnation {
             return Session::Earlier;
         }
@@ -192,6 +196,7 @@ impl Peers {
                 no_eviction_ms: peer.no_eviction_ms,
                 ..Peer::UNKNOWN
             };
+            self.alive.remove(node);
         }
         peer.frame_ms = Some(now_ms);
         Session::Current
@@ -237,12 +242,11 @@ impl Peers {
         self.of(node).echoed_ms.map(|sent| sent + settings.timing.suspect_ms())
     }
 
-    /// Sets `Peer::alive`.
+    /// Records that a peer has become alive, or is lost.
     pub fn set_alive(&mut self, node: NodeId, alive: bool, now_ms: u64) {
-        let peer = self.of_mut(node);
-        peer.alive = alive;
+        self.alive.set(node, alive);
         if alive {
-            peer.alive_since_ms = now_ms;
+            self.of_mut(node).alive_since_ms = now_ms;
         }
     }
 
@@ -255,8 +259,8 @@ impl Peers {
     /// recorded if the heartbeat echoes nothing newer, or if the peer counted as lost. Returns the length if it is
     /// worth an event (see `Silences::record`).
     pub fn record_silence(&mut self, node: NodeId, before: Option<u64>, now_ms: u64, alarm_ms: u64) -> Option<u64> {
-        let peer = self.of_mut(node);
-        let before_ms = before.filter(|_| peer.alive && peer.echoed_ms > before)?;
+        let peer = &mut self.all[node.index()];
+        let before_ms = before.filter(|_| self.alive.contains(node) && peer.echoed_ms > before)?;
         let silence_ms = now_ms.saturating_sub(before_ms);
         peer.silences.record(now_ms, silence_ms, alarm_ms).then_some(silence_ms)
     }
@@ -265,21 +269,23 @@ impl Peers {
     /// machine after the other, and otherwise this stall would be added to that of the next machine.
     pub fn stood_still(&mut self, ms: u64) {
         self.paused_ms += ms;
-        for peer in self.all.iter_mut().filter(|peer| peer.alive) {
+        for node in self.alive.iter() {
+            let peer = self.of_mut(node);
             peer.echoed_ms = peer.echoed_ms.map(|at| at + ms);
         }
     }
 
     /// Every peer that is alive gets a full suspect time from now.
     pub fn restart_suspect_timers(&mut self, now_ms: u64) {
-        for peer in self.all.iter_mut().filter(|peer| peer.alive) {
-            peer.echoed_ms = Some(now_ms);
+        for node in self.alive.iter() {
+            self.of_mut(node).echoed_ms = Some(now_ms);
         }
     }
 
     /// Forgets a node that was removed from the configuration, except for its highest incarnation.
     pub fn forget(&mut self, node: NodeId) {
         *self.of_mut(node) = Peer { known: self.of(node).known, ..Peer::UNKNOWN };
+        self.alive.remove(node);
     }
 
     // ---- statements of a peer ----------------------------------------------------------------------------------------

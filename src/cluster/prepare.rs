@@ -61,7 +61,7 @@ impl Node {
         if let Some(proposal) = accepted.filter(|_| phase == Phase::Withdrawn) {
             self.record_withdrawn(proposal.view.id, step);
         }
-        let shown = accepted.and_then(|proposal| self.acceptor.effective(proposal, phase));
+        let shown = accepted.and_then(|proposal| self.acceptor.effective(proposal, phase)).copied();
         let incarnation = self.incarnation_of(from);
         if let Some(proposal) = accepted {
             self.acceptor.record_counter(proposal.view.id.term.counter);
@@ -158,10 +158,11 @@ impl Node {
     /// The view that the first view of this term has to follow: the highest one in the promises and on the quorum disk.
     fn highest_view(&self, preparing: &Preparing) -> Option<View> {
         // This node may have read the slot of its earlier incarnation after its own promise was counted.
-        let mut base = higher(preparing.base, self.acceptor.effective_own());
+        let mut base = higher(preparing.base, self.acceptor.effective_own().copied());
         // The slots count even if the quorum does not include the disk. To follow a higher view is always safe.
         for slot in self.settings.nodes.iter().filter_map(|node| self.peers.of(node).slot.as_ref()) {
-            let shown = slot.accepted.as_ref().and_then(|proposal| self.acceptor.effective(proposal, slot.phase));
+            let shown =
+                slot.accepted.as_ref().and_then(|proposal| self.acceptor.effective(proposal, slot.phase)).copied();
             base = higher(base, shown);
         }
         base

@@ -87,7 +87,8 @@ impl Node {
         let peer = self.peers.of(coordinator);
         let standing = peer.standing();
         let present = view.has_member(coordinator, peer.incarnation);
-        let heard = peer.alive || peer.frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms());
+        let heard =
+            self.peers.is_alive(coordinator) || peer.frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms());
         (heard && present && standing.contains(Standing::QUORATE) && !standing.contains(Standing::CANNOT_FENCE))
             .then_some(coordinator)
     }
@@ -109,7 +110,8 @@ impl Node {
             }
             Some(coordinator) => {
                 let peer = self.peers.of(coordinator);
-                peer.alive && peer.standing().contains(Standing::QUORATE | Standing::QDISK_OK | Standing::SCORE_OK)
+                self.peers.is_alive(coordinator)
+                    && peer.standing().contains(Standing::QUORATE | Standing::QDISK_OK | Standing::SCORE_OK)
             }
             None => false,
         }

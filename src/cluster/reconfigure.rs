@@ -37,7 +37,7 @@ impl Settings {
 impl Node {
     /// Version and checksum of the staged configuration; `ConfigStamp::NONE` if there is none.
     pub fn staged_config(&self) -> ConfigStamp {
-        self.staged.as_ref().map_or(ConfigStamp::NONE, Settings::stamp)
+        self.staged.as_ref().map_or(ConfigStamp::NONE, |(_, config)| *config)
     }
 
     pub(super) fn is_staged(&self, config: ConfigStamp) -> bool {
@@ -62,7 +62,7 @@ impl Node {
 
     /// The configurations that are named by the highest view which is committed or may be.
     fn named_configs(&self) -> Option<NamedConfigs> {
-        let committed = self.committed.map(|view| (view, Phase::Committed));
+        let committed = self.committed.as_ref().map(|view| (view, Phase::Committed));
         let own = self.acceptor.effective_own().map(|view| (view, self.acceptor.phase()));
         let slots = self.settings.nodes.iter().filter_map(|node| {
             let slot = self.peers.of(node).slot.as_ref()?;
@@ -70,7 +70,7 @@ impl Node {
         });
         let named = committed.into_iter().chain(own).chain(slots);
         let (view, phase) = named.max_by_key(|(view, phase)| (view.id, *phase))?;
-        Some(NamedConfigs::of(&view, phase))
+        Some(NamedConfigs::of(view, phase))
     }
 
     /// The one of these configurations that this node has to fetch next, if it lacks any.
@@ -164,7 +164,7 @@ impl Node {
     /// Activates the staged configuration if a view shows that it is active elsewhere, or if this node needs it to form
     /// a cluster.
     pub(super) fn poll_config(&mut self, step: &mut Step<'_>) {
-        let Some(config) = self.staged.as_ref().map(Settings::stamp) else { return };
+        let Some((_, config)) = self.staged else { return };
         let in_promises = self.configs_in_promises.map(|(_, named)| named);
         let active = self.named_configs().into_iter().chain(in_promises).map(|named| named.active);
         if !active.chain(self.founders_config()).any(|active| active == config) {
@@ -181,13 +181,13 @@ impl Node {
     /// Is `test` true by the votes of the active configuration or, for a `joint` view, by those of the staged one?
     pub(super) fn by_either_config(&self, joint: bool, test: fn(&Settings, Ballot) -> bool, ballot: Ballot) -> bool {
         let staged = self.staged.as_ref().filter(|_| joint);
-        test(&self.settings, ballot) || staged.is_some_and(|next| test(next, ballot))
+        test(&self.settings, ballot) || staged.is_some_and(|(next, _)| test(next, ballot))
     }
 
     /// Is this a quorum for a view under this configuration? If that is the staged one, the ballot must be a quorum by
     /// the active one as well.
     pub(super) fn is_quorum_for(&self, config: ConfigStamp, ballot: Ballot, first: bool) -> bool {
-        let next = self.staged.as_ref().filter(|next| next.stamp() == config);
+        let next = self.staged.as_ref().filter(|(_, staged)| *staged == config).map(|(next, _)| next);
         let known = config == self.config || next.is_some();
         known && is_quorum(&self.settings, ballot, first) && next.is_none_or(|next| is_quorum(next, ballot, first))
     }
@@ -212,7 +212,7 @@ impl Node {
         if !self.may_stage(next) {
             return;
         }
-        self.staged = Some(next.clone());
+        self.staged = Some((next.clone(), next.stamp()));
         // A queued answer may accept a view under the configuration that was staged before. That view was withdrawn.
         self.acceptor.drop_answers();
         step.trace(Trace::ConfigStaged(next.stamp()));
@@ -234,11 +234,11 @@ impl Node {
 
     /// Makes the staged configuration the active one.
     pub(super) fn activate_staged(&mut self, step: &mut Step<'_>) {
-        let Some(next) = self.staged.take() else { return };
+        let Some((next, config)) = self.staged.take() else { return };
         for node in self.settings.nodes.without(next.nodes).iter() {
             self.peers.forget(node);
         }
-        self.config = next.stamp();
+        self.config = config;
         self.settings = next;
         self.configs_in_promises = None;
         // Queued answers would be counted by the old votes. Proposers repeat their requests.
@@ -265,7 +265,7 @@ impl Node {
     /// The votes for the change to the staged configuration. `None` if it has to wait: it must not evict a member, nor
     /// depend on cold votes.
     fn reconfiguration_ballot(&self, view: &View) -> Option<Ballot> {
-        let next = self.staged.as_ref()?;
+        let (next, config) = self.staged.as_ref()?;
         let undisturbed = self.committed_phase == Phase::Released
             && self.pending_exclusion.is_none()
             && !self.leaves()
@@ -279,13 +279,13 @@ impl Node {
         let ballot = Ballot { warm: view.members, cold: NodeSet::EMPTY, qdisk: self.may_claim_qdisk() };
         let needs_cold_votes = self.by_either_config(true, needs_cold_votes_for_eviction, ballot)
             || (self.settings.watchdog().is_some() && self.by_either_config(true, needs_cold_votes_for_view, ballot));
-        (!needs_cold_votes && self.is_quorum_for(next.stamp(), ballot, false)).then_some(ballot)
+        (!needs_cold_votes && self.is_quorum_for(*config, ballot, false)).then_some(ballot)
     }
 
     /// Are all members heard, do they remain in the configuration `next`, and have they staged it? And are the nodes
     /// that it removes neither heard nor registered on a data disk?
     fn all_can_follow(&self, view: &View, next: &Settings) -> bool {
-        let config = next.stamp();
+        let config = self.staged_config();
         let ready = |node: NodeId| {
             node == self.me()
                 || self.peers.of(node).heartbeat.is_some_and(|last| last.staged == config && last.config == self.config)

@@ -114,7 +114,7 @@ impl Node {
         let blank = Slot::blank(self.settings.cluster, node);
         // If the owner runs nevertheless, the slot must name an earlier incarnation than its present one. Otherwise the
         // owner would take the slot for that of a clone.
-        let incarnation = Incarnation(peer.known.0 - u32::from(peer.alive));
+        let incarnation = Incarnation(peer.known.0 - u32::from(self.peers.is_alive(node)));
         self.peers.presume_slot(node, Slot { incarnation, sequence: 1, ..blank });
         self.qdisk.damaged = NodeSet::of(node);
         (self.qdisk.repair_at_ms, self.qdisk.cycle_requested) = (self.now_ms, true);

@@ -473,7 +473,7 @@ impl Node {
             id: node,
             votes: self.settings.votes[node.index()],
             member,
-            alive: me || peer.alive,
+            alive: me || self.peers.is_alive(node),
             config: self.configs_of(node).0,
             staged: self.configs_of(node).1,
             other_config: peer.foreign_config.filter(|_| self.is_heard(node)),
@@ -485,7 +485,7 @@ impl Node {
             slot_ms_ago: if me { self.qdisk.last_good_ms } else { peer.slot_changed_ms }
                 .map(|at| now_ms.saturating_sub(at)),
             ack_refused: self.may_acknowledge(node).err(),
-            kept_out_ms: if peer.alive && !member { self.kept_out_ms(node) } else { 0 },
+            kept_out_ms: if self.peers.is_alive(node) && !member { self.kept_out_ms(node) } else { 0 },
             fence_refused: if me { self.may_leave().err() } else { self.may_fence(node).err() },
             victim: self.committed_phase < Phase::Released && view.is_some_and(|view| view.victims.contains(node)),
         }

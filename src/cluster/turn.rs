@@ -59,7 +59,8 @@ impl Node {
             |view: View| view.coordinator().filter(|node| view.has_member(*node, self.peers.of(*node).incarnation));
         self.committed.and_then(present).is_some_and(|coordinator| {
             let peer = self.peers.of(coordinator);
-            let hears_us = peer.alive || peer.heartbeat.is_none_or(|heartbeat| heartbeat.hears.contains(self.me()));
+            let hears_us = self.peers.is_alive(coordinator)
+                || peer.heartbeat.is_none_or(|heartbeat| heartbeat.hears.contains(self.me()));
             let lately = peer.frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms());
             coordinator != self.me() && hears_us && lately && !requested_evictions.contains(coordinator)
         })

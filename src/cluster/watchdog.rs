@@ -162,7 +162,7 @@ impl Node {
     pub(super) fn victims_running(&self, view: &View) -> NodeSet {
         let rebooted = |node: NodeId| {
             let (evicted, peer) = (view.incarnations.of(node), self.peers.of(node));
-            let standing = peer.heartbeat.filter(|_| peer.alive).map(|heartbeat| heartbeat.standing);
+            let standing = peer.heartbeat.filter(|_| self.peers.is_alive(node)).map(|heartbeat| heartbeat.standing);
             let gate_shut = standing.is_some_and(|standing| !standing.contains(Standing::GATE_OPEN));
             evicted != Incarnation::NONE && peer.incarnation > evicted && gate_shut
         };
@@ -414,8 +414,9 @@ mod tests {
         evicting.victims = NodeSet::of(id(3));
         let running = |incarnation: u32, alive: bool, standing: Standing, evicting: &View| {
             let mut node = member();
+            node.peers.set_alive(id(3), alive, 0);
             let peer = node.peers.of_mut(id(3));
-            (peer.incarnation, peer.alive) = (Incarnation(incarnation), alive);
+            peer.incarnation = Incarnation(incarnation);
             peer.heartbeat = Some(heartbeat(evicting.id, standing));
             !node.victims_running(evicting).is_empty()
         };
