@@ -165,8 +165,9 @@ impl Qdisk {
         for node in changed.iter() {
             decoded.slots[node.index()] = fresh.slots[node.index()];
             decoded.evictions[node.index()] = fresh.evictions[node.index()];
+            known[records(node)].copy_from_slice(&bytes[records(node)]);
         }
-        known.copy_from_slice(bytes);
+        known[..RECORD_BYTES].copy_from_slice(&bytes[..RECORD_BYTES]);
         image.header = decoded.header;
         image.header_damaged = decoded.header_damaged;
         for node in all.iter() {

@@ -11,61 +11,45 @@ pub const MS: Micros = 1_000;
 /// One simulated second.
 pub const S: Micros = 1_000_000;
 
-/// Ordered by `at`, then by `number`.
-#[derive(Debug, Clone)]
-struct Planned<E> {
-    at: Micros,
-    number: u64,
-    what: E,
-}
-
-impl<E> PartialEq for Planned<E> {
-    fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
-    }
-}
-impl<E> Eq for Planned<E> {}
-impl<E> PartialOrd for Planned<E> {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl<E> Ord for Planned<E> {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
-    }
-}
-
 /// The event queue.
 #[derive(Debug, Clone)]
 pub struct Queue<E> {
-    heap: BinaryHeap<Reverse<Planned<E>>>,
-    number: u64,
+    /// Time, number of insertion, and index in `events`. The events are large, so they stay out of the heap.
+    heap: BinaryHeap<Reverse<(Micros, u32, u32)>>,
+    events: Vec<Option<E>>,
+    /// Unused indexes of `events`.
+    free: Vec<u32>,
+    number: u32,
 }
 
 impl<E> Queue<E> {
     /// An empty queue.
     pub fn new() -> Queue<E> {
-        Queue { heap: BinaryHeap::new(), number: 0 }
+        Queue { heap: BinaryHeap::new(), events: Vec::new(), free: Vec::new(), number: 0 }
     }
 
     /// Schedules an event.
     pub fn push(&mut self, at: Micros, what: E) {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            self.events.len() as u32 - 1
+        });
+        self.events[index as usize] = Some(what);
         self.number += 1;
-        self.heap.push(Reverse(Planned { at, number: self.number, what }));
+        self.heap.push(Reverse((at, self.number, index)));
     }
 
     /// Whether an event that satisfies `is_it` is scheduled.
     pub fn has(&self, is_it: impl Fn(&E) -> bool) -> bool {
-        self.heap.iter().any(|Reverse(planned)| is_it(&planned.what))
+        self.events.iter().flatten().any(is_it)
     }
 
     /// Removes and returns the next event, unless it is later than `until`.
     pub fn pop_until(&mut self, until: Micros) -> Option<(Micros, E)> {
-        if self.heap.peek()?.0.at > until {
-            return None;
-        }
-        self.heap.pop().map(|Reverse(planned)| (planned.at, planned.what))
+        let Reverse((at, _, index)) = *self.heap.peek().filter(|Reverse((at, ..))| *at <= until)?;
+        self.heap.pop();
+        self.free.push(index);
+        Some((at, self.events[index as usize].take().expect("the heap lists scheduled events only")))
     }
 }
 

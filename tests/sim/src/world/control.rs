@@ -253,8 +253,11 @@ impl World {
 
     fn run_in_steps(&mut self, step: Micros, limit: Micros, condition: impl Fn(&World) -> bool) -> bool {
         let end = self.now + limit;
+        let mut tested_after = None;
         while self.checker.violation.is_none() && self.now < end {
-            if condition(self) {
+            // Most steps have no event, and a condition costs more than an event does.
+            let changed = tested_after.replace(self.counters.events) != Some(self.counters.events);
+            if changed && condition(self) {
                 return true;
             }
             self.run_to((self.now + step).min(end));
@@ -295,11 +298,12 @@ impl World {
     /// Whether exactly these members share a released view, and all their gates are open.
     pub fn all_in(&self, members: NodeSet) -> bool {
         let mut first = None;
-        members.iter().all(|node| {
-            let Some((view, Phase::Released)) = self.view_of(node) else { return false };
-            let same = *first.get_or_insert(view.id) == view.id;
-            same && view.members == members && self.gate_open(node)
-        })
+        members.iter().all(|node| self.gate_open(node))
+            && members.iter().all(|node| {
+                let Some((view, Phase::Released)) = self.view_of(node) else { return false };
+                let same = *first.get_or_insert(view.id) == view.id;
+                same && view.members == members
+            })
     }
 
     /// Removes the key of a node from a data disk, as an outside initiator would.
