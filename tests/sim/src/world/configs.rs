@@ -104,6 +104,12 @@ impl World {
         }
     }
 
+    /// Gives the image that all machines share the next version. Each machine gets it at its next boot.
+    pub(super) fn replace_first_image(&mut self) {
+        self.settings.config_version += 1;
+        self.configs.known[0] = Known::new(self.settings.clone(), None);
+    }
+
     /// This machine boots with this configuration from now on.
     pub fn make_image(&mut self, node: quorate::base::NodeId, number: usize) {
         self.configs.images[node.index()] = number;

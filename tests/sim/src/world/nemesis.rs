@@ -123,7 +123,7 @@ impl World {
             Fault::UnitUnmapped => self.disks[disk].unmapped_until = end,
             Fault::AttentionStorm => self.attention_storm(disk),
             Fault::NewImage => {
-                self.settings.config_version += 1;
+                self.replace_first_image();
                 self.kill(node, "new image");
             }
             Fault::ForeignPath => {
