@@ -13,9 +13,6 @@ use crate::{build, debian, paths, process};
 
 /// Simulated clusters: a minute or two on two cores.
 const SEEDS: &str = "500";
-/// A mutant for each invariant; `cargo xtask sim --mutants` plays them all.
-const MUTANTS: &str = "half-the-votes,no-check-before-release,no-proof-of-keys,reregister-order-proves-nothing,\
-                       lives-on-when-evicted,no-acknowledgements";
 /// Splits of five agents, one of each form; a hundred are a matter of ten minutes.
 const SPLITS: &str = "3";
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
@@ -44,7 +41,7 @@ const PARTS: [Part; 12] = [
     Part { name: "unit", what: "unit, table and golden tests", run: unit },
     Part { name: "sim", what: "simulated clusters keep every invariant; other ones for each commit", run: sim },
     Part { name: "explore", what: "one deviation at every output of small clusters", run: explore },
-    Part { name: "mutants", what: "some rules taken out: somebody notices", run: mutants },
+    Part { name: "mutants", what: "each rule of the core is removed in turn, and a test fails", run: mutants },
     Part { name: "model", what: "every state of a few small models", run: model },
     Part { name: "binary", what: "the static binary, and its size", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
@@ -135,7 +132,7 @@ fn explore() -> Result<()> {
 }
 
 fn mutants() -> Result<()> {
-    this(&["sim", "--mutants", "--only", MUTANTS])
+    this(&["sim", "--mutants"])
 }
 
 fn model() -> Result<()> {

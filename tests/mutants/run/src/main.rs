@@ -6,6 +6,8 @@
 //! | `--only NAME,...` | run only these mutants |
 //! | `--mutant NAME ...` | like `cargo xtask sim ...`, with this mutant enabled |
 //!
+//! killers.txt names the test that killed each mutant before, which is tried first. `REWRITE=1` updates that file.
+//!
 //! A mutant must be killed by a checker of safety. L1, `busy` and the core's own assertions count only if the entry in
 //! the table says so: the loss of a safety rule must not show merely as a standstill.
 
@@ -15,14 +17,11 @@ mod table;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use quorate::mutant::{self, Mutant};
+use quorate::mutant;
 use quorate_sim_mutated::front::{self, note, say};
 
 /// Seeds that the copy of the core must play exactly like the original, without a mutant.
 const SAME_SEEDS: u64 = 40;
-
-/// Seeds for a redundant mutant, or one that a directed scenario has killed already.
-const FEW_SEEDS: u64 = 60;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -58,20 +57,30 @@ fn main() -> ExitCode {
         say(format_args!("without a mutant, seed {seed} differs from the original core: the copy is faulty"));
         return ExitCode::FAILURE;
     }
-    if let Some(name) = play::fails_unmutated() {
-        say(format_args!("the directed scenario {name} fails without any mutant, so it cannot detect one"));
-        return ExitCode::FAILURE;
-    }
     let begun = Instant::now();
     say(format_args!("without a mutant, {SAME_SEEDS} seeds play like the original core\n\n{}", table::HEAD));
     let mut rows = Vec::new();
+    let mut killers = table::read_killers();
     for (index, mutant) in mutant::ALL.iter().enumerate() {
         if only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
             continue;
         }
-        let row = one(index, mutant, seeds);
+        // No test is expected to kill a redundant mutant, so the long search is made only on request.
+        let searches = mutant.redundant.is_none() || only.is_some();
+        let candidates = if searches { play::candidates(mutant, seeds) } else { Vec::new() };
+        mutant::switch(Some(index));
+        let known = killers.remove(mutant.name);
+        let kill = play::first_kill(mutant, known.as_slice()).or_else(|| play::first_kill(mutant, &candidates));
+        killers.extend(kill.as_ref().map(|kill| (mutant.name.to_string(), kill.test)));
+        let row = table::Row { mutant, kill };
         say(format_args!("{row}"));
         rows.push(row);
+    }
+    if std::env::var_os("REWRITE").is_some()
+        && let Err(error) = table::write_killers(&killers)
+    {
+        note(format_args!("mutants: cannot write {}: {error}", table::KILLERS));
+        return ExitCode::FAILURE;
     }
     let survivors = table::print_totals(&rows, begun.elapsed().as_secs_f64());
     if survivors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -86,14 +95,4 @@ fn with_one_on(name: &str, words: &[String]) -> ExitCode {
     mutant::switch(Some(index));
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     front::command(&format!("cargo xtask sim --mutant {name}"), &words)
-}
-
-fn one(index: usize, mutant: &'static Mutant, seeds: u64) -> table::Row {
-    mutant::switch(Some(index));
-    let scenarios = play::directed(mutant);
-    let few = mutant.redundant.is_some() || !scenarios.is_empty();
-    let seeds = if few { seeds.min(FEW_SEEDS) } else { seeds };
-    let seed = play::seeds(mutant, seeds);
-    mutant::switch(None);
-    table::Row { mutant, seed, scenarios, seeds }
 }

@@ -1,12 +1,13 @@
-//! Runs the mutated core: seeds on several threads, directed scenarios one by one.
+//! Runs seeds and directed scenarios on the mutated core until one of them fails.
 
+use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::panic::catch_unwind;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{Builder, available_parallelism, scope};
 
 use quorate::mutant::Mutant;
-use quorate_sim_mutated::{Options, Overrides, Violation, directed, panic_text, run_caught};
+use quorate_sim_mutated::{Options, Overrides, directed, panic_text, run_caught};
 
 /// Unoptimised builds keep large values on the stack during a step.
 const STACK_BYTES: usize = 64 << 20;
@@ -17,83 +18,108 @@ const NODES_MAX: u8 = 7;
 /// Checkers of progress, not of safety.
 const NOT_SAFETY: [&str; 3] = ["L1", "busy", "assert"];
 
-/// The first seed that killed a mutant.
+/// Seeds that are tried before the directed scenarios of other rules.
+const FIRST_SEEDS: u64 = 20;
+
+/// A test that may kill a mutant.
+#[derive(Clone, Copy)]
+pub enum Test {
+    /// A random world.
+    Seed(u64),
+    /// An index in `directed::ALL`.
+    Scenario(usize),
+}
+
+impl Test {
+    /// Parses a seed, or the name of a scenario.
+    pub fn parse(word: &str) -> Option<Test> {
+        let scenario = directed::ALL.iter().position(|scenario| scenario.name == word);
+        scenario.map(Test::Scenario).or(word.parse().ok().map(Test::Seed))
+    }
+}
+
+impl fmt::Display for Test {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Test::Seed(seed) => seed.fmt(f),
+            Test::Scenario(index) => directed::ALL[*index].name.fmt(f),
+        }
+    }
+}
+
+/// A test that fails with a mutant, and passes without it.
 pub struct Kill {
-    /// The seed.
-    pub seed: u64,
-    /// The violation.
-    pub violation: Violation,
+    /// The test.
+    pub test: Test,
+    /// The checker that failed; `-` for an assertion of the scenario.
+    pub checker: String,
 }
 
-fn counts(mutant: &Mutant, checker: &str) -> bool {
-    !NOT_SAFETY.contains(&checker) || mutant.also.contains(&checker)
+/// All directed scenarios and this many seeds, those first that are most likely to kill the mutant.
+pub fn candidates(mutant: &Mutant, seeds: u64) -> Vec<Test> {
+    let prefix = format!("{}_", mutant.rule.to_lowercase());
+    let mut tests: Vec<Test> =
+        (0..directed::ALL.len()).map(Test::Scenario).chain((1..=seeds).map(Test::Seed)).collect();
+    tests.sort_by_key(|test| match *test {
+        Test::Scenario(index) if directed::ALL[index].name.starts_with(&prefix) => 0,
+        Test::Seed(..=FIRST_SEEDS) => 1,
+        _ => 2,
+    });
+    tests
 }
 
-/// Runs seeds from 1 on until one kills the mutant. Returns the lowest such seed, so that the result is reproducible.
-pub fn seeds(mutant: &Mutant, seeds: u64) -> Option<Kill> {
-    let next = AtomicU64::new(1);
-    let killed = Mutex::new(None::<Kill>);
+/// The first of these tests that kills the mutant, which must be switched on. The result does not depend on the number
+/// of threads.
+pub fn first_kill(mutant: &Mutant, tests: &[Test]) -> Option<Kill> {
+    let next = AtomicUsize::new(0);
     let work = || {
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            let lowest = killed.lock().expect("no thread died").as_ref().map_or(u64::MAX, |kill| kill.seed);
-            if seed > seeds || seed > lowest {
-                return;
-            }
-            let overrides = Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Overrides::default() };
-            let options = overrides.options(seed);
-            if options.nodes > NODES_MAX {
-                continue;
-            }
-            let Some(violation) = run_caught(options).violation else { continue };
-            // A violation that also occurs without the mutant does not count.
-            if !counts(mutant, violation.checker) || fails_without_mutant(mutant, seed) {
-                continue;
-            }
-            let mut killed = killed.lock().expect("no thread died");
-            if killed.as_ref().is_none_or(|kill| seed < kill.seed) {
-                *killed = Some(Kill { seed, violation });
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            if let Some(kill) = kill(mutant, *tests.get(index)?) {
+                next.store(tests.len(), Ordering::Relaxed);
+                return Some((index, kill));
             }
         }
     };
     scope(|scope| {
-        for _ in 0..available_parallelism().map_or(1, usize::from) {
-            Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
+        let spawn = |_| Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
+        let threads: Vec<_> = (0..available_parallelism().map_or(1, usize::from)).map(spawn).collect();
+        let kills = threads.into_iter().filter_map(|thread| thread.join().expect("panics are caught"));
+        kills.min_by_key(|(index, _)| *index).map(|(_, kill)| kill)
+    })
+}
+
+fn kill(mutant: &Mutant, test: Test) -> Option<Kill> {
+    let checker = failing_checker(mutant, test)?;
+    let counts = !NOT_SAFETY.contains(&checker.as_str()) || mutant.also.contains(&checker.as_str());
+    (counts && passes_on_the_original(mutant, test)).then_some(Kill { test, checker })
+}
+
+/// Runs a test on the mutated core. A scenario that does not reach its situation counts as a violation of L1.
+fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
+    match test {
+        Test::Seed(seed) => {
+            let overrides = Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Overrides::default() };
+            let options = Some(overrides.options(seed)).filter(|options| options.nodes <= NODES_MAX)?;
+            Some(run_caught(options).violation?.checker.into())
         }
-    });
-    killed.into_inner().expect("no thread died")
+        Test::Scenario(index) => {
+            let text = panic_text(catch_unwind(directed::ALL[index].play).err()?.as_ref());
+            let named = text.split_once(" at ").map(|(checker, _)| checker).filter(|checker| !checker.contains(' '));
+            Some(if text.starts_with("not reached") { "L1" } else { named.unwrap_or("-") }.into())
+        }
+    }
 }
 
-fn fails_without_mutant(mutant: &Mutant, seed: u64) -> bool {
-    let overrides = quorate_sim::Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Default::default() };
-    quorate_sim::run_caught(overrides.options(seed)).violation.is_some()
-}
-
-/// The directed scenarios that fail with this mutant: the counterexample in the name, and the checker, which is empty
-/// if an assertion of the scenario failed. A scenario that does not reach its situation counts only if the mutant is
-/// about progress.
-pub fn directed(mutant: &Mutant) -> Vec<String> {
-    let fails = |scenario: &directed::Scenario| {
-        let text = fate(scenario)?;
-        let checker = text.split_once(" at ").map_or("", |(checker, _)| checker);
-        let checker = if text.starts_with("not reached") { "L1" } else { checker };
-        let number = scenario.name.split('_').next().unwrap_or(scenario.name);
-        let told =
-            if checker.contains(' ') || checker.is_empty() { number.into() } else { format!("{number}:{checker}") };
-        counts(mutant, checker).then_some(told)
-    };
-    directed::ALL.iter().filter_map(fails).collect()
-}
-
-/// The first directed scenario that fails without a mutant.
-pub fn fails_unmutated() -> Option<&'static str> {
-    directed::ALL.iter().find(|scenario| fate(scenario).is_some()).map(|scenario| scenario.name)
-}
-
-/// The message with which a scenario panics.
-fn fate(scenario: &directed::Scenario) -> Option<String> {
-    let thread = Builder::new().stack_size(STACK_BYTES).spawn(scenario.play).expect("a thread");
-    thread.join().err().map(|panic| panic_text(panic.as_ref()))
+fn passes_on_the_original(mutant: &Mutant, test: Test) -> bool {
+    match test {
+        Test::Seed(seed) => {
+            let overrides =
+                quorate_sim::Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Default::default() };
+            quorate_sim::run_caught(overrides.options(seed)).violation.is_none()
+        }
+        Test::Scenario(index) => catch_unwind(quorate_sim::directed::ALL[index].play).is_ok(),
+    }
 }
 
 /// Compares the traces of both builds without a mutant. The error is the first seed that differs.

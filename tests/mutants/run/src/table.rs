@@ -1,73 +1,58 @@
-//! The output of the run.
+//! The results: printed, and kept in killers.txt for the next run.
 
-use std::fmt;
+use std::collections::BTreeMap;
+use std::{fmt, fs, io};
 
-use quorate::mutant::Mutant;
+use quorate::mutant::{self, Mutant};
 use quorate_sim_mutated::front::say;
 
-use crate::play::Kill;
+use crate::play::{Kill, Test};
+
+/// Relative to the workspace, in which `cargo xtask` starts this program.
+pub const KILLERS: &str = "tests/mutants/killers.txt";
+const KILLERS_HEAD: &str = "# The seed or directed scenario that killed each mutant. It is tried first, and others only if it passes.\n\
+                            # Written by `REWRITE=1 cargo xtask sim --mutants`.\n";
 
 /// The header of the table.
-pub const HEAD: &str = "rule  mutant                                      seed  by        directed";
+pub const HEAD: &str = "rule  mutant                                     checker  seed or scenario";
 
 /// The result of one mutant.
 pub struct Row {
     /// The mutant.
     pub mutant: &'static Mutant,
-    /// The first seed that killed it.
-    pub seed: Option<Kill>,
-    /// The directed scenarios that killed it.
-    pub scenarios: Vec<String>,
-    /// The number of seeds that it was given.
-    pub seeds: u64,
-}
-
-impl Row {
-    fn survived(&self) -> bool {
-        self.seed.is_none() && self.scenarios.is_empty()
-    }
+    /// `None` if it survived.
+    pub kill: Option<Kill>,
 }
 
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seed, by) = match &self.seed {
-            Some(kill) => (kill.seed.to_string(), kill.violation.checker),
-            None => (format!(">{}", self.seeds), "-"),
-        };
-        let scenarios = self.scenarios.join(" ");
-        write!(f, "{:<5} {:<42} {seed:>5}  {by:<9} {scenarios}", self.mutant.rule, self.mutant.name)?;
-        match self.mutant.redundant {
-            Some(_) if self.survived() => write!(f, "(redundant)"),
-            None if self.survived() => write!(f, "*** survived"),
-            _ => Ok(()),
+        write!(f, "{:<5} {:<42} ", self.mutant.rule, self.mutant.name)?;
+        match (&self.kill, self.mutant.redundant) {
+            (Some(Kill { test, checker }), _) => write!(f, "{checker:<8} {test}"),
+            (None, Some(reason)) => write!(f, "redundant: {reason}"),
+            (None, None) => write!(f, "*** survived: {}", self.mutant.says),
         }
     }
 }
 
 /// Prints the totals. Returns the number of mutants that survived without being redundant.
 pub fn print_totals(rows: &[Row], took_s: f64) -> usize {
-    let (redundant, meant): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(|row| row.mutant.redundant.is_some());
-    let mut needed: Vec<u64> = meant.iter().filter_map(|row| row.seed.as_ref()).map(|kill| kill.seed).collect();
-    needed.sort_unstable();
-    let by_scenario = meant.iter().filter(|row| row.seed.is_none() && !row.survived()).count();
-    let survivors: Vec<&&Row> = meant.iter().filter(|row| row.survived()).collect();
-    if !redundant.is_empty() {
-        say(format_args!("\nredundant: another rule has the same effect"));
-        redundant
-            .iter()
-            .for_each(|row| say(format_args!("  {}: {}", row.mutant.name, row.mutant.redundant.unwrap_or(""))));
-    }
-    say(format_args!(
-        "\n{} mutants in {took_s:.0} s: {} killed by a seed, {by_scenario} by directed scenarios only, {} survived",
-        meant.len(),
-        needed.len(),
-        survivors.len()
-    ));
-    if let Some(median) = needed.get(needed.len() / 2) {
-        say(format_args!("seeds needed: median {median}, maximum {}", needed[needed.len() - 1]));
-    }
-    for row in &survivors {
-        say(format_args!("survived: {} ({}) {}", row.mutant.name, row.mutant.rule, row.mutant.says));
-    }
-    survivors.len()
+    let killed = rows.iter().filter(|row| row.kill.is_some()).count();
+    let survived = rows.iter().filter(|row| row.kill.is_none() && row.mutant.redundant.is_none()).count();
+    let (all, redundant) = (rows.len(), rows.len() - killed - survived);
+    say(format_args!("\n{all} mutants in {took_s:.0} s: {killed} killed, {redundant} redundant, {survived} survived"));
+    survived
+}
+
+/// The test that killed each mutant before, by the mutant's name. Without the file every killer has to be searched for.
+pub fn read_killers() -> BTreeMap<String, Test> {
+    let text = fs::read_to_string(KILLERS).unwrap_or_default();
+    let entries = text.lines().filter_map(|line| line.split_once(' '));
+    entries.filter_map(|(name, test)| Some((name.to_string(), Test::parse(test.trim())?))).collect()
+}
+
+/// Writes the killers in the order of table.txt.
+pub fn write_killers(killers: &BTreeMap<String, Test>) -> io::Result<()> {
+    let line = |mutant: &Mutant| Some(format!("{:<46} {}\n", mutant.name, killers.get(mutant.name)?));
+    fs::write(KILLERS, KILLERS_HEAD.to_string() + &mutant::ALL.iter().filter_map(line).collect::<String>())
 }
