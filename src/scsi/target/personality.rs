@@ -52,7 +52,7 @@ impl Personality {
     }
 
     /// True if READ FULL STATUS is supported. Platforms that were not measured are assumed not to.
-    pub(super) const fn reports_ports(self) -> bool {
+    pub const fn reports_ports(self) -> bool {
         matches!(self, Personality::Spc4 | Personality::Lio)
     }
 

@@ -291,3 +291,35 @@ impl Fault {
         ) || self.lies()
     }
 }
+
+/// A fault that meets a healthy cluster alone, and must reset no node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Accident {
+    /// The switch that connects all nodes is silent for a while.
+    Switch,
+    /// The disks are behind that switch too, and come back for one node after the other.
+    SwitchWithDisks,
+    /// A copy of a member's machine boots, on the cluster's network or with the disks only.
+    Copy,
+    /// Frames of earlier boots, of a dead node or of a copied cluster are sent again.
+    Replay,
+    /// A record without a valid signature is written to the qdisk.
+    ForgedSector,
+    /// An initiator outside the cluster registers a key.
+    ForeignKey,
+    /// Machines that were removed from the configuration boot from their old images.
+    Retired,
+}
+
+impl Accident {
+    /// All accidents.
+    pub const ALL: [Accident; 7] = [
+        Accident::Switch,
+        Accident::SwitchWithDisks,
+        Accident::Copy,
+        Accident::Replay,
+        Accident::ForgedSector,
+        Accident::ForeignKey,
+        Accident::Retired,
+    ];
+}

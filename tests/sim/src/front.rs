@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use argh::FromArgs;
 
-use crate::options::{Fault, Options};
-use crate::overrides::{Nuisance, Overrides, parse_faults, parse_without};
+use crate::options::{Accident, Fault, Options};
+use crate::overrides::{Nuisance, Overrides, parse_accident, parse_faults, parse_without};
 use crate::report::{Counters, Report};
 use crate::run_caught;
 use crate::shrink::Shrink;
@@ -76,6 +76,10 @@ struct Arguments {
     /// inject only these faults, e.g. crash,partition; or none
     #[argh(option, from_str_fn(parse_faults))]
     faults: Option<Vec<Fault>>,
+    /// play one kind of accident in healthy clusters, where no node may be reset: switch, switch-with-disks, copy,
+    /// replay, forged-sector, foreign-key, retired
+    #[argh(option, from_str_fn(parse_accident))]
+    accident: Option<Accident>,
     /// number of seconds during which faults are injected
     #[argh(option, long = "for")]
     seconds: Option<u64>,
@@ -113,6 +117,11 @@ pub fn command(name: &str, words: &[&str]) -> ExitCode {
         note(format_args!("sim: out of range: 2 to 64 nodes, 1 to 4 data disks, 0 to 8 lockspaces"));
         return ExitCode::from(2);
     }
+    let adds_faults = arguments.faults.is_some() || arguments.seconds.is_some() || arguments.applies;
+    if arguments.accident.is_some() && (adds_faults || arguments.watchdog) {
+        note(format_args!("sim: --accident excludes --faults, --for, --applies and --watchdog"));
+        return ExitCode::from(2);
+    }
     let work = || if let Some(seed) = arguments.seed { one(name, seed, &arguments) } else { many(name, &arguments) };
     // A panic counts as a violation and is reported as one.
     std::panic::set_hook(Box::new(|_| {}));
@@ -127,6 +136,7 @@ impl Arguments {
     fn overrides(&self) -> Overrides {
         Overrides {
             chance: self.chance,
+            accident: self.accident,
             watchdog: self.watchdog,
             nodes: self.nodes,
             disks: self.disks,
@@ -254,7 +264,7 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --watchdog --applies --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+        let given = "--chance 7 --accident copy --watchdog --applies --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let words: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");

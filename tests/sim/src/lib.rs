@@ -42,14 +42,17 @@ pub mod unit;
 pub mod world;
 
 pub use check::Violation;
-pub use options::{Fault, Options};
+pub use options::{Accident, Fault, Options};
 pub use overrides::Overrides;
 pub use report::{Counters, Report};
 pub use world::World;
 
 /// Plays one run.
 pub fn run(options: Options) -> Report {
-    World::new(options).play()
+    match options.accident {
+        Some(accident) => World::new(options).play_accident(accident),
+        None => World::new(options).play(),
+    }
 }
 
 /// Plays one run. A panic is reported as a violation of `assert`.

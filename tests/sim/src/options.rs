@@ -1,8 +1,8 @@
 //! The parameters of a run. Anything not set here is drawn from the run's own random numbers.
 
-pub use crate::fault::Fault;
+pub use crate::fault::{Accident, Fault};
 use quorate::config::build::LAB_TIMING;
-use quorate::config::{Timing, Watchdog};
+use quorate::config::{TIMING, Timing, Watchdog};
 use quorate::scsi::target::Personality;
 
 use crate::queue::{MS, Micros, S};
@@ -74,6 +74,8 @@ pub struct Options {
     pub descriptor_sense: bool,
     /// The faults that may occur.
     pub faults: Vec<Fault>,
+    /// The run consists of this accident, in place of `faults`.
+    pub accident: Option<Accident>,
     /// The mean time between two faults.
     pub fault_every: Micros,
     /// The maximum duration of a fault.
@@ -147,6 +149,7 @@ impl Options {
             personality: Personality::Spc4,
             descriptor_sense: false,
             faults: Vec::new(),
+            accident: None,
             fault_every: 5 * S,
             fault_length_max: 30 * S,
             faults_for: 0,
@@ -219,6 +222,34 @@ impl Options {
             options.faults.retain(|fault| *fault != Fault::NewImage);
         }
         options
+    }
+
+    /// The cluster and the targets of this seed, healthy, with one vote for each node and the default timing.
+    pub fn draw_for_accident(seed: u64, accident: Accident) -> Options {
+        let drawn = Options::draw(seed);
+        let forged = accident == Accident::ForgedSector;
+        let nodes = drawn.nodes.clamp(if accident == Accident::Retired { 3 } else { 2 }, 7);
+        Options {
+            seed,
+            accident: Some(accident),
+            faults_for: Micros::MAX,
+            timing: TIMING,
+            heuristics: !seed.is_multiple_of(3),
+            signed: drawn.signed || forged,
+            sector_bytes: drawn.sector_bytes,
+            data_disks: drawn.data_disks,
+            shares_lun: drawn.shares_lun,
+            target_aborts: drawn.target_aborts,
+            personality: drawn.personality,
+            networks: drawn.networks,
+            loss: drawn.loss.min(10_000),
+            duplicate: drawn.duplicate,
+            delay_max: drawn.delay_max.min(10 * MS),
+            disk_latency_max: drawn.disk_latency_max.min(50 * MS),
+            drift_ppm: drawn.drift_ppm,
+            lockspaces: drawn.lockspaces,
+            ..Options::calm(nodes, drawn.qdisk || forged)
+        }
     }
 
     /// The world of this seed, adapted to fencing by watchdog.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use quorate::scsi::target::Personality;
 
-use crate::options::{Fault, Options};
+use crate::options::{Accident, Fault, Options};
 use crate::queue::{MS, S};
 
 /// A feature of a world that most failures do not depend on.
@@ -56,6 +56,8 @@ pub const NUISANCES: [Nuisance; 17] = [
 pub struct Overrides {
     /// Draw the events of the run from this seed.
     pub chance: Option<u64>,
+    /// Play this accident in a healthy world.
+    pub accident: Option<Accident>,
     /// Fence by watchdog.
     pub watchdog: bool,
     /// The number of nodes.
@@ -79,7 +81,11 @@ pub struct Overrides {
 impl Overrides {
     /// The options of this seed with these changes.
     pub fn options(&self, seed: u64) -> Options {
-        let mut options = if self.watchdog { Options::draw_with_watchdogs(seed) } else { Options::draw(seed) };
+        let mut options = match self.accident {
+            Some(accident) => Options::draw_for_accident(seed, accident),
+            None if self.watchdog => Options::draw_with_watchdogs(seed),
+            None => Options::draw(seed),
+        };
         options.seed = self.chance.unwrap_or(seed);
         options.nodes = self.nodes.unwrap_or(options.nodes);
         options.data_disks = self.disks.unwrap_or(options.data_disks);
@@ -115,6 +121,9 @@ impl fmt::Display for Overrides {
         if let Some(chance) = self.chance {
             write!(f, " --chance {chance}")?;
         }
+        if let Some(accident) = self.accident {
+            write!(f, " --accident {}", fault_name(accident))?;
+        }
         if self.watchdog {
             write!(f, " --watchdog")?;
         }
@@ -149,7 +158,7 @@ impl fmt::Display for Overrides {
 }
 
 /// The name on the command line: `qdisk-hang-all` for `QdiskHangAll`.
-fn fault_name(fault: Fault) -> String {
+fn fault_name(fault: impl fmt::Debug) -> String {
     let mut name = String::new();
     for letter in format!("{fault:?}").chars() {
         if letter.is_ascii_uppercase() && !name.is_empty() {
@@ -172,6 +181,12 @@ pub fn parse_faults(words: &str) -> Result<Vec<Fault>, String> {
 
 fn names() -> String {
     Fault::ALL.map(fault_name).join(", ")
+}
+
+/// Parses the name of an accident.
+pub fn parse_accident(word: &str) -> Result<Accident, String> {
+    let known = Accident::ALL.into_iter().find(|accident| fault_name(accident) == word);
+    known.ok_or_else(|| format!("`{word}` is not one of {}", Accident::ALL.map(fault_name).join(", ")))
 }
 
 /// Parses a list of features to remove.

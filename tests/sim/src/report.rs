@@ -125,6 +125,8 @@ pub struct Counters {
     pub configs_agreed: u64,
     /// How often a node changed to a new configuration.
     pub configs_taken: u64,
+    /// Accidents that must reset nobody.
+    pub accidents: u64,
     /// Injected faults.
     pub faults: BTreeMap<Fault, u64>,
     /// Splits by shape, by access to the qdisk, by scores, and the outcomes of the final ones.
@@ -152,6 +154,7 @@ impl Counters {
             (&mut self.frames, other.frames),
             (&mut self.frames_damaged, other.frames_damaged),
             (&mut self.frames_forged, other.frames_forged),
+            (&mut self.accidents, other.accidents),
             (&mut self.boots, other.boots),
             (&mut self.agent_starts, other.agent_starts),
             (&mut self.left, other.left),
@@ -222,6 +225,7 @@ impl Counters {
         let resets = self.self_fences.iter().map(|(why, times)| (why.to_string(), *times)).collect();
         let mut faults: Vec<(String, u64)> =
             self.faults.iter().map(|(fault, times)| (format!("{fault:?}"), *times)).collect();
+        faults.push(("accidents".to_string(), self.accidents));
         faults.push(("pauses between actions".to_string(), self.pauses_between_actions));
         faults.push(("agents restarted".to_string(), self.agent_starts));
         faults.push(("left".to_string(), self.left));

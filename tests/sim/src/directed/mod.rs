@@ -3,7 +3,7 @@
 //! test (tests/directed.rs), and `cargo xtask sim --mutants` runs them against the mutants.
 
 use crate::queue::{MS, S};
-use crate::{Options, World};
+use crate::{Accident, Options, World};
 use quorate::base::{NodeId, NodeSet, Phase, View};
 use quorate::cluster::Action;
 use quorate::disk::Standing;
@@ -178,6 +178,7 @@ macro_rules! each_directed_scenario {
             t8_flood_hardly_delays_a_start,
             b8_removed_nodes_stay_out,
             b8_removed_node_with_most_votes_stays_out,
+            e5_accidents_reset_no_node,
         }
     };
 }
@@ -253,6 +254,15 @@ fn holds(world: &World) {
     if let Some(violation) = &world.checker.violation {
         print_trace(world);
         panic!("{} at {} us: {}", violation.checker, violation.at, violation.text);
+    }
+}
+
+/// Plays the first seeds of an accident.
+fn check_accident(accident: Accident) {
+    for seed in 1..=30 {
+        if let Some(violation) = crate::run(Options::draw_for_accident(seed, accident)).violation {
+            panic!("{} at {} us of {accident:?}, seed {seed}: {}", violation.checker, violation.at, violation.text);
+        }
     }
 }
 

@@ -137,3 +137,8 @@ pub(super) fn e4_node_without_its_disk_is_not_dead() {
         check_recovery(world);
     }
 }
+
+/// Each kind of accident, in clusters of many shapes.
+pub(super) fn e5_accidents_reset_no_node() {
+    Accident::ALL.into_iter().for_each(check_accident);
+}

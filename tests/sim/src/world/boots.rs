@@ -99,7 +99,7 @@ impl World {
     }
 
     /// The time of day according to the machine. A time before the product existed is invalid, and the agent reports 0.
-    fn wall_clock_s(&self, node: usize) -> u32 {
+    pub(super) fn wall_clock_s(&self, node: usize) -> u32 {
         if self.options.no_wall_clock {
             return 0;
         }

@@ -197,7 +197,7 @@ impl World {
     }
 
     /// The number of the configuration in force on this node.
-    fn config_number(&self, node: usize) -> Option<usize> {
+    pub(super) fn config_number(&self, node: usize) -> Option<usize> {
         let core = self.machines[node].node.as_ref()?;
         self.configs.number(core.configs_of(node_id(node)).0)
     }

@@ -251,7 +251,7 @@ impl World {
         self.run_in_steps(MS / 20, limit, condition)
     }
 
-    fn run_in_steps(&mut self, step: Micros, limit: Micros, condition: impl Fn(&World) -> bool) -> bool {
+    pub(super) fn run_in_steps(&mut self, step: Micros, limit: Micros, condition: impl Fn(&World) -> bool) -> bool {
         let end = self.now + limit;
         let mut tested_after = None;
         while self.checker.violation.is_none() && self.now < end {

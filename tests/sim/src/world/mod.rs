@@ -16,6 +16,7 @@
 //! | `watchdog` | watchdogs, where they fence |
 //! | `kernel` | the lockspaces in the kernels |
 //! | `nemesis` | injects faults and heals them |
+//! | `accidents`, `copies` | single accidents that must reset nobody; a copy of a running machine |
 //! | `operators`, `switch` | actions of operators; the failure of the switch that connects all nodes |
 //! | `arbitration` | splits combined with lost access to the qdisk and low scores; the final split of a run |
 //! | `control`, `qdisk_hands` | the controls of directed tests |
@@ -40,11 +41,13 @@ use crate::report::{Counters, Report};
 use crate::rng::Rng;
 use crate::unit::{Make, Nexus, Unit};
 
+mod accidents;
 mod app;
 mod arbitration;
 mod boots;
 mod configs;
 mod control;
+mod copies;
 mod deviate;
 mod due;
 mod kernel;

@@ -121,6 +121,11 @@ impl Recording {
         self
     }
 
+    /// The frames that were sent to this node.
+    pub(super) fn frames_for(&self, node: quorate::base::NodeId) -> impl Iterator<Item = &[u8]> {
+        self.frames.iter().filter(move |(_, sealed)| sealed.emitted.to == node).map(|(_, sealed)| &*sealed.bytes)
+    }
+
     /// The number of frames.
     #[allow(clippy::len_without_is_empty)] // only len() is needed
     pub fn len(&self) -> usize {
