@@ -83,7 +83,7 @@ fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Op
     assert!(tracker.deadline_ms() > now_ms, "what is due was done");
     write!(told, "score {}", tracker.score()).unwrap();
     if doubts_since_ms.is_some() {
-        told += &tracker.answered_ms().map_or(", unanswered".into(), |since_ms| format!(", answered {since_ms}"));
+        told += &tracker.passed_ms().map_or(", unanswered".into(), |since_ms| format!(", answered {since_ms}"));
     }
     if tracker.wants_reset() { told + ", RESET" } else { told }
 }

@@ -61,7 +61,7 @@ impl Probes {
 
     /// The current score.
     pub fn score(&self) -> Score {
-        Score { sum: self.tracker.score().max(self.sufficient.unwrap_or(0)), answered_ms: self.tracker.answered_ms() }
+        Score { sum: self.tracker.score().max(self.sufficient.unwrap_or(0)), passed_ms: self.tracker.passed_ms() }
     }
 
     /// The state of the heuristics.

@@ -177,7 +177,7 @@ impl Node {
             hears: self.hears(),
             score: self.score.sum,
             standing: self.standing() | self.qdisk.announced(),
-            disk: self.signed_disk(),
+            disk: self.signing_uuid(),
         }
     }
 

@@ -3,32 +3,19 @@
 //! The machine that runs already stays a member. The one that starts does not choose an incarnation, and writes to no
 //! shared disk. It looks for two signs: peers answer how long ago they heard this node, and the quorum disk shows
 //! whether this node's slot is still being written. Both also occur for a moment after this very machine was reset, so
-//! only signs that go on for `RUNS_MS` prove a clone.
+//! only signs that go on for `CLONE_PROOF_MS` prove a clone.
 
 use super::node::Node;
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::{Incarnation, NodeId};
+use crate::base::Incarnation;
 use crate::disk::SlotRead;
-use crate::wire::Message;
 
 /// Signs that go on for this long prove that another machine runs. Delayed frames and writes from before a reset have
 /// all arrived by then.
-const RUNS_MS: u64 = 15_000;
+const CLONE_PROOF_MS: u64 = 15_000;
 
 impl Node {
-    /// The answer to a frame of `node` that was refused (see `wire::verifier`). `asks`: the sender has no incarnation
-    /// yet and asks for the highest one that others know. `None` if this node has none either: two such nodes would
-    /// otherwise answer each other forever.
-    pub fn greeting(&self, now_ms: u64, node: NodeId, asks: bool) -> Option<Message> {
-        let ago_ms = |at_ms: u64| u32::try_from(now_ms.saturating_sub(at_ms)).unwrap_or(u32::MAX);
-        let greeting = Message::Greeting {
-            known_incarnation: self.known_incarnation(node),
-            heard_ms_ago: self.peers.of(node).frame_ms.map(ago_ms),
-        };
-        Some(greeting).filter(|_| !asks || self.incarnation != Incarnation::NONE)
-    }
-
     /// Handles a member's answer to the question how long ago it heard this node; `None` if never.
     pub(super) fn check_network_for_clone(&mut self, heard_ms_ago: Option<u32>, step: &mut Step<'_>) {
         let heard_ms = heard_ms_ago.and_then(|ago_ms| self.now_ms.checked_sub(ago_ms.into()));
@@ -59,9 +46,9 @@ impl Node {
         let continues =
             |(first_ms, last_ms): &(u64, u64)| (first_ms.saturating_sub(gap_ms)..=last_ms + gap_ms).contains(&at_ms);
         let (first_ms, last_ms) = self.clone_signs.seen_ms.filter(continues).unwrap_or((at_ms, at_ms));
-        let was_clone = self.is_clone();
+        let was_proven = self.clone_proven();
         self.clone_signs.seen_ms = Some((first_ms.min(at_ms), last_ms.max(at_ms)));
-        if !was_clone && self.is_clone() {
+        if !was_proven && self.clone_proven() {
             step.trace(Trace::CloneNode(self.boot.node));
         }
     }
@@ -73,14 +60,14 @@ impl Node {
 
     /// Is it proven that this machine is a clone? It then stays out until its next boot. Otherwise it would take the
     /// place of the other machine as soon as that one reboots.
-    pub(super) fn is_clone(&self) -> bool {
-        self.clone_signs.seen_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= RUNS_MS)
+    pub(super) fn clone_proven(&self) -> bool {
+        self.clone_signs.seen_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= CLONE_PROOF_MS)
     }
 
     /// Does another machine seem to run as this node right now?
-    pub(super) fn clone_runs(&self) -> bool {
+    pub(super) fn clone_suspected(&self) -> bool {
         let recent = self.clone_signs.seen_ms.is_some_and(|(_, last_ms)| self.now_ms <= last_ms + self.suspect_ms());
-        recent || self.is_clone()
+        recent || self.clone_proven()
     }
 
     /// Is it possible that another machine runs as this node? Not any more once a member has reported that it hears
@@ -90,16 +77,17 @@ impl Node {
             last_ms - first_ms >= self.disk_interval_ms() * 5 / 2
                 || self.now_ms - self.started_ms >= self.io_timeout_ms()
         });
-        self.clone_runs() || !(self.clone_signs.denied || self.clone_signs.slot_sequence.is_none() || slot_watched)
+        self.clone_suspected() || !(self.clone_signs.denied || self.clone_signs.slot_sequence.is_none() || slot_watched)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Nonce;
     use crate::base::trace::Ring;
+    use crate::base::{NodeId, Nonce};
     use crate::cluster::event::{Actions, Event};
+    use crate::wire::Message;
 
     const HEARTBEAT_MS: u64 = 200;
 
@@ -124,7 +112,7 @@ mod tests {
     #[test]
     fn a_clone_of_a_running_machine_gets_no_incarnation() {
         let clone = boots(|_| Some(120), 30_000);
-        assert!(clone.is_clone() && clone.incarnation() == Incarnation::NONE);
+        assert!(clone.clone_proven() && clone.incarnation() == Incarnation::NONE);
     }
 
     #[test]
@@ -134,6 +122,6 @@ mod tests {
         assert_eq!(node.incarnation(), Incarnation(8));
         // The last frame from before the reset arrived 100 ms after the start.
         let node = boots(|now_ms| Some((now_ms as u32).saturating_sub(100)), 20_000);
-        assert!(!node.is_clone() && node.incarnation() == Incarnation(8));
+        assert!(!node.clone_proven() && node.incarnation() == Incarnation(8));
     }
 }

@@ -245,7 +245,7 @@ pub struct Score {
     pub sum: u16,
     /// Set if the score is also sufficient when only the last run of each heuristic counts: the earliest time at which
     /// one of those runs began, by the clock of the steps.
-    pub answered_ms: Option<u64>,
+    pub passed_ms: Option<u64>,
 }
 
 /// Input of the core at its start.

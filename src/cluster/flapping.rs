@@ -38,7 +38,7 @@ impl Node {
     }
 
     /// Forgives the failures of this node at the request of an operator.
-    pub(super) fn admit(&mut self, node: NodeId, step: &mut Step<'_>) {
+    pub(super) fn forgive_failures(&mut self, node: NodeId, step: &mut Step<'_>) {
         self.departures.iter_mut().filter(|gone| gone.node == node).for_each(|gone| gone.forgiven = true);
         step.progressed = true;
     }

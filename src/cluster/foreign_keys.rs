@@ -2,7 +2,8 @@
 //!
 //! A key does not name a machine. With sg_persist, somebody can register a node's path under a foreign key. The node's
 //! own key is gone then, as if the node were fenced, but it can still write. So a foreign key blocks every release,
-//! unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to no node.
+//! unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to no node,
+//! or unless all nodes are members.
 
 use super::data::ForeignKeys;
 use super::node::Node;

@@ -22,7 +22,7 @@ impl Node {
         let others = self.settings.nodes.without(NodeSet::of(self.me()));
         if self.is_starting() {
             // A clone has the IP address of the original. Its frames would redirect the original's traffic to it.
-            if !self.is_clone() {
+            if !self.clone_proven() {
                 step.send(others, Message::Greeting { known_incarnation: Incarnation::NONE, heard_ms_ago: None });
             }
             return;
@@ -81,7 +81,7 @@ impl Node {
         standing.set(Standing::DATA_OK, self.disks.iter().all(DataDisk::usable));
         standing.set(Standing::GATE_OPEN, self.gate.is_some());
         standing.set(Standing::SCORE_OK, self.score_ok());
-        standing.set(Standing::UNANSWERED, !self.heuristics_answered());
+        standing.set(Standing::UNANSWERED, !self.heuristics_passed());
         standing
     }
 

@@ -11,6 +11,7 @@ use super::qdisk::OwnSlot;
 use super::step::Step;
 use super::trace::Trace;
 use crate::base::{Incarnation, NodeId};
+use crate::wire::Message;
 
 impl Node {
     /// Chooses the incarnation, once everything that may remember an earlier one has answered or has had time to.
@@ -67,6 +68,18 @@ impl Node {
             step.heartbeat_now = true;
         }
         self.qdisk.shows_incarnation = true;
+    }
+
+    /// The answer to a frame of `node` that was refused (see `wire::verifier`). `asks`: the sender has no incarnation
+    /// yet and asks for the highest one that others know. `None` if this node has none either: two such nodes would
+    /// otherwise answer each other forever.
+    pub fn greeting(&self, now_ms: u64, node: NodeId, asks: bool) -> Option<Message> {
+        let ago_ms = |at_ms: u64| u32::try_from(now_ms.saturating_sub(at_ms)).unwrap_or(u32::MAX);
+        let greeting = Message::Greeting {
+            known_incarnation: self.known_incarnation(node),
+            heard_ms_ago: self.peers.of(node).frame_ms.map(ago_ms),
+        };
+        Some(greeting).filter(|_| !asks || self.incarnation != Incarnation::NONE)
     }
 
     /// A peer knows this incarnation of this node. If it is later than the present one, this node resets itself.

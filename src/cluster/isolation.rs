@@ -4,14 +4,24 @@
 //! have quorum. So before a node evicts others that still write to the quorum disk, it checks its own network: the
 //! heuristics must have passed since the silence began. A partition with fewer votes than the silent nodes also waits
 //! for `ISOLATION_MS`.
+//!
+//! With the default timing, for a node that hears nobody:
+//!
+//! ```text
+//!  0 s    the switch goes silent
+//!  2.1 s  half the suspect time: the heuristics run at once
+//!  4.2 s  the peers are lost; if their slots have stopped changing too, they are evicted
+//! 19.2 s  `ISOLATION_MS` is over, and the grace period begins
+//! 23.4 s  they are evicted if the heuristics have passed, after a head start for any stronger partition
+//! ```
 
 use super::node::Node;
 use super::votes::votes_of;
 use crate::base::{NodeId, NodeSet};
 use crate::disk::Standing;
 
-/// How long a partition waits before it evicts nodes with more votes than its own. Most outages of a network are
-/// shorter.
+/// The time that other nodes get to recover from a fault that they may share with this one: a silent network, or lost
+/// paths to the quorum disk. Most such outages are shorter.
 pub const ISOLATION_MS: u64 = 15_000;
 /// Time that nodes may need to hear each other again once the network works. After some seconds of silence Linux has
 /// dropped their MAC addresses from its ARP cache, and asks for them once a second (`retrans_time_ms` of arp(7)).
@@ -20,7 +30,7 @@ const RETURN_MS: u64 = 3_000;
 impl Node {
     /// Tracks since when this node has been able to use the quorum disk, and to claim its votes.
     pub(super) fn track_qdisk_use(&mut self) {
-        let (usable, claimable) = (self.qdisk_usable(), self.may_claim_qdisk() && self.heuristics_answered());
+        let (usable, claimable) = (self.qdisk_usable(), self.may_claim_qdisk() && self.heuristics_passed());
         self.qdisk.record_use(usable, claimable, self.now_ms);
     }
 
@@ -44,22 +54,22 @@ impl Node {
     pub(super) fn grace_until_ms(&self) -> u64 {
         let suspect_ms = self.suspect_ms();
         let disk_ms = self.qdisk.claimable_since_ms.map_or(0, |back_ms| back_ms + suspect_ms);
-        disk_ms.max(self.isolated_ms.map_or(0, |back_ms| back_ms + suspect_ms.max(RETURN_MS)))
+        disk_ms.max(self.grace_from_ms.map_or(0, |back_ms| back_ms + suspect_ms.max(RETURN_MS)))
     }
 
     /// Called when a peer is heard again. If it is the first one, or an outage has just ended, the network may be
-    /// coming back port by port, and the other peers get their time from now on.
+    /// coming back port by port, so the grace period of the other peers restarts.
     pub(super) fn extend_grace(&mut self) {
-        let outage_end_ms = self.qdisk.claimable_since_ms.max(self.isolated_ms);
+        let outage_end_ms = self.qdisk.claimable_since_ms.max(self.grace_from_ms);
         let outage_just_ended = outage_end_ms.is_some_and(|at_ms| self.now_ms < at_ms + self.suspect_ms());
         if self.warm() && self.peers.alive().count() == 1 || outage_just_ended {
-            self.isolated_ms = Some(self.now_ms);
+            self.grace_from_ms = Some(self.now_ms);
         }
     }
 
     /// Is the score sufficient if only the last run of each heuristic counts? True if no score is required.
-    pub(super) fn heuristics_answered(&self) -> bool {
-        !self.needs_heuristics() || self.score.answered_ms.is_some()
+    pub(super) fn heuristics_passed(&self) -> bool {
+        !self.needs_heuristics() || self.score.passed_ms.is_some()
     }
 
     fn needs_heuristics(&self) -> bool {
@@ -81,28 +91,28 @@ impl Node {
     }
 
     /// May this node's network have failed, and not the silent nodes? If so, they are not evicted yet. `since_ms`: when
-    /// this node began to miss them.
+    /// this node began to miss them. While it is outvoted, each call restarts the grace period (`grace_until_ms`).
     ///
     /// A fault of the whole network leaves no majority of the nodes connected, so a majority never waits. A smaller
     /// partition waits until its heuristics have passed since the silence began. If the silent nodes have more votes
     /// than the partition, it also waits for `ISOLATION_MS`. Silent nodes whose own heuristics fail are not counted.
-    pub(super) fn may_be_isolated(&mut self, since_ms: u64) -> bool {
+    pub(super) fn poll_isolation(&mut self, since_ms: u64) -> bool {
         if !self.qdisk_usable() || self.warm_majority() {
             return false;
         }
         let silent = self.alive_on_disk_only();
         let doubted_ms = silent.iter().map(|node| self.doubted_at_ms(node)).max();
-        let unanswered =
-            self.needs_heuristics() && doubted_ms.is_some_and(|at_ms| self.score.answered_ms <= Some(at_ms));
+        let unconfirmed = self.needs_heuristics()
+            && doubted_ms.is_some_and(|at_ms| self.score.passed_ms.is_none_or(|passed_ms| passed_ms <= at_ms));
         let has_network =
             |node: &NodeId| self.peers.of(*node).slot.is_some_and(|slot| !slot.standing.contains(Standing::UNANSWERED));
         let silent_votes = votes_of(&self.settings, silent.iter().filter(has_network).collect());
         let outvoted = silent_votes > votes_of(&self.settings, self.hears());
         let outvoted = outvoted && self.now_ms < since_ms + ISOLATION_MS;
         if outvoted {
-            self.isolated_ms = Some(self.now_ms);
+            self.grace_from_ms = Some(self.now_ms);
         }
-        unanswered || outvoted
+        unconfirmed || outvoted
     }
 
     /// Does the quorum disk show a node with an open gate that this starting partition does not hear? Such a node must

@@ -113,7 +113,7 @@ impl Node {
     fn may_evict_now(&mut self, step: &mut Step<'_>) -> bool {
         let since_ms = *self.split_since_ms.get_or_insert(self.now_ms);
         // This call comes first, because it records until when the network was silent. The other waits begin then.
-        let isolated = self.may_be_isolated(since_ms);
+        let isolated = self.poll_isolation(since_ms);
         if !isolated && self.expects_more_losses(since_ms) {
             return false;
         }

@@ -105,7 +105,7 @@ pub struct Node {
     /// This node leads and would evict members, but waits for a stronger partition or for the network.
     pub(super) delays_evictions: bool,
     /// When this node last had reason to believe that the network failed, and not the silent nodes (see `isolation`).
-    pub(super) isolated_ms: Option<u64>,
+    pub(super) grace_from_ms: Option<u64>,
     /// When a heartbeat or a slot last showed a node that has quorum.
     pub(super) quorate_shown_ms: u64,
 
@@ -135,7 +135,7 @@ impl Node {
             counters: Counters { op: 0, slot_version: 1, random },
             incarnation: Incarnation::NONE,
             clone_signs: CloneSigns::default(),
-            score: Score { sum: u16::MAX, answered_ms: None },
+            score: Score { sum: u16::MAX, passed_ms: None },
             next_heartbeat_ms: now_ms,
             peers: Peers::new(),
             qdisk: Qdisk::new(now_ms),
@@ -161,7 +161,7 @@ impl Node {
             leaderless_since_ms: None,
             split_since_ms: None,
             delays_evictions: false,
-            isolated_ms: None,
+            grace_from_ms: None,
             quorate_shown_ms: 0,
             spaces: Spaces::new(),
             spaces_reported: (ViewId::ZERO, 0),
@@ -214,7 +214,7 @@ impl Node {
             Event::Fence(node) => self.request_fence(node, step),
             Event::Leave => self.request_leave(step),
             Event::Acknowledge(node) => self.acknowledge(node, step),
-            Event::Admit(node) => self.admit(node, step),
+            Event::Admit(node) => self.forgive_failures(node, step),
             Event::Config(settings) => self.stage_config(settings, step),
             Event::Frame { from, incarnation, nonce, message } => self.frame(from, incarnation, nonce, message, step),
             Event::Twin { from, incarnation } => self.handle_twin(from, incarnation, step),

@@ -119,7 +119,7 @@ impl Node {
         // The missing nodes may have turned out to be the stronger partition, or the network may have failed since.
         let since_ms = self.leaderless_since_ms.unwrap_or(preparing.since_ms);
         let may_go_on_without = waited_ms >= patience_ms && !self.must_give_head_start(since_ms, step);
-        let isolated = self.may_be_isolated(since_ms);
+        let isolated = self.poll_isolation(since_ms);
         if !isolated && self.has_won(&preparing, ballot) && (self.all_promised(ballot) || may_go_on_without) {
             let floor = self.counter_of_incarnations();
             if !ballot.qdisk && preparing.term.counter < floor {

@@ -169,7 +169,7 @@ impl Node {
             return;
         }
         let cycle = self.read_slots(image, version.unwrap_or(0), step);
-        if version.is_some() && !self.may_be_repaired(image) {
+        if version.is_some() && !self.peer_may_overwrite_own_slot(image) {
             self.end_cycle(cycle, image, step);
         }
         step.progressed = true;

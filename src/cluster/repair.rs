@@ -6,8 +6,9 @@
 //! 3. If no node remembers it, its owner has to start, or an operator confirms that it stays off (`ack`).
 //!
 //! A repair must not replace what the owner writes as it returns, so the two exclude each other as in Dekker's
-//! algorithm. The repairing node announces the repair in its own slot, and then reads whether the slot is still damaged.
-//! The owner writes its slot, and then reads whether a repair is announced. One of them sees the other.
+//! algorithm. The repairing node announces the repair in its own slot (`qdisk_traffic::begin_cycle`), and then reads
+//! whether the slot is still damaged. The owner writes its slot, and then reads whether a repair is announced
+//! (`peer_may_overwrite_own_slot`). At least one of them sees the other.
 
 use super::event::{Action, Repair};
 use super::node::Node;
@@ -23,8 +24,13 @@ const HEADER_AFTER_MS: u64 = 3_000;
 
 impl Node {
     /// The uuid of the disk for the records that this node writes; 0 if the disk is not signed.
-    pub(super) fn signed_disk(&self) -> u128 {
+    pub(super) fn signing_uuid(&self) -> u128 {
         if self.settings.qdisk.is_some_and(|qdisk| qdisk.key_check != 0) { self.qdisk.uuid } else { 0 }
+    }
+
+    /// The longest time that a running node needs to write a slot: its own, or one that it repairs.
+    fn slot_write_ms_max(&self) -> u64 {
+        self.io_timeout_ms() + self.fresh_ms()
     }
 
     /// The slot of a node as last read. `None` if it was never read, or if its owner still writes it.
@@ -52,8 +58,8 @@ impl Node {
         let found: NodeSet = self.settings.nodes.without(NodeSet::of(self.me())).iter().filter(damaged).collect();
         let still_damaged = self.qdisk.damaged.intersection(found);
         if still_damaged.is_empty() {
-            // Until then an owner that runs has overwritten its slot, however slow the disk is.
-            self.qdisk.repair_at_ms = self.now_ms + self.io_timeout_ms() + self.fresh_ms();
+            // By then a running owner has rewritten its slot, however slow the disk is.
+            self.qdisk.repair_at_ms = self.now_ms + self.slot_write_ms_max();
         }
         self.qdisk.damaged = if still_damaged.is_empty() { found } else { still_damaged };
     }
@@ -67,12 +73,13 @@ impl Node {
     /// May another node be repairing this node's slot, because it has not seen yet that this node writes it again? Until
     /// that has ended nothing that this node wrote is safe. An announcement counts no longer than its node could take
     /// for the repair.
-    pub(super) fn may_be_repaired(&self, image: &Image) -> bool {
-        let repair_ms = self.io_timeout_ms() + self.fresh_ms();
+    pub(super) fn peer_may_overwrite_own_slot(&self, image: &Image) -> bool {
+        let repair_ms = self.slot_write_ms_max();
         let read_lately = self.qdisk.read_ms.is_some_and(|(first_ms, _)| self.now_ms <= first_ms + repair_ms);
-        let write = self.peers.fresh_slots(self.now_ms, repair_ms);
-        let repairs =
-            |slot: &Slot| slot.standing.contains(Standing::REPAIRS_SLOTS) && (read_lately || write.contains(slot.node));
+        let writers = self.peers.fresh_slots(self.now_ms, repair_ms);
+        let repairs = |slot: &Slot| {
+            slot.standing.contains(Standing::REPAIRS_SLOTS) && (read_lately || writers.contains(slot.node))
+        };
         let mut others = image.slots.iter().filter_map(SlotRead::valid).filter(|slot| slot.node != self.me());
         self.qdisk.good_cycle.is_none() && others.any(repairs)
     }
@@ -90,7 +97,7 @@ impl Node {
         let what = if let Some(node) = damaged {
             self.qdisk.damaged.remove(node);
             let Some(slot) = self.remembered_slot(node) else { return };
-            Repair::Slot(Slot { disk: self.signed_disk(), ..slot })
+            Repair::Slot(Slot { disk: self.signing_uuid(), ..slot })
         } else if self.qdisk.header_damaged_since_ms.is_some_and(header_due) {
             self.qdisk.header_damaged_since_ms = None;
             Repair::Header(self.qdisk.uuid)

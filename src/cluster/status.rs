@@ -336,7 +336,7 @@ impl Node {
 
     /// The first thing that is missing, in the order in which an admin would look for it.
     fn waiting_for(&self) -> Waiting {
-        if self.incarnation == Incarnation::NONE && self.clone_runs() {
+        if self.incarnation == Incarnation::NONE && self.clone_suspected() {
             return Waiting::Copy;
         }
         if self.is_starting() {

@@ -36,14 +36,14 @@ impl Node {
         let Some(rank) = self.rank() else { return };
         // After an outage of the network all nodes count from its end. Otherwise the whole partition would propose at
         // once.
-        let begun_ms = since_ms.max(self.isolated_ms.unwrap_or(0));
+        let begun_ms = since_ms.max(self.grace_from_ms.unwrap_or(0));
         let before = rank + u64::from(self.coordinator_may_regain_quorum(requested_evictions));
         let turn_ms = begun_ms + before * self.suspect_ms();
         if self.now_ms < turn_ms.max(self.backoff_until_ms).max(self.cannot_fence_until_ms) {
             return;
         }
         if self.must_not_propose(since_ms)
-            || self.may_be_isolated(since_ms)
+            || self.poll_isolation(since_ms)
             || self.expects_more_losses(since_ms)
             || self.must_give_head_start(since_ms, step)
         {

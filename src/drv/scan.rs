@@ -89,14 +89,14 @@ pub fn with_label(disks: &[PathBuf], expect: &Expect) -> Result<Option<PathBuf>,
     };
     let mut found: Vec<Carrier> = disks.iter().filter_map(carries).collect();
     if found.is_empty() {
-        let signed = |path: &PathBuf| Some(Carrier { path: path.clone(), uuid: signed_disk(path, expect)? });
+        let signed = |path: &PathBuf| Some(Carrier { path: path.clone(), uuid: signing_uuid(path, expect)? });
         found = disks.iter().filter_map(signed).collect();
     }
     only_one(&format!("the label `{label}`"), &found)
 }
 
 /// The uuid of a disk with a damaged header, taken from slots that are signed with the cluster key.
-fn signed_disk(path: &Path, expect: &Expect) -> Option<u128> {
+fn signing_uuid(path: &Path, expect: &Expect) -> Option<u128> {
     let file = BlockFile::open(path, Access::Read).ok()?;
     let unit = file.unit().ok()?;
     let mut area = AlignedBuf::zeroed(expect.read_len(unit));

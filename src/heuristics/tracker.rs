@@ -271,7 +271,7 @@ impl Tracker {
     }
 
     /// If the last tries alone yield a sufficient score, the time since which they do: the start of the oldest one that is needed.
-    pub fn answered_ms(&self) -> Option<u64> {
+    pub fn passed_ms(&self) -> Option<u64> {
         let mut good: Vec<(u64, u16), HEURISTICS_MAX> =
             self.rows.iter().filter_map(|row| Some((row.good_ms?, row.score))).collect();
         good.sort_unstable();

@@ -135,7 +135,7 @@ fn event(input: &mut Input<'_>, driver: &mut Driver) {
             0xa000..=0xdfff => lockspaces(input, driver, peer),
             0x9f00..=0x9fff => driver.step(Event::Fence(values::node(input))),
             0x9ef0..=0x9eff => driver.step(Event::Leave),
-            sum => driver.step(Event::Score(Score { sum, answered_ms: (sum % 2 == 0).then_some(u64::from(sum)) })),
+            sum => driver.step(Event::Score(Score { sum, passed_ms: (sum % 2 == 0).then_some(u64::from(sum)) })),
         },
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A cluster of three members. Returns the coordinator and the others.
-fn with_a_foreign_key() -> (World, NodeId, [NodeId; 2]) {
+fn three_members() -> (World, NodeId, [NodeId; 2]) {
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..Options::calm(3, true) });
     let all = set(&[1, 2, 3]);
     reach(&mut world, "all are members", |world| world.all_in(all));
@@ -16,7 +16,7 @@ fn with_a_foreign_key() -> (World, NodeId, [NodeId; 2]) {
 /// on an I_T nexus that belongs to none of our nodes.
 pub(super) fn o6_foreign_key_does_not_prevent_recovery() {
     for coordinator_fails in [false, true] {
-        let (mut world, leader, others) = with_a_foreign_key();
+        let (mut world, leader, others) = three_members();
         world.set_foreign_initiator(0, true);
         world.run_to(world.now() + 10 * S);
         let victim = if coordinator_fails { leader } else { others[0] };
@@ -30,7 +30,7 @@ pub(super) fn o6_foreign_key_does_not_prevent_recovery() {
 /// O6: all nodes lose power while a foreign key is registered. Their earlier incarnations have ended, and cannot write
 /// with that key.
 pub(super) fn o6_foreign_key_does_not_prevent_restart() {
-    let (mut world, _, _) = with_a_foreign_key();
+    let (mut world, _, _) = three_members();
     world.set_foreign_initiator(0, true);
     let all = set(&[1, 2, 3]);
     all.iter().for_each(|node| world.power_off(node));
@@ -43,7 +43,7 @@ pub(super) fn o6_foreign_key_does_not_prevent_restart() {
 /// O6: a node is paused, and its path is registered again with a foreign key. Its own key is missing, as after a fence,
 /// but the node would be able to write when it resumes.
 pub(super) fn o6_victim_with_foreign_key_is_not_fenced() {
-    let (mut world, _, [victim, other]) = with_a_foreign_key();
+    let (mut world, _, [victim, other]) = three_members();
     world.pause(victim, true);
     world.register_foreign_key(victim, 0);
     world.run_to(world.now() + 20 * S);
@@ -65,7 +65,7 @@ pub(super) fn o6_victim_with_foreign_key_is_not_fenced() {
 /// O6: a forged key names one of our nodes with the highest possible incarnation, which leaves no later one for the
 /// node itself.
 pub(super) fn o6_forged_key_excludes_no_node() {
-    let (mut world, _, [node, _]) = with_a_foreign_key();
+    let (mut world, _, [node, _]) = three_members();
     world.forge_key(node, 0);
     world.run_to(world.now() + 5 * S);
     assert!(world.all_in(set(&[1, 2, 3])), "the forged key reset a member");
@@ -85,7 +85,7 @@ pub(super) fn o6_forged_key_excludes_no_node() {
 /// O7: the cable of one node is loose. Whenever it has contact the node joins, is lost again, and stops the others for
 /// a moment.
 pub(super) fn o7_repeatedly_failing_node_is_kept_out() {
-    let (mut world, _, [loose, other]) = with_a_foreign_key();
+    let (mut world, _, [loose, other]) = three_members();
     let rest: Vec<NodeId> = [1, 2, 3].map(node).into_iter().filter(|id| *id != loose).collect();
     let boots = world.counters.boots;
     for _ in 0..20 {

@@ -83,7 +83,7 @@ pub(super) struct Machine {
     pub kernel: Kernel,
     pub score: u16,
     /// When the heuristics last succeeded.
-    pub answered_ms: Option<u64>,
+    pub passed_ms: Option<u64>,
     /// The heuristics are being run out of turn.
     pub asking: bool,
     pub wire: Option<Wire>,
@@ -150,7 +150,7 @@ impl Machine {
             marked: false,
             asked_to_leave: false,
             score: 1,
-            answered_ms: None,
+            passed_ms: None,
             asking: false,
             wire: None,
             pauses: 0,

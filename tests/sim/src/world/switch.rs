@@ -81,19 +81,19 @@ impl World {
         let now = self.now;
         let good = !self.switch_silent;
         let machine = &mut self.machines[node];
-        machine.answered_ms = (good && machine.score > 0).then(|| machine.clock.ms(now));
-        Score { sum: machine.score, answered_ms: machine.answered_ms }
+        machine.passed_ms = (good && machine.score > 0).then(|| machine.clock.ms(now));
+        Score { sum: machine.score, passed_ms: machine.passed_ms }
     }
 
     /// A silence makes the core doubt the network, so the heuristics are run at once.
     pub(super) fn ask_heuristics(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         let doubt = machine.node.as_ref().and_then(|core| core.doubts_since_ms());
-        if machine.score == 0 || machine.asking || doubt.is_none_or(|since_ms| machine.answered_ms > Some(since_ms)) {
+        if machine.score == 0 || machine.asking || doubt.is_none_or(|since_ms| machine.passed_ms > Some(since_ms)) {
             return;
         }
         machine.asking = true;
-        let after = if machine.answered_ms.is_some() { MS } else { AGAIN_AFTER };
+        let after = if machine.passed_ms.is_some() { MS } else { AGAIN_AFTER };
         self.queue.push(self.now + after, Due::Answer { node, boot: machine.boot });
     }
 
