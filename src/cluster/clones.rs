@@ -8,7 +8,8 @@
 use super::node::Node;
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::Incarnation;
+use super::votes::votes_of;
+use crate::base::{Incarnation, NodeSet};
 use crate::disk::SlotRead;
 
 /// Signs that go on for this long prove that another machine runs. Delayed frames and writes from before a reset have
@@ -21,8 +22,14 @@ impl Node {
         let heard_ms = heard_ms_ago.and_then(|ago_ms| self.now_ms.checked_sub(ago_ms.into()));
         match heard_ms.filter(|heard_ms| *heard_ms > self.started_ms) {
             Some(heard_ms) => self.record_clone_sign(heard_ms, step),
-            // A clone sends in every heartbeat interval, so by now the member would have heard it.
-            None => self.clone_signs.denied |= self.now_ms - self.started_ms >= self.inquiry_ms(),
+            // A clone sends in every heartbeat interval, so by now the member would have heard it, unless it is paused.
+            None => self.clone_signs.peer_hears_none |= self.now_ms - self.started_ms >= self.inquiry_ms(),
+        }
+        if let Some(ago_ms) = heard_ms_ago {
+            // After its pause the other machine has to be heard, and this one has to ask again.
+            let silence_ms = self.settings.timing.standstill_ms() + 2 * self.inquiry_ms();
+            self.clone_signs.may_be_paused_until_ms =
+                (self.now_ms + silence_ms).saturating_sub(ago_ms.into()).max(self.clone_signs.may_be_paused_until_ms);
         }
     }
 
@@ -70,14 +77,34 @@ impl Node {
         recent || self.clone_proven()
     }
 
-    /// Is it possible that another machine runs as this node? Not any more once a member has reported that it hears
-    /// none, or once this node's slot has not changed for two and a half disk intervals.
-    pub(super) fn clone_may_run(&self) -> bool {
-        let slot_watched = self.qdisk.read_ms.is_none_or(|(first_ms, last_ms)| {
-            last_ms - first_ms >= self.disk_interval_ms() * 5 / 2
-                || self.now_ms - self.started_ms >= self.io_timeout_ms()
-        });
-        self.clone_suspected() || !(self.clone_signs.denied || self.clone_signs.slot_sequence.is_none() || slot_watched)
+    /// May this node assume that no other machine runs as it? The best evidence is a peer that hears none, then a slot
+    /// that has stopped changing.
+    pub(super) fn clone_ruled_out(&self) -> bool {
+        if self.clone_suspected() || self.now_ms < self.clone_signs.may_be_paused_until_ms {
+            return false;
+        }
+        self.clone_signs.peer_hears_none || self.own_slot_is_idle() || self.must_start_without_slot()
+    }
+
+    /// Has this node's slot stayed the same for longer than that of a running machine would? True if there is no slot.
+    fn own_slot_is_idle(&self) -> bool {
+        let Some((first_ms, last_ms)) = self.qdisk.read_ms else {
+            return self.settings.qdisk.is_none() || self.qdisk.header_fault.is_some();
+        };
+        // If other slots show a running cluster, the original may be a member that is merely paused.
+        let cluster_runs = self.quorate_shown_ms > self.started_ms;
+        let pause_ms = if cluster_runs { self.settings.timing.standstill_ms() } else { 0 };
+        self.clone_signs.slot_sequence.is_none() || last_ms - first_ms >= self.fresh_ms() + pause_ms
+    }
+
+    /// Is the quorum disk unreadable, while a cluster could form without it? A node that lacks peers or data disks as
+    /// well loses nothing by waiting, and may be a clone whose disks are attached late.
+    fn must_start_without_slot(&self) -> bool {
+        let unreadable = self.qdisk.read_ms.is_none() || self.now_ms - self.started_ms >= self.io_timeout_ms();
+        let peers = self.settings.nodes.without(NodeSet::of(self.me()));
+        let has_peers = self.clone_signs.heard_a_peer || votes_of(&self.settings, peers) == 0;
+        let has_data_disks = self.disks.iter().all(|disk| disk.keys_op > 0);
+        unreadable && has_peers && has_data_disks
     }
 }
 

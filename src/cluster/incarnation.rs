@@ -16,7 +16,7 @@ use crate::wire::Message;
 impl Node {
     /// Chooses the incarnation, once everything that may remember an earlier one has answered or has had time to.
     pub(super) fn choose_incarnation(&mut self, step: &mut Step<'_>) {
-        if self.incarnation != Incarnation::NONE || self.clone_may_run() {
+        if self.incarnation != Incarnation::NONE || !self.clone_ruled_out() {
             return;
         }
         let waited_ms = self.now_ms - self.started_ms;

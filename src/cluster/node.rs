@@ -379,7 +379,8 @@ impl Node {
         self.delay_evictions(false, step);
         if self.incarnation == Incarnation::NONE {
             // The answers that arrive now belong to greetings from before the stall.
-            (self.started_ms, self.clone_signs) = (self.now_ms, CloneSigns::default());
+            self.started_ms = self.now_ms;
+            self.clone_signs.restart();
         }
     }
 
@@ -388,6 +389,7 @@ impl Node {
         if from == self.me() || !self.settings.nodes.contains(from) {
             return;
         }
+        self.clone_signs.record_peer();
         if incarnation != Incarnation::NONE {
             match self.peers.update_session(from, incarnation, nonce, self.now_ms) {
                 Session::Earlier => return,

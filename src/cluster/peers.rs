@@ -382,7 +382,23 @@ pub struct CloneSigns {
     /// Times of the first and the last sign in an uninterrupted series.
     pub seen_ms: Option<(u64, u64)>,
     /// A member has answered that it hears no other machine as this node.
-    pub denied: bool,
+    pub peer_hears_none: bool,
+    /// Until then the machine that peers last heard as this node may be paused, and not off.
+    pub may_be_paused_until_ms: u64,
+    /// A frame of another node has arrived, so this machine is not isolated.
+    pub heard_a_peer: bool,
     /// Sequence of this node's slot as last read.
     pub slot_sequence: Option<u64>,
+}
+
+impl CloneSigns {
+    /// A frame of another node has arrived.
+    pub fn record_peer(&mut self) {
+        self.heard_a_peer = true;
+    }
+
+    /// Forgets all signs, because this process was stalled.
+    pub fn restart(&mut self) {
+        *self = CloneSigns { heard_a_peer: self.heard_a_peer, ..CloneSigns::default() };
+    }
 }

@@ -341,7 +341,13 @@ impl Node {
         }
         if self.is_starting() {
             let needs_clock = self.boot.clock_s == 0 && (!self.knows_earlier_incarnations() || self.slot_is_refused());
-            return if needs_clock { Waiting::Clock } else { Waiting::Startup };
+            let qdisk_fails = self.qdisk.error.is_some() || self.qdisk.hung;
+            return match self.disks.iter().find(|disk| disk.error.is_some() || disk.hung) {
+                _ if needs_clock => Waiting::Clock,
+                Some(disk) if qdisk_fails => Waiting::DataDisk { disk: disk.index },
+                None if qdisk_fails => self.waiting_for_votes(),
+                _ => Waiting::Startup,
+            };
         }
         self.waiting_for_data_disk().unwrap_or_else(|| match self.joined_view() {
             None => self.waiting_to_join(),

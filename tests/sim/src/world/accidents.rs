@@ -65,8 +65,13 @@ impl World {
 
     /// T3. Without a quorum disk only the network can show the original.
     fn copy_boots(&mut self) {
-        let (node, length) = (self.one_of(self.settings.nodes), self.rng.between(3 * S, 18 * S));
+        let (node, length) = (self.one_of(self.settings.nodes), self.rng.between(6 * S, 18 * S));
         let connected = !self.options.qdisk || self.rng.coin();
+        if self.rng.coin() {
+            // A hypervisor may pause the machine that it copies.
+            let pause = self.rng.between(0, self.settings.timing.standstill_ms() * MS);
+            self.pause_for(node.index(), Some(pause), true);
+        }
         let waiting = self.run_copy(node, connected, length);
         if waiting != Waiting::Copy {
             self.checker.fail("CLONE", self.now, format!("the copy of {node} says that it waits for {waiting:?}"));

@@ -10,7 +10,8 @@ use quorate::base::trace::Ring;
 use quorate::base::{NodeId, Nonce};
 use quorate::cluster::status::Waiting;
 use quorate::cluster::{Action, Actions, Boot, Event, Node};
-use quorate::scsi::PrCommand;
+use quorate::disk::DiskError;
+use quorate::scsi::{PrCommand, PrError};
 use quorate::wire::{Envelope, Message, Opened, Sequences, Verifier, seal};
 
 use super::net::Datagram;
@@ -29,6 +30,8 @@ struct CopiedMachine {
     verifier: Verifier,
     sequences: Sequences,
     todo: VecDeque<Action>,
+    /// Its commands fail until this time, as before an iSCSI login.
+    disks_at: Micros,
 }
 
 impl CopiedMachine {
@@ -52,6 +55,7 @@ impl World {
             nonce,
             sequences: Sequences::new(),
             todo: VecDeque::new(),
+            disks_at: self.now + if self.rng.coin() { self.rng.below(length / 2) } else { 0 },
         };
         let end = self.now + length;
         while self.now < end && self.checker.violation.is_none() {
@@ -72,6 +76,12 @@ impl World {
         match action {
             Action::Send { to, message: greeting @ Message::Greeting { .. } } => {
                 to.iter().filter(|_| connected).for_each(|to| self.copy_sends(copy, to, &greeting));
+            }
+            Action::QdiskRead { op, .. } if self.now < copy.disks_at => {
+                copy.step(self.now, Event::QdiskRead { op, result: Err(DiskError::Io) });
+            }
+            Action::Pr { disk, op, .. } if self.now < copy.disks_at => {
+                copy.step(self.now, Event::PrDone { disk, op, outcome: Err(PrError::Transport) });
             }
             Action::QdiskRead { op, .. } => {
                 let mut image = empty_image();
