@@ -197,10 +197,14 @@ impl Qdisk {
         }
     }
 
-    /// Records whether the disk can be used, and whether its votes can be claimed.
-    pub fn record_use(&mut self, usable: bool, claimable: bool, now_ms: u64) {
+    /// Records whether the disk can be used, and whether its votes can be claimed. If the disk fails within
+    /// `settled_ms` of its return, the previous outage continues.
+    pub fn record_use(&mut self, usable: bool, claimable: bool, now_ms: u64, settled_ms: u64) {
         match (usable, self.usable_since_ms) {
             (true, None) => self.usable_since_ms = Some(now_ms),
+            (false, Some(back_ms)) if self.outage_since_ms.is_some() && now_ms < back_ms + settled_ms => {
+                self.usable_since_ms = None
+            }
             (false, Some(_)) => (self.usable_since_ms, self.outage_since_ms) = (None, self.last_good_ms),
             _ => {}
         }

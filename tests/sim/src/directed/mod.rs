@@ -179,6 +179,8 @@ macro_rules! each_directed_scenario {
             b8_removed_nodes_stay_out,
             b8_removed_node_with_most_votes_stays_out,
             e5_accidents_reset_no_node,
+            e6_bouncing_disk_path_evicts_no_node,
+            e7_switch_that_returns_port_by_port_resets_no_node,
         }
     };
 }

@@ -142,3 +142,45 @@ pub(super) fn e4_node_without_its_disk_is_not_dead() {
 pub(super) fn e5_accidents_reset_no_node() {
     Accident::ALL.into_iter().for_each(check_accident);
 }
+
+/// Network and disks are lost. The disks of one node return, fail again for a moment, and return.
+pub(super) fn e6_bouncing_disk_path_evicts_no_node() {
+    for first in [1, 2, 3].map(node) {
+        let mut world = World::new(Options { heuristics: false, ..behind_a_switch(3) });
+        reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
+        world.run_to(world.now() + 10 * S);
+        world.silence_switch(true);
+        world.run_to(world.now() + 10 * S);
+        for (unplugged, length) in [(false, 1_200 * MS), (true, 800 * MS), (false, 8 * S)] {
+            world.unplug_qdisk(first, unplugged);
+            world.unplug_disk(first, 0, unplugged);
+            world.run_to(world.now() + length);
+        }
+        world.end_silence(0);
+        world.run_to(world.now() + 10 * S);
+        assert!(world.counters.self_fences.is_empty(), "a node was reset after the disks of {first} bounced");
+        check_recovery(world);
+    }
+}
+
+/// After a long silence one node reaches the router before the others. They get `ISOLATION_MS` to follow, and no more.
+pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
+    for (nodes, first, others_follow) in [(2, 1, true), (2, 2, true), (3, 1, true), (5, 4, true), (3, 2, false)] {
+        let mut world = World::new(behind_a_switch(nodes));
+        let all: NodeSet = (1..=nodes).map(node).collect();
+        reach(&mut world, "all are members", |world| world.all_in(all));
+        world.cut_network(0, true);
+        all.iter().for_each(|id| world.fail_heuristics(id));
+        world.run_to(world.now() + 30 * S);
+        world.restore_heuristics(node(first));
+        world.run_to(world.now() + 12 * S);
+        if others_follow {
+            world.heal();
+            world.run_to(world.now() + 10 * S);
+            assert!(world.counters.self_fences.is_empty(), "node {first} of {nodes} evicted the others");
+        } else {
+            reach(&mut world, "the first one continues alone", |world| world.all_in(set(&[first])));
+        }
+        check_recovery(world);
+    }
+}
