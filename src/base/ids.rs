@@ -75,9 +75,9 @@ impl Incarnation {
     /// No incarnation of this node is known.
     pub const NONE: Incarnation = Incarnation(0);
 
-    /// True if a node can have this incarnation. Incarnations are clock seconds, raised where boots follow each other faster, so nodes
-    /// never reach the last half year before 2106. That range is left to made-up keys such as 0xffffffff, which no incarnation could
-    /// follow.
+    /// True if this incarnation is believed when only a key shows it. No incarnation could follow a made-up key such as
+    /// 0xffffffff, so the last half year of clock seconds before 2106 is kept free. A node gets there only by following a
+    /// made-up key just below that range, and then has 16 million boots left.
     pub const fn is_plausible(self) -> bool {
         self.0 < 0xff00_0000
     }

@@ -122,10 +122,14 @@ impl View {
         self.members.contains(node) && self.incarnations.of(node) == incarnation
     }
 
-    /// True if the view excludes this incarnation: it is known and not a member, or no node can have it.
+    /// True if the view excludes this incarnation: it is known and not a member.
     pub fn condemns(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        let known = incarnation <= self.incarnations.of(node) || !incarnation.is_plausible();
-        known && !self.has_member(node, incarnation)
+        incarnation <= self.incarnations.of(node) && !self.has_member(node, incarnation)
+    }
+
+    /// True if a key of this incarnation has to be removed: the view condemns the incarnation, or the key is made up.
+    pub fn condemns_key(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.condemns(node, incarnation) || !(incarnation.is_plausible() || self.has_member(node, incarnation))
     }
 
     /// True if the view tells this node to register again on this data disk. False for nodes that may have been evicted unnoticed.

@@ -219,7 +219,7 @@ impl Node {
     /// `has_unknown_keys`.
     fn preempt(&self, view: &View, index: usize, victim: PrKey) -> Proof {
         let condemned =
-            victim.owner(self.settings.cluster).is_some_and(|(node, incarnation)| view.condemns(node, incarnation));
+            victim.owner(self.settings.cluster).is_some_and(|(node, incarnation)| view.condemns_key(node, incarnation));
         let own = self.own_key();
         match self.disks[index].probe.abort.filter(|_| condemned) {
             Some(true) => Proof::Command(index, PrCommand::PreemptAbort { own, victim }),
@@ -276,7 +276,7 @@ impl Node {
     /// with the next one? Then a new view has to condemn it.
     pub(super) fn has_unknown_keys(&self, view: &View, next_members: NodeSet) -> bool {
         self.disks.iter().flat_map(|disk| disk.owners(self.settings.cluster)).any(|(node, incarnation)| {
-            if !incarnation.is_plausible() {
+            if !incarnation.is_plausible() && !view.has_member(node, incarnation) {
                 // Every view condemns such a key, but after the release it takes a new view to remove it.
                 return self.committed_phase == Phase::Released;
             }

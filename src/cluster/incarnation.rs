@@ -1,7 +1,7 @@
 //! Chooses this node's incarnation: one more than the highest that anything remembers, and at least the clock's
 //! seconds.
 //!
-//! Earlier incarnations are remembered by the peers, by this node's slot on the quorum disk, and by its keys on the
+//! Earlier incarnations are remembered by the peers, by the slots on the quorum disk, and by this node's keys on the
 //! data disks. All are asked first. If an incarnation turns out to be used twice or to be outdated, the node resets
 //! itself.
 
@@ -36,6 +36,9 @@ impl Node {
         let own_keys = owners.filter(|(node, incarnation)| *node == self.me() && incarnation.is_plausible());
         let on_data_disks = own_keys.map(|(_, incarnation)| incarnation.0).max().unwrap_or(0);
         let known = self.peers.of(self.me()).known.0.max(self.qdisk.previous_incarnation.0);
+        let slots = self.settings.nodes.iter().filter_map(|node| self.peers.of(node).slot.as_ref()?.accepted.as_ref());
+        let in_views = slots.chain(self.acceptor.accepted()).map(|held| held.view.incarnations.of(self.me()).0);
+        let known = in_views.fold(known, u32::max);
         // There is no incarnation after the highest number. A node that is told of it never starts.
         let Some(next) = known.max(on_data_disks).max(self.boot.clock_s).checked_add(1) else { return };
         self.incarnation = Incarnation(next);

@@ -186,7 +186,7 @@ impl Checker {
             known.committed.is_some()
                 && known.view.id.term.node == Some(issuer.0)
                 && known.view.id.term.incarnation == issuer.1
-                && known.view.condemns(owner.0, owner.1)
+                && known.view.condemns_key(owner.0, owner.1)
         });
         let by = by.map(|known| known.view.id);
         let by = by.and_then(|id| self.views.get_mut(&id)).map(|known| {

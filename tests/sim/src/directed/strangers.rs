@@ -66,18 +66,18 @@ pub(super) fn o6_victim_with_foreign_key_is_not_fenced() {
 /// node itself.
 pub(super) fn o6_forged_key_excludes_no_node() {
     let (mut world, _, [node, _]) = three_members();
-    world.forge_key(node, 0);
+    world.forge_key(node, u32::MAX, 0);
     world.run_to(world.now() + 5 * S);
     assert!(world.all_in(set(&[1, 2, 3])), "the forged key reset a member");
     assert_eq!(world.keys(0).len(), 3, "the forged key was not removed");
     world.power_off(node);
-    world.forge_key(node, 0);
+    world.forge_key(node, u32::MAX, 0);
     world.power_on(node, S);
     reach(&mut world, "the node joins nevertheless", |world| world.all_in(set(&[1, 2, 3])));
     check_recovery(world);
     // Without this node's vote, no node can remove the key.
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..Options::calm(2, false) });
-    world.forge_key(node, 0);
+    world.forge_key(node, u32::MAX, 0);
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
     check_recovery(world);
 }
@@ -106,5 +106,26 @@ pub(super) fn o7_repeatedly_failing_node_is_kept_out() {
     world.cut(&[loose], &rest, false);
     world.power_off(other);
     reach(&mut world, "two of three continue", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(other))));
+    check_recovery(world);
+}
+
+/// O6: a forged key has the highest incarnation that a view adopts, so its node has to take an implausible one. After a
+/// power cut only the views on the qdisk remember the key.
+pub(super) fn o6_highest_plausible_key_excludes_no_node() {
+    let (mut world, _, [named, _]) = three_members();
+    let all = set(&[1, 2, 3]);
+    world.power_off(named);
+    world.forge_key(named, 0xfeff_ffff, 0);
+    world.run_to(world.now() + 5 * S);
+    assert_eq!(world.keys(0).len(), 2, "the forged key was not removed");
+    for _ in 0..2 {
+        all.iter().for_each(|node| world.power_off(node));
+        all.iter().for_each(|node| world.power_on(node, S));
+        reach(&mut world, "all are members", |world| world.all_in(all));
+        let view = world.view_of(named);
+        check_no_busy_loop(&mut world);
+        assert_eq!(world.view_of(named), view, "a member's key caused another view");
+    }
+    assert!(world.counters.self_fences.is_empty(), "a node was reset");
     check_recovery(world);
 }

@@ -106,7 +106,7 @@ impl World {
         if self.rng.coin() {
             self.foreign_key(disk, true);
         } else {
-            self.forge_key(node, disk);
+            self.forge_key(node, u32::MAX, disk);
         }
         self.run_for_between(3 * S, 6 * S);
         self.expect_working(*members, NEW_VIEW_WITHIN);

@@ -321,9 +321,9 @@ impl World {
         self.register_over(node.index(), disk);
     }
 
-    /// Registers a key of this node with an impossible incarnation.
-    pub fn forge_key(&mut self, node: NodeId, disk: usize) {
-        self.register_outside_key(disk, PrKey::new(CLUSTER, node, Incarnation(u32::MAX)));
+    /// Registers a key of this node with a made-up incarnation.
+    pub fn forge_key(&mut self, node: NodeId, incarnation: u32, disk: usize) {
+        self.register_outside_key(disk, PrKey::new(CLUSTER, node, Incarnation(incarnation)));
     }
 
     /// Registers a key of a later incarnation of this node, which the current one does not know.
