@@ -78,7 +78,7 @@ impl Node {
         if !self.settings.nodes.contains(node) {
             return Err(RequestRefused::Unknown);
         }
-        if self.slot_is_lost(node) && node != self.me() {
+        if self.slot_is_lost(node) {
             // The slot may be intact but signed with the key of that configuration.
             if self.peers.of(node).foreign_config.is_some() {
                 return Err(RequestRefused::Runs);

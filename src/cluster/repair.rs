@@ -112,11 +112,18 @@ impl Node {
 
     /// Is this slot damaged and not remembered by this node?
     pub(super) fn slot_is_lost(&self, node: NodeId) -> bool {
+        if node == self.me() {
+            return self.qdisk.own_slot == OwnSlot::Unreadable && self.incarnation != Incarnation::NONE;
+        }
         self.qdisk.good_cycle.is_some_and(|cycle| cycle.lost.contains(node))
     }
 
-    /// Replaces a lost slot by one without promises, because an operator has confirmed that its owner stays off.
+    /// Replaces a lost slot by one without promises, because an operator has confirmed that the incarnation which wrote
+    /// it has ended.
     pub(super) fn presume_no_promise(&mut self, node: NodeId) {
+        if node == self.me() {
+            return self.qdisk.overwrite_own_slot();
+        }
         let peer = self.peers.of(node);
         let blank = Slot::blank(self.settings.cluster, node);
         // If the owner runs nevertheless, the slot must name an earlier incarnation than its present one. Otherwise the

@@ -302,7 +302,7 @@ impl Node {
                 uuid: self.qdisk.uuid,
                 adopted: self.qdisk_adopted(),
                 errors: self.qdisk.errors,
-                lost: self.qdisk.logged_lost,
+                lost: if self.slot_is_lost(self.me()) { NodeSet::of(self.me()) } else { self.qdisk.logged_lost },
             }),
             disks,
             gate_open: self.gate,

@@ -182,6 +182,7 @@ macro_rules! each_directed_scenario {
             e6_bouncing_disk_path_evicts_no_node,
             e7_switch_that_returns_port_by_port_resets_no_node,
             o6_highest_plausible_key_excludes_no_node,
+            t2_operator_gives_up_own_lost_slot,
         }
     };
 }

@@ -86,3 +86,24 @@ pub(super) fn t2_operator_confirms_owner_of_lost_slot_is_off() {
     no_resets(&world);
     check_recovery(world);
 }
+
+/// The slots of all nodes that start are lost, so none of them can repair that of another.
+pub(super) fn t2_operator_gives_up_own_lost_slot() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    (1..=5).for_each(|id| world.power_off(node(id)));
+    world.run_to(world.now() + S);
+    let started = set(&[1, 2]);
+    for id in started.iter() {
+        world.rot_slot(id);
+        world.power_on(id, 0);
+    }
+    world.run_to(world.now() + 20 * S);
+    for id in started.iter() {
+        assert!(!world.gate_open(id), "a view was released although promises are unknown");
+        assert_eq!(world.status_of(id).unwrap().qdisk.unwrap().lost, NodeSet::of(id));
+        world.acknowledge(id, id);
+    }
+    reach(&mut world, "both are members", |world| world.all_in(started));
+    no_resets(&world);
+    check_recovery(world);
+}
