@@ -168,7 +168,8 @@ impl Peers {
         let claimed = sender(frame);
         let addresses = claimed.map(|node| &self.addresses[node.index()]);
         let is_its_own = addresses.is_some_and(|addresses| addresses.iter().any(|address| address.ip() == ip));
-        if !is_its_own && !self.verifier.admits_foreign_address(now_ms) {
+        // A datagram without our header is refused at no cost, and must not use up the share of removed machines.
+        if claimed.is_some() && !is_its_own && !self.verifier.admits_foreign_address(now_ms) {
             return Some(None);
         }
         let opened = self.verifier.open(frame);

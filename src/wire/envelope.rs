@@ -94,9 +94,10 @@ pub fn seal(key: &Key, envelope: &Envelope, message: &Message, frame: &mut [u8; 
     end + TAG_BYTES
 }
 
-/// The sender that a frame names, without any verification.
+/// The sender that a frame names, without any verification. `None` if the datagram has no header of a frame.
 pub fn sender(frame: &[u8]) -> Option<NodeId> {
-    frame.get(core::mem::offset_of!(HeadBytes, from)).and_then(|id| NodeId::new(*id))
+    let (head, _) = HeadBytes::ref_from_prefix(frame).ok()?;
+    NodeId::new(head.from).filter(|_| head.magic == *MAGIC)
 }
 
 /// The next sequence number for each receiver. Receivers track a window of 64 numbers. With one counter for all receivers, 63 frames to
