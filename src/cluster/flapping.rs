@@ -43,3 +43,33 @@ impl Node {
         step.progressed = true;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Incarnation, ViewId};
+
+    #[test]
+    fn the_wait_doubles_with_each_recent_failure_of_this_node_alone() {
+        // Failures, their age in seconds, nodes lost in each; the wait in seconds.
+        let table =
+            [(2, 1, 1, 0), (3, 1, 1, 30), (4, 1, 1, 60), (8, 1, 1, 600), (3, 599, 1, 30), (3, 600, 1, 0), (3, 1, 2, 0)];
+        for row @ (failures, age_s, lost, wait_s) in table {
+            let (mut node, loose) = (Node::of_test(3), NodeId::new(2).unwrap());
+            node.now_ms = age_s * 1000;
+            node.peers.set_alive(loose, true, node.now_ms);
+            for epoch in 0..failures {
+                node.departures.extend((2..2 + lost).map(|id| Departure {
+                    node: NodeId::new(id).unwrap(),
+                    incarnation: Incarnation(1),
+                    view: ViewId { epoch, ..ViewId::ZERO },
+                    reason: DepartureReason::Lost,
+                    since_ms: 0,
+                    released_ms: None,
+                    forgiven: false,
+                }));
+            }
+            assert_eq!(node.kept_out_ms(loose), wait_s * 1000, "{row:?}");
+        }
+    }
+}

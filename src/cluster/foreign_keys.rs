@@ -7,7 +7,7 @@
 
 use super::data::ForeignKeys;
 use super::node::Node;
-use crate::base::{Phase, PrKey, View};
+use crate::base::{NodeSet, Phase, PrKey, View};
 use crate::scsi::Registrant;
 
 impl Node {
@@ -35,16 +35,46 @@ impl Node {
     ///
     /// If all configured nodes are members, it is certain as well: the machine of each victim runs as a member now.
     pub(super) fn foreign_keys_are_harmless(&self, view: &View, index: usize) -> bool {
-        if self.settings.nodes.union(view.victims).is_subset(view.members) {
-            return true;
-        }
+        self.settings.nodes.union(view.victims).is_subset(view.members)
+            || self.foreign_keys_are_not_of(view.victims, index)
+    }
+
+    fn foreign_keys_are_not_of(&self, victims: NodeSet, index: usize) -> bool {
         let ForeignKeys { known, ports, all_known, .. } = &self.disks[index].foreign;
         let was_there_before = |since_ms: u64| {
             let heard_since = |node| self.peers.of(node).frame_ms.is_some_and(|heard_ms| since_ms < heard_ms);
-            view.victims.iter().all(|node| ports[node.index()].is_some() && heard_since(node))
+            victims.iter().all(|node| ports[node.index()].is_some() && heard_since(node))
         };
         let harmless =
             |(one, since_ms): &(Registrant, u64)| !ports.contains(&Some(one.port)) && was_there_before(*since_ms);
         *all_known && known.iter().all(harmless)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::NodeId;
+    use crate::scsi::Port;
+
+    #[test]
+    fn each_condition_alone_makes_a_foreign_key_block_the_release() {
+        // The key was first seen at 100 ms on port 9. Columns: the victim's port, when it was last heard, `all_known`.
+        let table = [
+            (Some(2), Some(101), true, "harmless"),
+            (Some(9), Some(101), true, "it is on the victim's port"),
+            (None, Some(101), true, "the victim's port is unknown"),
+            (Some(2), Some(100), true, "it appeared after the victim was last heard"),
+            (Some(2), None, true, "the victim was never heard"),
+            (Some(2), Some(101), false, "another key has appeared since"),
+        ];
+        for (port, heard_ms, all_known, case) in table {
+            let (mut node, victim) = (Node::of_test(2), NodeId::new(2).unwrap());
+            node.peers.of_mut(victim).frame_ms = heard_ms;
+            let foreign = &mut node.disks[0].foreign;
+            foreign.known.push((Registrant { key: PrKey(7), port: Port(9) }, 100)).unwrap();
+            (foreign.ports[victim.index()], foreign.all_known) = (port.map(Port), all_known);
+            assert_eq!(node.foreign_keys_are_not_of(NodeSet::of(victim), 0), case == "harmless", "{case}");
+        }
     }
 }

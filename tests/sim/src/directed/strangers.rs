@@ -97,15 +97,14 @@ pub(super) fn o7_repeatedly_failing_node_is_kept_out() {
     let resets = world.counters.boots - boots;
     assert!((3..=4).contains(&resets), "{resets} resets of 20");
     assert!(!world.all_in(set(&[1, 2, 3])), "the node was not kept out");
+    // Another member fails, so the node is needed in spite of its failures.
+    let mut needed = world.clone();
+    needed.power_off(other);
+    let left = set(&[1, 2, 3]).without(NodeSet::of(other));
+    assert!(needed.run_until(5 * S, |world| world.all_in(left)), "the node was kept out while a member was lost");
     // An operator has repaired the cable and admits the node.
     world.admit_all();
-    reach(&mut world, "admitted at once", |world| world.all_in(set(&[1, 2, 3])));
-    // Now its votes are needed, so it must not be kept out despite its failures.
-    world.cut(&[loose], &rest, true);
-    world.run_to(world.now() + 6 * S);
-    world.cut(&[loose], &rest, false);
-    world.power_off(other);
-    reach(&mut world, "two of three continue", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(other))));
+    assert!(world.run_until(5 * S, |world| world.all_in(set(&[1, 2, 3]))), "the node was not admitted at once");
     check_recovery(world);
 }
 
