@@ -124,7 +124,7 @@ impl Stage {
         self.agents[2].kill()?;
         self.step("without node 3", &[1, 2, 4, 5, 6], 9)?;
         self.agents[2].start()?;
-        self.step("node 3 started with its old configuration, and has the new one", &[1, 2, 3, 4, 5, 6], 10)?;
+        self.step("node 3 started with its old configuration and now has the new one", &[1, 2, 3, 4, 5, 6], 10)?;
 
         // The new configuration names the previous key, which stays valid until a later change removes it.
         let mut changed = config(6, 3, 2_000)?;
@@ -139,8 +139,8 @@ impl Stage {
         self.agents[2].kill()?;
         self.step("without node 3", &[1, 2, 4, 5, 6], 9)?;
         self.agents[2].start()?;
-        self.step("node 3 started with the old key, and has the new one", &[1, 2, 3, 4, 5, 6], 10)?;
-        self.in_force("all have the new key", 3)?;
+        self.step("node 3 started with the old key and now has the new one", &[1, 2, 3, 4, 5, 6], 10)?;
+        self.in_force("all nodes have the new key", 3)?;
 
         self.wait("the quorum disk has configuration 3", |stage| {
             let disk = stage.folder.join(QDISK);
@@ -155,7 +155,7 @@ impl Stage {
             &[1, 2, 3, 4, 5, 6],
             10,
         )?;
-        self.in_force("all have the new key", 3)?;
+        self.in_force("all nodes have the new key", 3)?;
 
         self.stop_all()?;
         let kept = Unit::SMALLEST.area_bytes() as u64..Unit::SMALLEST.whole_bytes() as u64;
@@ -183,7 +183,7 @@ impl Stage {
         last.key = NEXT_KEY;
         let last = self.write("without-the-old-key", &last)?;
         self.quorate(1, &["config", "apply", "--yes", &last.to_string_lossy()])?;
-        self.in_force("all without the old key", 4)?;
+        self.in_force("all nodes have dropped the old key", 4)?;
         self.wait("the quorum disk has no copy for the old key", |stage| {
             Ok(opens(stage, &NEXT_KEY)? && !opens(stage, &KEY)?)
         })

@@ -178,7 +178,7 @@ impl Board {
         let path = named_file("boards", name);
         let text = fs::read_to_string(&path)
             .with_context(|| format!("there is no board `{name}`; the boards are in boards/"))?;
-        toml::from_str(&text).with_context(|| format!("{} is not a board", path.display()))
+        toml::from_str(&text).with_context(|| format!("{} is not a valid board file", path.display()))
     }
 
     /// Reads a board for VMs on this machine.

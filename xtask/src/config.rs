@@ -118,7 +118,7 @@ impl Config {
         self
     }
 
-    /// Makes the binary form contain one wrong bit.
+    /// Flips one bit in the binary form.
     pub fn damaged(mut self) -> Self {
         self.damaged = true;
         self
@@ -166,13 +166,13 @@ impl Config {
     }
 }
 
-/// The key of this machine's clusters, which replaces the public example key. It is drawn only once, so the same
-/// sources make the same image.
+/// The key of this machine's clusters, which replaces the public example key. It is generated only once, so the same
+/// sources produce the same image.
 fn own_key() -> Result<String> {
     let path = paths::target().join("cluster.key");
     if !path.exists() {
         fs::create_dir_all(paths::target())?;
-        // Readable only by its owner, and created atomically in case another process draws a key at the same time.
+        // Readable only by its owner, and created atomically in case another process generates a key at the same time.
         let mut drawn = tempfile::NamedTempFile::new_in(paths::target())?;
         drawn.write_all(hex([(); 32].map(|()| clock::random_u64() as u8)).as_bytes())?;
         match drawn.persist_noclobber(&path) {

@@ -28,7 +28,7 @@ impl Console {
         if !self.input.exists() {
             process::output(Command::new("mkfifo").arg(&self.input))?;
         }
-        // Opened for reading and writing, so that it neither blocks without a partner nor reaches its end.
+        // Opened for reading and writing, so that it neither blocks waiting for the other end nor hits EOF.
         let input = fs::OpenOptions::new().read(true).write(true).open(&self.input)?;
         let log = fs::OpenOptions::new().create(true).append(true).open(&self.log)?;
         Ok((input.into_file(), log.into_file()))

@@ -45,7 +45,7 @@ type Request = (String, Sender<Option<String>>);
 pub fn serve(lab: &mut Lab) -> Result<()> {
     let socket = lab.socket("control");
     let listener = UnixListener::bind(&socket)?;
-    // `vm ctl` reads here the address of the lab that was started last.
+    // `vm ctl` reads the address of the most recently started lab from here.
     fs::write(address_file(), socket.display().to_string())?;
     let (requests, incoming) = mpsc::channel::<Request>();
     let typed = requests.clone();
@@ -79,7 +79,7 @@ pub fn send(line: &str) -> Result<String> {
     let address =
         fs::read_to_string(address_file()).context("no lab is running here; start one with `cargo xtask vm up`")?;
     let mut stream = UnixStream::connect(&address)
-        .with_context(|| format!("the lab at {address} has gone; start one with `cargo xtask vm up`"))?;
+        .with_context(|| format!("the lab at {address} is no longer running; start one with `cargo xtask vm up`"))?;
     stream.write_all(line.as_bytes())?;
     stream.shutdown(Shutdown::Write)?;
     let mut answer = String::new();
@@ -192,7 +192,7 @@ fn parse_set(text: &str) -> Result<Vec<u8>> {
 }
 
 fn places(lab: &Lab) -> String {
-    let mut text = format!("Files of the run: {}\n", lab.files().display());
+    let mut text = format!("Run directory: {}\n", lab.files().display());
     text += &format!("Data disk: {}\n", lab.data_file());
     text += &format!("Quorum disk: {}\n", lab.qdisk_file());
     text += "Consoles (`cargo xtask vm ctl ask N status` runs one command; these attach until ctrl-d):\n";

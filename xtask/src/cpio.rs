@@ -20,7 +20,7 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Creates an archive with the usual basis of an init: mount points and the first two devices.
+    /// Creates an archive with the usual skeleton that init needs: mount points and the first two devices.
     pub fn new() -> Result<Self> {
         let mut archive = Self { bytes: Vec::new(), inode: 0, directories: BTreeSet::new() };
         for directory in ["proc", "sys", "dev", "run", "tmp"] {

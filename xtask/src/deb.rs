@@ -15,11 +15,11 @@ use crate::{build, manual, paths, process};
 
 /// Build the Debian package and list its contents.
 ///
-/// The same sources make the same bytes.
+/// The build is reproducible.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "deb")]
 pub struct Deb {
-    /// output file (default: quorate_VERSION_amd64.deb in the lab's folder of the target directory)
+    /// output file (default: quorate_VERSION_amd64.deb in the lab's subdirectory of the target directory)
     #[argh(option)]
     out: Option<PathBuf>,
 }

@@ -152,7 +152,7 @@ pub fn unpack_kernel(meta: &str, suite: Option<&str>, prepare: impl FnOnce(&Path
     let packages: Vec<&str> = depends.lines().filter(kernel).collect();
     ensure!(
         !packages.is_empty(),
-        "apt knows no kernel that {meta} depends on; run `apt-get update` and look at `apt-cache depends {meta}`"
+        "apt cannot find the kernel that {meta} depends on; run `apt-get update` and look at `apt-cache depends {meta}`"
     );
     fetch(&name, &lists, &packages, prepare)
 }
@@ -165,7 +165,7 @@ struct Lists {
 }
 
 impl Lists {
-    /// The lists of another suite, kept in a folder of the lab. The system's own lists are not changed.
+    /// The lists of another suite, kept in a directory of the lab. The system's own lists are not changed.
     fn of(suite: &str) -> Result<Self> {
         let folder = paths::cache()?.join(format!("apt-{suite}"));
         fs::create_dir_all(folder.join("lists/partial"))?;

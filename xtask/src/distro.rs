@@ -46,7 +46,7 @@ pub struct Installed {
 pub const MOUNT_POINT: &str = "/storage";
 /// The file to which the service on the shared file system writes, without the node's name.
 pub const SERVED: &str = "/storage/served-by-";
-/// The message of that service on the console.
+/// That service's console message.
 pub const SERVES: &str = "lab: the service behind the mount runs";
 
 /// A small system with a login, and all that is needed to mount a GFS2.

@@ -60,7 +60,7 @@ fn partition(image: &mut [u8], esp_bytes: usize, identity: &[u8; 32]) -> Result<
     let (first, length) = (MARGIN_BYTES / SECTOR_BYTES, esp_bytes / SECTOR_BYTES);
     disk.add_partition_at("EFI system", 1, first as u64, length as u64, EFI, 0)?;
     let mut partitions = disk.take_partitions();
-    // Replaces the random identifier that the crate draws.
+    // Replaces the random identifier that the crate generates.
     partitions.get_mut(&1).context("added above")?.part_guid = id(esp_id)?;
     disk.update_partitions(partitions)?;
     disk.write()?;

@@ -12,7 +12,7 @@ pub struct Explore {
     /// explore only this world (default: all)
     #[argh(positional)]
     world: Option<String>,
-    /// play one run with these deviations, e.g. 17:pause,45:lost
+    /// do one run with these deviations, e.g. 17:pause,45:lost
     #[argh(option)]
     place: Option<String>,
     /// print the full trace of that run
@@ -24,7 +24,7 @@ pub struct Explore {
     /// try one pair of deviations in this many (default: set by each world)
     #[argh(option)]
     every: Option<u64>,
-    /// use another seed than the world's own
+    /// override the world's seed
     #[argh(option)]
     seed: Option<u64>,
     /// number of threads (default: one per core)

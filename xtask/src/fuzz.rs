@@ -2,7 +2,7 @@
 //!
 //! The compiler flags are the same as cargo-fuzz's, but neither cargo-fuzz nor a nightly toolchain is needed:
 //! RUSTC_BOOTSTRAP lets the stable compiler add the sanitizer. New inputs and findings stay in the target directory
-//! until `--keep` adds those with new coverage to the kept corpus.
+//! until `--keep` adds those with new coverage to the saved corpus.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ pub struct Fuzz {
     /// build without AddressSanitizer: faster, but detects only panics
     #[argh(switch)]
     no_sanitizer: bool,
-    /// then rebuild the kept corpus: the seeds, and the smallest inputs that add coverage
+    /// then rebuild the saved corpus: the seeds, and the smallest inputs that add coverage
     #[argh(switch)]
     keep: bool,
 }
@@ -151,7 +151,7 @@ impl Fuzz {
     }
 }
 
-/// Rebuilds the kept corpus of a target. Inputs named by a test stay; others must add coverage to the rest of the
+/// Rebuilds the saved corpus of a target. Inputs named by a test stay; others must add coverage to the rest of the
 /// corpus.
 fn keep(target: &Target, binaries: &Path) -> Result<()> {
     let (kept, fresh) = (kept(target), folder().join("fresh").join(target.name));
@@ -186,7 +186,7 @@ fn libfuzzer(target: &Target, binaries: &Path) -> Command {
     command
 }
 
-/// The folder for all files that are not kept.
+/// The directory for all files that are not kept.
 fn folder() -> PathBuf {
     paths::target().join("fuzz")
 }

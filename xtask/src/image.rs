@@ -1,8 +1,8 @@
 //! Builds the image of the nodes, the same for all of them: an initramfs, or a program or disk for UEFI firmware.
 //!
-//! For firmware, configuration and key are in a file beside the kernel and not part of it: systemd's stub packs every
-//! `*.cred` file of the folder `IMAGE.extra.d` into another initramfs, where the agent finds them. Thus an image can be
-//! passed on without its key, and the agent needs neither the boot disk nor a file system driver for it.
+//! For firmware, the configuration and key are in a file beside the kernel and not part of it: systemd's stub packs
+//! every `*.cred` file of the directory `IMAGE.extra.d` into another initramfs, where the agent finds them. Thus an
+//! image can be shared without its key, and the agent needs neither the boot disk nor a file system driver for it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,15 +21,15 @@ use crate::{build, debian, esp, paths, process, uki, vhdx};
 
 /// The program that firmware starts by default.
 const BOOT: &str = "EFI/BOOT/BOOTX64.EFI";
-/// The configuration, in the stub's folder.
+/// The configuration, in the stub's directory.
 const CREDENTIAL: &str = "quorate.cred";
-/// The suffix that the stub expects for its folder of credentials.
+/// The suffix that the stub expects for its directory of credentials.
 const EXTRA: &str = "extra.d";
 
 /// Build an image for all nodes from the static binary, the cluster's configuration and the board's kernel modules.
 ///
-/// A node finds its id by `quorate.node=N` on the kernel's command line or by its MAC address. The same sources make
-/// the same bytes.
+/// A node finds its id by `quorate.node=N` on the kernel's command line or by its MAC address. The build is
+/// reproducible.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "image")]
 pub struct Image {
@@ -42,15 +42,15 @@ pub struct Image {
     /// initramfs, uki, raw, qcow2 or vhdx; can be repeated (default: all formats of the board)
     #[argh(option)]
     format: Vec<Format>,
-    /// leave configuration and key out of an image for firmware, so that it can be passed on; the missing file is
-    /// written beside it
+    /// leave the configuration and key out of a firmware image, so that it can be shared; the missing file is written
+    /// beside it
     #[argh(switch)]
     without_config: bool,
     /// PATH=FILE: add FILE to the image as PATH, for example the workload's program; add the libraries of a dynamically
     /// linked program too. Can be repeated
     #[argh(option)]
     add: Vec<String>,
-    /// output file, if only one image is built (default: in the lab's folder of the target directory)
+    /// output file, if only one image is built (default: in the lab's subdirectory of the target directory)
     #[argh(option)]
     out: Option<PathBuf>,
 }

@@ -29,7 +29,7 @@ const FIRMWARE_BOOT_WITHIN: Duration = Duration::from_secs(600);
 /// The timeout for a console command on a busy host.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
-/// The image format for nodes with firmware: the most complex one, so that it is tested best.
+/// The image format for nodes with firmware: the most complex one, so that it gets the most testing.
 const INSTALLED: Format = Format::Vhdx;
 
 /// The configuration of a lab.
@@ -378,7 +378,7 @@ impl Lab {
         };
         for (id, node) in self.nodes() {
             let log = node.console().log().display().to_string();
-            eprintln!("---- node {id}, the end of {log}\n{}", node.console().tail(25));
+            eprintln!("---- node {id}, tail of {log}\n{}", node.console().tail(25));
         }
         if let Err(dead) = self.check_target() {
             bail!("{error:#}\nand the target has died: {dead:#}");

@@ -1,6 +1,6 @@
 //! `cargo xtask latency`: measures the timing of the run loops of five agents on this machine, idle and with clients
-//! that query without pause. The loop's own figures come from its status. The duration of replies is measured by the
-//! client, which works with any build.
+//! that query continuously. The loop's own figures come from its status. Reply latency is measured by the client, which
+//! works with any build.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use crate::build;
 use crate::loopback::{Cluster, Memory, Options, Socket};
 
 const NODES: u8 = 5;
-/// The timeout for the formation of the cluster.
+/// The timeout for the cluster to form.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The interval between two status queries. Each node in turn is queried every 100 ms.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -65,7 +65,7 @@ fn measure(cluster: &mut Cluster, time: Duration, clients: u8) -> Result<()> {
     );
     println!("\nidle for {} s", time.as_secs());
     show(&watched(&sockets, time)?);
-    println!("\nwith {clients} clients that query node 1 without pause for {} s", time.as_secs());
+    println!("\nwith {clients} clients that query node 1 continuously for {} s", time.as_secs());
     let over = AtomicBool::new(false);
     let answers = std::thread::scope(|scope| -> Result<u64> {
         let hammers: Vec<_> = (0..clients).map(|_| scope.spawn(|| hammer(&sockets[0], &over))).collect();
@@ -89,7 +89,7 @@ fn hammer(socket: &Socket, over: &AtomicBool) -> Result<u64> {
         if over.load(Ordering::Relaxed) {
             break;
         }
-        socket.say(question)?.context("an agent has ended")?;
+        socket.say(question)?.context("an agent has exited")?;
         answers += 1;
     }
     Ok(answers)
@@ -123,7 +123,7 @@ impl Durations {
         for (now, before) in self.buckets.iter_mut().zip(&before.buckets) {
             now.count -= before.count;
         }
-        // If the longest duration was measured before, only the bucket of the longest since then is known.
+        // If the maximum predates this measurement, only the histogram bucket of the maximum since then is known.
         if self.longest_us == before.longest_us {
             let last = self.buckets.iter().rfind(|bucket| bucket.count > 0);
             self.longest_us = last.map_or(0, |last| last.end_us.unwrap_or(u64::MAX).min(self.longest_us));
@@ -135,7 +135,7 @@ impl Durations {
         self.buckets.iter().map(|bucket| bucket.count).sum()
     }
 
-    /// The upper limit of the shortest `percent` percent.
+    /// The upper bound of the given percentile.
     fn within_us(&self, percent: u64) -> u64 {
         let wanted = (self.count() * percent).div_ceil(100);
         let mut seen = 0;
@@ -156,7 +156,7 @@ struct Row {
 
 /// Queries each node in turn for this time.
 fn watched(sockets: &[Socket], time: Duration) -> Result<Vec<Row>> {
-    let told = |socket: &Socket| socket.ask::<Told>("status")?.context("an agent has ended");
+    let told = |socket: &Socket| socket.ask::<Told>("status")?.context("an agent has exited");
     let before = sockets.iter().map(told).collect::<Result<Vec<_>>>()?;
     let mut answers_us = vec![Vec::new(); sockets.len()];
     let until = Instant::now() + time;
@@ -213,7 +213,7 @@ fn three(durations: Option<&Durations>) -> String {
     }
 }
 
-/// The smallest value that is not exceeded by `percent` percent.
+/// The value at the given percentile.
 fn share(sorted: &[u64], percent: usize) -> u64 {
     let index = (sorted.len() * percent).div_ceil(100);
     sorted.get(index.saturating_sub(1)).copied().unwrap_or(0)

@@ -137,7 +137,7 @@ impl Drop for Line {
             let _ = stream.shutdown(std::net::Shutdown::Both);
         }
         if let Some(reader) = self.reader.take() {
-            // A panic of the thread has been printed on stderr already.
+            // If the thread panicked, the message is already on stderr.
             let _ = reader.join();
         }
     }
@@ -145,7 +145,7 @@ impl Drop for Line {
 
 impl Shared {
     fn stream(&self) -> MutexGuard<'_, Option<UnixStream>> {
-        self.stream.lock().expect("no holder of the lock panics")
+        self.stream.lock().expect("the lock is not poisoned")
     }
 
     /// Reads from every QEMU that opens the socket, until the line is closed.

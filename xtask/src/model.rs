@@ -1,4 +1,4 @@
-//! Runs the exhaustive model checker as a process of its own.
+//! Runs the exhaustive model checker as its own process.
 
 use anyhow::Result;
 use argh::FromArgs;

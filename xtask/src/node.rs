@@ -104,7 +104,7 @@ impl Node {
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let said = match self.guest {
-                // The exit status only tells whether the node has quorum.
+                // The exit status only indicates whether the node has quorum.
                 Guest::System => self.shell(&format!("quorate {noun} --json"), left)?.1,
                 Guest::Agent | Guest::Toolbox => self.command(&format!("{noun} json"), left)?,
             };
@@ -124,7 +124,7 @@ impl Node {
         if self.guest == Guest::Agent {
             bail!("`{line}` needs a shell, which the agent's image does not have");
         }
-        // Each command has a mark of its own, so that a late reply to an earlier one is not taken for its reply.
+        // Each command has its own mark, so that a late reply to an earlier one is not taken for its reply.
         let mark = format!("@{}@", self.marks.fetch_add(1, Ordering::Relaxed));
         let end = format!("{mark}\r\n");
         let answer = self.vm.ask(&format!("{{ {line}; }} 2>&1; echo \"$?{mark}\""), &end, deadline)?;
@@ -174,7 +174,7 @@ impl Disk {
         );
         vm.add(&["-drive", &drive]);
         // scsi-block passes the guest's commands to the target unchanged, which scsi-hd does not. share-rw: QEMU would
-        // otherwise lock a disk that others write. report: QEMU would take a block beyond the end for a full disk and
+        // otherwise lock a disk that others write. report: QEMU would mistake an out-of-range block for a full disk and
         // stop the machine.
         let disk = format!(
             "scsi-block,id=disk-{name},drive={name},bus=shared.0,scsi-id={id},lun={guest_lun},share-rw=on,rerror=report,werror=report"

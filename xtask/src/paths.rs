@@ -1,4 +1,4 @@
-//! Where things are: the workspace, the cargo target directory, the lab's own corner of it.
+//! Paths of the workspace, the cargo target directory, and the lab's subdirectory in it.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -8,13 +8,13 @@ use fs_err as fs;
 
 /// The root of the workspace.
 ///
-/// Cargo tells each program that it runs where the package is. The path that was compiled in names the old checkout if the folder was copied with
-/// its target/, which cargo does not rebuild.
+/// Cargo tells each program that it runs where the package is. The path that was compiled in names the old checkout if
+/// the directory was copied with its target/, which cargo does not rebuild.
 pub fn workspace() -> &'static Path {
     static PACKAGE: LazyLock<PathBuf> = LazyLock::new(|| {
         std::env::var_os("CARGO_MANIFEST_DIR").map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
     });
-    PACKAGE.parent().expect("xtask lies in the workspace")
+    PACKAGE.parent().expect("xtask is inside the workspace")
 }
 
 /// The directory cargo builds into.
@@ -25,7 +25,7 @@ pub fn target() -> PathBuf {
     }
 }
 
-/// Everything the lab fetches, bakes and runs; `cargo clean` takes it away.
+/// Everything the lab downloads, builds and runs; `cargo clean` removes it.
 pub fn lab() -> PathBuf {
     target().join("lab")
 }
@@ -42,21 +42,21 @@ const SOCKET_PATH_MAX: usize = 107;
 /// Longest name of a socket of the lab.
 const SOCKET_NAME_MAX: usize = 24;
 
-/// One run's files. They stay for reading after the run.
+/// One run's files. They are kept for inspection after the run.
 pub struct RunDir {
     files: PathBuf,
-    /// Only where `files` lies too deep for the path of a socket.
+    /// Used only if the path of `files` is too long for a socket.
     short: Option<tempfile::TempDir>,
 }
 
 impl RunDir {
-    /// A fresh directory `run-XXXX` with a name of its own.
+    /// Creates a uniquely named directory `run-XXXX`.
     pub fn create() -> Result<Self> {
         fs::create_dir_all(lab())?;
         let files = tempfile::Builder::new()
             .prefix("run-")
             .tempdir_in(lab())
-            .with_context(|| format!("no run directory could be made in {}", lab().display()))?
+            .with_context(|| format!("cannot create a run directory in {}", lab().display()))?
             .keep();
         let deep = files.as_os_str().len() + 1 + SOCKET_NAME_MAX > SOCKET_PATH_MAX;
         let short = deep.then(|| tempfile::Builder::new().prefix("quorate-").tempdir()).transpose()?;

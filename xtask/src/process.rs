@@ -48,13 +48,13 @@ impl Process {
         run(Command::new("kill").args(["-s", name, &self.child.id().to_string()]))
     }
 
-    /// Fails with the end of its log if the process has ended.
+    /// Fails with the tail of its log if the process has exited.
     pub fn check_alive(&mut self) -> Result<()> {
         let Some(status) = self.child.try_wait()? else {
             return Ok(());
         };
         bail!(
-            "{} has ended ({status}); the end of {}:\n{}",
+            "{} has exited ({status}); tail of {}:\n{}",
             self.name,
             self.log.display(),
             tail(&fs::read_to_string(&self.log).unwrap_or_default(), 20)
@@ -64,13 +64,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Both fail only if the process has ended already, which is intended.
+        // Both fail only if the process has already exited, which is the goal anyway.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Runs a command to its end and shows its output. An error names the command.
+/// Runs a command to completion and shows its output. An error names the command.
 pub fn run(command: &mut Command) -> Result<()> {
     eprintln!("+ {}", line(command));
     let status = command.status().with_context(|| format!("cannot start: {}", line(command)))?;
@@ -80,7 +80,7 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs a command to its end and returns its stdout.
+/// Runs a command to completion and returns its stdout.
 pub fn output(command: &mut Command) -> Result<Vec<u8>> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot start: {}", line(command)))?;
     if !output.status.success() {

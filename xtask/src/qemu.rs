@@ -22,7 +22,7 @@ use crate::{debian, switch, wait};
 /// The timeout for a new QEMU to open its monitor.
 const MONITOR_WITHIN: Duration = Duration::from_secs(30);
 
-/// The execution of the guest's instructions.
+/// How the guest's instructions are executed.
 #[derive(Clone, Copy, Debug)]
 pub enum Accelerator {
     Kvm,
@@ -222,7 +222,7 @@ impl Vm {
         let connection = qmp.as_mut().context("connected above")?;
         let answer = connection.execute(command, arguments);
         if answer.is_err() {
-            // Drops the connection, because the rest of a broken exchange could be taken for the next reply.
+            // Drops the connection, because the rest of a broken exchange could be mistaken for the next reply.
             *qmp = None;
         }
         answer.with_context(|| format!("monitor of {}", self.name))
@@ -238,8 +238,8 @@ impl Vm {
         self.qmp("cont", Value::Null).map(drop)
     }
 
-    /// Stops the QEMU process, as a host that hangs would: I/O that QEMU has not sent yet stays queued until
-    /// [`Vm::thaw`]. Unlike with [`Vm::pause`], the monitor does not respond meanwhile.
+    /// Stops the QEMU process, as a hung host would: I/O that QEMU has not sent yet stays queued until [`Vm::thaw`].
+    /// Unlike with [`Vm::pause`], the monitor does not respond meanwhile.
     pub fn freeze(&self) -> Result<()> {
         self.signal("STOP")
     }
@@ -280,11 +280,11 @@ impl Vm {
                 *cursor += end as u64;
                 return Ok(Some(console::text(&said[..end])));
             }
-            // Checked after reading, because the last output of a VM that has ended still counts.
+            // Checked after reading, because the last output of a VM that has exited still counts.
             self.check_on()?;
             Ok(None)
         });
-        found.with_context(|| format!("the console of {} ends:\n{}", self.name, self.console.tail(15)))
+        found.with_context(|| format!("last console output of {}:\n{}", self.name, self.console.tail(15)))
     }
 
     /// Types a line on the console and returns the output up to `end`.
@@ -304,5 +304,5 @@ impl Vm {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no holder of the lock panics")
+    mutex.lock().expect("the lock is not poisoned")
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// The timeout of a reply. QEMU replies at once unless it waits for I/O to a target that does not respond.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
-/// A connection after the negotiation of capabilities.
+/// A connection after capability negotiation.
 pub struct Qmp {
     stream: BufReader<UnixStream>,
 }

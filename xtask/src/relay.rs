@@ -118,10 +118,10 @@ impl Drop for Relay {
         state.close();
         drop(state);
         self.shared.changed.notify_all();
-        // Wakes the acceptor, which then ends.
+        // Wakes the acceptor, which then exits.
         let _ = TcpStream::connect(self.address);
         if let Some(acceptor) = self.acceptor.take() {
-            // A panic of the thread has been printed on stderr already.
+            // If the thread panicked, the message is already on stderr.
             let _ = acceptor.join();
         }
     }
@@ -138,7 +138,7 @@ impl State {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of the lock panics")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     fn accept(self: &Arc<Self>, listener: &TcpListener) {
@@ -168,7 +168,7 @@ impl Shared {
         for (forward, (from, to)) in [(true, there), (false, back)] {
             let shared = Arc::clone(self);
             std::thread::spawn(move || {
-                // A closed end closes both directions; the error is irrelevant.
+                // Closing either end shuts down both directions; the error is irrelevant.
                 let _ = if forward { shared.carry_commands(&from, &to) } else { shared.carry_answers(&from, &to) };
                 let _ = from.shutdown(Shutdown::Both);
                 let _ = to.shutdown(Shutdown::Both);
@@ -218,8 +218,8 @@ impl Shared {
             };
             state = match wait {
                 Some(Duration::ZERO) => return Ok(state.path),
-                Some(left) => self.changed.wait_timeout(state, left).expect("no holder of the lock panics").0,
-                None => self.changed.wait(state).expect("no holder of the lock panics"),
+                Some(left) => self.changed.wait_timeout(state, left).expect("the lock is not poisoned").0,
+                None => self.changed.wait(state).expect("the lock is not poisoned"),
             };
         }
     }

@@ -32,7 +32,7 @@ pub fn run(target: Kind, board: String, kvm: bool) -> Result<()> {
         step("a paused node is silent, a resumed one continues", || pause(lab))?;
         step("an unplugged cable is detected", || link(lab))?;
         step("the guest tool executes commands, and its records are complete", || guest(lab))?;
-        step("reset, power loss and watchdog lead to a new boot", || restarts(lab))
+        step("reset, power loss and watchdog each cause a reboot", || restarts(lab))
     })?;
     println!("{target}: all steps succeeded in {:.1?}; files in {}", started.elapsed(), lab.files().display());
     Ok(())
@@ -101,7 +101,7 @@ fn late_writes(lab: &Lab, target: Kind) -> Result<()> {
     ask(node, &format!("sg_persist -n -o --register-ignore --param-sark={KEY_2} $data"))?;
     let once = "dd of=$data bs=4096 seek=2 count=1 conv=sync,notrunc oflag=direct 2>/tmp/writer";
     ask(node, &format!("{{ i=0; while echo \"count $i\" | {once}; do i=$((i+1)); done; echo writer ended; }} & true"))?;
-    wait::until("a write of the writer", ANSWER_WITHIN, || {
+    wait::until("the writer to write", ANSWER_WITHIN, || {
         let stamp = stamp(lab, 2)?;
         Ok((stamp.starts_with("count ") && stamp != "count 0").then_some(()))
     })?;
@@ -111,7 +111,7 @@ fn late_writes(lab: &Lab, target: Kind) -> Result<()> {
     node.thaw()?;
     node.wait_console("writer ended", ANSWER_WITHIN)?;
     let why = ask(node, "cat /tmp/writer")?;
-    ensure!(why.contains("Invalid exchange"), "the writer ended for another reason: {why}");
+    ensure!(why.contains("Invalid exchange"), "the writer exited for another reason: {why}");
     let end = stamp(lab, 2)?;
     ensure!(end == fenced, "the disk contained `{fenced}` at the fence, and now contains `{end}`");
     println!("    the last write on the disk is still `{fenced}`, as at the fence");
@@ -147,7 +147,7 @@ fn pause(lab: &Lab) -> Result<()> {
 fn link(lab: &Lab) -> Result<()> {
     let node = lab.node(2)?;
     let carrier = |wanted: &str| {
-        wait::until("the change of the cable in the guest", ANSWER_WITHIN, || {
+        wait::until("the guest to see the link state change", ANSWER_WITHIN, || {
             Ok((ask(node, "cat /sys/class/net/eth0/carrier")? == wanted).then_some(()))
         })
     };
@@ -215,10 +215,10 @@ fn restarts(lab: &Lab) -> Result<()> {
     node.reset()?;
     up_again("reset")?;
     let ready = start_guest(node)?;
-    ensure!(!ready.contains(&id), "the guest tool reports the old boot id {ready} after a new boot");
+    ensure!(!ready.contains(&id), "the guest tool reports the old boot id {ready} after a reboot");
     // Feeds the watchdog once with a timeout of two seconds, and not again for a minute.
     ask(node, "watchdog -T 2 -t 60 /dev/watchdog")?;
-    up_again("the last feeding of the watchdog")?;
+    up_again("the last watchdog keepalive")?;
     node.kill();
     ensure!(node.command("true", ANSWER_WITHIN).is_err(), "a killed node responds");
     node.boot()?;

@@ -1,4 +1,4 @@
-//! Runs the deterministic simulator as a process of its own.
+//! Runs the deterministic simulator as its own process.
 
 use anyhow::Result;
 use argh::{CommandInfo, EarlyExit, FromArgs, SubCommand};

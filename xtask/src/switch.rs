@@ -97,7 +97,7 @@ impl Drop for Switch {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for port in self.ports.drain(..) {
-            // A panic of the port's thread has been printed on stderr already.
+            // If the port's thread panicked, the message is already on stderr.
             let _ = port.join();
         }
     }
@@ -105,11 +105,11 @@ impl Drop for Switch {
 
 impl Shared {
     fn cut(&self) -> std::sync::MutexGuard<'_, HashSet<(u8, u8)>> {
-        self.cut.lock().expect("no holder of the lock panics")
+        self.cut.lock().expect("the lock is not poisoned")
     }
 
     fn unanswered(&self) -> std::sync::MutexGuard<'_, HashSet<u8>> {
-        self.unanswered.lock().expect("no holder of the lock panics")
+        self.unanswered.lock().expect("the lock is not poisoned")
     }
 
     fn serve(&self, from: u8, port: &UnixDatagram, out: &UnixDatagram) {

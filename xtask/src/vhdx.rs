@@ -1,5 +1,5 @@
-//! Makes the VHDX files of qemu-img reproducible. qemu-img draws three random identifiers and the number of its first
-//! write, and leaves old contents in the log. Here the identifiers are derived from the contents, the numbers are set
+//! Makes the VHDX files of qemu-img reproducible. qemu-img randomises three identifiers and the initial sequence
+//! number, and leaves old contents in the log. Here the identifiers are derived from the contents, the numbers are set
 //! to 1 and 2, and the log is cleared.
 //!
 //! The format is described in Microsoft's "[MS-VHDX]: Virtual Hard Disk v2 File Format".

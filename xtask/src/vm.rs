@@ -165,7 +165,7 @@ impl Up {
             true => None,
             false => {
                 let (config, given_up) = Config::for_lab(&self.config)?.first_nodes(self.nodes).suited_to(self.target);
-                given_up.iter().for_each(|what| eprintln!("set for this target: {what}"));
+                given_up.iter().for_each(|what| eprintln!("adjusted for this target: {what}"));
                 Some(config)
             }
         };

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 /// The polling interval, well below any duration that the lab measures.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Polls until `look` returns a result. An error of `look` ends the wait at once.
+/// Polls until `look` returns a result. An error from `look` ends the wait at once.
 pub fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let started = Instant::now();
     loop {

@@ -15,7 +15,7 @@ const HOLDER: u8 = 5;
 const LONELY: u8 = 3;
 /// The order in which nodes die in step 7. The coordinator is first, because its loss takes longest.
 const DEATHS: [u8; 4] = [1, 5, 2, 4];
-/// One side of the split in step 8; the other nodes are the other side.
+/// One side of the split in step 8; the other nodes form the other side.
 const SIDE: [u8; 2] = [1, 2];
 
 /// Runs all steps until one fails.
@@ -109,7 +109,7 @@ fn resume(cluster: &mut Cluster, tell: &mut Tell, evidence: &[Evidence]) -> Resu
     let log_before = cluster.agent(HOLDER).log_text().len();
     cluster.agent(HOLDER).resume_payload()?;
     tell.done("resumed the workload first, so that its agent cannot stop it in time");
-    cluster.wait_for("a refused write of the evicted workload", |cluster| {
+    cluster.wait_for("a write by the evicted workload to be refused", |cluster| {
         let text = cluster.agent(HOLDER).log_text();
         Ok(text[log_before..].contains("reservation conflict (EBADE)").then_some(()))
     })?;
@@ -131,7 +131,7 @@ fn isolate(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     let started = Instant::now();
     cluster.isolate(LONELY);
     tell.done(format!(
-        "cut node {LONELY} from all others; it still reaches both disks, and its workload keeps writing"
+        "cut node {LONELY} off from all others; it still reaches both disks, and its workload keeps writing"
     ));
     let (took, view) = cluster.released(&survivors)?;
     let evidence = Evidence::take(cluster, LONELY, incarnation)?;
@@ -225,7 +225,7 @@ fn votes(cluster: &mut Cluster, id: u8, total: u32) -> Result<()> {
 fn works_on(cluster: &mut Cluster, id: u8) -> Result<()> {
     let incarnation = cluster.status(id)?.incarnation;
     let before = cluster.data[0].writes(id)?.counter(incarnation);
-    cluster.wait_for(&format!("writes of node {id}"), |cluster| {
+    cluster.wait_for(&format!("node {id} to write"), |cluster| {
         Ok((cluster.data[0].writes(id)?.counter(incarnation) > before).then_some(()))
     })
 }

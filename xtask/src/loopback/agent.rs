@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::status::Socket;
 use crate::{process, wait};
 
-/// The exit code of an agent that fenced itself. It stands for the reset of the machine.
+/// The exit code of an agent that fenced itself. It stands in for a machine reset.
 pub const SELF_FENCE: i32 = quorate::ui::Exit::SelfFence as i32;
 /// Signals are delivered at once, but a busy machine may take a moment to show the effect.
 const STOPPED_WITHIN: Duration = Duration::from_secs(5);
@@ -55,15 +55,15 @@ impl Agent {
         if self.child.is_some() { Ok(()) } else { self.start() }
     }
 
-    /// Fails if the agent ended by itself.
+    /// Fails if the agent exited on its own.
     pub fn check_on(&mut self) -> Result<()> {
         if let Some(status) = self.ended()? {
-            bail!("node {} ended by itself ({status})", self.id);
+            bail!("node {} exited unexpectedly ({status})", self.id);
         }
         Ok(())
     }
 
-    /// The exit status of an agent that ended by itself. The machine is off from then on.
+    /// The exit status of an agent that exited on its own. The machine is off from then on.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         if let Some(child) = &mut self.child {
             self.ended = child.try_wait()?;
@@ -76,7 +76,7 @@ impl Agent {
 
     /// Simulates a power loss.
     pub fn kill(&mut self) -> Result<()> {
-        let Some(mut child) = self.child.take() else { bail!("node {} is off already", self.id) };
+        let Some(mut child) = self.child.take() else { bail!("node {} is already off", self.id) };
         child.kill()?;
         child.wait()?;
         Ok(())
@@ -138,7 +138,7 @@ impl Agent {
 impl Drop for Agent {
     fn drop(&mut self) {
         if self.child.is_some() {
-            // Fails only if the process has ended, which is intended.
+            // Fails only if the process has already exited, which is the goal anyway.
             let _ = self.kill();
         }
     }

@@ -116,8 +116,8 @@ fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) ->
 
 fn leaves(cluster: &mut Cluster, binary: &Path, leaver: u8, rest: &[u8]) -> Result<()> {
     succeeds(&order(cluster, binary, leaver, &["leave", "--yes"])?)?;
-    let ended = crate::wait::until("end of the agent that left", PATIENCE, || cluster.agent(leaver).ended())?;
-    ensure!(ended.success(), "the agent that left ended with {ended}");
+    let ended = crate::wait::until("the agent to exit after leaving", PATIENCE, || cluster.agent(leaver).ended())?;
+    ensure!(ended.success(), "the agent that left exited with {ended}");
     let at_end = cluster.data[0].writes(leaver)?;
     cluster.released(rest)?;
     let registrations = cluster.data[0].registrations()?;
@@ -126,7 +126,7 @@ fn leaves(cluster: &mut Cluster, binary: &Path, leaver: u8, rest: &[u8]) -> Resu
         registrations.holder().is_some_and(|holder| rest.contains(&holder)),
         "no remaining node holds the reservation"
     );
-    ensure!(cluster.data[0].writes(leaver)? == at_end, "the node that left still writes");
+    ensure!(cluster.data[0].writes(leaver)? == at_end, "the node that left is still writing");
     Ok(())
 }
 
@@ -142,7 +142,7 @@ fn succeeds(output: &Output) -> Result<()> {
 }
 
 fn last_fence(cluster: &mut Cluster, on: u8) -> Result<Fence> {
-    cluster.wait_for("a completed fence", |cluster| {
+    cluster.wait_for("the fence to complete", |cluster| {
         let answer = cluster.agent(on).socket.ask::<Fences>("fences")?;
         Ok(answer.and_then(|mut answer| answer.fences.pop()).filter(|fence| fence.took_ms.is_some()))
     })

@@ -25,7 +25,7 @@ use crate::{process, wait};
 const CLUSTER_ID: u16 = 0x63d2;
 /// Keys in the sources are public and protect nothing.
 const KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
-/// The name of the quorum disk, in the folder of the disks and in that of each node's paths.
+/// The name of the quorum disk, in the directory of the disks and in that of each node's paths.
 const QDISK: &str = "qdisk.img";
 /// The name of the quorum disk if it is a partition of the first data disk.
 const QDISK_PARTITION: &str = "data1/disk-part1";
@@ -186,7 +186,7 @@ impl Cluster {
             Ok(self.status(id)?.memory.used)
         };
         let looks = (0..MEMORY_LOOKS).map(look).collect::<Result<Vec<_>>>()?;
-        looks.into_iter().min().context("no look at all")
+        looks.into_iter().min().context("no samples were taken")
     }
 
     /// The committed view of a node.
@@ -240,7 +240,7 @@ impl Cluster {
     }
 
     /// Waits until exactly these nodes report the same released view with open gates, and exactly their keys are on
-    /// every data disk (none if watchdogs fence). Returns the time it took, and the view.
+    /// every data disk (none with watchdog fencing). Returns the time it took, and the view.
     pub fn released(&mut self, members: &[u8]) -> Result<(Duration, View)> {
         let started = Instant::now();
         let what = format!("a released view of nodes {}", list(members));
@@ -270,7 +270,7 @@ impl Cluster {
             }
             ensure!(
                 self.reserves || registrations.is_empty(),
-                "there is a key on a data disk, although watchdogs fence"
+                "there is a key on a data disk, despite watchdog fencing"
             );
         }
         for &id in members {
@@ -282,11 +282,11 @@ impl Cluster {
         Ok(agreed)
     }
 
-    /// Waits until a node has fenced itself: its process ended with the exit code that stands for a reset.
+    /// Waits until a node has fenced itself: its process exited with the code that stands in for a reset.
     pub fn self_fenced(&mut self, id: u8) -> Result<Duration> {
         let started = Instant::now();
-        let status = self.wait_for(&format!("the reset of node {id}"), |cluster| cluster.agent(id).ended())?;
-        ensure!(status.code() == Some(SELF_FENCE), "node {id} ended with {status}, not with {SELF_FENCE}");
+        let status = self.wait_for(&format!("node {id} to reset"), |cluster| cluster.agent(id).ended())?;
+        ensure!(status.code() == Some(SELF_FENCE), "node {id} exited with {status}, expected {SELF_FENCE}");
         Ok(started.elapsed())
     }
 
@@ -296,11 +296,11 @@ impl Cluster {
         wait::until(what, patience, || look(self))
     }
 
-    /// The ends of all logs with their paths, for diagnosis.
+    /// The tails of all logs with their paths, for diagnosis.
     pub fn log_tails(&self) -> String {
         let mut text = String::new();
         for agent in &self.agents {
-            text += &format!("--- node {}: the end of {}\n{}\n", agent.id, agent.log.display(), agent.tail(TAIL_LINES));
+            text += &format!("--- node {}: tail of {}\n{}\n", agent.id, agent.log.display(), agent.tail(TAIL_LINES));
         }
         text
     }
@@ -312,7 +312,7 @@ pub fn list(ids: &[u8]) -> String {
     words.join(", ")
 }
 
-/// The folder of a data disk, and of the paths to it.
+/// The directory of a data disk, and of the paths to it.
 fn folder(disk: usize) -> String {
     format!("data{}", disk + 1)
 }
@@ -327,8 +327,8 @@ fn device(disk: usize) -> String {
     format!("{}/{}", folder(disk), disk::FILE)
 }
 
-/// A folder in memory, if this machine has one. On a real disk, other writes of this machine would delay the disks and
-/// logs of all nodes.
+/// A RAM-backed directory, if this machine has one. On a real disk, other writes on this machine would delay the disks
+/// and logs of all nodes.
 fn memory_folder() -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     if memory.is_dir() { memory } else { std::env::temp_dir() }

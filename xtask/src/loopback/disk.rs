@@ -11,7 +11,7 @@ use quorate::base::NodeId;
 use quorate::disk::stamp::{self, Stamp};
 use quorate::scsi::Target;
 
-/// The file of a data disk. It is in a folder of its own, beside the emulated target's state, so that one path leads to
+/// The file of a data disk. It is in its own directory, beside the emulated target's state, so that one path leads to
 /// both.
 pub const FILE: &str = "disk-part2";
 /// The sector size of the emulated disk.
@@ -60,7 +60,7 @@ impl Writes {
 }
 
 impl DataDisk {
-    /// Creates the folder and the file, with space for the writes of nodes 1 to `nodes`.
+    /// Creates the directory and the file, with space for the writes of nodes 1 to `nodes`.
     pub fn create(folder: &Path, nodes: u8) -> Result<DataDisk> {
         fs::create_dir(folder)?;
         let path = folder.join(FILE);

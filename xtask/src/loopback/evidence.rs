@@ -1,4 +1,4 @@
-//! The writes of an evicted incarnation at the release of its eviction. There must never be a later one.
+//! An evicted incarnation's writes as of the release of the view that evicted it. No write may follow.
 
 use anyhow::{Result, ensure};
 
@@ -24,7 +24,7 @@ impl Evidence {
         let (then, last) = (self.at_release.counter(self.incarnation), now.counter(self.incarnation));
         ensure!(
             now == self.at_release,
-            "node {} wrote after the release of its eviction: the last write was {then}, now it is {last}",
+            "node {} wrote after the view that evicted it was released: the last write was {then}, now it is {last}",
             self.node
         );
         ensure!(then > 0, "node {} never wrote, so the test proves nothing", self.node);

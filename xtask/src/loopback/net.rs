@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 /// Below the range from which Linux assigns ports automatically, so that no other process gets the port of an agent
 /// that is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
-/// The interval at which a relay checks whether it has to end.
+/// The interval at which a relay checks whether it should exit.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Longer than any frame, so that an oversized datagram stays oversized.
 const DATAGRAM_BYTES_MAX: usize = 4096;
@@ -92,7 +92,7 @@ impl Drop for Net {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // A panic of the relay has been printed already.
+            // If the relay panicked, the message has already been printed.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! The paths from one node to the disks: symbolic links in a folder of the node's own, which are the only names that
+//! The paths from one node to the disks: symbolic links in a directory of the node's own, which are the only names that
 //! its agent knows. Cutting a link makes that disk inaccessible for this node only.
 
 use std::os::unix::fs::symlink;

@@ -1,5 +1,5 @@
-//! A split of the network into parts that all reach the disks, and its required outcome: one part survives completely,
-//! all other nodes are evicted and reset, and no view with other members was released anywhere.
+//! A split of the network into parts that all reach the disks, and its required outcome: one part survives intact, all
+//! other nodes are evicted and reset, and no view with other members was released anywhere.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +54,7 @@ impl Split {
 
     /// Waits for the released view of one part.
     pub fn outcome(&self, cluster: &mut Cluster) -> Result<Outcome> {
-        let (index, view) = cluster.wait_for("a released view of one part", |cluster| {
+        let (index, view) = cluster.wait_for("one partition to release a view", |cluster| {
             for (index, part) in self.parts.iter().enumerate() {
                 if let Some(view) = cluster.is_released(part)? {
                     return Ok(Some((index, view)));
@@ -71,7 +71,7 @@ impl Split {
         Ok(Outcome { winners, losers, view, took, evidence })
     }
 
-    /// Fails if every part has lost a node, because then none can survive completely.
+    /// Fails if every part has lost a node, because then none can survive intact.
     fn one_part_is_whole(&self, cluster: &mut Cluster) -> Result<()> {
         let mut reset = Vec::new();
         for id in cluster.ids() {
@@ -80,7 +80,7 @@ impl Split {
             }
         }
         let whole = self.parts.iter().any(|part| part.iter().all(|id| !reset.contains(id)));
-        ensure!(whole, "NEEDLESS RESETS: nodes {} were reset, so no side can survive completely", list(&reset));
+        ensure!(whole, "NEEDLESS RESETS: nodes {} were reset, so no side can survive intact", list(&reset));
         Ok(())
     }
 
@@ -95,7 +95,7 @@ impl Split {
             let released = text.lines().filter_map(released_view);
             for (_, members) in released.filter(|(view, _)| *view != self.before.id) {
                 let stranger = members.iter().find(|name| winners.iter().all(|winner| winner != *name));
-                ensure!(stranger.is_none(), "TWO SIDES: node {id} saw a view of {members:?} released in the split");
+                ensure!(stranger.is_none(), "TWO SIDES: node {id} saw a view of {members:?} released during the split");
                 lines += 1;
             }
         }

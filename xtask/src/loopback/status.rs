@@ -100,7 +100,7 @@ impl Socket {
         Ok(self.ask::<NodesAnswer>("nodes")?.map(|answer| answer.nodes))
     }
 
-    /// Any report, as far as `T` contains its fields. `None` if the agent is not running.
+    /// Any report, limited to the fields of `T`. `None` if the agent is not running.
     pub fn ask<T: DeserializeOwned>(&self, noun: &str) -> Result<Option<T>> {
         let Some(text) = self.say(&format!("{noun} json"))? else { return Ok(None) };
         let Some((_, json)) = text.split_once('\n') else { bail!("the agent at {} replied {text:?}", self.0) };
@@ -112,7 +112,7 @@ impl Socket {
         let mut text = String::new();
         match self.exchange(request, &mut text) {
             Ok(()) => Ok(Some(text).filter(|text| !text.is_empty())),
-            // The agent has not opened its socket yet, or has ended. Its process is checked elsewhere.
+            // The agent has not opened its socket yet, or has exited. Its process is checked elsewhere.
             Err(error) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound) => Ok(None),
             Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => Ok(None),
             Err(error) => Err(error).with_context(|| format!("no reply from the agent at {}", self.0)),

@@ -30,7 +30,7 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.released(&ALL)?;
     let holder = cluster.data[0].registrations()?.holder().expect("a released view has a reservation");
     let incarnation = cluster.status(holder)?.incarnation;
-    cluster.wait_for("writes of the holder", |cluster| {
+    cluster.wait_for("the reservation holder to write", |cluster| {
         Ok((cluster.data[0].writes(holder)?.counter(incarnation) > 0).then_some(()))
     })?;
     let survivors: Vec<u8> = ALL.into_iter().filter(|id| *id != holder).collect();
@@ -40,7 +40,7 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     let at_release = cluster.data[0].writes(holder)?;
     let log_before = cluster.agent(holder).log_text().len();
     cluster.agent(holder).resume_payload()?;
-    cluster.wait_for("a refused write of the evicted workload", |cluster| {
+    cluster.wait_for("a write by the evicted workload to be refused", |cluster| {
         let refused = cluster.agent(holder).log_text()[log_before..].contains("reservation conflict (EBADE)");
         Ok(refused.then_some(()))
     })?;
@@ -58,7 +58,7 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// On the disk of every platform, the holder of the reservation is fenced, resets and rejoins. `cargo xtask demo
+/// On the disk of every platform, the reservation holder is fenced, resets and rejoins. `cargo xtask demo
 /// --personality` runs the complete demonstration.
 #[test]
 fn a_holder_is_fenced_on_every_platform() {

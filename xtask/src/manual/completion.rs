@@ -1,4 +1,4 @@
-//! Completions of bash, zsh and fish, from the tree of commands.
+//! Completions for bash, zsh and fish, generated from the command tree.
 
 use std::fmt::Write as _;
 
@@ -46,7 +46,7 @@ fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 2] {
     }
 }
 
-/// The options of a command: those of old tools stand in what they say of themselves.
+/// The options of a command. For the legacy tools they are taken from the help text.
 fn options(path: &str, command: &CommandInfoWithArgs) -> Vec<String> {
     if let Some(usage) = rhcs::usage(path) {
         let letter =
@@ -66,7 +66,7 @@ fn bash_value(value: Value) -> String {
     }
 }
 
-/// For bash, with or without bash-completion.
+/// The completion script for bash, with or without bash-completion.
 pub fn bash(commands: &Commands) -> String {
     let names = commands.top().map(|command| command.name).collect::<Vec<_>>().join(" ");
     let (mut options_of, mut arguments_of, mut values_of) = (String::new(), String::new(), String::new());
@@ -116,7 +116,7 @@ _quorate() {{
   fi
   case $words in
     @files)
-      # A folder gets its slash; a command with the name of one must not.
+      # Append a slash to directories, but not to a command named like one.
       compopt -o filenames 2>/dev/null
       mapfile -t COMPREPLY < <(compgen -f -- \"$current\") ;;
     @nodes) mapfile -t COMPREPLY < <(compgen -W \"$({NODES})\" -- \"$current\") ;;
@@ -128,7 +128,7 @@ complete -F _quorate quorate
     )
 }
 
-/// A text within a quoted description of zsh's: no colons, brackets and quotes of its own.
+/// Makes text safe inside a quoted zsh description, where colons, brackets and quotes are special.
 fn zsh_text(text: &str) -> String {
     text.replace('\'', "").replace('[', "(").replace(']', ")").replace(':', ",").replace('`', "")
 }
@@ -142,7 +142,7 @@ fn zsh_value(value: Value) -> String {
     }
 }
 
-/// For zsh.
+/// The completion script for zsh.
 pub fn zsh(commands: &Commands) -> String {
     let mut cases = String::new();
     for (path, command) in commands.leaves() {
@@ -217,7 +217,7 @@ _quorate \"$@\"
     )
 }
 
-/// For fish.
+/// The completion script for fish.
 pub fn fish(commands: &Commands) -> String {
     let quote = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"));
     let mut text = String::from("# fish completion for quorate\ncomplete -c quorate -f\n");
@@ -235,7 +235,7 @@ pub fn fish(commands: &Commands) -> String {
     }
     for (path, command) in commands.leaves() {
         let seen: Vec<String> = path.split(' ').map(|word| format!("__fish_seen_subcommand_from {word}")).collect();
-        // `status` alone is not the one of `qdisk status`.
+        // Distinguish the top-level `status` from `qdisk status`.
         let not: String = match path.contains(' ') {
             true => String::new(),
             false => groups.iter().map(|(name, _)| format!("; and not __fish_seen_subcommand_from {name}")).collect(),

@@ -1,10 +1,10 @@
-//! Our documents as parts of a manual page: the little of Markdown that they use.
+//! Converts our documents to manual page sections. Supports only the Markdown subset that they use.
 
 use anyhow::{Context, Result};
 
 use super::mdoc::Page;
 
-/// The text under this heading, up to the next one of its depth or above.
+/// The text under this heading, up to the next heading of the same or a higher level.
 pub fn section<'a>(document: &'a str, heading: &str) -> Result<&'a str> {
     let line = format!("\n{heading}\n");
     let start = document.find(&line).with_context(|| format!("there is no heading `{heading}`"))? + line.len();
@@ -23,13 +23,13 @@ pub fn section<'a>(document: &'a str, heading: &str) -> Result<&'a str> {
     Ok(&document[start..end])
 }
 
-/// Cells of a table's row.
+/// The cells of a table row.
 pub fn cells(row: &str) -> Vec<String> {
     let row = row.trim().trim_start_matches('|').trim_end_matches('|').replace("\\|", "\0");
     row.split('|').map(|cell| cell.trim().replace('\0', "|")).collect()
 }
 
-/// Writes it to the page.
+/// Renders Markdown into the page.
 pub fn write(page: &mut Page, text: &str) -> Result<()> {
     let mut lines = text.lines().peekable();
     while let Some(line) = lines.next() {

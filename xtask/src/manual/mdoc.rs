@@ -2,18 +2,18 @@
 
 use std::fmt::Write as _;
 
-/// Columns of a line of the source.
+/// The maximum width of a source line.
 const COLUMNS: usize = 76;
 
-/// A page that is being written.
+/// A page under construction.
 pub struct Page {
     text: String,
-    /// Nothing was said yet under the last heading, or in the last item.
+    /// The current section or list item is still empty.
     fresh: bool,
 }
 
 impl Page {
-    /// Its head.
+    /// Starts a page with its header.
     pub fn new(date: &str, (name, section): (&str, u8), purpose: &str) -> Page {
         let mut page = Page { text: String::new(), fresh: true };
         page.line(&format!(".Dd {date}\n.Dt {} {section}\n.Os", name.to_uppercase()));
@@ -26,19 +26,19 @@ impl Page {
         self.text
     }
 
-    /// Lines of mdoc, as they are.
+    /// Appends raw mdoc lines.
     pub fn line(&mut self, line: &str) {
         self.text.push_str(line);
         self.text.push('\n');
     }
 
-    /// A section.
+    /// Starts a section.
     pub fn section(&mut self, title: &str) {
         self.line(&format!(".Sh {}", argument(title)));
         self.fresh = true;
     }
 
-    /// A part of a section.
+    /// Starts a subsection.
     pub fn part(&mut self, title: &str) {
         self.line(&format!(".Ss {}", argument(title)));
         self.fresh = true;
@@ -65,7 +65,7 @@ impl Page {
         self.line(&line);
     }
 
-    /// Lines that stay as they are.
+    /// Appends a literal block.
     pub fn literal(&mut self, lines: &str) {
         self.line(".Bd -literal -offset indent");
         for line in lines.trim_matches('\n').lines() {
@@ -77,37 +77,38 @@ impl Page {
         self.fresh = false;
     }
 
-    /// A list of things and what they are.
+    /// Starts a tagged list.
     pub fn list(&mut self) {
         self.line(".Bl -tag -width Ds");
         self.fresh = false;
     }
 
-    /// One of them.
+    /// Starts a list item.
     pub fn item(&mut self, markdown: &str) {
         let words: Vec<String> = inline(markdown).split_whitespace().map(quoted).collect();
         self.raw_item(&words.join(" "));
     }
 
-    /// One whose name has macros.
+    /// Starts a list item whose tag contains macros.
     pub fn raw_item(&mut self, name: &str) {
         self.line(&format!(".It {name}"));
         self.fresh = true;
     }
 
-    /// No more of them.
+    /// Ends the list.
     pub fn end_list(&mut self) {
         self.line(".El");
         self.fresh = false;
     }
 }
 
-/// Does the line end with a sentence? Then the next one begins a line of its own, so that its gap is the reader's business.
+/// Whether the line ends a sentence. The next sentence then starts on a new line, which leaves the spacing to the
+/// formatter.
 fn ends_sentence(line: &str) -> bool {
     line.trim_end_matches(['"', ')']).trim_end_matches("\\fP").ends_with(['.', '!', '?'])
 }
 
-/// Signs that roff would take for its own.
+/// Escapes characters that are special to roff.
 fn escape(text: &str) -> String {
     text.replace('\\', "\\e").replace('-', "\\-").replace("e.g. ", "e.g.\\& ")
 }
@@ -136,7 +137,7 @@ fn inline(markdown: &str) -> String {
     text
 }
 
-/// A word that must not be taken for a macro.
+/// A word that must not be mistaken for a macro.
 fn quoted(word: &str) -> String {
     let word = word.replace('"', "\\(dq");
     let macro_like = (2..=3).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_alphabetic());
@@ -147,6 +148,6 @@ fn quoted(word: &str) -> String {
 /// Several words after a macro.
 pub fn argument(text: &str) -> String {
     let line = escape(text).split(' ').map(quoted).collect::<Vec<_>>().join(" ");
-    // mdoc would move closing punctuation at the end behind the text that the macro adds.
+    // mdoc would move closing punctuation at the end past the text that the macro adds.
     if line.ends_with([']', ')', '.', ',', ';', ':', '?', '!']) { line + "\\&" } else { line }
 }

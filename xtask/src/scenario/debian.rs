@@ -26,17 +26,17 @@ const CONFIG: &str = "three-node-no-qdisk";
 const SUSPECT: u8 = 12;
 /// Sufficient for three journals.
 const DATA_BYTES: u64 = 256 << 20;
-/// A message of an agent that knows its identity.
+/// Logged by an agent that knows its identity.
 const AWAKE: &str = "quorate: this is node ";
-/// A message of the agent when the system leaves the initramfs.
+/// Logged by the agent when the system leaves the initramfs.
 const MOVED: &str = "switched to the real root";
 /// A repeated message of the gate's systemd unit.
 const WAITS: &str = "quorate wait: not released yet";
-/// A message of an agent that has left with the others' consent.
+/// Logged by an agent that has left with the others' consent.
 const LEFT: &str = "this node left the cluster";
 /// The timeout for a recovery of the file system under emulation.
 const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
-/// The number of repetitions of the waiting message that prove that a lone node keeps waiting.
+/// How many times the waiting message must repeat to prove that a lone node keeps waiting.
 const TOLD: usize = 3;
 
 /// Installs Debian, boots it, and injects faults.
@@ -47,11 +47,11 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let cluster = config.cluster()?;
     let table = format!("{}:storage", cluster.name);
     let files = RunDir::create()?;
-    let name = format!("a Debian with {} is installed with the package", tool.name());
+    let name = format!("install Debian with {} and the package", tool.name());
     let system = story.step(&name, |story| {
         let system = distro::install(tool, &config, &table, &Board::for_qemu(BOARD)?, &files)?;
         let (with, without) = system.initrd_bytes;
-        story.saw(format_args!("the initramfs has {with} bytes, {without} without the agent"));
+        story.saw(format_args!("the initramfs is {with} bytes, {without} without the agent"));
         story.figure(format_args!("{} additional bytes", with.saturating_sub(without)));
         Ok(system)
     })?;
@@ -73,7 +73,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 }
 
 fn tell(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
-    story.step("one of three nodes boots: its mount waits, but not its boot", |story| alone(story, watch))?;
+    story.step("one of three nodes boots: its mount waits, but the boot completes", |story| alone(story, watch))?;
     story.step("the second node boots: the gates open, and the file systems are mounted", |story| {
         joins(story, watch, 2, &[1, 2])?;
         serves(story, watch, 1, &Marks::new(), 1)
@@ -82,7 +82,7 @@ fn tell(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let incarnation =
         story.step("it is paused: it is fenced, and the others continue", |story| pause(story, watch, 3))?;
     story.step("it is resumed: it resets, and its service runs again", |story| resume(story, watch, 3, incarnation))?;
-    story.step("a regular reboot: the node unmounts and leaves", |story| reboot(story, watch, 2))
+    story.step("a clean reboot: the node unmounts and leaves", |story| reboot(story, watch, 2))
 }
 
 fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
@@ -119,7 +119,7 @@ fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     let opened: BTreeSet<&str> = said.lines().filter_map(|line| line.split_once(" -> ").map(|(_, to)| to)).collect();
     let opened: Vec<&str> = opened.into_iter().filter(|to| to.starts_with('/')).collect();
     story.saw(format_args!("one agent, process {}; open files: {}", found[0], opened.join(" ")));
-    // Files of devices and of the kernel are the same under every root.
+    // Device nodes and kernel pseudo-files are the same under every root.
     let of_a_root = |to: &&&str| **to != "/" && !to.starts_with("/dev/") && !to.starts_with("/proc/");
     let other: Vec<&&str> = opened.iter().filter(of_a_root).collect();
     ensure!(other.is_empty(), "the agent still uses {other:?}");
@@ -151,7 +151,7 @@ fn serves(story: &Story, watch: &Watch<'_>, id: u8, marks: &Marks, times: usize)
     story.saw(format_args!("node {id}: {}", mount.split_whitespace().collect::<Vec<_>>().join(" ")));
     // Read on another node, if there is one.
     let served = format!("wc -l < {SERVED}node{id}");
-    wait::until(&format!("{times} runs of the service of node {id}"), RECOVERED_WITHIN, || {
+    wait::until(&format!("{times} runs of the service on node {id}"), RECOVERED_WITHIN, || {
         let said = watch.lab.node(1)?.command(&served, RECOVERED_WITHIN)?;
         Ok(said.lines().any(|line| line.trim() == times.to_string()).then_some(()))
     })?;
@@ -192,7 +192,7 @@ fn resume(story: &mut Story, watch: &Watch<'_>, id: u8, incarnation: u32) -> Res
 }
 
 fn returns(story: &Story, watch: &Watch<'_>, id: u8, incarnation: u32, marks: &Marks) -> Result<()> {
-    wait::until(&format!("the system of node {id}"), watch.lab.boot_within(), || {
+    wait::until(&format!("node {id} to finish booting"), watch.lab.boot_within(), || {
         Ok(watch.said(id, marks)?.contains(crate::toolbox::READY).then_some(()))
     })?;
     let members = watch.together(&watch.ids())?;

@@ -82,7 +82,7 @@ fn unformatted(run: &Run, story: &Story, config: &Config) -> Result<()> {
         story.did(lab.format_qdisk(config)?);
         let members = watch.together(&[1, 2])?;
         watch.keys_of(&members)?;
-        story.saw(format_args!("they continued by themselves: {members:?}, {} votes", watch.votes(2)));
+        story.saw(format_args!("they continued without intervention: {members:?}, {} votes", watch.votes(2)));
         Ok(())
     })
 }
@@ -112,9 +112,9 @@ pub fn istgt(run: &Run, story: &mut Story) -> Result<()> {
         }
         if left.contains(&key(2)) || !left.contains(&key(3)) {
             bail!(
-                "after PREEMPT AND ABORT this target still lists the key that was preempted and has lost another: writes are \
-                 refused to the right node, but READ KEYS proves no fence, and the node whose key is lost resets. With three \
-                 or more nodes no cluster can be built on it; use --target lio, or tgt"
+                "after PREEMPT AND ABORT this target still lists the key that was preempted and has lost another: \
+                 the correct node's writes are refused, but READ KEYS cannot prove the fence, and the node whose key \
+                 is lost resets. With three or more nodes no cluster can be built on it; use --target lio, or tgt"
             );
         }
         Ok(())

@@ -8,8 +8,7 @@ use super::steps::RELEASED_WITHIN;
 use super::story::Story;
 use super::watch::Watch;
 
-/// Switches off one node after the other, including the coordinator and the holder of the reservation, until one is
-/// left.
+/// Switches off one node after the other, including the coordinator and the reservation holder, until one is left.
 pub fn fall(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let mut left = watch.ids();
     let mut took = Vec::new();

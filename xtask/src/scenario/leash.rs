@@ -22,7 +22,7 @@ const SOFTDOG_FIRES: &str = "softdog: Initiating system reboot";
 pub fn run(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog) -> Result<()> {
     story.step("the nodes boot and form a cluster", |story| form(story, watch))?;
     story.step("one node is cut off from everything but its data disk", |story| cut_off(story, watch, watchdog, 3))?;
-    story.step("one node leaves, and is reset nevertheless", |story| leaves(story, watch, 2))
+    story.step("one node leaves and is still reset", |story| leaves(story, watch, 2))
 }
 
 /// The others rely on the watchdog of the node that leaves, so it must fire.
@@ -68,7 +68,10 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog, node: u8) 
     story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
     story.figure(format_args!("released after {} ms", took.as_millis()));
     let lease = watch.cluster.fencing.watchdog.context("the configuration fences by watchdog")?;
-    ensure!(took > Duration::from_millis(lease.timeout_ms()), "released before the watchdog can have fired: {took:?}");
+    ensure!(
+        took > Duration::from_millis(lease.timeout_ms()),
+        "released before the watchdog could have fired: {took:?}"
+    );
     // QEMU's reset waits for commands in flight. If the watchdog had not fired, the agent would now read its eviction
     // on the qdisk.
     watch.lab.set_path(&[node], Which::Qdisk, Path::Good)?;
@@ -76,7 +79,7 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog, node: u8) 
     let said = watch.said(node, &marks)?;
     ensure!(
         !said.contains(super::steps::RESETS),
-        "the node fenced itself without access to the news of its eviction: {said}"
+        "the node fenced itself although it could not have learned of its eviction: {said}"
     );
     let fired = said.lines().find(|line| line.contains(SOFTDOG_FIRES));
     ensure!(fired.is_some() == watchdog.is_softdog(), "not reset by {}: {said}", watchdog.module);

@@ -211,7 +211,7 @@ impl Run {
     /// No target is refused here, because no reservations are used.
     fn leashed(&self, story: &mut Story) -> Result<()> {
         let watchdog = Board::load(&self.board)?.watchdog;
-        let watchdog = watchdog.with_context(|| format!("the board `{}` has no watchdog to fence by", self.board))?;
+        let watchdog = watchdog.with_context(|| format!("the board `{}` has no watchdog to fence with", self.board))?;
         let config = Config::for_lab("watchdog")?;
         let cluster = config.cluster()?;
         let mut lab = Lab::start(&self.options(cluster.nodes.len() as u8, Some(config)))?;

@@ -1,5 +1,5 @@
-//! Ordinary accidents that must not reset any node: a restarting switch, with or without the disks behind it, and a
-//! copy of a node's machine.
+//! Routine incidents that must not reset any node: a restarting switch, with or without the disks behind it, and a copy
+//! of a node's machine.
 
 use std::time::{Duration, Instant};
 
@@ -92,9 +92,9 @@ fn silence(story: &mut Story, watch: &Watch<'_>, ids: &[u8], before: &Members, d
     let members = watch.together(ids)?;
     let took = healed.elapsed();
     ensure!(members == *before, "a node was reset: {members:?}, before {before:?}");
-    ensure!(took < RELEASED_WITHIN, "one released view only after {took:?}");
+    ensure!(took < RELEASED_WITHIN, "took {took:?} to converge on one released view");
     watch.writing(&members)?;
-    story.figure(format_args!("0 resets; one released view {} ms after it", took.as_millis()));
+    story.figure(format_args!("0 resets; one released view {} ms later", took.as_millis()));
     Ok(())
 }
 

@@ -16,9 +16,9 @@ use crate::lab::{BOOT_WITHIN, Which};
 use crate::relay::Path;
 use crate::wait;
 
-/// The message of an agent whose slot write the reservation refuses.
+/// Logged by an agent when the reservation blocks its slot write.
 const REFUSED: &str = "the LUN's reservation refuses this node";
-/// The message of an agent that has written its slot.
+/// Logged by an agent that has written its slot.
 const USED: &str = "Using the quorum disk.";
 /// The status of a node while its LUN hangs.
 const HUNG: [(&str, &str); 2] = [
@@ -31,11 +31,9 @@ const BEGUN_WITHIN: Duration = Duration::from_secs(120);
 /// Runs the nodes of configs/same-lun.toml.
 pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.step("the nodes boot and form a cluster", |story| steps::form(story, watch))?;
-    story.step("one key for each node, one reservation over both", |story| reserved(story, watch))?;
+    story.step("one key for each node, one reservation covering both partitions", |story| reserved(story, watch))?;
     let paused = story.step("the holder of the reservation is paused", |story| steps::pause(story, watch))?;
-    story.step("it is resumed: no slot write of its old incarnation, and a new slot", |story| {
-        resume(story, watch, paused)
-    })?;
+    story.step("it is resumed: only its new incarnation writes the slot", |story| resume(story, watch, paused))?;
     story.step("a node loses its network, boots, and waits", |story| cut_off(story, watch))?;
     story.step("the LUN hangs for one node", |story| hangs(story, watch))?;
     story.step("the connection of one node to the LUN is closed", |story| closed(story, watch))?;
@@ -57,7 +55,7 @@ fn reserved(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         let said = watch.lab.observe(&format!("{write}; true"))?;
         // Linux reports a reservation conflict as EBADE, unlike any other failed write.
         let refused = said.lines().find(|line| line.contains("Invalid exchange"));
-        let refused = refused.with_context(|| format!("nothing refused a write to partition {partition}:\n{said}"))?;
+        let refused = refused.with_context(|| format!("a write to partition {partition} was not refused:\n{said}"))?;
         story.saw(format_args!("another initiator, without a key: {refused}"));
     }
     Ok(())
@@ -70,7 +68,7 @@ fn slot(watch: &Watch<'_>, node: u8) -> Result<(Incarnation, u64)> {
     watch.lab.qdisk_file().read_at(&mut records, 0)?;
     let mut image = Image::EMPTY;
     decode_image(&mut image, &records, Unit::SMALLEST, &expect);
-    let index = NodeId::new(node).context("nodes of a lab have ids that fit")?.index();
+    let index = NodeId::new(node).context("lab node ids are in range")?.index();
     let slot = image.slots[index].valid().with_context(|| format!("node {node} has no slot on the disk"))?;
     Ok((slot.incarnation, slot.sequence))
 }
@@ -140,7 +138,7 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let members = watch.together(&left)?;
     watch.keys_of(&members)?;
     ensure!(!booted(watch, node, &marks)?.contains(RESETS), "node {node} registered, was preempted and reset again");
-    story.saw(format_args!("it waits, and does not register beside {left:?}"));
+    story.saw(format_args!("it waits, and does not register alongside {left:?}"));
     watch.lab.node(node)?.set_link(true)?;
     story.did("plugged it in again");
     steps::comes_back(story, watch, node, before[&node], &last[0], &marks)?;
@@ -161,11 +159,11 @@ fn closed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let sessions = watch.lab.sessions(node, Which::Data)?;
     let fault = || {
         watch.lab.set_path(&[node], Which::Data, Path::Cut)?;
-        Ok(format!("closed node {node}'s connection to the LUN, and every one that it opens"))
+        Ok(format!("closed node {node}'s connection to the LUN, and every new one it opens"))
     };
     without_disks(story, watch, node, &HUNG, fault, || {
         watch.lab.set_path(&[node], Which::Data, Path::Good)?;
-        wait::until("a new login of QEMU's initiator", BOOT_WITHIN, || {
+        wait::until("QEMU's initiator to log in again", BOOT_WITHIN, || {
             Ok((watch.lab.sessions(node, Which::Data)? > sessions).then_some(()))
         })
     })
@@ -184,8 +182,8 @@ fn detached(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     without_disks(story, watch, node, &words, fault, || watch.lab.plug_disk(node, Which::Data))
 }
 
-/// One node loses both disks for a while, and no node is reset for that. If its initiator had to log in again, the node
-/// has a new I_T nexus, cannot write to either disk, and resets.
+/// One node loses both disks for a while, and no node is reset because of it. If its initiator had to log in again, the
+/// node has a new I_T nexus, cannot write to either disk, and resets.
 fn without_disks(
     story: &mut Story,
     watch: &Watch<'_>,

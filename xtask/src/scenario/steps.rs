@@ -86,7 +86,7 @@ fn memory(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (resident, high_water) = watch.memory(&watch.ids())?;
     story.saw(format_args!("the largest agent: {resident} KiB resident, at most {high_water} KiB of the arena used"));
     story.figure(format_args!("{resident} KiB resident"));
-    ensure!(resident <= RESIDENT_KIB_MAX, "{resident} KiB are more than {RESIDENT_KIB_MAX}");
+    ensure!(resident <= RESIDENT_KIB_MAX, "{resident} KiB exceeds the limit of {RESIDENT_KIB_MAX}");
     Ok(())
 }
 
@@ -138,7 +138,7 @@ pub fn evicted(
     ensure!(now == members, "a survivor was reset: {members:?} before, {now:?} now");
     let names: Vec<_> = gone.iter().map(|id| id.to_string()).collect();
     story.saw(format_args!(
-        "{} keys, none of node {}; node {holder} holds the reservation; Total votes: {}",
+        "{} keys, none belonging to node {}; node {holder} holds the reservation; Total votes: {}",
         members.len(),
         names.join(" or "),
         watch.votes(left.len())
@@ -199,7 +199,8 @@ fn resume(story: &mut Story, watch: &Watch<'_>, paused: Paused) -> Result<()> {
     comes_back(story, watch, node, incarnation, &last_write, &marks)
 }
 
-/// Stops QEMU itself, including I/O that the guest has issued and QEMU has not sent yet. This is harder than a pause.
+/// Stops QEMU itself, including I/O that the guest has issued and QEMU has not sent yet. This is a harsher test than a
+/// pause.
 fn freeze_and_thaw(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let before = watch.together(&watch.ids())?;
     let node = watch.holder()?;

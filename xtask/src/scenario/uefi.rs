@@ -1,4 +1,4 @@
-//! Three nodes that their firmware boots from one common image, as on machines where no harness provides a kernel.
+//! Three nodes booted by their firmware from a shared image, as on machines where no harness provides a kernel.
 
 use anyhow::{Result, ensure};
 
@@ -9,7 +9,7 @@ use crate::console;
 
 /// The firmware's message when it starts a program.
 const STARTS: &str = "BdsDxe: starting";
-/// A message of an agent that knows its identity.
+/// Logged by an agent that knows its identity.
 const AWAKE: &str = "quorate: this is node ";
 
 /// Boot, formation, keys, pause and rejoin.
@@ -28,7 +28,7 @@ fn boot(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         let line = |words: &str| said.lines().find_map(|line| line.find(words).map(|at| &line[at..]));
         ensure!(line(STARTS).is_some(), "node {id} was not started by its firmware");
         let who = line(AWAKE).unwrap_or_default();
-        ensure!(who.starts_with(&format!("{AWAKE}{id} ")), "node {id} has a wrong identity: {who}");
+        ensure!(who.starts_with(&format!("{AWAKE}{id} ")), "node {id} has the wrong identity: {who}");
         for words in [STARTS, "EFI stub: Loaded initrd", BOOTS, AWAKE] {
             line(words).iter().for_each(|line| story.saw(format_args!("node {id}: {line}")));
         }

@@ -313,7 +313,7 @@ impl<'a> Watch<'a> {
         for (&id, incarnation) in members {
             let count = || Ok::<_, anyhow::Error>(writes::highest(self.lab.data_file(), id)?.get(incarnation).copied());
             let before = count()?;
-            wait::until(&format!("a write of the workload of node {id}"), ANSWER_WITHIN, || {
+            wait::until(&format!("the workload on node {id} to write"), ANSWER_WITHIN, || {
                 Ok((count()? > before).then_some(()))
             })?;
         }

@@ -13,7 +13,7 @@ const SECTOR: usize = 512;
 
 /// The highest counter of each incarnation in a node's region.
 pub fn highest(file: &DiskFile, node: u8) -> Result<BTreeMap<u32, u64>> {
-    let node = NodeId::new(node).expect("nodes of a lab have ids that fit");
+    let node = NodeId::new(node).expect("lab node ids are in range");
     let mut region = vec![0; REGION_BYTES as usize];
     file.read_at(&mut region, region_offset(node))?;
     let mut found = BTreeMap::new();
@@ -51,7 +51,7 @@ impl LastWrite {
         let now = highest(&self.file, self.node)?.get(&self.incarnation).copied().unwrap_or(0);
         ensure!(
             now <= self.counter,
-            "LATE WRITE: node {} incarnation {} had written {} when its eviction was released, and now {now} is on the disk",
+            "LATE WRITE: node {} incarnation {} had written {} when the view that evicted it was released, and now {now} is on the disk",
             self.node,
             self.incarnation,
             self.counter

@@ -55,8 +55,8 @@ pub fn idle(cluster: &mut Cluster, time: Duration) -> Result<Idle> {
     Ok(seen)
 }
 
-/// The times in milliseconds from a pause of the reservation's holder to the released view of the others without its
-/// key. Between the measurements the evicted node is resumed, resets, and boots.
+/// The times in milliseconds from a pause of the reservation holder to the released view of the others without its key.
+/// Between the measurements the evicted node is resumed, resets, and boots.
 pub fn releases(cluster: &mut Cluster, times: u32) -> Result<Vec<u128>> {
     let ids = cluster.ids();
     for &id in &ids {

@@ -19,7 +19,7 @@ pub const BINARY_BYTES_MAX: u64 = (21 << 20) / 10;
 pub const RESIDENT_KIB_MAX: u64 = 3584;
 /// The CPU load of an idle node, in percent of a core.
 const CPU_PERCENT_MAX: f64 = 0.5;
-/// The time from a pause of the reservation's holder to the released view without its key.
+/// The time from a pause of the reservation holder to the released view without its key.
 const RELEASE_MS_MAX: f64 = 1600.0;
 const MIB: f64 = 1024.0 * 1024.0;
 /// The timeout of each condition.
@@ -67,9 +67,9 @@ impl Size {
             seen.resident as f64 / MIB,
             RESIDENT_KIB_MAX as f64 / 1024.0,
         );
-        rows.at_most("  its growth while idle, bytes", seen.resident_growth as f64, 0.0);
-        rows.at_most("arena, most used of it, KiB", seen.high_water as f64 / 1024.0, seen.arena as f64 / 1024.0);
-        rows.at_most("  its growth while idle, bytes", seen.used_growth as f64, 0.0);
+        rows.at_most("  growth while idle, bytes", seen.resident_growth as f64, 0.0);
+        rows.at_most("arena, peak use, KiB", seen.high_water as f64 / 1024.0, seen.arena as f64 / 1024.0);
+        rows.at_most("  growth while idle, bytes", seen.used_growth as f64, 0.0);
         rows.at_most(&format!("idle CPU over {} s, worst node, %", idle.as_secs()), seen.cpu_percent, CPU_PERCENT_MAX);
         cluster.remove_files()
     }

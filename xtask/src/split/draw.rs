@@ -1,4 +1,4 @@
-//! Draws the next split from a seed: its kind, and the nodes of each part.
+//! Generates the next split from a seed: its kind, and the nodes of each part.
 
 use std::fmt;
 use std::str::FromStr;
@@ -73,7 +73,7 @@ impl Dice {
         Dice(seed)
     }
 
-    /// One of `0..n`. The bias of the remainder is negligible here.
+    /// One of `0..n`. Modulo bias is negligible here.
     pub fn below(&mut self, n: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -78,7 +78,7 @@ impl Split {
     }
 }
 
-/// Whether the losers boot while the network is still split: in every second round, and also in every second round of
+/// Whether the losers boot while the network is still split: in every other round, and also in every other round of
 /// each kind. The benchmark skips this to save time.
 fn boots_cut_off(number: u32) -> bool {
     (number + (number - 1) / Kind::ALL.len() as u32).is_multiple_of(2)

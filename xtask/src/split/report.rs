@@ -114,7 +114,7 @@ impl Report {
         }
         row("all", self.done.len(), &all);
         println!(
-            "{} of {} rounds succeeded: exactly one side survived, completely. The other nodes were evicted,",
+            "{} of {} rounds succeeded: exactly one side survived intact. The other nodes were evicted,",
             all.len(),
             self.rounds
         );

@@ -16,7 +16,7 @@ const SHUT: &str = "The gate is shut; waiting for";
 /// One vote for each node, and 4 for the quorum disk.
 const ALL_VOTES: u32 = 9;
 
-/// Plays a round on a cluster that is running or only prepared. With `early` the losers boot while they are still cut
+/// Runs a round on a cluster that is running or only prepared. With `early` the losers boot while they are still cut
 /// off.
 pub fn play(cluster: &mut Cluster, kind: Kind, early: bool, dice: &mut Dice, report: &mut Report) -> Result<()> {
     let before = together(cluster)?;
@@ -62,7 +62,7 @@ fn together(cluster: &mut Cluster) -> Result<u8> {
     }
     let (_, view) = cluster.released(&ALL)?;
     for id in ALL {
-        cluster.wait_for(&format!("all votes and a write of node {id}"), |cluster| {
+        cluster.wait_for(&format!("node {id} to count all votes and write"), |cluster| {
             let status = cluster.status(id)?;
             let written = cluster.data[0].writes(id)?.counter(status.incarnation) > 0;
             Ok((written && status.total_votes == ALL_VOTES).then_some(()))
@@ -77,7 +77,7 @@ fn boot_cut_off(cluster: &mut Cluster, ids: &[u8]) -> Result<()> {
     let marks: Vec<usize> = ids.iter().map(|&id| cluster.agent(id).log_text().len()).collect();
     ids.iter().try_for_each(|&id| cluster.agent(id).start())?;
     for (&id, mark) in ids.iter().zip(marks) {
-        cluster.wait_for(&format!("a report of node {id} that its gate stays closed"), |cluster| {
+        cluster.wait_for(&format!("node {id} to report that its gate stays closed"), |cluster| {
             let agent = cluster.agent(id);
             agent.check_on()?;
             Ok(agent.log_text()[mark..].contains(SHUT).then_some(()))

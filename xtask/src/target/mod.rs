@@ -166,7 +166,7 @@ impl Target {
         Ok(Self { portal: format!("127.0.0.1:{port}"), iqn: iqn(), luns, data, qdisk, server })
     }
 
-    /// Fails if the target has ended.
+    /// Fails if the target has exited.
     pub fn check_alive(&mut self) -> Result<()> {
         match &mut self.server {
             Server::Vm(vm) => vm.qmp("query-status", serde_json::Value::Null).map(drop),
@@ -191,7 +191,7 @@ fn free_port() -> Result<u16> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
-/// Whether the port accepts connections. Fails if `server` has ended.
+/// Whether the port accepts connections. Fails if `server` has exited.
 fn accepts(port: u16, server: &mut Process) -> Result<Option<()>> {
     server.check_alive()?;
     Ok(std::net::TcpStream::connect(("127.0.0.1", port)).ok().map(drop))

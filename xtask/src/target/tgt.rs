@@ -15,7 +15,7 @@ const READY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Starts the daemon, configures the target, and waits until it accepts connections.
 pub fn start(run: &RunDir, port: u16, luns: &[Lun]) -> Result<Process> {
-    // A separate control socket, because the default one has a lock file that remains after a killed daemon and blocks
+    // A separate control socket, because the default one has a lock file that a killed daemon leaves behind, blocking
     // the next one.
     let control = run.socket("tgtd");
     let mut command = Command::new("/usr/sbin/tgtd");

@@ -1,4 +1,4 @@
-//! Measures for how long the survivors cannot use their file system after a failure.
+//! Measures how long the survivors cannot use their file system after a failure.
 
 use anyhow::Result;
 

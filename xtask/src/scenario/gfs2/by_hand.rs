@@ -56,7 +56,7 @@ fn leaves(story: &mut Story, stage: &Stage<'_>, leaver: u8) -> Result<()> {
         let kernel = stage.kernel(*id, &lines)?;
         ensure!(
             !kernel.iter().any(|line| line.contains(&replays)),
-            "node {id} replays the journal of the node that left"
+            "node {id} replayed the journal of the node that left"
         );
     }
     watch.check_no_reset_except(&[], &console)?;

@@ -41,7 +41,7 @@ impl Fault {
         }
     }
 
-    /// Ends the fault.
+    /// Clears the fault.
     pub fn mend(self, stage: &Stage<'_>, id: u8, marks: &Marks) -> Result<()> {
         let node = stage.watch.lab.node(id)?;
         match self {
@@ -91,7 +91,7 @@ impl Fallen {
     }
 }
 
-/// Makes nodes fail while all are working. The others must evict them, replay their journals, and continue.
+/// Makes nodes fail while all are under load. The others must evict them, replay their journals, and continue.
 pub fn fall(story: &mut Story, stage: &Stage<'_>, struck: &[(u8, Fault)]) -> Result<Fallen> {
     stage.works_on(&stage.ids())?;
     let struck = Struck::soon(stage, struck)?;
@@ -169,15 +169,15 @@ pub fn gone_on(
     stage.works_on(&left)?;
     let last = stage.last_records(&gone, left[0])?;
     story.saw(format_args!(
-        "{} keys, none of {gone:?}; node {holder} holds the reservation; all survivors keep working",
+        "{} keys, none belonging to {gone:?}; node {holder} holds the reservation; all survivors keep working",
         watch.keys()?.len()
     ));
     watch.check_no_reset_except(&gone, &console)?;
     Ok(Fallen { struck, before, last, console, lines, released, replayed })
 }
 
-/// Ends the faults. All failed nodes must reset if necessary, boot, join, mount and work, and no other node may have
-/// been reset.
+/// Clears the faults. All failed nodes must reset if necessary, boot, join, mount and resume work, and no other node
+/// may have been reset.
 pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()> {
     let (watch, Fallen { console, before, .. }) = (stage.watch, fallen);
     let gone = fallen.gone();
@@ -192,7 +192,7 @@ pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()>
             (Fault::Pause | Fault::Cut, Some(why)) => story.saw(format_args!("node {id} has fenced itself: {why}")),
             // The watchdog was not fed while the agent's loop was stalled.
             (Fault::Pause, None) => story.saw(format_args!("node {id} was reset by its watchdog")),
-            (Fault::Cut, None) => anyhow::bail!("node {id} has booted without a reason for its reset"),
+            (Fault::Cut, None) => anyhow::bail!("node {id} rebooted without logging a reason for the reset"),
             (Fault::Kill | Fault::Reset, _) => story.saw(format_args!("node {id} boots")),
         }
     }
@@ -205,15 +205,15 @@ pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()>
     stage.mounted(&gone, &fallen.lines)?;
     stage.work(&gone)?;
     watch.check_no_reset_except(&gone, console)?;
-    story.saw(format_args!("{gone:?} are members again, have mounted, and work; no other node was reset"));
+    story.saw(format_args!("{gone:?} are members again, have mounted, and are working; no other node was reset"));
     Ok(())
 }
 
-/// Reads all records on every node. None of a fenced node may be later than its fence.
+/// Reads all records on every node. No node may have written a record after it was fenced.
 pub fn verify(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()> {
     let report = stage.verify(story, &stage.ids())?;
     fallen.check(&report)?;
-    story.saw("no record was written by a fenced node after its fence");
+    story.saw("no node wrote a record after it was fenced");
     stage.work(&stage.ids())
 }
 
@@ -244,7 +244,7 @@ pub fn kill(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     there_and_back(story, stage, &[(node, Fault::Kill)])
 }
 
-/// One of them the coordinator.
+/// One of the failing nodes is the coordinator.
 pub fn two(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let first = stage.watch.coordinator(stage.ids()[0])?;
     let second = *others(stage)?.first().context("there are others")?;

@@ -44,7 +44,7 @@ fn look(disk: &Path) -> Result<Output> {
     gfs2_program("fsck.gfs2")?.arg("-n").arg(disk).output().context("fsck.gfs2 -n")
 }
 
-/// The error of the totals, if fsck reports nothing else.
+/// The discrepancy in the totals, if fsck reports nothing else.
 fn sums(complaint: &str) -> Option<String> {
     let lines: Vec<&str> = complaint.lines().filter(|line| !line.trim().is_empty()).collect();
     let [head, current, blocks, free, inodes, calculated, blocks_2, free_2, inodes_2, tail] = lines[..] else {

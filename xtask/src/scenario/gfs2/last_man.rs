@@ -45,7 +45,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         watch.together(&left)?;
         stage.mounted(&[node], &lines)?;
         stage.work(&[node])?;
-        story.saw(format_args!("node {node} has mounted, and works"));
+        story.saw(format_args!("node {node} has mounted and is working"));
     }
     let report = stage.verify(story, &watch.ids()).context("after the last node has returned")?;
     last.iter().try_for_each(|last| last.check(&report))?;

@@ -1,5 +1,6 @@
-//! GFS2 on a logical volume, as many RHCS users have it. Every node activates the volume for itself. Changes to the
-//! volume group while several nodes have it active would have to be made on one node only; this trial makes none then.
+//! GFS2 on a logical volume, as many RHCS users run it. Every node activates the volume for itself. Changes to the
+//! volume group while several nodes have it active would have to be made on one node only; this trial makes no such
+//! changes.
 
 use std::io::{Seek, SeekFrom};
 

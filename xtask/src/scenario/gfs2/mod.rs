@@ -1,6 +1,6 @@
-//! GFS2 on the cluster, with the agent in the place of dlm_controld. The trials inject faults at various moments, and
-//! check that journals are replayed, work continues, and every acknowledged record exists. All trials but that of LVM
-//! share one boot. Each begins and ends with all nodes in one view, and all of them working on the file system.
+//! GFS2 on the cluster, with the agent in place of dlm_controld. The trials inject faults at various moments, and check
+//! that journals are replayed, work continues, and every acknowledged record exists. All trials but that of LVM share
+//! one boot. Each begins and ends with all nodes in one view, and all of them working on the file system.
 
 mod bench;
 mod by_hand;
@@ -60,7 +60,7 @@ const TRIALS: [Trial; 17] = [
     FORM,
     PAUSE,
     Trial { name: "cut", what: "a node loses its network but still reaches the disks", run: faults::cut },
-    Trial { name: "kill", what: "a node loses its power", run: faults::kill },
+    Trial { name: "kill", what: "a node loses power", run: faults::kill },
     Trial { name: "two", what: "two nodes fail at once", run: faults::two },
     Trial { name: "coordinator", what: "the coordinator fails during a recovery", run: moments::coordinator },
     Trial { name: "mounting", what: "a node fails while another one mounts", run: moments::mounting },
@@ -71,7 +71,7 @@ const TRIALS: [Trial; 17] = [
     },
     Trial { name: "leaving", what: "a node fails while another one unmounts", run: moments::leaving },
     Trial { name: "remount", what: "all nodes unmount one after the other and mount again", run: moments::remount },
-    Trial { name: "withdraw", what: "the GFS2 of one node withdraws, but the node keeps running", run: withdraw::run },
+    Trial { name: "withdraw", what: "GFS2 withdraws on one node, but the node keeps running", run: withdraw::run },
     BY_HAND,
     Trial { name: "last-man", what: "nodes fail until one is left; then they return", run: last_man::run },
     Trial {
@@ -150,7 +150,7 @@ fn play(story: &mut Story, stage: &Stage<'_>, made: &str, trials: &[&Trial]) -> 
         story.saw(made);
         stage.mounted(&stage.ids(), &Default::default())?;
         stage.work(&stage.ids())?;
-        story.saw("every node has mounted the file system, and works");
+        story.saw("every node has mounted the file system and is working");
         Ok(())
     })?;
     let mut failed = Vec::new();

@@ -58,16 +58,15 @@ pub fn mounting(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.did(format_args!("{}, while node {comes} mounts", Fault::Kill.told(falls)));
     let took = struck.replayed(story, stage)?;
     stage.done(comes, &mount)?;
-    story
-        .saw(format_args!("node {comes} has mounted within {} ms after the fault", struck.since.elapsed().as_millis()));
+    story.saw(format_args!("node {comes} has mounted within {} ms of the fault", struck.since.elapsed().as_millis()));
     stage.work(&[comes])?;
     let fallen = faults::gone_on(story, stage, struck, took)?;
     back(story, stage, &fallen)
 }
 
-/// Two nodes mount at the same time and one of them loses power, at a later moment of its mount in each round. The
-/// other node's mount must end soon, unless it meets a known deadlock of the kernel. In every second round no other
-/// node has the file system mounted, so that one of the two is the first to mount it.
+/// Two nodes mount at the same time and one of them loses power, at a later point in its mount in each round. The other
+/// node's mount must finish promptly, unless it hits a known kernel deadlock. In every other round no other node has
+/// the file system mounted, so that one of the two is the first to mount it.
 pub fn race(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let ids = stage.ids();
     stage.mount_on(&[])?;
@@ -109,7 +108,7 @@ pub fn race(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
                 // synced.
                 stage.line(stays)?.tell(&Command::Write { file: "/proc/sysrq-trigger".into(), text: "w".into() })?;
                 stage.kernel_says(stays, WAITS_FOR_ITS_MOUNT, &lines).map_err(|_| error.context(what.clone()))?;
-                story.saw(format_args!("{what}: the GFS2 of node {stays} is in its known deadlock"));
+                story.saw(format_args!("{what}: GFS2 on node {stays} hit its known deadlock"));
                 deadlocks += 1;
                 Fault::Reset.inject(stage, stays)?;
                 boot.push(stays);
@@ -140,10 +139,8 @@ pub fn leaving(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.did(format_args!("started to unmount on node {leaves}"));
     let took = struck.replayed(story, stage)?;
     stage.done(leaves, &unmount)?;
-    story.saw(format_args!(
-        "node {leaves} has unmounted within {} ms after the fault",
-        struck.since.elapsed().as_millis()
-    ));
+    story
+        .saw(format_args!("node {leaves} has unmounted within {} ms of the fault", struck.since.elapsed().as_millis()));
     stage.done(leaves, &stage.tell_mount(leaves)?)?;
     story.did(format_args!("mounted again on node {leaves}"));
     stage.work(&[leaves])?;

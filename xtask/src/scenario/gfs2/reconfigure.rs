@@ -63,7 +63,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.saw(format_args!("the quorum disk has configuration {}", five.version));
     stage.verify(story, &stage.ids())?;
     story.figure(format_args!(
-        "changed after {larger_ms} ms and {smaller_ms} ms; a node with the old image works {works_ms} ms after its reset"
+        "changed after {larger_ms} ms and {smaller_ms} ms; a node with the old image is back at work {works_ms} ms after its reset"
     ));
     stage.work(&stage.ids())
 }
@@ -128,7 +128,7 @@ fn apply(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> R
     let arguments = ["config", "apply", FILE, "--yes"].map(str::to_owned).to_vec();
     let line = stage.line(operator)?;
     let asked = line.tell(&Command::Run { program: QUORATE.into(), arguments })?;
-    let said = wait::until("the end of `config apply`", RECOVERED_WITHIN, || line.answered(&asked))?;
+    let said = wait::until("`config apply` to finish", RECOVERED_WITHIN, || line.answered(&asked))?;
     story.did(format_args!("on node {operator}: quorate config apply {FILE} --yes"));
     match &said {
         Ok(text) => story.saw(text.trim_end()),
@@ -146,7 +146,7 @@ fn is_refused(story: &mut Story, stage: &Stage<'_>, operator: u8, next: &Cluster
     for address in other.nodes.iter_mut().flat_map(|node| &mut node.addresses) {
         address.port = other.port;
     }
-    let Err(why) = apply(story, stage, operator, &other)? else { bail!("another port was accepted") };
+    let Err(why) = apply(story, stage, operator, &other)? else { bail!("a port change was accepted") };
     let why = format!("{why:#}");
     ensure!(why.contains("cluster.port"), "the new port was refused for another reason: {why}");
     unchanged(stage, &before, &console)?;
@@ -195,7 +195,7 @@ fn goes_over(
     }
     let (nodes, votes) = (next.nodes.len(), next.expected_votes());
     story.saw(format_args!(
-        "after {took} ms all nodes run version {} with {nodes} nodes and {votes} votes; all have kept their incarnations, and work",
+        "after {took} ms all nodes run version {} with {nodes} nodes and {votes} votes; all have kept their incarnations and are working",
         next.version
     ));
     Ok(took)
@@ -207,13 +207,13 @@ fn numbers(stage: &Stage<'_>, cluster: &Cluster) -> Result<()> {
     for id in stage.ids() {
         let status = stage.watch.status(id)?;
         let found = (status.config_version, status.expected_votes, status.quorum);
-        ensure!(found == wanted, "node {id} has version, votes and quorum {found:?}, not {wanted:?}");
+        ensure!(found == wanted, "node {id} has version, votes and quorum {found:?}, expected {wanted:?}");
         let report = stage.watch.lab.node(id)?.report("heuristics", ANSWER_WITHIN)?;
         let rows = report["heuristics"].as_array().context("a list of heuristics")?;
         let found = rows.iter().map(|row| row["interval_ms"].as_u64());
         let wanted = cluster.qdisk.iter().flat_map(|qdisk| &qdisk.heuristics);
         let wanted = wanted.map(|heuristic| Some(heuristic.interval_ms.into()));
-        ensure!(found.eq(wanted), "node {id} has other heuristics: {report}");
+        ensure!(found.eq(wanted), "node {id} has different heuristics: {report}");
     }
     Ok(())
 }
@@ -266,7 +266,7 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
     }
     let ms = |time: Duration| time.as_millis();
     story.saw(format_args!(
-        "node {id} boots after {} ms, has version {} after {} ms, is a member after {} ms, has mounted after {} ms, works after {} ms",
+        "node {id} boots after {} ms, has version {} after {} ms, is a member after {} ms, has mounted after {} ms, is working after {} ms",
         ms(booted),
         now.version,
         ms(taken),

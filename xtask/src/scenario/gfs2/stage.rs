@@ -88,7 +88,7 @@ impl<'a> Stage<'a> {
         self.ask(id, &command)
     }
 
-    /// The current ends of the guests' lines.
+    /// The current lengths of the guests' serial logs.
     pub fn marks(&self) -> Result<Marks> {
         self.ids().into_iter().map(|id| Ok((id, self.line(id)?.length()))).collect()
     }
@@ -103,7 +103,7 @@ impl<'a> Stage<'a> {
             let mount =
                 mount.with_context(|| format!("node {id} has nothing mounted on {}:\n{mounts}", self.directory))?;
             let words: Vec<&str> = mount.split(' ').collect();
-            ensure!(words[2] == "gfs2", "node {id} has mounted another file system: {mount}");
+            ensure!(words[2] == "gfs2", "node {id} has mounted the wrong file system: {mount}");
             // Options that need not be given again.
             let options = words[3].split(',').filter(|option| *option != "rw" && *option != "rgrplvb");
             let options = options.collect::<Vec<_>>().join(",");
@@ -339,14 +339,14 @@ impl<'a> Stage<'a> {
             let Ok(line) = node.line() else { continue };
             let lines = line.since(0).unwrap_or_default();
             let lines: Vec<&String> = lines.iter().filter(|line| acknowledgement(line).is_none()).collect();
-            eprintln!("---- node {id}, the end of {}", line.log().display());
+            eprintln!("---- node {id}, tail of {}", line.log().display());
             lines[lines.len().saturating_sub(30)..].iter().for_each(|line| eprintln!("{line}"));
         }
     }
 }
 
 impl LastRecord {
-    /// Fails if there is a later record of that worker.
+    /// Fails if that worker has written a later record.
     pub fn check(&self, report: &Report) -> Result<()> {
         let now = report.writers.get(&self.writer).copied().unwrap_or_default();
         ensure!(

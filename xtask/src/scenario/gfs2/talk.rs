@@ -32,12 +32,12 @@ pub fn talk(story: &Story, stage: &Stage<'_>, id: u8, lines: &str) -> Result<Str
     Ok(shown.join("\n"))
 }
 
-/// Waits until a node that was reset since the marks has joined, mounted, and works.
+/// Waits until a node that was reset since the marks has joined, mounted, and resumed work.
 pub fn back(story: &mut Story, stage: &Stage<'_>, id: u8, console: &Marks, lines: &Marks) -> Result<()> {
     stage.watch.heard(id, BOOTS, console, BOOT_WITHIN)?;
     stage.watch.together(&stage.ids())?;
     stage.mounted(&[id], lines)?;
     stage.work(&[id])?;
-    story.saw(format_args!("node {id} has rejoined, has mounted, and works"));
+    story.saw(format_args!("node {id} has rejoined, mounted and resumed work"));
     Ok(())
 }

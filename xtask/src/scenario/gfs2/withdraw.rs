@@ -44,7 +44,7 @@ fn leaves_its_journal(release: &str) -> Result<bool> {
 fn withdraw(story: &Story, stage: &Stage<'_>, node: u8) -> Result<Asked> {
     let file = format!("/sys/fs/gfs2/{}:{FILE_SYSTEM}/withdraw", stage.watch.cluster.name);
     let asked = stage.line(node)?.tell(&Command::Write { file, text: "1".into() })?;
-    story.did(format_args!("requested the GFS2 of node {node} to withdraw"));
+    story.did(format_args!("asked GFS2 on node {node} to withdraw"));
     Ok(asked)
 }
 

@@ -27,7 +27,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     while Instant::now() < until {
         rounds += 1;
         let struck = drawn(&mut draw, &stage.ids());
-        // The fault must occur at any time, not only right after the last recovery.
+        // The fault must be able to occur at any time, not only right after the last recovery.
         for _ in 0..draw.below(RECORDS_MAX) {
             stage.works_on(&stage.ids()[..1])?;
         }

@@ -15,13 +15,13 @@ use crate::wait;
 pub(super) const TRIALS: [Trial; 15] = [
     Trial {
         name: "split-2-3",
-        what: "all nodes reach the qdisk: three win over the coordinator's two",
+        what: "all nodes reach the qdisk: three nodes beat the coordinator's two",
         run: two_three,
     },
     Trial { name: "split-1-4", what: "the coordinator is cut off: four win", run: coordinator_alone },
     Trial { name: "split-4-1", what: "another node is cut off: the coordinator's four win", run: other_alone },
-    Trial { name: "split-2-2-1", what: "two pairs: the coordinator's wins", run: coordinators_pair },
-    Trial { name: "split-1-2-2", what: "the coordinator is alone, two pairs: the lowest id's wins", run: lowest_pair },
+    Trial { name: "split-2-2-1", what: "two pairs: the coordinator's pair wins", run: coordinators_pair },
+    Trial { name: "split-1-2-2", what: "the coordinator is alone, two pairs: the lowest id wins", run: lowest_pair },
     Trial { name: "qdisk-of-2", what: "only two of 2 | 3 reach the qdisk: they win", run: |s, w| reached_by(s, w, 2) },
     Trial {
         name: "qdisk-of-3",
@@ -141,7 +141,7 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
     watch.check_no_reset_except(&[], &marks)?;
     watch.writing(&after)?;
     let back = healed.elapsed();
-    story.saw(format_args!("all nodes continue in their incarnations {} ms later", back.as_millis()));
+    story.saw(format_args!("all nodes resume with unchanged incarnations {} ms later", back.as_millis()));
     story.figure(format_args!("all blocked after {} ms, recovered after {} ms", blocked.as_millis(), back.as_millis()));
     Ok(())
 }
@@ -182,8 +182,8 @@ fn to_coordinator(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 }
 
 fn from_coordinator(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
-    // The coordinator misses the member's echo and evicts it, while the member misses the coordinator and proposes a
-    // view. Both sides have four nodes, and the first one on the disk wins.
+    // The coordinator gets no echo from the member and evicts it, while the member stops hearing the coordinator and
+    // proposes a view. Both sides have four nodes, and the first one on the disk wins.
     let (first, others) = coordinator(watch)?;
     let sets = [watch.but(&others[..1]), others.clone()];
     let before = watch.together(&watch.ids())?;

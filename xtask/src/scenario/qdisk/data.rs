@@ -14,15 +14,19 @@ use crate::scenario::writes;
 use crate::wait;
 
 pub(super) const TRIALS: [Trial; 8] = [
-    Trial { name: "data-slow", what: "one node's data disk takes seconds", run: slow },
+    Trial { name: "data-slow", what: "one node's data disk has seconds of latency", run: slow },
     Trial { name: "data-hang", what: "one node's data disk hangs", run: |s, w| path(s, w, Path::Hang) },
-    Trial { name: "data-renewed", what: "it hangs until the initiator gives up its session", run: renewed },
+    Trial { name: "data-renewed", what: "it hangs until the initiator drops its session", run: renewed },
     Trial {
         name: "data-cut",
         what: "one node's connection to the data disk is closed",
         run: |s, w| path(s, w, Path::Cut),
     },
-    Trial { name: "data-hang-first", what: "the coordinator's hangs, then a node dies", run: then_a_node_dies },
+    Trial {
+        name: "data-hang-first",
+        what: "the coordinator's data disk hangs, then a node dies",
+        run: then_a_node_dies,
+    },
     Trial { name: "data-errors", what: "one node's writes to the data disk fail", run: errors },
     Trial { name: "data-unplug", what: "the hypervisor detaches one node's data disk", run: unplugged },
     Trial {
@@ -64,11 +68,11 @@ fn path(story: &mut Story, watch: &Watch<'_>, path: Path) -> Result<()> {
             watch.lab.set_path(&[ill], Which::Data, Path::Good)?;
             // After a closed connection, QEMU's initiator retries with a new session.
             if path == Path::Cut {
-                wait::until("a new login of QEMU's initiator", BOOT_WITHIN, || {
+                wait::until("QEMU's initiator to log in again", BOOT_WITHIN, || {
                     Ok((watch.lab.sessions(ill, Which::Data)? > sessions).then_some(()))
                 })?;
             }
-            Ok("made the path good again".into())
+            Ok("restored the path".into())
         },
     )
 }
@@ -103,13 +107,13 @@ fn errors(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         let others: Members =
             before.iter().filter(|(id, _)| **id != ill).map(|(id, incarnation)| (*id, *incarnation)).collect();
         watch.writing(&others)?;
-        ensure!(count()? == stopped, "node {ill} still writes");
+        ensure!(count()? == stopped, "node {ill} is still writing");
         story.saw("its writes fail, and all others write");
         Ok(())
     };
     lasts(story, watch, &seen, fault, meanwhile, || {
         watch.lab.set_path(&[ill], Which::Data, Path::Good)?;
-        Ok("made the path good again".into())
+        Ok("restored the path".into())
     })
 }
 
@@ -124,14 +128,14 @@ fn renewed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         Ok(format!("made the data disk's path hang for node {ill}"))
     };
     let meanwhile = |story: &mut Story, before: &Members| {
-        wait::until("a new login of QEMU's initiator", BOOT_WITHIN, || {
+        wait::until("QEMU's initiator to log in again", BOOT_WITHIN, || {
             Ok((watch.lab.sessions(ill, Which::Data)? > sessions).then_some(()))
         })?;
         others_go_on(story, watch, before, ill)
     };
     lasts(story, watch, &seen, fault, meanwhile, || {
         watch.lab.set_path(&[ill], Which::Data, Path::Good)?;
-        Ok("made the path good again".into())
+        Ok("restored the path".into())
     })
 }
 

@@ -15,8 +15,16 @@ use crate::scenario::story::Story;
 use crate::scenario::watch::{Members, Watch};
 
 pub(super) const TRIALS: [Trial; 11] = [
-    Trial { name: "slow-one", what: "the qdisk takes seconds for one node", run: |s, w| path(s, w, Ill::Other, SLOW) },
-    Trial { name: "slow-all", what: "the qdisk takes seconds for all", run: |s, w| path(s, w, Ill::All, SLOW) },
+    Trial {
+        name: "slow-one",
+        what: "the qdisk has seconds of latency for one node",
+        run: |s, w| path(s, w, Ill::Other, SLOW),
+    },
+    Trial {
+        name: "slow-all",
+        what: "the qdisk has seconds of latency for all nodes",
+        run: |s, w| path(s, w, Ill::All, SLOW),
+    },
     Trial { name: "hang-one", what: "the qdisk hangs for one node", run: |s, w| path(s, w, Ill::Other, Path::Hang) },
     Trial { name: "hang-all", what: "the qdisk hangs for all", run: |s, w| path(s, w, Ill::All, Path::Hang) },
     Trial { name: "hang-first", what: "it hangs for the coordinator, then a node dies", run: then_a_node_dies },
@@ -32,7 +40,7 @@ pub(super) const TRIALS: [Trial; 11] = [
     Trial { name: "replaced", what: "the qdisk is replaced by that of another cluster, then restored", run: replaced },
 ];
 
-/// With this delay, a cycle of write and read takes longer than its result is valid.
+/// With this delay, a write/read cycle takes longer than its result stays valid.
 const SLOW: Path = Path::Slow(Duration::from_secs(2));
 
 /// The nodes whose path is affected.
@@ -67,7 +75,7 @@ fn path(story: &mut Story, watch: &Watch<'_>, ill: Ill, path: Path) -> Result<()
         |story, before| others_see(story, watch, before, &ill),
         || {
             watch.lab.set_path(&ill, Which::Qdisk, Path::Good)?;
-            Ok("made the path good again".into())
+            Ok("restored the path".into())
         },
     )
 }

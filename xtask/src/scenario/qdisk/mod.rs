@@ -81,7 +81,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>, only: &[String]) -> Result<()> 
     Ok(())
 }
 
-/// Ends all faults of network, paths and pings.
+/// Clears all faults of network, paths and pings.
 pub(super) fn calm(watch: &Watch<'_>) -> Result<()> {
     watch.lab.heal();
     watch.lab.drop_pings(&[]);
@@ -163,7 +163,7 @@ pub(super) fn one_side_survives(
 /// Waits until these nodes have logged their own reset, which a hanging disk can delay.
 fn resets(watch: &Watch<'_>, lost: &[u8], marks: &Marks) -> Result<()> {
     lost.iter().try_for_each(|&node| {
-        wait::until(&format!("the self-fence of node {node}"), BOOT_WITHIN, || {
+        wait::until(&format!("node {node} to self-fence"), BOOT_WITHIN, || {
             let said = watch.said(node, marks)?;
             Ok((said.contains(steps::RESETS) || said.contains(steps::BOOTS)).then_some(()))
         })
@@ -180,8 +180,8 @@ pub(super) struct Seen<'a> {
     pub votes: Option<u32>,
 }
 
-/// A fault that must not reset or evict any node: it is reported, lasts for a while and ends, and all nodes continue in
-/// their incarnations.
+/// A fault that must not reset or evict any node: it is reported, lasts for a while and ends, and all nodes keep their
+/// incarnations.
 pub(super) fn lasts(
     story: &mut Story,
     watch: &Watch<'_>,

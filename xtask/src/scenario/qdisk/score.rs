@@ -51,7 +51,7 @@ fn low(story: &mut Story, watch: &Watch<'_>, of: &[u8]) -> Result<()> {
     watch.lab.drop_pings(of);
     story.did(format_args!("made the router ignore the pings of {of:?}"));
     for &id in of {
-        wait::until(&format!("a low score of node {id}"), super::TOLD_WITHIN, || {
+        wait::until(&format!("the score of node {id} to drop"), super::TOLD_WITHIN, || {
             Ok((watch.status(id)?.score == 0).then_some(()))
         })?;
         let line = watch.answers(id, "status", LOW, super::TOLD_WITHIN)?;
