@@ -20,7 +20,7 @@ use crate::process::Agent;
 const USER: &str = "54321";
 const GROUP: u32 = 54_242;
 
-/// A cluster of one node whose socket is in the default folder, with a copy of the binary that every user can run.
+/// A cluster of one node whose socket is in the default directory, with a copy of the binary that every user can run.
 struct Guarded {
     lab: Lab,
     binary: PathBuf,
@@ -93,7 +93,7 @@ fn the_read_group_may_read_and_change_nothing() {
             assert!(code == Some(0) && !out.is_empty(), "{whom:?} {words:?}: {code:?} {err}");
         }
         assert_eq!(lab.quorate(&whom, &["wait", "--quorate", "--timeout", "1"]).0, Some(0));
-        // Without --socket the command looks for an agent in the folder, which also contains lock files.
+        // Without --socket the command looks for an agent in the directory, which also contains lock files.
         let found = Command::new("setpriv").args(whom).arg(&lab.binary).arg("status").output().unwrap();
         let err = String::from_utf8(found.stderr).unwrap();
         assert!(found.status.success() || (err.contains("several agents run here") && !err.contains(".lock")), "{err}");
@@ -135,7 +135,7 @@ fn other_users_are_refused() {
     let stranger = [&user, "--regid=999", "--groups=1,2"];
     refused(&lab, &stranger, &["status"]);
     refused(&lab, &stranger, &["leave", "--yes"]);
-    // Without `read_group` no group is accepted, and with it no other group.
+    // Without `read_group` no group is accepted; with it, only that group is.
     let member = format!("--regid={GROUP}");
     refused(&closed, &[&user, &member, "--clear-groups"], &["status"]);
     for near in [GROUP - 1, GROUP + 1, GROUP & 0xff] {
@@ -159,7 +159,7 @@ fn the_socket_is_a_path_that_only_root_controls() {
     assert_eq!(lab.quorate(&root, &["wait", "--released", "--timeout", "1"]).0, Some(0));
     drop(squatters);
     let folder = fs::metadata(socket::DIRECTORY).unwrap();
-    assert_eq!((folder.uid(), folder.mode() & 0o022), (0, 0), "only root makes, replaces and removes names there");
+    assert_eq!((folder.uid(), folder.mode() & 0o022), (0, 0), "only root may create, replace or remove entries there");
     assert_eq!(fs::metadata(lab.socket_path()).unwrap().mode() & 0o777, 0o600);
     // A container that shares the network of the host, but not /run.
     let mut container = Command::new("unshare");
@@ -194,7 +194,7 @@ fn silent_connections_of_the_read_group_delay_no_other() {
     let (user, group) = (format!("--reuid={USER}"), format!("--regid={GROUP}"));
     let (code, out, err) = lab.quorate(&[&user, &group, "--clear-groups"], &["nodes", "--json"]);
     assert!(code == Some(0) && !out.is_empty(), "{err}");
-    // One too many: the first has to make room, and the last is listened to.
+    // One connection too many: the oldest is dropped and the newest is served.
     let mut silent = silent_members(lab.socket_path(), 9);
     let mut text = String::new();
     assert_eq!(silent[0].read_to_string(&mut text).unwrap(), 0);

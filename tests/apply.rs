@@ -33,7 +33,7 @@ fn apply(lab: &Lab, next: &Cluster, timeout_s: &str) -> (Option<i32>, String) {
 fn programs_in_an_applied_configuration_are_not_run() {
     let lab = Lab::new("programs", 2, |_| ());
     let mut agents = Vec::new();
-    // The administrator of each node has configured another program.
+    // The administrator of each node has configured a different program.
     for (node, path) in [(1, "/bin/true"), (2, "/usr/bin/true")] {
         lab.write_config("config", &with_heuristic(&lab.cluster, program(path)));
         agents.push(lab.start(node));
@@ -76,8 +76,8 @@ fn config_apply_reports_failing_heuristics() {
     assert!(code == Some(0) && said.contains("is in force here."), "{said}");
 }
 
-/// By its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of its
-/// removal.
+/// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of
+/// its removal.
 #[test]
 fn a_removed_node_learns_of_its_removal_and_stays_out() {
     let lab = Lab::new("removed", 3, |cluster| {

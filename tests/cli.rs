@@ -1,5 +1,5 @@
-//! The output of the status commands, in golden files (`tests/golden`). `REWRITE=1 cargo test` writes them again;
-//! review the difference.
+//! The output of the status commands, in golden files (`tests/golden`). `REWRITE=1 cargo test` regenerates them; review
+//! the difference.
 
 use std::fmt::Write as _;
 
@@ -151,7 +151,7 @@ fn every_result_of_a_heuristic_is_shown() {
     let mut tracker =
         scene::tried(&cluster, 2, |heuristic| if heuristic > 2 { Outcome::Good } else { Outcome::NoCarrier });
     let due = tracker.due(97_000);
-    assert!(due.is_some(), "a try that will hang");
+    assert!(due.is_some(), "an attempt that will hang");
     let mut ring = Ring::new();
     let mut notes = Vec::new();
     for now_ms in [99_000, 101_000] {
@@ -692,7 +692,7 @@ fn invalid_requests_are_refused() {
     golden("orders.txt", &text);
 }
 
-/// Where there are no others, nothing speaks of them.
+/// With no other nodes, the message does not mention any.
 #[test]
 fn the_last_member_is_told_that_the_cluster_ends_with_it() {
     let (cluster, mut status) = (cluster(), released());
@@ -715,7 +715,7 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
     });
 }
 
-/// A node that writes to the quorum disk runs: only the network to it is broken.
+/// A node that writes to the quorum disk is alive: only the network to it is broken.
 #[test]
 fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
     let (cluster, mut status) = (cluster(), released());

@@ -1,4 +1,4 @@
-//! The commands that ask an agent: the real binary against a socket with prepared answers.
+//! The commands that query an agent: the real binary against a socket with canned replies.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -14,7 +14,8 @@ fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
     quorate_in(".", words)
 }
 
-/// Runs a command in this folder. Relative paths make the output, and where it is wrapped, the same on every machine.
+/// Runs a command in this directory. Relative paths make the output, and where it is wrapped, the same on every
+/// machine.
 fn quorate_in(folder: impl AsRef<Path>, words: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let Output { status, stdout, stderr } = command.current_dir(folder).args(words).output().unwrap();
@@ -98,7 +99,7 @@ Nothing was done.
 ";
     assert_eq!((code, out.as_str()), (Some(1), told));
     assert_eq!(err, "No terminal to confirm on; use --yes.\n");
-    // The agent does not show its key, but the stamp of its configuration reveals that the file has another one.
+    // The agent does not show its key, but the stamp of its configuration reveals that the file has a different one.
     let key = &old[old.find("key = \"").unwrap() + 7..][..64];
     let other = new.replace(key, &format!("{}\"\nprevious_key = \"{key}", "ab".repeat(32)));
     write("key.toml", &other);
@@ -108,7 +109,7 @@ Nothing was done.
     assert_eq!(code, Some(1));
     assert!(out.contains("\ncluster.key: (set) -> another one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
-    // Another key for the quorum disk, which the agent's stamp tells too.
+    // The agent's stamp also reveals a different quorum disk key.
     let signed =
         |text: &str, key: &str| text.replace("[qdisk]\n", &format!("[qdisk]\nsigning_key = \"{}\"\n", key.repeat(32)));
     let old = text::cluster(&signed(&old, "c1")).unwrap();
@@ -127,7 +128,7 @@ Nothing was done.
         assert_eq!(out.contains("\nqdisk.signing_key: (set) -> another one\n"), signing_differs, "{out}");
         assert_eq!(out.contains("\ncluster.key: (set) -> another one\n"), key_differs, "{out}");
     }
-    // An agent of another version, whose words are not understood, is asked all the same.
+    // The request is still sent to an agent of a different version whose output cannot be parsed.
     let (name, server) = serve_all("apply-odd", vec![b"quorate 1 0\n[cluster]\nnew = 1\n", status]);
     let (code, _, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
     server.join().unwrap();
@@ -153,7 +154,7 @@ fn format_warns_if_other_users_can_read_the_configuration() {
         );
         assert_eq!(code, Some(6), "{err}");
         let same = quorate_in(&folder, &["config", "show", "open.toml"]).2;
-        assert!(err.starts_with(&same), "`config show` warns by {same}, this by {err}");
+        assert!(err.starts_with(&same), "`config show` warns with {same}, this command with {err}");
         assert_eq!(same.contains("chmod 600"), warned, "{mode:o}: {same}");
     }
     std::fs::remove_dir_all(folder).unwrap();

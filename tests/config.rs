@@ -14,7 +14,7 @@ fn five_node() -> String {
     text.replace("\"lun:0\"", "\"/dev/sda\"").replace("\"lun:1\"", "\"/dev/sdb\"")
 }
 
-/// Parses a configuration. The error names the place, the reason and the remedy.
+/// Parses a configuration. The error names the location, the reason and the remedy.
 fn check(written: &str) -> Result<Cluster, String> {
     text::cluster(written).map_err(|TextError { what, .. }| what)
 }
@@ -71,8 +71,8 @@ fn damaged_blobs_are_refused() {
         // The checksum also covers the two reserved bytes.
         let mut bad = good.clone();
         bad[at] ^= 1;
-        assert!(blob::decode(&bad).is_err(), "byte {at} may be wrong");
-        assert!(blob::decode(&good[..at]).is_err(), "{at} bytes are enough");
+        assert!(blob::decode(&bad).is_err(), "corruption of byte {at} was not detected");
+        assert!(blob::decode(&good[..at]).is_err(), "a blob truncated to {at} bytes was accepted");
     }
     let mut other = good.clone();
     other[4] = 9;
@@ -315,7 +315,7 @@ fn a_loopback_cluster_is_valid() {
 }
 
 /// Each case changes the five-node file: it replaces the lines with `-` by those with `+`, and shows the whole message.
-/// `REWRITE=1 cargo test` writes the messages again; review the difference.
+/// `REWRITE=1 cargo test` regenerates the messages; review the difference.
 #[test]
 fn every_refusal_names_place_reason_and_remedy() {
     let path = "tests/tables/config.txt";
@@ -343,10 +343,10 @@ fn every_refusal_names_place_reason_and_remedy() {
     if std::env::var_os("REWRITE").is_some() {
         return std::fs::write(path, &fresh).unwrap();
     }
-    assert!(table.trim_end() == fresh.trim_end(), "{path} differs; this is what it would be:\n{fresh}");
+    assert!(table.trim_end() == fresh.trim_end(), "{path} differs; actual output:\n{fresh}");
 }
 
-/// The tables of docs/configuration.md are generated from the list of keys. `REWRITE=1 cargo test` writes them again.
+/// The tables of docs/configuration.md are generated from the list of keys. `REWRITE=1 cargo test` regenerates them.
 #[test]
 fn the_documentation_has_every_key() {
     let path = "docs/configuration.md";
@@ -370,7 +370,7 @@ fn the_documentation_has_every_key() {
     if std::env::var_os("REWRITE").is_some() {
         return std::fs::write(path, &fresh).unwrap();
     }
-    assert!(document == fresh, "the tables of {path} differ from src/config/tables.rs; REWRITE=1 writes them again");
+    assert!(document == fresh, "the tables of {path} differ from src/config/tables.rs; REWRITE=1 regenerates them");
 }
 
 /// The list of keys has each default as a value and, unless it is a plain number, also in words.
@@ -392,7 +392,7 @@ fn documented_defaults_are_in_force() {
         if default.parse::<u32>().is_ok() || key.default == format!("`{default}`") {
             let value = value.to_string();
             let same = value.trim_matches('"') == default || default == "interval_ms";
-            assert!(same, "{place}: the list says {default}, and in force is {value}");
+            assert!(same, "{place}: the list says {default}, but the effective value is {value}");
             compared += 1;
         }
         Ok(())

@@ -20,7 +20,7 @@ fn cluster(nodes: u8) -> Cluster {
     cluster
 }
 
-/// The place that the agent refuses, empty if it accepts the change; and whether the core accepts it.
+/// The setting that the agent refuses, empty if it accepts the change; and whether the core accepts it.
 fn judged(before: &Cluster, after: &Cluster) -> (String, bool) {
     let place = match change::allowed(before, after, node(1)) {
         Ok(()) => String::new(),
@@ -55,7 +55,7 @@ fn a_refused_change_is_named_by_its_place() {
         edit(&mut after);
         let (named, taken) = judged(&before, &after);
         assert_eq!(named, place);
-        assert!(!(core && taken), "{place}: the core would take it");
+        assert!(!(core && taken), "{place}: the core would accept it");
     }
 }
 
@@ -82,7 +82,7 @@ fn other_changes_are_accepted() {
     }
 }
 
-/// Where watchdogs fence, every configured node counts for the renewal of a lease.
+/// With watchdog fencing, every configured node counts for the renewal of a lease.
 #[test]
 fn nodes_cannot_change_where_watchdogs_fence() {
     let mut before = cluster(3);
@@ -117,7 +117,7 @@ fn a_new_key_must_name_the_present_one_as_previous() {
     after.previous_key = Some(before.key);
     assert_eq!(judged(&before, &after), (String::new(), true));
     let without = Cluster { version: after.version + 1, previous_key: None, ..after.clone() };
-    assert_eq!(judged(&after, &without), (String::new(), true), "and is taken out by the next change");
+    assert_eq!(judged(&after, &without), (String::new(), true), "the next change removes it");
 }
 
 #[test]

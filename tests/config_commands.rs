@@ -45,7 +45,7 @@ fn both_agree(written: &str) -> bool {
             assert_eq!(ours.is_ok(), theirs.is_ok(), "{ours:?} or {theirs:?}? {written}");
             assert!(ours.is_err() || ours == theirs, "two readings of\n{written}");
         }
-        Err(error) => assert!(ours.is_err(), "accepted, and the crate `toml` says {error}:\n{written}"),
+        Err(error) => assert!(ours.is_err(), "accepted, but the `toml` crate reports {error}:\n{written}"),
     }
     ours.is_ok()
 }
@@ -187,7 +187,7 @@ fn differences_are_listed_by_key() {
     let lines = differences(&old, &new);
     golden("config-differences.txt", &(lines.join("\n") + "\n"));
     assert!(differences(&new, &new).is_empty());
-    assert_eq!(differences(&new, &old).len(), lines.len(), "the other way round as many");
+    assert_eq!(differences(&new, &old).len(), lines.len(), "the reverse diff has as many entries");
 }
 
 /// Neither password nor hash is shown. The other keys are compared one by one.
@@ -230,7 +230,7 @@ fn cluster_conf_samples_are_imported() {
         let imported = import(sample(name), &Given::default()).unwrap();
         assert!(imported.refused.is_some(), "{name}: there is no key");
         for secret in ["secret", "admin"] {
-            assert!(!imported.toml.contains(secret) && !told(&imported).contains(secret), "{name} tells a password");
+            assert!(!imported.toml.contains(secret) && !told(&imported).contains(secret), "{name} leaks a password");
         }
         golden(&format!("import-{name}.toml"), &imported.toml);
         golden(&format!("import-{name}.txt"), &told(&imported));
@@ -442,7 +442,7 @@ fn damage(noise: &mut Noise, text: &str) -> String {
 fn is_clear(message: &str, input: &str) {
     assert!((10..=700).contains(&message.len()), "{message:?} of\n{input}");
     assert!(!message.contains(&LAB_KEY[8..40]), "the message contains the key: {message}");
-    assert!(!message.contains('\n'), "more than a line: {message:?}");
+    assert!(!message.contains('\n'), "more than one line: {message:?}");
 }
 
 #[test]
@@ -460,7 +460,7 @@ fn damaged_toml_gets_a_clear_message() {
         with_line += usize::from(error.at.is_some());
         is_clear(&error.to_string(), &damaged);
     }
-    assert!(refused > 600 && with_line > refused * 9 / 10, "{refused} refused, {with_line} with a line");
+    assert!(refused > 600 && with_line > refused * 9 / 10, "{refused} refused, {with_line} with a line number");
 }
 
 #[test]
@@ -472,8 +472,8 @@ fn damaged_cluster_conf_gets_a_clear_message() {
         let damaged = damage(&mut noise, &sample(names[turn % names.len()]));
         match import(&damaged, &Given { key: Some(LAB_KEY), ..Given::default() }) {
             Ok(imported) => {
-                // The damaged text may still be valid XML. Then the result is valid TOML, and the refusal names its
-                // place.
+                // The damaged text may still be valid XML. Then the result is valid TOML, and the refusal names the
+                // location.
                 imported.notes.iter().for_each(|note| assert!(note.len() > 10));
                 if let Some(why) = &imported.refused {
                     assert!(!why.contains("not TOML"), "{why} in\n{}", imported.toml);
@@ -549,7 +549,7 @@ fn check_compile_show_diff_and_import() {
 
     let blob = folder.0.join("blob").display().to_string();
     assert_eq!(quorate(&["compile", &good, "-o", &blob]).0, Some(0));
-    assert_eq!(fs::metadata(&blob).unwrap().permissions().mode() & 0o777, 0o600, "the key is in it");
+    assert_eq!(fs::metadata(&blob).unwrap().permissions().mode() & 0o777, 0o600, "the file contains the key");
     let (code, out, _) = quorate(&["diff", &good, &blob]);
     assert_eq!((code, out.as_str()), (Some(0), ""), "a blob and its text are the same");
     let (code, out, _) = quorate(&["show", &blob]);
@@ -593,5 +593,5 @@ fn check_compile_show_diff_and_import() {
     let (code, out, err) = quorate(&words);
     assert_eq!((code, out.as_str()), (Some(0), ""), "{err}");
     assert!(err.lines().all(|line| line.chars().count() <= 80), "{err}");
-    assert_eq!(quorate(&["check", &made]).2, "", "it is whole, and only its owner can read it");
+    assert_eq!(quorate(&["check", &made]).2, "", "the file is complete, and only its owner can read it");
 }

@@ -82,7 +82,7 @@ fn random_commands_change_nothing_and_are_answered() {
             let said = String::from_utf8_lossy(&said);
             let asks = said.ends_with("Type yes to do it: ");
             let answered = asks || said.ends_with("my-vm1> ") || said.contains("Any key ends this.");
-            assert!(answered && said.contains('\n'), "{line:?} is answered by {said:?}");
+            assert!(answered && said.contains('\n'), "{line:?} produced {said:?}");
             questions += u32::from(asks);
         }
         assert!(questions > 50, "{questions}");

@@ -168,7 +168,7 @@ fn a_logout_ends_the_pager() {
         assert!(seen.ends_with("    Password: |\n"), "{seen}");
         log_in(session, "the next keys are a password", b"swordfish\r");
         assert!(!session.console.is_locked());
-        // An answer that is being output is completed and takes no keys for the pager.
+        // Output in progress is completed, and the pager consumes no keys.
         session.console.feed(b"status\r");
         session.console.answer(&Query::Show(Noun::Status, Form::Text), session.snapshot);
         session.wait("30 s", PAGER_MS_MAX / 2);

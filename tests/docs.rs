@@ -4,10 +4,10 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The folders whose files the documents name by their path from the root of the repository.
+/// The directories whose files the documents name by their path from the root of the repository.
 const FOLDERS: [&str; 7] = ["src/", "tests/", "xtask/", "docs/", "configs/", "boards/", "dist/"];
 
-/// Every file below a folder with this extension, with its text.
+/// Every file below a directory with this extension, with its text.
 fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -81,7 +81,8 @@ fn named_files_exist() {
     assert_none("no such files", missing);
 }
 
-/// `fencing::disk_proof` requires a file or folder `fencing` that contains the word `proof`, or a file with both words.
+/// `fencing::disk_proof` requires a file or directory `fencing` that contains the word `proof`, or a file with both
+/// words.
 #[test]
 fn named_identifiers_exist() {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';

@@ -39,7 +39,7 @@ fn an_early_agent_survives_the_initramfs_and_starts_once() {
     let words = [&["agent", "--early", "--config", &blob][..], &emulated].concat();
 
     // The command returns when the agent accepts requests. The emulated agent keeps standard error open, so a pipe
-    // would never end.
+    // would never reach EOF.
     let mut start = Command::new(env!("CARGO_BIN_EXE_quorate"));
     assert_eq!(start.args(&words).stderr(Stdio::null()).status().unwrap().code(), Some(0));
     let agent = fs::read_to_string(&pid_file).unwrap().trim().to_owned();
@@ -51,7 +51,7 @@ fn an_early_agent_survives_the_initramfs_and_starts_once() {
     for descriptor in ["0", "1", "2"] {
         assert_eq!(fs::read_link(proc.join("fd").join(descriptor)).unwrap(), Path::new("/dev/null"));
     }
-    // The fields are pid, (name), state, parent, group and session. The agent leads a session of its own.
+    // The fields are pid, (name), state, parent, group and session. The agent leads its own session.
     let stat = fs::read_to_string(proc.join("stat")).unwrap();
     let session = stat.rsplit_once(") ").unwrap().1.split(' ').nth(3).unwrap();
     assert_eq!(session, agent.0);

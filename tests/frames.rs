@@ -380,9 +380,9 @@ fn duplicates_are_refused_and_late_frames_accepted_within_the_window() {
     assert_eq!(open(99), Err(Refusal::Replay));
     assert_eq!(open(37), Ok(()));
     assert_eq!(open(37), Err(Refusal::Replay));
-    assert_eq!(open(36), Err(Refusal::Replay), "65 places back are too far");
+    assert_eq!(open(36), Err(Refusal::Replay), "65 frames back is outside the window");
     assert_eq!(open(163), Ok(()));
-    assert_eq!(open(100), Err(Refusal::Replay), "still remembered at the window's end");
+    assert_eq!(open(100), Err(Refusal::Replay), "still remembered at the edge of the window");
     assert_eq!(open(101), Ok(()));
     assert_eq!(open(u64::MAX), Ok(()));
     assert_eq!(open(163), Err(Refusal::Replay));
@@ -403,7 +403,10 @@ fn frames_of_earlier_incarnations_are_refused() {
     assert_eq!(verifier.session(node(2)), Some((Incarnation(71), Nonce(2))));
     assert_eq!(verifier.open(&old), Err(Refusal::OldIncarnation));
     assert_eq!(verifier.open(&incarnation(70, 1, 2_000)), Err(Refusal::OldIncarnation));
-    assert!(verifier.take_unheard().is_some_and(|unheard| unheard.twin.is_none()), "it has to learn of the later one");
+    assert!(
+        verifier.take_unheard().is_some_and(|unheard| unheard.twin.is_none()),
+        "the sender must learn of the later incarnation"
+    );
     // The same incarnation with another nonce: a clone, or a replay of an agent that had restarted.
     assert_eq!(verifier.open(&incarnation(71, 3, 5_000)), Err(Refusal::Twin));
     assert_eq!(verifier.take_unheard().and_then(|unheard| unheard.twin), Some(Incarnation(71)));
@@ -462,10 +465,10 @@ fn frames_are_accepted_after_a_greeting() {
     for (_, message) in every_message() {
         let (counts, greeting) = one.hears(&two.says(1, &message));
         assert!(!counts && greeting.is_some(), "{message}");
-        assert_eq!(one.verifier.session(node(2)), None, "it is remembered nowhere");
+        assert_eq!(one.verifier.session(node(2)), None, "no state is recorded");
     }
     let (_, greeting) = one.hears(&two.says(1, &heartbeat()));
-    assert_eq!(two.hears(&greeting.unwrap()), (true, None), "a greeting that counts is not answered");
+    assert_eq!(two.hears(&greeting.unwrap()), (true, None), "an accepted greeting is not answered");
     assert_eq!(one.hears(&two.says(1, &heartbeat())), (true, None));
     assert_eq!(two.hears(&one.says(2, &heartbeat())), (true, None));
 }
@@ -502,7 +505,7 @@ fn a_flood_of_replays_gets_few_answers_and_blocks_no_node() {
     for _ in 0..2 {
         let answers = (0..10_000).filter(|_| one.hears(&old.says(1, &heartbeat())).1.is_some()).count();
         assert_eq!(answers, usize::from(NOISE_MAX));
-        assert_eq!(one.hears(&of_an_earlier_start), (false, None), "nor is anybody told of a later incarnation");
+        assert_eq!(one.hears(&of_an_earlier_start), (false, None), "no later incarnation is reported either");
         assert!(one.hears(&two.says(1, &heartbeat())).0);
         assert!(one.verifier.take_flood() && !one.verifier.take_flood());
     }

@@ -53,7 +53,7 @@ fn say(told: &mut String, note: Note) {
     write!(told, "{text}, ").unwrap();
 }
 
-/// For each heuristic, the number of the last try that was started.
+/// For each heuristic, the number of the last attempt that was started.
 type Started = [u64; 8];
 
 fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Option<u64>, line: &str) -> String {
@@ -80,7 +80,7 @@ fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Op
         started[heuristic] = number;
         write!(told, "{} tried, ", heuristic + 1).unwrap();
     }
-    assert!(tracker.deadline_ms() > now_ms, "what is due was done");
+    assert!(tracker.deadline_ms() > now_ms, "everything that was due has been done");
     write!(told, "score {}", tracker.score()).unwrap();
     if doubts_since_ms.is_some() {
         told += &tracker.passed_ms().map_or(", unanswered".into(), |since_ms| format!(", answered {since_ms}"));
@@ -110,7 +110,7 @@ fn nothing_changes_before_the_deadline() {
         assert!(deadline_ms >= now_ms);
         if deadline_ms > now_ms + 1 {
             let mut early = tracker.clone();
-            early.pass(deadline_ms - 1, &mut |note| panic!("{note:?} before its time"));
+            early.pass(deadline_ms - 1, &mut |note| panic!("{note:?} before the deadline"));
             assert_eq!(early.due(deadline_ms - 1), None);
             assert_eq!(early, tracker);
         }

@@ -16,10 +16,10 @@ use crate::lab::Lab;
 use crate::process::{wait_for, wait_until};
 use crate::scene;
 
-/// Appends the event to the node's file in the folder `$0`.
+/// Appends the event to the node's file in the directory `$0`.
 const NOTES: &str = "echo \"$QUORATE_EVENT $QUORATE_NODE $QUORATE_NODE_ID of $QUORATE_MEMBERS\" >> $0/$QUORATE_SELF";
 
-/// A cluster without a quorum disk. `hooks` receives the path of its folder.
+/// A cluster without a quorum disk. `hooks` receives the path of its directory.
 fn lab(name: &str, nodes: u8, hooks: impl FnOnce(&str) -> Vec<Hook>) -> Lab {
     let mut lab = Lab::new(name, nodes, |cluster| cluster.qdisk = None);
     lab.cluster.hooks.extend(hooks(lab.folder.to_str().unwrap()));
@@ -27,7 +27,7 @@ fn lab(name: &str, nodes: u8, hooks: impl FnOnce(&str) -> Vec<Hook>) -> Lab {
     lab
 }
 
-/// The events of which the hooks of this node were informed, in their order.
+/// The events that this node's hooks received, in order.
 fn events(lab: &Lab, node: u8) -> Vec<String> {
     let text = fs::read_to_string(lab.folder.join(format!("my-vm{node}"))).unwrap_or_default();
     text.lines().map(str::to_owned).collect()
@@ -35,7 +35,7 @@ fn events(lab: &Lab, node: u8) -> Vec<String> {
 
 /// Waits for an event after the first `after` ones. Returns the number of events up to it.
 fn wait_event(lab: &Lab, node: u8, after: usize, line: &str) -> usize {
-    let place = wait_for(&format!("`{line}` after {after} events of node {node}"), || {
+    let place = wait_for(&format!("`{line}` after {after} events on node {node}"), || {
         let events = events(lab, node);
         let place = events.iter().skip(after).position(|event| event == line);
         place.ok_or(events)
@@ -63,7 +63,7 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
     assert!(!events(&lab, 3).iter().any(|line| line.starts_with("node-joined my-vm1")), "it had joined before");
 
     // The request is refused until node 3 hears both others, because either one alone has no quorum.
-    wait_until("node 3 may leave", || lab.quorate(3, &["leave", "--yes"]).0 == Some(0));
+    wait_until("node 3 is allowed to leave", || lab.quorate(3, &["leave", "--yes"]).0 == Some(0));
     let left = wait_event(&lab, 1, joined, "node-left my-vm3 3 of 1 2");
     assert_eq!(third.wait_end(), Some(0));
     wait_event(&lab, 3, 0, "node-left my-vm3 3 of 1 2 3");

@@ -114,7 +114,7 @@ fn no_file_imports_itself_through_others() {
     let modules: Vec<String> = files.iter().map(|(path, _)| module(path)).collect();
     let mut all = BTreeMap::new();
     for (importer, (path, code)) in modules.iter().zip(&files) {
-        // A `mod.rs` presents the files of its folder, which may use what it declares.
+        // A `mod.rs` declares the files in its directory, which may use what it declares.
         let presents = |module: &str| path.ends_with("/mod.rs") && module.starts_with(&format!("{importer}::"));
         let mut of: Vec<&str> = imports(code).iter().map(|path| imported(&modules, importer, path)).collect();
         of.retain(|module| module != importer && !presents(module));

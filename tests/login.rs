@@ -87,7 +87,7 @@ fn config_password_reads_a_pipe() {
     let made = printed_hash(&run(b"swordfish\nmore\n"));
     assert_eq!(hash(b"swordfish", made.salt, made.iterations), made);
     let again = printed_hash(&run(b"swordfish"));
-    assert!(again.salt != made.salt && again.iterations >= 100_000, "each has a salt of its own");
+    assert!(again.salt != made.salt && again.iterations >= 100_000, "each hash has its own salt");
     for (input, why) in [
         (&b"short\n"[..], "a password has 8 to 128 characters"),
         (b"", "a password has 8 to 128 characters"),

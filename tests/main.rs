@@ -1,5 +1,5 @@
-//! The integration tests, as one program. Each file in this folder is a module, so `cargo test --test it votes::` runs
-//! the tests of tests/votes.rs. Separate programs would link the library thirty times.
+//! The integration tests, as one program. Each file in this directory is a module, so `cargo test --test it votes::`
+//! runs the tests of tests/votes.rs. Separate programs would link the library thirty times.
 //!
 //! Two files are programs of their own (Cargo.toml): no_heap.rs replaces the allocator, and scsi_differential.rs also
 //! runs in a VM.

@@ -1,5 +1,5 @@
-//! The mount gate: real agents of one node with emulated disks, which mount tmpfs in a mount namespace of their own.
-//! These tests need root for mounts and namespaces.
+//! The mount gate: real agents of one node with emulated disks, which mount tmpfs in their own mount namespace. These
+//! tests need root for mounts and namespaces.
 
 use std::process::{Command, Output};
 
@@ -10,13 +10,13 @@ use crate::lab::Lab;
 use crate::process::{Agent, wait_for, wait_until};
 
 struct Gate {
-    // Dropped first, because its mounts are in the folder of the lab.
+    // Dropped first, because its mounts are in the directory of the lab.
     agent: Agent,
     lab: Lab,
 }
 
 impl Gate {
-    /// Starts node 1 only. `edit` also receives the path of the folder.
+    /// Starts node 1 only. `edit` also receives the path of the directory.
     fn start(name: &str, nodes: u8, edit: impl FnOnce(&mut Cluster, &str)) -> Gate {
         assert!(rustix::process::geteuid().is_root(), "run it as root: sudo -E cargo test --test it mounts::");
         let mut lab = Lab::new(name, nodes, |cluster| cluster.qdisk = None);
@@ -48,12 +48,12 @@ impl Gate {
         self.lab.folder.join(name).display().to_string()
     }
 
-    /// Waits until the first mount was tried this many times more. Each try makes its state new.
+    /// Waits until the first mount has been retried this many times. Each attempt refreshes its state.
     fn wait_tries(&self, tries: u32) {
         let age = || self.wait_state("failed")["state_ms_ago"].as_u64().unwrap();
         let mut last = age();
         for _ in 0..tries {
-            wait_until("the mount is tried again", || {
+            wait_until("the mount is retried", || {
                 let before = std::mem::replace(&mut last, age());
                 last < before
             });
@@ -118,7 +118,7 @@ fn mounts_are_made_in_their_order_before_the_payload_starts() {
         why.split("sleep (process ").nth(1).and_then(|rest| rest.split(')').next()).unwrap_or_else(|| panic!("{why}"));
     assert!(why.contains(&format!("(process {pid}) for {storage}")), "{why}");
 
-    // The last output of the payload is logged before its end. The payload is not restarted without its mounts.
+    // The last output of the payload is logged before its exit. The payload is not restarted without its mounts.
     gate.agent.wait_line("mount /storage/logs: unmounted by another process");
     assert!(Command::new("kill").arg(pid).status().unwrap().success());
     gate.agent.wait_line("payload: it is ?there");
@@ -154,7 +154,7 @@ fn a_refused_mount_is_retried_and_logged_once() {
     assert!(line.contains("an option that tmpfs does not know"), "{line}");
     let failed = gate.wait_state("failed");
     assert!(failed["reason"].as_str().unwrap().contains("an option that tmpfs does not know"), "{failed}");
-    // Later tries log nothing, and the second mount waits for the first.
+    // Later attempts log nothing, and the second mount waits for the first.
     gate.wait_tries(2);
     let more: Vec<String> = gate.agent.says.try_iter().filter(|line| line.contains("mount ")).collect();
     assert!(more.is_empty(), "{more:?}");

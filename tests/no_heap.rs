@@ -1,5 +1,5 @@
-//! The status commands do not allocate. An agent must answer them at any time, also after its memory is sealed.
-#![allow(unsafe_code)] // a counting allocator cannot be written without
+//! The status commands do not allocate. An agent must answer them at any time, even after its memory is sealed.
+#![allow(unsafe_code)] // a counting allocator requires unsafe code
 
 mod scene;
 
@@ -64,12 +64,12 @@ fn taken(run: impl FnOnce()) -> u64 {
 
 #[test]
 fn rendering_allocates_nothing() {
-    assert_eq!(taken(|| drop(std::hint::black_box(Box::new(1)))), 1, "the counter counts");
+    assert_eq!(taken(|| drop(std::hint::black_box(Box::new(1)))), 1, "the allocation counter works");
     let cluster = scene::cluster();
     for status in [scene::released(), scene::blocked()] {
         scene::with(&status, &cluster, |snapshot| {
             let mut console = Console::new("my-vm1");
-            // Otherwise the console would page long answers, and take the next keys for the pager's.
+            // Otherwise the console would page long answers, and the pager would consume the next keys.
             assert_eq!(console.feed(b"terminal length 0\r").1, None);
             let count = taken(|| {
                 for noun in Noun::ALL {

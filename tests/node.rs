@@ -1,6 +1,6 @@
 //! The core without I/O: a network, a quorum disk and a data disk in memory. Each case of tables/node.txt is a script
-//! and the resulting log of its nodes, with times in seconds. `REWRITE=1 cargo test --test it node::` writes the logs
-//! again.
+//! and the resulting log of its nodes, with times in seconds. `REWRITE=1 cargo test --test it node::` regenerates the
+//! logs.
 //!
 //! `n2` is node 2, and `n2.3` the same node after its third boot. Views are numbered in the order in which a case first
 //! names them.
@@ -209,7 +209,7 @@ impl World {
                     }
                     self.millisecond();
                 }
-                panic!("`{what}` did not come about:\n{}", self.story);
+                panic!("`{what}` did not happen:\n{}", self.story);
             }
             ["run", ms] => (0..ms.parse().unwrap()).for_each(|_| self.millisecond()),
             ["keys"] => {
@@ -218,7 +218,7 @@ impl World {
                 let held = self.target.held().map_or("nobody".into(), |held| self.names.key(held.key));
                 self.tell(format_args!("registered: {keys}; reserved by {held}"));
             }
-            _ => panic!("`{line}` is no command"),
+            _ => panic!("`{line}` is not a command"),
         }
     }
 
@@ -453,7 +453,7 @@ impl Names {
             Trace::Left(id) => format!("left by {}", self.view(id)),
             Trace::Excluded(id) => format!("is excluded by {}", self.view(id)),
             Trace::SelfFence(why) => format!("resets itself: {}", self_fence(why)),
-            other => unreachable!("no case has had {other:?} yet: give it words"),
+            other => unreachable!("no case has produced {other:?} yet: add a description for it"),
         }
     }
 
@@ -542,7 +542,7 @@ fn golden_table() {
     if std::env::var_os("REWRITE").is_some() {
         return std::fs::write(path, &fresh).unwrap();
     }
-    assert!(table.trim_end() == fresh.trim_end(), "{path} differs; this is what it would be:\n{fresh}");
+    assert!(table.trim_end() == fresh.trim_end(), "{path} differs; actual output:\n{fresh}");
 }
 
 fn hash(node: &Node) -> u64 {
@@ -562,7 +562,7 @@ fn nodes_with_equal_inputs_are_equal() {
         other.obey(line);
         for (one, other) in world.machines.iter().zip(&other.machines) {
             let (Some(one), Some(other)) = (one, other) else { continue };
-            assert!(one.node == other.node, "after `{line}` two nodes differ that should not");
+            assert!(one.node == other.node, "after `{line}` two nodes that should be equal differ");
             assert_eq!(hash(&one.node), hash(&other.node), "after `{line}`");
         }
     }

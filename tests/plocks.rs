@@ -314,17 +314,20 @@ impl World {
             let waits = request == PlockRequest::Lock { waits: true };
             assert!(
                 waits || agent.asked.pop_front() == Some((request, lock)),
-                "answered out of turn: {request:?} {lock:?}"
+                "answered out of order: {request:?} {lock:?}"
             );
             let next = match agent.processes[&lock.owner] {
                 Process::Cancels(wanted, None) if waits && wanted == lock => Process::Cancels(lock, Some(result)),
                 Process::Cancels(wanted, had) if request == PlockRequest::Cancel && wanted == lock => {
-                    assert!(had.is_none() || result == PlockResult::Free, "granted, and cancelled: {lock:?}");
+                    assert!(had.is_none() || result == PlockResult::Free, "both granted and cancelled: {lock:?}");
                     let sleeps = had.is_none() && result == PlockResult::Free;
                     if sleeps { Process::Sleeps(PlockRequest::Lock { waits: true }, lock) } else { Process::Runs }
                 }
                 asked => {
-                    assert!(lock.owner == CROWD || asked == Process::Sleeps(request, lock), "not asked for: {lock:?}");
+                    assert!(
+                        lock.owner == CROWD || asked == Process::Sleeps(request, lock),
+                        "never requested: {lock:?}"
+                    );
                     Process::Runs
                 }
             };
@@ -376,7 +379,7 @@ impl World {
                 let theirs = theirs && !gives_up;
                 assert!(
                     same || (file, at) != (inode, byte) || !(exclusive || theirs),
-                    "P1 at {} ms: byte {byte} of file {inode} is {index}/{owner}'s and {other}/{others}'s",
+                    "P1 at {} ms: byte {byte} of file {inode} is held by both {index}/{owner} and {other}/{others}",
                     self.now_ms
                 );
             }
@@ -464,7 +467,7 @@ impl World {
         for (index, agent) in self.agents.iter().enumerate() {
             let agent = agent.as_ref().unwrap();
             let asleep: Vec<_> = agent.processes.values().filter(|process| **process != Process::Runs).collect();
-            assert!(asleep.is_empty(), "node {index}: requests without an answer: {asleep:?}");
+            assert!(asleep.is_empty(), "node {index}: unanswered requests: {asleep:?}");
             assert!(agent.plocks.client.locks().is_empty(), "node {index} holds {:?}", agent.plocks.client.locks());
             assert!(agent.plocks.server.locks().is_empty(), "{index}'s table: {:?}", agent.plocks.server.locks());
             assert_eq!(agent.plocks.server.waiters().count(), 0, "{index}'s table");
@@ -486,7 +489,7 @@ fn no_two_processes_hold_conflicting_locks() {
     println!(
         "{seeds} worlds: {granted} locks granted, {refused} refused, {no_room} without room, {terms} terms, {cancelled} cancelled"
     );
-    assert!(granted > seeds * 50 && refused > seeds && terms > seeds * 3, "too little happened");
+    assert!(granted > seeds * 50 && refused > seeds && terms > seeds * 3, "too little activity for a meaningful test");
     assert!(no_room > seeds, "no table was full");
     assert!(cancelled > seeds, "no wait was cancelled");
 }
@@ -555,7 +558,7 @@ impl Lab {
         }
     }
 
-    /// The answer to a request, if it arrives within some turns.
+    /// The answer to a request, if it arrives within a few turns.
     fn ask(&mut self, index: usize, request: PlockRequest, lock: Plock) -> Option<PlockResult> {
         self.nodes[index].client.request(request, &lock);
         self.told(index, request, lock)
@@ -590,8 +593,8 @@ impl Lab {
     }
 }
 
-/// The table keeps the place of a released lock until its node knows of the release, because the next coordinator needs
-/// it if the node reports the lock again.
+/// The table reserves the entry of a released lock until its node knows of the release, because the next coordinator
+/// needs it if the node reports the lock again.
 #[test]
 fn locks_of_a_full_table_survive_a_change_of_coordinator() {
     let mut lab = Lab::new(4);

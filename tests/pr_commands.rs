@@ -123,7 +123,7 @@ fn a_disk_reserved_by_a_cluster_is_not_changed() {
             "{err}"
         );
     }
-    assert_eq!(disk.pr("keys").0, Some(0), "to look is free");
+    assert_eq!(disk.pr("keys").0, Some(0), "read-only commands are always allowed");
     assert_eq!(disk.pr("register --key 1 --force").0, Some(0));
     let held = node.change(|target| target.held()).unwrap();
     assert_eq!(held, Some(Held { key, kind: 5 }), "nothing else has changed");
@@ -142,8 +142,8 @@ fn a_disk_of_the_local_agent_is_not_changed() {
     let (code, out, err) = disk.pr_beside(&name, "register --key 1");
     assert_eq!((code, out.as_str()), (Some(1), ""), "{err}");
     assert!(unwrapped(&err).contains("the agent of this machine owns this disk"), "{err}");
-    assert_eq!(other.pr_beside(&name, "register --key 1").0, Some(0), "another disk is free");
-    assert_eq!(disk.pr_beside(&name, "keys").0, Some(0), "to look is free");
+    assert_eq!(other.pr_beside(&name, "register --key 1").0, Some(0), "other disks are not restricted");
+    assert_eq!(disk.pr_beside(&name, "keys").0, Some(0), "read-only commands are always allowed");
     assert_eq!(disk.pr_beside(&name, "register --key 1 --force").0, Some(0));
     let forced = format!("forced register {}\n", disk.0.display());
     assert_eq!(*asked.lock().unwrap(), ["data\n", "data\n", "data\n", &forced]);

@@ -1,4 +1,4 @@
-//! Real-time priority: every thread on the way from a heartbeat's deadline, or a disk's answer, to the resulting
+//! Real-time priority: every thread on the path from a heartbeat's deadline, or a disk's answer, to the resulting
 //! decision runs before all ordinary programs. No other thread of the agent does. The table in src/agent/mod.rs lists
 //! them.
 

@@ -140,7 +140,7 @@ fn the_owner_of_an_address_is_found() {
         let card = |name: &str| cards.iter().find(|card| card.name == name).unwrap().clone();
         let (own, begun) = ([card(name)], Instant::now());
         let claim = Claim::new(&own[0], address.parse().unwrap()).unwrap();
-        // Only time can show that an address has no owner.
+        // Only a timeout can show that an address is unused.
         while begun.elapsed() < patience {
             claim.ask();
             std::thread::sleep(Duration::from_millis(10));
@@ -154,8 +154,8 @@ fn the_owner_of_an_address_is_found() {
         assert_eq!(owner("v0", address, LONG).as_deref(), Some("v1"), "{address}");
         assert_eq!(owner("c0", address, LONG).as_deref(), Some("c1"), "{address}");
     }
-    // A copy of the machine has the same MAC address too. c0 receives its unicast reply, as behind a switch that still has the MAC
-    // address at this port, and must not take that for another machine.
+    // A copy of the machine has the same MAC address too. c0 receives its unicast reply, as behind a switch that still
+    // has the MAC address at this port, and must not mistake that for another machine.
     ip("link set v1 address 52:54:00:00:00:01");
     ip("link set v0 address 52:54:00:00:00:01");
     ip("link set c1 address 52:54:00:00:00:02");
@@ -199,7 +199,7 @@ fn run(place: usize, script: &str, timeout: Duration) -> (Outcome, Vec<String>) 
     (outcome, output.iter().map(|line| Line::as_str(line).to_owned()).collect())
 }
 
-/// Waits until a process has ended. It may still be a zombie.
+/// Waits until a process has exited. It may still be a zombie.
 fn wait_killed(pid: &str) {
     wait_until(&format!("process {pid} is killed"), || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
@@ -231,7 +231,7 @@ fn a_hanging_program_is_killed_with_its_children() {
     let timeout = Duration::from_secs(3);
     let (outcome, said) = run(1, "trap '' TERM HUP INT; sleep 1000 & echo $!; echo $$; wait; sleep 1000", timeout);
     assert_eq!(outcome, Outcome::Late);
-    assert_eq!(said.len(), 2, "its output is returned nevertheless");
+    assert_eq!(said.len(), 2, "its output is still returned");
     said.iter().for_each(|pid| wait_killed(pid));
 }
 
@@ -244,7 +244,7 @@ fn a_child_that_keeps_the_pipe_open_is_killed() {
     said.iter().filter(|line| *line != "noise").for_each(|pid| wait_killed(pid));
 }
 
-/// The thread that reaps orphans leaves a program's end to the thread that waits for it.
+/// The thread that reaps orphans leaves a program's exit status to the thread that waits for it.
 #[test]
 fn reaping_orphans_does_not_steal_an_exit_status() {
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));

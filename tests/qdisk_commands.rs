@@ -1,4 +1,4 @@
-//! `quorate qdisk format` and the block driver, on files that stand for disks with sectors of 512 and 4096 bytes.
+//! `quorate qdisk format` and the block driver, on files that stand in for disks with sectors of 512 and 4096 bytes.
 
 use std::fs;
 use std::path::PathBuf;
@@ -152,7 +152,7 @@ fn known_signatures_are_refused_without_force() {
         let disk = Disk::holding("foreign", at, &bytes);
         let mut wanted = disk.wanted(512);
         let before = fs::read(&disk.0).unwrap();
-        let error = format(&wanted, |_| panic!("refused before anybody is asked")).unwrap_err();
+        let error = format(&wanted, |_| panic!("must be refused before prompting")).unwrap_err();
         assert!(matches!(&error, FormatError::Occupied(_, found) if found == &[signature]), "{signature}: {error:?}");
         assert!(error.to_string().contains(&signature.to_string()) && error.to_string().contains("--force"));
         assert_eq!(error.exit(), Exit::Device);
@@ -247,8 +247,8 @@ fn unsuitable_disks_are_refused() {
 
 #[test]
 fn a_missing_o_direct_is_reported() {
-    // Newer kernels support O_DIRECT on tmpfs. Formatting must work in both cases, and the question must say which one
-    // it is.
+    // Newer kernels support O_DIRECT on tmpfs. Formatting must work in both cases, and the prompt must say which one it
+    // is.
     let path = PathBuf::from(format!("/dev/shm/quorate-test-{}", std::process::id()));
     fs::write(&path, vec![0; DISK_BYTES]).unwrap();
     let disk = Disk(path);
@@ -326,7 +326,7 @@ fn the_label_of_another_disk_is_refused() {
     assert_eq!(error.exit(), Exit::Device);
     wanted.force = true;
     refuse_taken_label(&wanted, std::slice::from_ref(&found)).unwrap();
-    // The same disk, another label and another cluster are no conflict.
+    // The same disk, another label and another cluster do not conflict.
     refuse_taken_label(&old.wanted(512), std::slice::from_ref(&found)).unwrap();
     wanted.force = false;
     wanted.header.label = "other".try_into().unwrap();

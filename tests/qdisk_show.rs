@@ -188,7 +188,7 @@ fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("qdisk").args(words).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let (out, err) = (text(output.stdout), text(output.stderr));
-    // The path of the folder may be longer than a line, and is then alone on it. With code 2 the text comes from the
+    // The path of the directory may be longer than a line, and is then alone on it. With code 2 the text comes from the
     // argument parser.
     let long = |line: &&str| line.chars().count() > 80 && line.split_whitespace().count() > 1 && !line.starts_with('{');
     let mut lines = out.lines().chain(err.lines()).filter(|_| output.status.code() != Some(2));
@@ -209,7 +209,7 @@ fn list_and_show_read_a_folder() {
     assert!(by_uuid.0 == Some(0) && by_uuid.1.contains("\"kind\":\"quorate\""), "{by_uuid:?}");
     let nobody = quorate(&["list", folder.0.to_str().unwrap(), "--label", "nobody"]);
     assert!(nobody.0 == Some(6) && nobody.2.contains("label:nobody: no quorum disk here has it"), "{nobody:?}");
-    // `show` lists all three kinds of disks in a folder, and does not write to them.
+    // `show` lists all three kinds of disks in a directory, and does not write to them.
     let before = fs::read(&disk.0).unwrap();
     let (code, out, err) = quorate(&["show", folder.0.to_str().unwrap()]);
     assert_eq!(code, Some(0), "{err}");
@@ -264,7 +264,7 @@ fn format_exits_with_documented_codes() {
     let path = disk.0.to_str().unwrap();
     let words = ["--label", "l", "--cluster", "alpha", "--cluster-id", "7", "--votes", "1", "--interval", "20"];
     let format = |more: &[&str]| quorate(&[&["format", "--device", path], &words[..], more].concat());
-    assert_eq!(format(&[]).0, Some(1), "there is no terminal to ask on");
+    assert_eq!(format(&[]).0, Some(1), "there is no terminal to prompt on");
     assert_eq!(format(&["--yes"]).0, Some(0));
     let (code, _, err) = format(&["--yes"]);
     assert!(code == Some(6) && err.contains("holds a quorum disk of quorate"), "{err}");
@@ -283,7 +283,7 @@ fn mkqdisk_formats_the_disk_of_the_configuration() {
         command.args(["mkqdisk", "--config", config, "-c", path, "-l", "other"]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        // Fails if the command has ended without a question.
+        // Fails if the command has exited without prompting.
         let _ = child.stdin.take().unwrap().write_all(answer.as_bytes());
         let output = child.wait_with_output().unwrap();
         let text = |bytes| unwrapped(&String::from_utf8(bytes).unwrap());

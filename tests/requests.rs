@@ -1,4 +1,4 @@
-//! Requests of operators to real agents: each is carried out and recorded in the event log.
+//! Operator requests to real agents: each is carried out and recorded in the event log.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -15,7 +15,7 @@ use crate::lab::Lab;
 use crate::process::Agent;
 use crate::text::unwrapped;
 
-/// A user without the right to reset the machine.
+/// A user without permission to reset the machine.
 const USER: &str = "54321";
 
 fn next(cluster: &Cluster) -> Cluster {
@@ -41,7 +41,7 @@ fn accepted_requests_are_recorded_and_refused_ones_are_not() {
     assert_eq!(lab.requests(1), ["An operator requested `fence my-vm2`."]);
     let (code, _, why) = lab.quorate(1, &["leave", "--now", "--yes"]);
     assert_eq!(code, Some(0), "{why}");
-    // The agent ends too soon to be asked for its events.
+    // The agent exits too soon to be asked for its events.
     agents[0].wait_line("An operator requested `leave now`.");
     assert!(agents[0].child.wait().unwrap().success());
 }

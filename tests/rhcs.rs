@@ -1,7 +1,7 @@
 //! The output of `clustat`, `cman_tool` and `metrics`, in golden files. The tools, and `mkqdisk -L`, are also compared
-//! with the output of RHCS below. `REWRITE=1 cargo test` writes the files again; review the difference.
+//! with the output of RHCS below. `REWRITE=1 cargo test` regenerates the files; review the difference.
 //!
-//! RHCS 3 with five nodes and a quorum disk, all well:
+//! RHCS 3 with five nodes and a quorum disk, all healthy:
 //!
 //! ```text
 //! Cluster Status for my-cluster @ Thu Oct 29 14:11:16 2015
@@ -222,7 +222,7 @@ fn long_numbers_keep_the_columns_and_the_port_is_the_configured_one() {
     assert!(answer("cman_tool status", &status, &cluster).1.contains("\nPorts Bound: 17001\n"));
 }
 
-/// Likewise. What may differ is the version; and RHCS named a disk by each of its paths.
+/// The output equals the listing, except for the version, and that RHCS listed a disk under each of its paths.
 #[test]
 fn mkqdisk_l_has_every_line_of_rhcs() {
     let kind = Kind::Rhcs(Rhcs {

@@ -102,7 +102,7 @@ fn told(mut ask: impl FnMut() -> PrOutcome) -> Told {
             Err(PrError::UnitAttention { asc, ascq }) => attentions.push((asc, ascq)),
             answer => return Told { attentions, answer },
         }
-        assert!(attentions.len() < ATTENTIONS_MAX, "attentions without end: {attentions:x?}");
+        assert!(attentions.len() < ATTENTIONS_MAX, "endless unit attentions: {attentions:x?}");
     }
 }
 
@@ -138,8 +138,8 @@ impl Pair {
         look(|command| self.model.execute(nobody, command))
     }
 
-    /// Unregisters all paths and clears all unit attentions, so that both sides are like new. A target that keeps a
-    /// registration nevertheless is cleared.
+    /// Unregisters all paths and clears all unit attentions, so that both sides start fresh. A target that still keeps
+    /// a registration is cleared.
     fn start_anew(&mut self) {
         for path in &self.actors {
             let gone = told(|| path.out(6, 0, PrKey(0), PrKey(0), false));
@@ -208,7 +208,7 @@ impl Noise {
         (self.0 >> 11) % below
     }
 
-    /// There are only four keys, so that they coincide. Most are the nexus's own.
+    /// There are only four keys, so that they collide. Most are the nexus's own.
     fn key(&mut self, nexus: usize) -> PrKey {
         let number = if self.below(8) == 0 { self.below(4) } else { nexus as u64 };
         PrKey(0x7_63d2_0001 + number)
@@ -265,7 +265,7 @@ fn capabilities(path: &Path) -> Option<Capabilities> {
 }
 
 fn number(name: &str, default: u64) -> u64 {
-    env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+    env::var(name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
 /// The kind of a difference, for the report of unknown ones.
@@ -291,7 +291,7 @@ fn the_model_matches_a_real_target() {
     let name = env::var("QUORATE_PR_TARGET").unwrap_or_default();
     let mut actors: Vec<Path> =
         paths.split(',').map(|path| Path(File::open(path).unwrap_or_else(|error| panic!("{path}: {error}")))).collect();
-    assert!(actors.len() >= 4, "three nexuses that act and one that looks");
+    assert!(actors.len() >= 4, "need three nexuses to send commands and one to observe");
     let observer = actors.pop().expect("four");
     let probe = told(|| actors[0].ask(Ask::Pr(abort_probe(PrKey(0x7_63d2_0001)).into()))).answer;
     let abort = knows_abort(&probe).expect("a target that answers the probe");

@@ -69,7 +69,7 @@ fn two_initiators_share_one_target() {
     good(&one, PrCommand::PreemptAbort { own: key(1), victim: key(2) });
     assert_eq!(two.write(8, b"too late").map_err(|error| error.raw_os_error()), Err(Some(EBADE)));
     one.read(0, &mut read).expect("read");
-    assert_eq!(&read, b"from onefrom two", "the refused write left nothing");
+    assert_eq!(&read, b"from onefrom two", "the refused write left no data");
     assert_eq!(two.execute(PrCommand::ReadKeys), Err(PrError::UnitAttention { asc: 0x2a, ascq: 0x05 }));
 }
 
@@ -102,7 +102,7 @@ fn a_damaged_state_is_an_error() {
     register(&one, 1);
     let text = fs::read_to_string(scratch.state()).expect("the sidecar");
     fs::write(scratch.state(), &text[..text.len() - 5]).expect("spoil it");
-    // A damaged file must not be taken for a disk without registrations.
+    // A damaged file must not be mistaken for a disk without registrations.
     assert_eq!(one.execute(PrCommand::ReadKeys), Err(PrError::Transport));
     assert!(one.write(0, b"x").is_err());
     assert!(EmuDisk::open(&scratch.0, 2).is_err());
@@ -115,7 +115,10 @@ fn a_locked_state_is_reported_as_busy() {
     register(&one, 1);
     let outcome = one.change(|_| two.execute(PrCommand::Register { key: key(2), aptpl: true })).expect("the lock");
     assert_eq!(outcome, Err(PrError::Busy));
-    assert!(!one.change(|target: &mut Target| target.is_registered(2)).expect("the lock"), "BUSY is not carried out");
+    assert!(
+        !one.change(|target: &mut Target| target.is_registered(2)).expect("the lock"),
+        "a command that returns BUSY is not executed"
+    );
 }
 
 #[test]
@@ -169,7 +172,7 @@ fn no_write_is_executed_after_its_writer_was_preempted() {
                     Err(error) if error.raw_os_error() == Some(EBADE) => false,
                     Err(error) => panic!("writer {writer}: {error}"),
                 };
-                assert!(!(good && refused[index]), "writer {writer}: a write was taken after one was refused");
+                assert!(!(good && refused[index]), "writer {writer}: a write was accepted after one was refused");
                 refused[index] |= !good;
                 taken[index] += u32::from(good);
             }
@@ -183,16 +186,16 @@ fn no_write_is_executed_after_its_writer_was_preempted() {
         let mut last = [0; WRITERS as usize];
         for victim in 0..WRITERS {
             give(2);
-            assert_eq!(hear(2)[victim as usize], 2, "it writes as long as it may");
+            assert_eq!(hear(2)[victim as usize], 2, "writes succeed until the fence");
             give(RACING);
             good(&fencer, PrCommand::PreemptAbort { own: key(9), victim: key(victim) });
             last[victim as usize] = number_of(victim);
             hear(RACING);
         }
         give(2);
-        assert_eq!(hear(2), [0; WRITERS as usize], "a victim still writes");
+        assert_eq!(hear(2), [0; WRITERS as usize], "a victim can still write");
         for victim in 0..WRITERS {
-            assert_eq!(number_of(victim), last[victim as usize], "writer {victim} wrote after its fence");
+            assert_eq!(number_of(victim), last[victim as usize], "writer {victim} wrote after it was fenced");
         }
     });
 }
@@ -226,7 +229,7 @@ fn another_process_is_another_initiator() {
 #[test]
 fn a_file_is_not_a_scsi_disk() {
     let scratch = Scratch::new("plain");
-    let error = SgDisk::open(&scratch.0).expect_err("a plain file takes no SCSI commands");
+    let error = SgDisk::open(&scratch.0).expect_err("a plain file does not accept SCSI commands");
     const ENOTTY: i32 = 25;
     assert_eq!(error.raw_os_error(), Some(ENOTTY));
 }

@@ -18,7 +18,7 @@ fn text(outcome: PrOutcome) -> String {
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits: String = hex.split_whitespace().collect();
-    assert!(digits.len().is_multiple_of(2), "half a byte in {hex}");
+    assert!(digits.len().is_multiple_of(2), "odd number of digits in {hex}");
     (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hex")).collect()
 }
 
@@ -87,7 +87,7 @@ fn key_list(keys: usize, room: usize) -> Vec<u8> {
 
 #[test]
 fn a_key_list_longer_than_the_buffer_is_an_overflow() {
-    let full = reply::keys(&key_list(KEYS_MAX, KEYS_BYTES_MAX)).expect("as many as there may be");
+    let full = reply::keys(&key_list(KEYS_MAX, KEYS_BYTES_MAX)).expect("the maximum number of keys");
     let PrReply::Keys { generation: 9, keys } = full else { panic!("{full:?}") };
     assert!(keys.iter().copied().eq((1..=KEYS_MAX as u64).map(PrKey)));
     for over in [KEYS_MAX + 1, 4 * KEYS_MAX] {

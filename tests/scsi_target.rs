@@ -100,7 +100,7 @@ fn table_of_rules() {
 fn a_full_target_refuses_registrations() {
     let mut target = Target::default();
     let register = |nexus: u32| PrCommand::Register { key: PrKey(nexus.into()), aptpl: false };
-    // Nexuses without a registration must not take the places of those that register.
+    // Nexuses without a registration must not use up the entries needed by those that register.
     for nexus in 0..2 * KEYS_MAX as u32 {
         assert_eq!(target.execute(10_000 + nexus, PrCommand::TestUnitReady), Ok(PrReply::Good));
     }
@@ -113,7 +113,7 @@ fn a_full_target_refuses_registrations() {
     assert_eq!(target, full, "a refusal changes nothing");
     let Ok(PrReply::Keys { keys, .. }) = target.execute(1, PrCommand::ReadKeys) else { panic!("keys") };
     assert_eq!(keys.len(), KEYS_MAX);
-    // Changing a key needs no place.
+    // Changing a key needs no new entry.
     assert_eq!(target.execute(1, PrCommand::Register { key: PrKey(7777), aptpl: false }), Ok(PrReply::Good));
     assert_eq!(target.to_string().parse(), Ok(target));
 }

@@ -43,10 +43,10 @@ fn the_log_can_go_to_a_socket() {
     ours.set_read_timeout(Some(PATIENCE)).unwrap();
     let _agent = start(&lab, theirs.into());
     let mut lines = BufReader::new(ours).lines().map_while(Result::ok);
-    assert!(lines.any(|line| line.contains("Opened the gate")), "the log ended, or said nothing more");
+    assert!(lines.any(|line| line.contains("Opened the gate")), "the log was closed or went silent");
 }
 
-/// An agent that must reset ends, even if nobody reads its log.
+/// An agent that must reset exits, even if nobody reads its log.
 #[test]
 fn a_full_pipe_does_not_block_a_reset() {
     let lab = Lab::new("stderr-pipe", 1, |_| ());
@@ -63,6 +63,6 @@ fn a_full_pipe_does_not_block_a_reset() {
     let stranger = ["data.img", "--force", "--key", "0x1"];
     disk(&lab, &[&["pr", "register"], &stranger[..]].concat());
     disk(&lab, &[&["pr", "preempt", "--victim", key], &stranger[..]].concat());
-    let ended = wait_for("the agent ends", || agent.0.try_wait().unwrap().ok_or("it runs"));
+    let ended = wait_for("the agent exits", || agent.0.try_wait().unwrap().ok_or("it runs"));
     assert_eq!(ended.code(), Some(86));
 }

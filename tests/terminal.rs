@@ -61,7 +61,7 @@ fn the_console_shows_events_and_restores_the_terminal() {
     assert_eq!(line.shown.matches("Opened the gate").count(), 1, "{}", line.shown);
 
     line.type_in(CTRL_D);
-    assert!(shell.recv_timeout(PATIENCE).expect("the shell is still there").success());
+    assert!(shell.recv_timeout(PATIENCE).expect("the shell is still running").success());
     let after = tcgetattr(&theirs).unwrap();
     assert_eq!((after.input_modes, after.local_modes), (before.input_modes, before.local_modes));
 }
@@ -85,7 +85,7 @@ fn the_console_confirms_requests_and_survives_its_agent() {
     line.wait("Not done: ");
     line.wait("my-vm1> ");
     line.type_in("exit\r");
-    assert!(shell.recv_timeout(PATIENCE).expect("the shell is still there").success());
+    assert!(shell.recv_timeout(PATIENCE).expect("the shell is still running").success());
 }
 
 /// Scripts have other commands.

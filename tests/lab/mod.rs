@@ -19,7 +19,7 @@ const DISK_BYTES: u64 = 64 << 20;
 /// The last byte of an address is the number of the lab times this, plus the node.
 const NODES_MAX: u8 = 4;
 
-/// A folder with the configuration and the disks, which other users can enter. It is removed when this is dropped.
+/// A directory with the configuration and the disks, which other users can enter. It is removed when this is dropped.
 pub struct Lab {
     pub folder: PathBuf,
     pub cluster: Cluster,
@@ -71,7 +71,7 @@ impl Lab {
         Command::new(env!("CARGO_BIN_EXE_quorate"))
     }
 
-    /// Compiles a configuration into a file of the folder, and returns its path.
+    /// Compiles a configuration into a file of the directory, and returns its path.
     pub fn write_config(&self, name: &str, cluster: &Cluster) -> String {
         let path = self.folder.join(name);
         let mut buffer = [0; BLOB_BYTES_MAX];
@@ -80,8 +80,8 @@ impl Lab {
         path.to_str().unwrap().to_owned()
     }
 
-    /// Copies the binary into the folder, where every user can run it. cp(1) does it, because a child of another test
-    /// could inherit a descriptor that this process has open for writing, and execve(2) would fail with ETXTBSY.
+    /// Copies the binary into the directory, where every user can run it. cp(1) does it, because a child of another
+    /// test could inherit a descriptor that this process has open for writing, and execve(2) would fail with ETXTBSY.
     pub fn copy_binary(&self) -> PathBuf {
         let binary = self.folder.join("quorate");
         assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_quorate")).arg(&binary).status().unwrap().success());
@@ -129,7 +129,7 @@ impl Lab {
         texts.collect()
     }
 
-    /// The events about requests of operators.
+    /// The events about operator requests.
     pub fn requests(&self, node: u8) -> Vec<String> {
         self.events(node).into_iter().filter(|event| event.contains("requested")).collect()
     }

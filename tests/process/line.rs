@@ -19,7 +19,7 @@ pub struct Line {
     shows: Receiver<u8>,
     /// The output that was read so far.
     pub shown: String,
-    /// Number of bytes of `shown` that earlier waits have passed.
+    /// Number of bytes of `shown` that earlier waits have consumed.
     seen: usize,
 }
 
@@ -49,7 +49,7 @@ impl Line {
         self.ours.write_all(keys.as_bytes()).unwrap();
     }
 
-    /// Reads the output until it contains `text` after the place that the previous wait has reached.
+    /// Reads the output until it contains `text` after the point where the previous wait stopped.
     pub fn wait(&mut self, text: &str) {
         let until = Instant::now() + PATIENCE;
         while !self.shown[self.seen..].contains(text) {

@@ -17,9 +17,9 @@ pub fn wait_for<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>)
     loop {
         match look() {
             Ok(found) => return found,
-            Err(why) => assert!(Instant::now() < until, "not within {} s: {what}: {why:#?}", PATIENCE.as_secs()),
+            Err(why) => assert!(Instant::now() < until, "timed out after {} s: {what}: {why:#?}", PATIENCE.as_secs()),
         }
-        // Leaves the CPU to the processes that have to bring the condition about.
+        // Yields the CPU to the processes being waited for.
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -61,7 +61,7 @@ impl Agent {
         }
     }
 
-    /// Waits for the end of the process, reads the rest of its log, and returns its exit code.
+    /// Waits for the process to exit, reads the rest of its log, and returns its exit code.
     pub fn wait_end(&mut self) -> Option<i32> {
         let status = self.child.wait().unwrap();
         self.says.iter().for_each(|line| self.log += &format!("{line}\n"));

@@ -35,7 +35,7 @@ impl Screen {
                         self.shown_from = 0;
                     }
                     part if part.len() < 4 => continue,
-                    other => panic!("the terminal does not know {other:?}"),
+                    other => panic!("the terminal does not support {other:?}"),
                 }
                 self.escape.clear();
                 continue;
@@ -52,7 +52,7 @@ impl Screen {
                     self.column += 1;
                     assert!(self.column <= 80 || row.contains(&'/'), "the line is full");
                 }
-                _ => panic!("the terminal does not know {c:?}"),
+                _ => panic!("the terminal does not support {c:?}"),
             }
         }
     }

@@ -6,7 +6,7 @@ use std::{env, fs};
 
 /// Runs the table in this file, whose path is relative to the package.
 pub fn run(path: &str, mut answer: impl FnMut(&str) -> String) {
-    let text = fs::read_to_string(path).expect("the table is there");
+    let text = fs::read_to_string(path).expect("the table exists");
     let mut found = String::new();
     let mut wrong = String::new();
     let mut cases = 0;
@@ -30,5 +30,5 @@ pub fn run(path: &str, mut answer: impl FnMut(&str) -> String) {
         fs::write(path, found).expect("the table can be written");
         return;
     }
-    assert!(wrong.is_empty(), "{path} differs:\n{wrong}REWRITE=1 accepts what was found");
+    assert!(wrong.is_empty(), "{path} differs:\n{wrong}REWRITE=1 accepts the actual output");
 }

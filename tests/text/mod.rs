@@ -7,14 +7,14 @@ pub fn golden(name: &str, text: &str) {
         std::fs::write(&path, text).unwrap();
     }
     let want = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(want == text, "{path} differs; this is what it would be:\n{text}");
+    assert!(want == text, "{path} differs; actual output:\n{text}");
 }
 
 /// Checks that no line has more than 80 columns.
 pub fn fits(text: &str) {
     for line in text.lines() {
         assert!(line.chars().count() <= 80, "longer than 80 columns: {line}");
-        assert!(line.trim_end() == line, "blanks at the end: {line:?}");
+        assert!(line.trim_end() == line, "trailing whitespace: {line:?}");
     }
 }
 

@@ -40,7 +40,7 @@ fn read(bytes: &[u8]) {
     assert_eq!(bytes[end..end + 4], crc(&bytes[..end]), "accepted without a valid checksum");
     usable(&cluster);
     let padded = [&bytes[..end + 4], &[0xa5; 32]].concat();
-    assert_eq!(blob::decode(&padded).as_ref(), Ok(&cluster), "bytes behind a blob changed the result");
+    assert_eq!(blob::decode(&padded).as_ref(), Ok(&cluster), "bytes after a blob changed the result");
     assert!(blob::decode(&bytes[..end + 3]).is_err());
     let mut damaged = bytes[..end + 4].to_vec();
     let bit = bytes[end] as usize * 97 % (damaged.len() * 8);

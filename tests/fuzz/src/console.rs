@@ -22,10 +22,10 @@ pub fn cluster(nodes: u8) -> Cluster {
     let qdisk = (nodes > 1).then_some("/dev/sda");
     let loopback =
         Loopback { name: "alpha", id: 0x63d2, nodes, first_port: 5405, key: [0x42; 32], data: "/dev/sdb", qdisk };
-    loopback.cluster().expect("it makes sense")
+    loopback.cluster().expect("the configuration is valid")
 }
 
-/// Shows a node to `look`.
+/// Passes a node to `look`.
 pub fn with_snapshot<T>(
     node: &Node,
     log: &Ring<Trace>,

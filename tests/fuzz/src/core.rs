@@ -331,7 +331,7 @@ fn shown(driver: &Driver, cluster: &Cluster) {
             render(noun, Form::Text, snapshot, &mut *out).expect("it fits");
             out.clear();
             render(noun, Form::Json, snapshot, &mut *out).expect("it fits");
-            let json: serde_json::Value = serde_json::from_str(&out).expect("it is JSON");
+            let json: serde_json::Value = serde_json::from_str(&out).expect("the output is valid JSON");
             assert_eq!(json["kind"], noun.word());
         }
     });

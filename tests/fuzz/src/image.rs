@@ -50,7 +50,7 @@ pub fn image(bytes: &[u8]) {
     let mut image = Box::new(Image::EMPTY);
     decode_image(&mut image, &read, unit, &expect);
     judge(&image, &read, unit, &expect);
-    // Bytes between or behind the records must not affect the result.
+    // Bytes between or after the records must not affect the result.
     for unit_bytes in disk.chunks_mut(unit.bytes()) {
         unit_bytes[RECORD_BYTES..].fill(0xa5);
     }
@@ -107,7 +107,7 @@ fn write(input: &mut Input<'_>, unit: Unit, disk: &mut [u8]) {
     disk[offset..offset + RECORD_BYTES].copy_from_slice(&record);
 }
 
-/// Whether the record has this kind, place and cluster, and a valid checksum. Independent of the product's code.
+/// Whether the record has this kind, location and cluster, and a valid checksum. Independent of the product's code.
 fn belongs(record: &Record, magic: &[u8; 4], node: NodeId, copy: u8) -> bool {
     let (body, sum) = record.split_at(RECORD_BYTES - 4);
     let head = [&magic[..], &[1, 0], &CLUSTER.0.to_le_bytes(), &[node.get(), copy]].concat();

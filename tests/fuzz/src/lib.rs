@@ -5,7 +5,7 @@
 //! be encoded back to the same bytes. An input is used as it is, or as a script (`input`). Scripts compute valid
 //! checksums and tags with code of their own, so that a check missing from the product cannot be missing here too.
 //!
-//! The same functions run over the kept corpus in `cargo test` (tests/corpus.rs) and under libFuzzer (`cargo xtask
+//! The same functions run over the saved corpus in `cargo test` (tests/corpus.rs) and under libFuzzer (`cargo xtask
 //! fuzz`; fuzz/ has the entry points, in cargo-fuzz's layout).
 
 mod config;
@@ -25,7 +25,7 @@ mod words;
 
 /// A fuzz target.
 pub struct Target {
-    /// The name of the target, its libFuzzer binary and its corpus folder.
+    /// The name of the target, its libFuzzer binary and its corpus directory.
     pub name: &'static str,
     /// Runs one input. Panics if a property is violated.
     pub run: fn(&[u8]),

@@ -1,4 +1,4 @@
-//! Single records of the quorum disk: none may be accepted without a valid checksum, or at a wrong place.
+//! Single records of the quorum disk: none may be accepted without a valid checksum, or at the wrong location.
 
 use crc::{CRC_32_ISCSI, Crc};
 use quorate::base::key::TAG_BYTES;
@@ -53,7 +53,7 @@ fn all(record: &Record) -> u32 {
             accepted += 1;
             assert_eq!(record[..6], *[&magic[..], &[1, 0]].concat());
             assert_eq!(record[CRC_OFFSET..], crc(&record[..CRC_OFFSET]), "accepted without a valid checksum");
-            // The tag behind the value is not part of it.
+            // The tag after the value is not part of it.
             let value = ..CRC_OFFSET - TAG_BYTES;
             assert_eq!(again()[value], record[value], "a value has two encodings");
         }

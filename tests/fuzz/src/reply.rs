@@ -1,5 +1,5 @@
 //! Replies of a target: the data of PERSISTENT RESERVE IN, status and sense data. A node resets if its key seems to be
-//! missing, so a truncated reply must never be taken for a shorter list.
+//! missing, so a truncated reply must never be mistaken for a shorter list.
 
 use quorate::base::limits::KEYS_MAX;
 use quorate::scsi::sense::Sense;
@@ -60,7 +60,7 @@ fn all(data: &[u8]) {
                 continue;
             }
         };
-        // A truncated reply is invalid, and bytes behind it do not matter.
+        // A truncated reply is invalid, and trailing bytes do not matter.
         assert_eq!(read(&data[..used - 1]), Err(PrError::Malformed));
         let (short, _) = data.split_at(data[0] as usize % used);
         assert_eq!(read(short), Err(PrError::Malformed));

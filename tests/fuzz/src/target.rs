@@ -10,7 +10,7 @@ use crate::values;
 /// The end of the file; commands for the target follow.
 const END: &[u8] = b"\nend\n";
 
-/// Parses the file, and sends the commands behind its `end` to the target.
+/// Parses the file, and sends the commands after its `end` to the target.
 pub fn target(bytes: &[u8]) {
     let cut = bytes.windows(END.len()).position(|window| window == END).map_or(bytes.len(), |at| at + END.len());
     let (text, script) = bytes.split_at(cut);

@@ -1,5 +1,5 @@
 //! Values of the product's types, read from a script. Small numbers are likely, so that ids, incarnations and terms
-//! coincide; the largest numbers also occur.
+//! collide; the largest numbers also occur.
 
 use quorate::base::limits::{NODES_MAX, SPACES_MAX};
 use quorate::base::view::Incarnations;
@@ -137,7 +137,7 @@ pub fn message(input: &mut Input<'_>) -> Message {
     }
 }
 
-/// One of three names, so that they coincide.
+/// One of three names, so that they collide.
 pub fn space_name(input: &mut Input<'_>) -> SpaceName {
     SpaceName::new(["storage", "home", "clvmd"][usize::from(input.below(3))]).expect("a name")
 }

@@ -1,4 +1,4 @@
-//! Runs the kept corpus through every target: unchanged, and with a limited number of seeded mutations.
+//! Runs the saved corpus through every target: unchanged, and with a limited number of seeded mutations.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -12,7 +12,7 @@ fn corpus(target: &str) -> PathBuf {
     Path::new("corpus").join(target)
 }
 
-/// The kept inputs, sorted by name.
+/// The saved inputs, sorted by name.
 fn kept(target: &str) -> Vec<(String, Vec<u8>)> {
     let entries = std::fs::read_dir(corpus(target)).unwrap_or_else(|error| panic!("corpus of {target}: {error}"));
     let mut inputs: Vec<_> = entries

@@ -125,7 +125,7 @@ impl Guest {
     }
 
     fn worker(&self) -> std::sync::MutexGuard<'_, Option<Worker>> {
-        self.worker.lock().expect("no holder of the lock panics")
+        self.worker.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -134,7 +134,7 @@ fn nudge(pid: Pid, active: Arc<AtomicBool>) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         while active.load(Ordering::Relaxed) {
             std::thread::sleep(NUDGE_EVERY);
-            // The process may have ended, but it has not been waited for, so its id is still reserved.
+            // The process may have exited, but it has not been reaped, so its id is still reserved.
             let _ = kill_process(pid, Signal::STOP).and_then(|()| kill_process(pid, Signal::CONT));
         }
     })

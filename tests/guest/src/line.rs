@@ -10,7 +10,7 @@ pub const READY: &str = "ready";
 pub const KERNEL: &str = "kernel";
 /// A record has been synced to both files: the id of the run, and the counter.
 pub const ACKNOWLEDGED: &str = "acknowledged";
-/// The workload has ended by itself: the id of the run, and the reason.
+/// The workload has exited on its own: the id of the run, and the reason.
 pub const FAILED: &str = "failed";
 
 /// The lock with which workers protect the shared file.
@@ -87,7 +87,7 @@ pub enum Command {
     Run {
         /// The path.
         program: String,
-        /// The arguments, which must not contain blanks.
+        /// The arguments, which must not contain spaces.
         arguments: Vec<String>,
     },
     /// Appends records until told to stop.

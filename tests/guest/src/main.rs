@@ -1,5 +1,5 @@
-//! `guest /dev/ttyS1`: executes the commands of the harness behind the gate. Each command runs in a thread or process
-//! of its own, so a mount that waits in the kernel does not delay others.
+//! `guest /dev/ttyS1`: executes the commands of the harness behind the gate. Each command runs in its own thread or
+//! process, so a mount that waits in the kernel does not delay others.
 
 mod commands;
 mod kernel_log;

@@ -50,7 +50,7 @@ impl Wire {
     }
 
     fn say(&self, line: &str) {
-        let mut output = self.output.lock().expect("no holder of the lock panics");
+        let mut output = self.output.lock().expect("the lock is not poisoned");
         // A failure of the line itself cannot be reported.
         let _ = output.write_all(line.as_bytes());
     }

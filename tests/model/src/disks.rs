@@ -126,7 +126,7 @@ impl Steps<'_> {
         }
         let other_disk = n.knows != self.s.qdisk;
         s.nodes[node].knows = self.s.qdisk;
-        // The first phase and its promises may have been won on another disk than this one.
+        // The first phase and its promises may have been won on a different disk.
         let checked = if n.outstanding != 0 { n.outstanding } else { n.base };
         let strange = n.lead == lead::LEADING
             && self.model.has(Rule::SameDisk)
@@ -183,7 +183,7 @@ impl Steps<'_> {
         n.committed != 0 && self.lore.get(n.committed).view.reregisters(id(node), disk)
     }
 
-    /// `member::may_register`, and the command leaves.
+    /// `member::may_register`, and the command is sent.
     fn register(&mut self, node: usize, disk: usize) {
         let n = self.s.nodes[node];
         if n.committed == 0 {

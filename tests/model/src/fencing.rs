@@ -64,7 +64,7 @@ impl Steps<'_> {
                 let mut s = *self.s;
                 self.down(&mut s, node);
                 let broken = Some(Property::NeedlessReset);
-                self.emit_with("takes a conflict for its eviction, and resets; disk", node, disk, 0, s, broken);
+                self.emit_with("mistakes a conflict for its eviction, and resets; disk", node, disk, 0, s, broken);
             }
             if n.proven & 1 << disk != 0 || !strangers.is_empty() || !mine {
                 continue;
@@ -157,7 +157,7 @@ impl Steps<'_> {
                     s.nodes[node].joining = 1 << peer;
                     s.nodes[node].join_keys = 0;
                     s.nodes[node].cycle = cycle::NEEDED;
-                    self.emit("takes the report of", node, peer, n.committed, s);
+                    self.emit("receives the report of", node, peer, n.committed, s);
                 } else {
                     s.nodes[peer].answer = n.committed;
                     self.emit("answers from memory to", node, peer, n.committed, s);

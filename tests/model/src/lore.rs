@@ -134,7 +134,7 @@ impl Lore {
     pub fn get(&mut self, p: P) -> &'static Entry {
         let at = usize::from(p) - 1;
         if at >= self.known.len() {
-            let shared = self.shared.lock().expect("no thread panics while it holds this");
+            let shared = self.shared.lock().expect("the lock is not poisoned");
             self.known.extend_from_slice(&shared.entries[self.known.len()..]);
         }
         self.known[at]
@@ -153,7 +153,7 @@ impl Lore {
         if let Some(p) = self.numbers.get(&(view, base)) {
             return *p;
         }
-        let mut shared = self.shared.lock().expect("no thread panics while it holds this");
+        let mut shared = self.shared.lock().expect("the lock is not poisoned");
         let next = P::try_from(shared.entries.len() + 1).expect("few proposals");
         let p = *shared.numbers.entry((view, base)).or_insert(next);
         if p == next {

@@ -53,7 +53,7 @@ pub struct Faults {
     pub release: bool,
     /// A proposer may withdraw its proposal.
     pub give_up: bool,
-    /// Nodes wait for a living coordinator instead of proposing at any time. Required in the search for traps.
+    /// Nodes wait for a live coordinator instead of proposing at any time. Required in the search for traps.
     pub strict_turns: bool,
 }
 

@@ -54,7 +54,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Whether the node must wait for a living coordinator (`quorum::living_coordinator`,
+    /// Whether the node must wait for a live coordinator (`quorum::living_coordinator`,
     /// `turn::qdisk_shows_coordinator`).
     fn waits(&mut self, node: usize) -> bool {
         let n = self.s.nodes[node];
@@ -96,7 +96,7 @@ impl Steps<'_> {
                 self.promise_term(&mut s, peer, n.term);
                 self.touch(&mut s, peer);
                 if self.model.faults.lost_answers {
-                    self.emit("promises, unheard, to", peer, node, 0, s);
+                    self.emit("promises (reply lost) to", peer, node, 0, s);
                 }
             }
             let p = s.nodes[peer];

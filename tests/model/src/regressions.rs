@@ -128,7 +128,7 @@ pub fn all() -> Vec<Regression> {
         ),
         entry(
             "A2",
-            "a paused, evicted node registers by an older order",
+            "a paused, evicted node registers on a stale order",
             Without(Rule::OrderedIsDoubtful),
             Is::NoWayBack,
             forgets(Faults { target_reset: true, others: 1, views: 4, ..ill }),
@@ -208,7 +208,7 @@ pub fn all() -> Vec<Regression> {
         ),
         entry(
             "B6",
-            "an isolated coordinator outranks a later term",
+            "an isolated coordinator overrides a later term",
             Without(Rule::TermFirst),
             Is::OneHistory,
             two(Faults { give_up: true, views: 5, tries: 3, ..ill }),
@@ -224,7 +224,7 @@ pub fn all() -> Vec<Regression> {
         ),
         entry(
             "B8",
-            "quorums of two configurations do not meet",
+            "quorums of two configurations do not intersect",
             Without(Rule::OneConfiguration),
             Is::OneHistory,
             Model::new(&[1, 1, 1], 0, 1, Faults { tries: 1, ..ill }),
@@ -240,7 +240,7 @@ pub fn all() -> Vec<Regression> {
         ),
         entry(
             "C1",
-            "a conflict is taken for an eviction",
+            "a conflict is mistaken for an eviction",
             Without(Rule::ConflictIsNoDefeat),
             Is::NeedlessReset,
             two(mortal),

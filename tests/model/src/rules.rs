@@ -41,7 +41,7 @@ pub enum Rule {
     HigherLife,
     /// RESERVATION CONFLICT on PREEMPT proves nothing (`data_answers::failed`).
     ConflictIsNoDefeat,
-    /// A lost reservation is made again (`data_traffic::next_command`).
+    /// A lost reservation is re-established (`data_traffic::next_command`).
     ReserveAgain,
     /// Only keys that the coordinator's own committed view condemns are preempted (`fencing::disk_proof`).
     OnlyVictims,

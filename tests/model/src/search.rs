@@ -20,7 +20,7 @@ const FREE: u128 = 0;
 /// The result of a search.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Different states.
+    /// Distinct states.
     pub states: u32,
     /// Steps taken.
     pub transitions: u64,
@@ -34,7 +34,7 @@ pub struct Outcome {
     pub violation: Option<Violation>,
     /// The result of the search for traps, if requested.
     pub liveness: Option<Liveness>,
-    /// The upper bound of the probability that two different states were taken for one.
+    /// The upper bound of the probability that two different states collided.
     pub collision_odds: f64,
 }
 
@@ -154,7 +154,7 @@ struct Table {
 impl Table {
     fn insert(&self, print: u128) -> (u32, bool) {
         let shard = print as usize % SHARDS;
-        self.shards[shard].lock().expect("no thread panics while it holds this").insert(print, &self.next)
+        self.shards[shard].lock().expect("the lock is not poisoned").insert(print, &self.next)
     }
 
     /// The stored parts of the fingerprints of these states, by number.

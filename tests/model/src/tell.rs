@@ -50,7 +50,7 @@ pub fn trace(lore: &mut Lore, violation: &Violation) -> String {
     for (number, pair) in violation.trace.windows(2).enumerate() {
         let (_, before) = &pair[0];
         let (act, after) = &pair[1];
-        let act = act.as_ref().expect("all but the first have one");
+        let act = act.as_ref().expect("every state but the first has a step");
         let _ = writeln!(text, "  {:3} {}", number + 1, step(lore, act, before, after));
     }
     text

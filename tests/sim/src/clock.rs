@@ -34,13 +34,13 @@ impl Clock {
         now.saturating_add(world.min(u128::from(u64::MAX / 4)) as u64)
     }
 
-    /// The clock has stood still since `since`.
+    /// The clock has been stopped since `since`.
     pub fn forget(&mut self, since: Micros, now: Micros) {
         self.base_local = self.local(since.max(self.base_world));
         self.base_world = now;
     }
 
-    /// Moves the clock forward, even while it stands still.
+    /// Moves the clock forward, even while it is stopped.
     pub fn jump(&mut self, by: Micros) {
         self.base_local += by;
     }

@@ -64,17 +64,17 @@ pub enum Fault {
     QdiskReplaced,
     /// The qdisk acknowledges one node's writes but loses them.
     QdiskLosesWrites,
-    /// The qdisk acknowledges one node's writes but makes them at other places.
+    /// The qdisk acknowledges one node's writes but sends them to the wrong sectors.
     QdiskMisdirects,
     /// The qdisk returns old sectors to one node.
     QdiskStale,
-    /// The qdisk reverts to its contents of some time ago.
+    /// The qdisk reverts to earlier contents.
     QdiskRollBack,
     /// The heuristics of a node alternate between success and failure.
     ScoreFlap,
     /// The wall clock of a node is set wrong; the next start of its agent reads it.
     WallClock,
-    /// An agent ends and is started again in the same boot.
+    /// An agent exits and is restarted in the same boot.
     AgentRestart,
     /// A machine is restored from a snapshot.
     Snapshot,
@@ -128,7 +128,7 @@ pub enum Fault {
     QdiskUnpluggedSide,
     /// All paths to the qdisk are unplugged.
     QdiskUnpluggedAll,
-    /// One side sees another disk in the place of the qdisk.
+    /// One side sees another disk in place of the qdisk.
     QdiskReplacedSide,
     /// A data disk takes seconds for each command of one node.
     DataCrawl,
@@ -245,34 +245,33 @@ impl Fault {
             || self.lies()
     }
 
-    /// Whether the qdisk acknowledges writes that it does not make, or returns old contents. A node cannot detect that
-    /// in time.
+    /// Whether the qdisk acknowledges writes that it does not perform, or returns old contents. A node cannot detect
+    /// that in time.
     pub fn lies(self) -> bool {
         matches!(self, Fault::QdiskLosesWrites | Fault::QdiskMisdirects | Fault::QdiskStale | Fault::QdiskRollBack)
     }
 
-    /// Faults of targets alone, drawn from a random stream of their own.
+    /// Faults of targets alone, drawn from their own random stream.
     pub(crate) fn of_targets(self) -> bool {
         (Fault::ForeignReserve..=Fault::AttentionStorm).contains(&self)
     }
 
-    /// Combined faults that decide which side survives, and further disk failures, drawn from a random stream of their
-    /// own.
+    /// Combined faults that decide which side survives, and further disk failures, drawn from their own random stream.
     pub(crate) fn of_arbitration(self) -> bool {
         (Fault::Split..=Fault::DataUnplugged).contains(&self)
     }
 
-    /// Ordinary accidents, drawn from a random stream of their own.
+    /// Routine incidents, drawn from their own random stream.
     pub(crate) fn of_accidents(self) -> bool {
         matches!(self, Fault::SwitchSilent | Fault::SwitchWithDisksSilent | Fault::ForeignPath)
     }
 
-    /// Actions of operators, drawn from a random stream of their own.
+    /// Operator actions, drawn from their own random stream.
     pub(crate) fn of_operators(self) -> bool {
         self >= Fault::FenceByHand
     }
 
-    /// Whether the fault may occur where watchdogs fence. There are no reservations to disturb there, and
+    /// Whether the fault may occur with watchdog fencing. There are no reservations to disturb there, and
     /// docs/PROTOCOL.md excludes restores from a snapshot, pauses that stop the watchdog as well, clocks that jump, and
     /// a quorum disk that lies.
     pub(crate) fn watchdogs_bear_it(self) -> bool {

@@ -127,7 +127,7 @@ pub fn command(name: &str, words: &[&str]) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let held = std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
-        thread.join().expect("runs are caught")
+        thread.join().expect("panics in runs are caught")
     });
     if held { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -47,7 +47,7 @@ pub use overrides::Overrides;
 pub use report::{Counters, Report};
 pub use world::World;
 
-/// Plays one run.
+/// Executes one run.
 pub fn run(options: Options) -> Report {
     match options.accident {
         Some(accident) => World::new(options).play_accident(accident),
@@ -55,7 +55,7 @@ pub fn run(options: Options) -> Report {
     }
 }
 
-/// Plays one run. A panic is reported as a violation of `assert`.
+/// Executes one run. A panic is reported as a violation of `assert`.
 pub fn run_caught(options: Options) -> Report {
     let again = options.clone();
     std::panic::catch_unwind(|| run(options)).unwrap_or_else(|panic| {
@@ -68,5 +68,5 @@ pub fn run_caught(options: Options) -> Report {
 /// The message of a panic.
 pub fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without words").to_string()
+    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_string()
 }

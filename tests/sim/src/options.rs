@@ -9,7 +9,7 @@ use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
 
 /// Selects the seeds whose nodes are fenced by watchdogs, and their parameters. The constant was chosen so that none of
-/// the kept seeds is among them.
+/// the saved seeds is among them.
 const WATCHDOG_STREAM: u64 = 0x5157_4f52_4d00_0056;
 /// Selects the seeds whose configuration changes.
 const APPLIES_STREAM: u64 = 0x5157_4f52_4d00_0059;
@@ -54,7 +54,7 @@ pub struct Options {
     pub shares_lun: bool,
     /// Without a qdisk, the first view needs all nodes.
     pub wait_for_all: bool,
-    /// The timing of the nodes. Where watchdogs fence, `fence_timeout_ms` is raised.
+    /// The timing of the nodes. With watchdog fencing, `fence_timeout_ms` is raised.
     pub timing: Timing,
     /// Watchdogs fence, and the data disks support no reservations. A pause then stops only the agent; kernel and
     /// watchdog keep running.
@@ -284,7 +284,7 @@ impl Options {
 
     fn draw_with_reservations(seed: u64) -> Options {
         let mut rng = Rng::new(seed ^ 0x5157_4f52_4d00_0001);
-        // Options of targets have a random stream of their own, so that they do not change the rest of a seed's world.
+        // Options of targets have their own random stream, so that they do not change the rest of a seed's world.
         let mut targets = Rng::new(seed ^ 0x5157_4f52_4d00_0002);
         let mut arbitration = Rng::new(seed ^ 0x5157_4f52_4d00_0003);
         let nodes = match rng.below(100) {
@@ -336,7 +336,7 @@ impl Options {
             app_every: rng.pick(&[100 * MS, 300 * MS, 1000 * MS]),
             ..Options::calm(nodes, qdisk)
         };
-        // A random stream of its own, which keeps the worlds of the kept seeds. Without a clock, a node whose slot
+        // A random stream of its own, which keeps the worlds of the saved seeds. Without a clock, a node whose slot
         // write is refused would wait for an operator.
         let mut luns = Rng::new(seed ^ 0x5157_4f52_4d00_0056);
         options.shares_lun = qdisk && !options.no_wall_clock && luns.below(4) == 0;

@@ -27,15 +27,15 @@ pub const SECTOR_BYTES: usize = 512;
 pub struct Path {
     /// The path leads to the foreign disk.
     pub elsewhere: bool,
-    /// Writes per million that are acknowledged but never made.
+    /// Writes per million that are acknowledged but never performed.
     pub lost: u32,
-    /// Writes per million that are acknowledged but made at another place.
+    /// Writes per million that are acknowledged but go to the wrong sector.
     pub misdirected: u32,
     /// Old contents, from which some sectors of a read are taken.
     pub stale: Option<Rc<[u8]>>,
     /// The fate of the next slot writes, in directed tests.
     pub script: VecDeque<Mishap>,
-    /// The number of following reads that fail, in directed tests.
+    /// The number of upcoming reads that fail, in directed tests.
     pub failing_reads: u32,
 }
 

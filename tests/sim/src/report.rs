@@ -26,7 +26,7 @@ pub enum Mishap {
     Overdue,
     /// A write was acknowledged, but nothing was written.
     Lost,
-    /// A write was acknowledged, but made at another place.
+    /// A write was acknowledged, but went to the wrong sector.
     Misdirected,
     /// A read returned an old sector.
     Stale,
@@ -87,7 +87,7 @@ pub struct Counters {
     pub agent_starts: u64,
     /// Nodes that left.
     pub left: u64,
-    /// Nodes that ended without the others' consent to their departure.
+    /// Nodes that exited without the others' consent to their departure.
     pub left_without_consent: u64,
     /// Machines restored from a snapshot.
     pub restores: u64,
@@ -121,7 +121,7 @@ pub struct Counters {
     pub writes_refused: u64,
     /// Lockspaces started by kernels.
     pub lockspace_starts: u64,
-    /// Views that put a new configuration into force.
+    /// Views that activated a new configuration.
     pub configs_agreed: u64,
     /// How often a node changed to a new configuration.
     pub configs_taken: u64,

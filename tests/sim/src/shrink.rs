@@ -6,7 +6,7 @@ use crate::overrides::{NUISANCES, Overrides};
 use crate::queue::S;
 use crate::run_caught;
 
-/// A smaller world takes another course, so the failure is looked for with this many random seeds.
+/// A smaller world runs differently, so this many random seeds are tried to reproduce the failure.
 const CHANCES: u64 = 24;
 
 /// The maximum number of runs.

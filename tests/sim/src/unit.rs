@@ -14,7 +14,7 @@ pub type Nexus = u32;
 /// The properties of a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Make {
-    /// Keeps registrations across a power loss if told so (APTPL).
+    /// Keeps registrations across a power loss if requested (APTPL).
     pub persists: bool,
     /// Supports PREEMPT AND ABORT.
     pub aborts: bool,

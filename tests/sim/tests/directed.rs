@@ -14,6 +14,6 @@ macro_rules! tests {
 quorate_sim::each_directed_scenario!(tests);
 
 fn play(name: &str) {
-    let scenario = directed::ALL.iter().find(|scenario| scenario.name == name).expect("of the same list");
+    let scenario = directed::ALL.iter().find(|scenario| scenario.name == name).expect("generated from the same list");
     (scenario.play)();
 }

@@ -1,4 +1,4 @@
-//! Seeds that once showed a mistake. `cargo xtask test sim` plays new ones beside them, others for each commit.
+//! Seeds that once exposed a bug. `cargo xtask test sim` also runs fresh seeds, different for each commit.
 
 use quorate_sim::{Options, run};
 
@@ -20,9 +20,9 @@ fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
 #[test]
 fn kept_seeds_hold() {
     const KEPT: [(u64, &str); 14] = [
-        (8, "a later history counted its terms from zero, and outranked nobody"),
+        (8, "a later history restarted its terms at zero, so they superseded no earlier term"),
         (607, "a joiner that did not yet hear its coordinator's echo proposed, and evicted it"),
-        (315, "members fought over a living view and evicted each other, round after round"),
+        (315, "members fought over a live view and evicted each other, round after round"),
         (641, "a node whose own slot was unreadable never got it back, and no view was ever released"),
         (1185, "a failed slot write was followed by a torn one on the only good copy: a promise was lost"),
         (1237, "a proposal that its proposer had withdrawn still counted, because another node had accepted it"),
@@ -31,8 +31,11 @@ fn kept_seeds_hold() {
         (484, "a node that had waited long for its slot did not wait for its peer, and evicted it"),
         (109, "a session renewed before the RESERVE made a node repeat its commands forever"),
         (164, "a session renewed before the RESERVE, with a gate that was still closed"),
-        (1337, "the answers to 63 reports and 63 heartbeats were more actions than a step may emit"),
-        (8300000010000328, "a path led elsewhere and back to a damaged own slot, and the disk's votes counted"),
+        (1337, "the answers to 63 reports and 63 heartbeats needed more actions than a step may emit"),
+        (
+            8300000010000328,
+            "a path was redirected, then led back to the node's damaged slot, and the disk's votes counted",
+        ),
         (481944608, "a signed disk with a damaged header and a damaged slot was never used again"),
     ];
     play(KEPT.iter().map(|(seed, _)| *seed));

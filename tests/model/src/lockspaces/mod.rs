@@ -1,4 +1,4 @@
-//! Every order of events around one lockspace, within bounds, with the core's own code (`cluster::lockspaces`).
+//! Every ordering of events around one lockspace, within bounds, with the core's own code (`cluster::lockspaces`).
 //!
 //! The search is depth first, because a state is as large as the real one: only the states on the current path are
 //! kept, and a 128-bit fingerprint of all others. Steps that do not change the state are not counted.
@@ -46,7 +46,7 @@ pub struct Scenario {
 /// The result of a search.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Different states.
+    /// Distinct states.
     pub states: usize,
     /// Steps taken.
     pub transitions: u64,

@@ -117,7 +117,7 @@ pub struct World {
     said: BTreeSet<Said>,
     book: Book,
     now_ms: u64,
-    /// Stays that ended with a regular leave, and the numbers by which the core knows each stay: (node, incarnation,
+    /// Stays that ended with a clean leave, and the numbers by which the core knows each stay: (node, incarnation,
     /// stay).
     left: BTreeSet<u8>,
     named: BTreeSet<(usize, u32, u16, u8)>,
@@ -390,7 +390,7 @@ impl World {
                     }
                 }
                 self.views[newest].released = true;
-                let leader = self.views[newest].view.coordinator().expect("a view has one").index();
+                let leader = self.views[newest].view.coordinator().expect("a view has a coordinator").index();
                 self.nodes[leader].knows_released = true;
             }
             Step::HearRelease(node) => self.nodes[node].knows_released = true,
@@ -428,7 +428,7 @@ impl World {
     fn dies(&mut self, node: usize) {
         let dead = &mut self.nodes[node];
         dead.up = false;
-        // A lockspace that waits to be left was unmounted before.
+        // A lockspace that is waiting to leave has already been unmounted.
         if let Some(kernel) = dead.kernel.take().filter(|kernel| kernel.leaving && !kernel.running) {
             self.left.insert(kernel.stay);
         }
@@ -545,7 +545,7 @@ impl World {
             }
         }
         let report = (view.id, of.spaces.version(), of.spaces.report(&state));
-        let leader = view.coordinator().expect("a view has one").index();
+        let leader = view.coordinator().expect("a view has a coordinator").index();
         if leader == node {
             let (id, version, spaces) = report;
             self.nodes[node].space_coordinator.reported(me, id, version, &spaces);
@@ -641,7 +641,7 @@ impl World {
             let Some(theirs) = other.kernel.filter(|_| other.up && !other.fenced) else { continue };
             if theirs.running && theirs.roster != Some(roster) {
                 return Err(format!(
-                    "node {} starts while node {} grants locks with another list",
+                    "node {} starts while node {} grants locks with a different member list",
                     node + 1,
                     index + 1
                 ));

@@ -1,4 +1,4 @@
-//! I8: no node resets itself without need. Each self-fence is judged by the true state of the cluster, not by the
+//! I8: no node resets itself unnecessarily. Each self-fence is judged by the true state of the cluster, not by the
 //! reason that the node gives.
 
 use quorate::base::Incarnation;
@@ -64,7 +64,7 @@ impl Checker {
             self.fail(
                 "I8",
                 now,
-                format!("node {node} (incarnation {incarnation}) fences itself without need: {why:?}"),
+                format!("node {node} (incarnation {incarnation}) fences itself unnecessarily: {why:?}"),
             );
         }
     }

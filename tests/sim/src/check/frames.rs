@@ -68,10 +68,10 @@ impl Checker {
         heard.incarnation = opened.incarnation;
         for (wrong, text) in [
             (emitted.to != to, "a message to another node"),
-            (emitted.from != from, "a message of another node"),
+            (emitted.from != from, "a message from another node"),
             (
                 (emitted.incarnation, emitted.nonce) != (opened.incarnation, opened.nonce),
-                "a message of another incarnation",
+                "a message from another incarnation",
             ),
             (*emitted.message != opened.message, "a message that differs from the one sent"),
             (emitted.to_nonce != nonce, "a message to an earlier session of the receiver"),

@@ -24,7 +24,7 @@ pub struct RegisterState {
     pub seen_fenced: bool,
     /// The PREEMPT came from an initiator outside the cluster.
     pub from_outside: bool,
-    /// Since when READ KEYS has returned an empty list to this incarnation: the target lost its registrations.
+    /// When READ KEYS began returning an empty list to this incarnation: the target lost its registrations.
     pub empty_since: Option<Micros>,
     /// How often the target has lost its registrations in this incarnation. The node may register once more for each
     /// loss.
@@ -294,7 +294,7 @@ impl Checker {
             (again, "a second time"),
             (!registered, "without its key on every disk"),
             (!released, "under a view that is not released"),
-            (!member, "under a view that it is no member of"),
+            (!member, "under a view that it is not a member of"),
         ] {
             if wrong {
                 self.fail("I6", now, format!("the gate of node {node} opens {text} (view {id})"));

@@ -9,7 +9,7 @@ impl Checker {
     /// A node proposes `view` as the successor of `base`.
     pub(super) fn check_descent(&mut self, now: Micros, base: &View, view: &View) {
         let wrong = if view.id <= base.id || view.id.epoch <= base.id.epoch {
-            Some("has no higher name".to_string())
+            Some("does not have a higher name".to_string())
         } else if let Some(node) = view.members.iter().find(|node| base.condemns(*node, view.incarnations.of(*node))) {
             Some(format!("admits {node} again in a condemned incarnation"))
         } else if let Some(node) =

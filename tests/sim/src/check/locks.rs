@@ -20,7 +20,7 @@ pub struct Started {
     pub name: SpaceName,
     /// The incarnation whose kernel it is.
     pub who: IncarnationId,
-    /// The number of this stay (from join to leave) in the simulator's own books.
+    /// The number of this stay (from join to leave) in the simulator's own records.
     pub instance: u64,
     /// The new member list.
     pub roster: Roster,
@@ -28,7 +28,7 @@ pub struct Started {
     pub before: Option<Roster>,
 }
 
-/// The books on lockspaces.
+/// The checker's lockspace records.
 #[derive(Debug, Clone, Default)]
 pub struct Locks {
     /// Stays that ended with a regular leave.

@@ -1,4 +1,4 @@
-//! Independent checkers. They observe what nodes send and what disks hold, keep their own books, and share no logic
+//! Independent checkers. They observe what nodes send and what disks hold, keep their own records, and share no logic
 //! with the core. Each rule names the invariant of docs/PROTOCOL.md that it checks.
 //!
 //! | file | checks |
@@ -89,17 +89,17 @@ pub struct Proof {
     pub held: Option<(Micros, Option<Held>)>,
 }
 
-/// The books of all checkers.
+/// The state of all checkers.
 #[derive(Debug, Clone)]
 pub struct Checker {
     /// The first violation; checking stops there.
     pub violation: Option<Violation>,
-    /// The qdisk acknowledged a write that it did not make, or returned old contents. From then on only the invariants
-    /// that rest on the data disks are checked.
+    /// The qdisk acknowledged a write that it did not perform, or returned old contents. From then on only the
+    /// invariants that rest on the data disks are checked.
     pub qdisk_lied: bool,
     /// A machine was restored from a snapshot: the names and promises of nodes are no longer checked.
     pub went_back: bool,
-    /// A wall clock was set back: view names and incarnations that only clocks keep apart may repeat.
+    /// A wall clock was set back: view names and incarnations that are distinguished only by clocks may repeat.
     pub clock_went_back: bool,
     pub(crate) settings: Settings,
     /// All configurations that operators applied, by version and digest. The one in the images is `settings`.
@@ -132,7 +132,7 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Creates empty books.
+    /// Creates the initial checker state.
     pub fn new(settings: Settings) -> Checker {
         Checker {
             violation: None,

@@ -186,7 +186,10 @@ impl Checker {
         let everybody = voting.clone().all(|node| known.accepted.contains_key(&node));
         let warm = votes_of(settings, known.warm.iter());
         if self.settings.qdisk.is_some() && !view.holds_qdisk && warm < quorum && !everybody {
-            return Err(("I1", format!("without the qdisk by cold votes: {warm} of {quorum} required votes are warm")));
+            return Err((
+                "I1",
+                format!("without the qdisk using cold votes: {warm} of {quorum} required votes are warm"),
+            ));
         }
         let first = self.views.values().all(|other| other.committed.is_none());
         // A majority may complete a view whose proposal began when all nodes were present.
@@ -194,7 +197,7 @@ impl Checker {
             self.promised.keys().any(|who| who.0 == node) || self.views.keys().any(|id| id.term.node == Some(node))
         };
         if self.settings.wait_for_all && first && !everybody && !voting.clone().all(came) {
-            return Err(("I1", "as the first of all, before all nodes had joined".to_string()));
+            return Err(("I1", "as the very first view, before all nodes had joined".to_string()));
         }
         if view.holds_qdisk && !self.adopted.contains(&view.qdisk_uuid) {
             return Err(("D4", "with the votes of a qdisk that was never adopted".to_string()));

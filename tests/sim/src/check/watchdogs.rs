@@ -1,4 +1,4 @@
-//! I3 and I4 where watchdogs fence: when a view is released, only its members can write. Machines are checked here in
+//! I3 and I4 with watchdog fencing: when a view is released, only its members can write. Machines are checked here in
 //! place of keys.
 
 use quorate::base::{View, ViewId};
@@ -43,8 +43,8 @@ impl Checker {
             let (released, id) = self.released[position];
             let (node, incarnation) = write.who;
             let text = format!(
-                "disk {disk} took a write of {node} (incarnation {incarnation}), issued at {} us, {} us after the release of view {id}, in \
-                 which it is not",
+                "disk {disk} accepted a write from {node} (incarnation {incarnation}), issued at {} us, {} us after \
+                 the release of view {id}, which excludes it",
                 write.issued,
                 now - released
             );

@@ -30,8 +30,8 @@ impl Checker {
             let evicted = view.condemns(node, incarnation) && released < now;
             if evicted && !self.readmitted(position, write.who) && !self.began_anew(position, write.who) {
                 let text = format!(
-                    "disk {disk} took a write of {node} (incarnation {incarnation}), issued at {} us, {} us after the release of view {id}, \
-                     which evicted it",
+                    "disk {disk} accepted a write from {node} (incarnation {incarnation}), issued at {} us, {} us \
+                     after the release of view {id}, which evicted it",
                     write.issued,
                     now - released
                 );
@@ -42,8 +42,8 @@ impl Checker {
                 && released < write.issued
             {
                 let text = format!(
-                    "disk {disk} took a write that {node} (incarnation {incarnation}) issued under view {under}, {} us after the \
-                     release of the newer view {id}",
+                    "disk {disk} accepted a write that {node} (incarnation {incarnation}) issued under view {under}, \
+                     {} us after the release of the newer view {id}",
                     write.issued - released
                 );
                 return self.fail("DATA", now, text);

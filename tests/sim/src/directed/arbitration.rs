@@ -41,10 +41,10 @@ fn bound(terms: &str) -> Micros {
     terms.split('+').map(ms).sum::<u64>() * MS
 }
 
-/// How long a cluster is watched in which no side may survive: longer than every bound, and than a slot counts as
+/// How long to watch a cluster in which no side may survive: longer than every bound, and longer than a slot stays
 /// fresh.
 const WATCHED: Micros = 20 * S;
-/// A fenced node detects the loss of its key at its next look at the disk, or reads of it on the qdisk.
+/// A fenced node detects the loss of its key when it next polls the disk, or learns of it from the qdisk.
 const RESET_WITHIN: Micros = 2 * S;
 /// The time before the split in which earlier events settle.
 const SETTLED: Micros = 3 * S;
@@ -83,7 +83,7 @@ impl Row {
     }
 }
 
-/// Plays each row: the cluster forms under the given first coordinator, disks and scores fail, and shortly afterwards
+/// Runs each row: the cluster forms under the given first coordinator, disks and scores fail, and shortly afterwards
 /// the network splits.
 fn play(table: &str) {
     play_with(&[], table);
@@ -110,7 +110,7 @@ fn formed(all: NodeSet, first: NodeId, votes: &[u16]) -> World {
     let trace = std::env::var_os("SIM_TRACE").is_some();
     let mut world = World::new(Options { trace, votes: votes.to_vec(), ..Options::calm(all.count() as u8, true) });
     all.iter().filter(|id| *id != first).for_each(|id| world.keep_off(id));
-    reach(&mut world, "the first one in", |world| world.all_in(NodeSet::of(first)));
+    reach(&mut world, "the first node is a member", |world| world.all_in(NodeSet::of(first)));
     all.iter().filter(|id| *id != first).for_each(|id| world.power_on(id, 0));
     reach(&mut world, "all are members", |world| world.all_in(all));
     // From now on a node that resets stays off and is thereby visible.
@@ -166,7 +166,7 @@ fn judge(world: &mut World, row: &Row, line: &str) {
     let others = world.checker.released().skip(before).filter(|known| !known.view.members.is_subset(row.winners));
     assert_eq!(others.count(), 0, "{line}\nanother side released a view");
     if !row.winners.is_empty() {
-        assert!(world.all_in(row.winners), "{line}\nthe survivors fell apart: {}", tell(world, row.all));
+        assert!(world.all_in(row.winners), "{line}\nthe survivors did not stay in one view: {}", tell(world, row.all));
     }
 }
 
@@ -319,7 +319,7 @@ pub(super) fn s6_undecided_split_is_decided_later() {
     let line = "3 12|345 all 345 12 B+P+D";
     judge(&mut world, &row(line), line);
     check_recovery(world);
-    // The network recovers: no node was reset, and all continue in their incarnations.
+    // The network recovers: no node was reset, and all keep their incarnations.
     let mut world = undecided(&row(none), none);
     part_or_join(&mut world, &row(none).sides, false, false);
     let line = "3 12345 - - all N+N";
@@ -355,8 +355,8 @@ pub(super) fn s7_failing_disks_reset_no_node() {
     let all = set(&[1, 2, 3, 4, 5]);
     let together = "1 12345 all - all N";
     let bad: [(&str, Happening); 7] = [
-        ("the qdisk takes seconds for all nodes", |world| world.crawl_qdisk(set(&[1, 2, 3, 4, 5]), true)),
-        ("the qdisk takes seconds for some nodes", |world| world.crawl_qdisk(set(&[1, 4]), true)),
+        ("the qdisk has seconds of latency for all nodes", |world| world.crawl_qdisk(set(&[1, 2, 3, 4, 5]), true)),
+        ("the qdisk has seconds of latency for some nodes", |world| world.crawl_qdisk(set(&[1, 4]), true)),
         ("the qdisk hangs", |world| (1..=5).for_each(|id| world.hang_qdisk(node(id), world.now() + 20 * S))),
         ("another cluster's disk is in its place", |world| {
             world.make_other_qdisk(Strange::OtherCluster, 3);

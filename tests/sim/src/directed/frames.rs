@@ -1,4 +1,4 @@
-//! T1, T8: only frames addressed to this start of an agent count, and all others are cheap to refuse. Recordings of
+//! T1, T8: only frames addressed to this run of an agent count, and all others are cheap to refuse. Recordings of
 //! earlier boots, of a copy of the cluster and of a dead coordinator are replayed to running and to starting clusters.
 //! Nodes that have not met yet must still hear each other soon.
 
@@ -22,7 +22,7 @@ fn resets(world: &World) -> u64 {
 /// made from one image.
 fn of_a_copy(world: &World) -> Recording {
     let mut copy = world.copy_booted_later(86_400);
-    reach(&mut copy, "the copy runs", |copy| copy.all_in(set(&FIVE)));
+    reach(&mut copy, "the copy is running", |copy| copy.all_in(set(&FIVE)));
     copy.record_for(S).of_another_cluster()
 }
 
@@ -45,7 +45,7 @@ pub(super) fn t1_copied_cluster_resets_no_node() {
     }
 }
 
-/// While a cluster starts, nodes choose their incarnations by what their peers know.
+/// While a cluster starts, nodes choose their incarnations based on what their peers know.
 pub(super) fn t1_copied_cluster_disturbs_no_start() {
     for qdisk in [true, false] {
         let mut world = five(qdisk);
@@ -81,7 +81,7 @@ pub(super) fn t1_replayed_dead_coordinator_delays_no_start() {
         world.play_recording(&recording);
         assert!(
             world.run_until(12 * S, |world| world.all_in(set(&rest))),
-            "the nodes still wait: {:?}",
+            "the nodes are still waiting: {:?}",
             world.checker.violation
         );
         holds(&world);
@@ -99,7 +99,11 @@ pub(super) fn t1_replayed_dead_coordinator_is_evicted() {
     world.power_off(dead);
     world.play_recording(&recording);
     let rest = set(&FIVE).without(NodeSet::of(dead));
-    assert!(world.run_until(4 * S, |world| world.all_in(rest)), "the nodes still wait: {:?}", world.checker.violation);
+    assert!(
+        world.run_until(4 * S, |world| world.all_in(rest)),
+        "the nodes are still waiting: {:?}",
+        world.checker.violation
+    );
     assert_eq!(resets(&world), 0);
     world.power_on(dead, 0);
     check_recovery(world);
@@ -184,7 +188,7 @@ pub(super) fn t1_starting_node_learns_its_incarnation() {
     reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
     let before = world.key_of(node(3));
     world.power_off(node(3));
-    reach(&mut world, "1 and 2 go on", |world| world.all_in(set(&[1, 2])));
+    reach(&mut world, "1 and 2 continue", |world| world.all_in(set(&[1, 2])));
     world.set_clock_back(node(3), 3_600);
     world.power_on(node(3), 0);
     reach(&mut world, "all are members again", |world| world.all_in(set(&[1, 2, 3])));
@@ -199,7 +203,7 @@ pub(super) fn t1_node_with_lower_incarnation_is_told() {
     reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
     let before = world.key_of(node(3));
     world.power_off(node(3));
-    reach(&mut world, "1 and 2 go on", |world| world.all_in(set(&[1, 2])));
+    reach(&mut world, "1 and 2 continue", |world| world.all_in(set(&[1, 2])));
     world.cut(&[node(3)], &[node(1), node(2)], true);
     world.set_clock_back(node(3), 3_600);
     world.power_on(node(3), 0);
@@ -248,7 +252,7 @@ pub(super) fn t3_copied_node_does_not_disturb_original() {
     runs(&mut world, 20);
     let waits = |world: &World| world.status_of(copied).is_some_and(|status| status.waiting_for == Waiting::Copy);
     assert!(waits(&world), "the copy does not wait");
-    // The original is off for a moment and runs again.
+    // The original is off for a moment and comes back.
     world.run_to(world.now() + 10 * S);
     assert!(waits(&world), "the copy no longer waits");
     world.cut(&[copied], &[node(1), node(2)], false);

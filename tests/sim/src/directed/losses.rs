@@ -71,7 +71,7 @@ pub(super) fn f20_open_order_is_not_extended_to_other_disks() {
     reach(&mut world, "the member must register again", |world| is_ordered(world, member, 0));
     world.power_on(joiner, 0);
     reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
-    assert!(is_ordered(&world, member, 0), "the order is closed already");
+    assert!(is_ordered(&world, member, 0), "the order is already closed");
     // The new node sees the first disk again only after its eviction.
     let until = world.now() + 4 * S;
     world.hang_disk(joiner, 0, until);
@@ -115,7 +115,7 @@ pub(super) fn f21_key_lost_again_is_not_reported() {
 }
 
 /// F21: an outside initiator holds a reservation of another type. A node that had registered tried to reserve, read the
-/// cause of the conflict and tried again, at full speed.
+/// cause of the conflict and tried again, in a busy loop.
 pub(super) fn f21_foreign_reservation_causes_no_busy_loop() {
     let mut world = world(2, &[1]);
     world.reserve_from_outside_initiator(0, WRITE_EXCLUSIVE);
@@ -135,7 +135,7 @@ pub(super) fn f22_possibly_evicted_node_does_not_register() {
     world.pause_before(evicted, releases(evicted));
     world.reset_target(1);
     reach(&mut world, "registered again, but not released", |world| world.is_paused(evicted));
-    assert!(is_ordered(&world, evicted, 1), "the order is closed already");
+    assert!(is_ordered(&world, evicted, 1), "the order is already closed");
     reach(&mut world, "released without it", |world| world.all_in(others.iter().copied().collect()));
     others.iter().for_each(|node| world.power_off(*node));
     (0..2).for_each(|disk| world.reset_target(disk));
@@ -156,13 +156,13 @@ pub(super) fn f22_possibly_evicted_node_does_not_register() {
 }
 
 /// A member is ordered to register again, but cannot reach the disk before `until`. The nodes that gave the order
-/// reboot and lose their memory; they will form a view that cannot exclude an earlier eviction of the member. Returns
+/// reboot and lose their memory; they will form a view that cannot rule out an earlier eviction of the member. Returns
 /// these nodes, and the member.
 fn ordered_by_the_forgetful(world: &mut World, order: &[NodeId], until: u64) -> (Vec<NodeId>, NodeId) {
     let (others, member) = (order[..2].to_vec(), order[2]);
     world.hang_disk(member, 0, until);
     world.reset_target(0);
-    reach(world, "under the order", |world| is_ordered(world, member, 0));
+    reach(world, "ordered to register again", |world| is_ordered(world, member, 0));
     others.iter().for_each(|node| world.power_off(*node));
     world.reset_target(0);
     // Until the member knows that it cannot reach the disk, it would become the coordinator.
@@ -185,7 +185,7 @@ pub(super) fn f22_order_of_forgotten_view_is_void() {
                 if proposal.view.victims.contains(member))
         });
     });
-    reach(&mut world, "a view that cannot exclude an earlier eviction", |world| {
+    reach(&mut world, "a view that cannot rule out an earlier eviction", |world| {
         led_by(world, member).is_some_and(|view| view.forgotten.contains(member) && view.reregister.contains(member))
     });
     assert!(world.now() < until, "the member can see the disk already");
@@ -197,7 +197,7 @@ pub(super) fn f22_order_of_forgotten_view_is_void() {
         move |action| matches!(action, Action::Pr { command: PrCommand::Register { key, .. }, .. } if *key == who),
     );
     world.run_to(until + 500 * MS);
-    assert!(!world.is_paused(member), "the member registers by a void order");
+    assert!(!world.is_paused(member), "the member registers on a void order");
     others.iter().for_each(|node| world.release_held(*node));
     world.run_to(world.now() + 2 * S);
     assert_eq!(world.counters.self_fences.get("key gone"), Some(&1), "the member continues without a key");
@@ -210,7 +210,7 @@ pub(super) fn f22_no_release_with_open_gate_without_key() {
     let until = world.now() + 60 * S;
     let (others, member) = ordered_by_the_forgetful(&mut world, &order, until);
     let with = |world: &World| world.view_of(others[0]).filter(|(view, _)| view.forgotten.contains(member));
-    reach(&mut world, "a view that cannot exclude an earlier eviction", |world| with(world).is_some());
+    reach(&mut world, "a view that cannot rule out an earlier eviction", |world| with(world).is_some());
     reach(&mut world, "released, or superseded by a view without the member", |world| {
         with(world).is_none_or(|(_, phase)| phase == Phase::Released)
     });
@@ -224,14 +224,14 @@ pub(super) fn f26_report_is_answered_once() {
     let (mut world, order) = on_forgetful_targets(3, 1, true);
     world.hang_disk(order[2], 0, world.now() + 20 * S);
     world.reset_target(0);
-    reach(&mut world, "under the order", |world| is_ordered(world, order[1], 0));
+    reach(&mut world, "ordered to register again", |world| is_ordered(world, order[1], 0));
     world.run_to(world.now() + 15 * S);
     check_recovery(world);
 }
 
 /// A power cut of all machines on LIO, whose initiators return with new session names. The removal of the earlier
-/// incarnations' keys used to take the right to write from all nodes but the holder of the reservation, and then no
-/// node could fence the holder.
+/// incarnations' keys used to revoke write access from all nodes but the reservation holder, and then no node could
+/// fence the holder.
 pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
     let options = Options { personality: Personality::Lio, ..Options::calm(5, true) };
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
@@ -243,7 +243,7 @@ pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
         let begun = world.now();
         world.run_to(begun + S);
         reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-        assert!(world.now() - begun < 5 * S, "all were members only after {} ms", (world.now() - begun) / MS);
+        assert!(world.now() - begun < 5 * S, "all nodes took {} ms to become members", (world.now() - begun) / MS);
         let holder = all.iter().find(|node| world.holder(0) == Some(world.key_of(*node))).unwrap();
         world.power_off(holder);
         let begun = world.now();
@@ -256,7 +256,7 @@ pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
     check_recovery(world);
 }
 
-/// The next coordinator removes its own earlier key before that of the reservation's holder, on one disk or on both.
+/// The next coordinator removes its own earlier key before that of the reservation holder, on one disk or on both.
 pub(super) fn f50_earlier_keys_are_removed_in_any_order() {
     for data_disks in [1, 2] {
         let options = Options { personality: Personality::Lio, data_disks, ..Options::calm(2, true) };
@@ -278,13 +278,13 @@ pub(super) fn f50_earlier_keys_are_removed_in_any_order() {
         let begun = world.now();
         world.run_to(begun + S);
         reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-        assert!(world.now() - begun < 8 * S, "all were members only after {} ms", (world.now() - begun) / MS);
+        assert!(world.now() - begun < 8 * S, "all nodes took {} ms to become members", (world.now() - begun) / MS);
         check_recovery(world);
     }
 }
 
-/// Only the holder of the reservation returns. LIO does not let it fence its own earlier key, and the status says what
-/// is needed.
+/// Only the reservation holder returns. LIO does not let it fence its own earlier key, and the status says what is
+/// needed.
 pub(super) fn f50_lone_holder_waits_for_another_node() {
     let options = Options { personality: Personality::Lio, ..Options::calm(2, true) };
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
@@ -306,9 +306,9 @@ pub(super) fn f50_lone_holder_waits_for_another_node() {
     check_recovery(world);
 }
 
-/// As in F50, but the coordinator that registered beside the key of its earlier incarnation leaves the fence to another
-/// node, which removes that earlier key. The new registration loses its right to write with it, so the node must remove
-/// it and register again.
+/// As in F50, but the coordinator that registered alongside the key of its earlier incarnation leaves the fence to
+/// another node, which removes that earlier key. The new registration loses write access with it, so the node must
+/// remove it and register again.
 pub(super) fn f51_registration_without_access_is_renewed() {
     let options = Options { personality: Personality::Lio, ..Options::calm(3, true) };
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
@@ -328,7 +328,7 @@ pub(super) fn f51_registration_without_access_is_renewed() {
     check_recovery(world);
 }
 
-/// The earlier key of the reservation's holder is gone, so the node has access only as the holder. An operator releases
+/// The earlier key of the reservation holder is gone, so the node has access only as the holder. An operator releases
 /// the reservation, and another node takes it.
 pub(super) fn f53_holder_that_lost_reservation_resets() {
     let options = Options { personality: Personality::Lio, ..Options::calm(2, true) };

@@ -18,7 +18,7 @@ fn shared(nodes: u8) -> World {
 /// reservation remain.
 fn leave_stale_reservation(world: &mut World, survivor: NodeId, others: &[NodeId]) {
     others.iter().for_each(|other| world.power_off(*other));
-    reach(world, "the survivor alone", |world| {
+    reach(world, "only the survivor is a member", |world| {
         world.all_in(NodeSet::of(survivor)) && world.keys(0) == [world.key_of(survivor)]
     });
     world.power_off(survivor);
@@ -72,8 +72,8 @@ pub(super) fn u2_cold_start_with_stale_reservation() {
     check_recovery(world);
 }
 
-/// A node that only the qdisk connects with the current view must not register: its key would be preempted, and it
-/// would reset and start again.
+/// A node whose only link to the current view is the qdisk must not register: its key would be preempted, and it would
+/// reset and start again.
 pub(super) fn u3_no_early_key_while_a_view_is_alive() {
     let mut world = shared(3);
     let lonely = node(3);
@@ -121,7 +121,7 @@ pub(super) fn u5_early_key_of_reachable_node_is_not_condemned() {
     reach(&mut world, "2 about to fence", |world| world.is_paused(node(2)));
     world.cut(&[node(2)], &[node(3)], false);
     world.resume(node(3));
-    reach(&mut world, "3's key is there", |world| world.keys(0).contains(&world.key_of(node(3))));
+    reach(&mut world, "node 3's key is registered", |world| world.keys(0).contains(&world.key_of(node(3))));
     world.hold(node(2), |command| matches!(command, PrCommand::ReadKeys));
     world.resume(node(2));
     world.run_to(world.now() + 900 * MS);
@@ -145,8 +145,8 @@ pub(super) fn u6_member_with_refused_slot_checks_its_key() {
     check_recovery(world);
 }
 
-/// Without a clock, only the slot tells the next incarnation. A node whose slot write is refused must wait, and its
-/// status says for what.
+/// Without a clock, only the slot determines the next incarnation. A node whose slot write is refused must wait, and
+/// its status says why.
 pub(super) fn u7_node_without_clock_waits_for_its_slot() {
     let trace = std::env::var_os("SIM_TRACE").is_some();
     let options = Options { trace, shares_lun: true, no_wall_clock: true, ..Options::calm(3, true) };
@@ -166,8 +166,8 @@ pub(super) fn u7_node_without_clock_waits_for_its_slot() {
     check_early_keys(&world, 0);
 }
 
-/// Some targets hang forever if a PREEMPT AND ABORT meets another command of its sender, so the sender must not use the
-/// qdisk meanwhile. If the command hangs nevertheless, the cluster must keep the qdisk's votes.
+/// Some targets hang forever if a PREEMPT AND ABORT overlaps another command from the same sender, so the sender must
+/// not use the qdisk meanwhile. If the command hangs anyway, the cluster must keep the qdisk's votes.
 pub(super) fn u8_no_slot_write_during_fence() {
     let mut world = shared(3);
     let leader = led_by(&world, node(1)).and_then(|view| view.coordinator()).unwrap();
@@ -186,13 +186,13 @@ pub(super) fn u8_no_slot_write_during_fence() {
     world.release_held(leader);
     rest.remove(victim);
     rest.insert(leader);
-    reach(&mut world, "the others alone", |world| world.all_in(rest));
+    reach(&mut world, "only the others are members", |world| world.all_in(rest));
     check_early_keys(&world, 0);
     check_recovery(world);
 }
 
 /// A member's session is renewed between its REGISTER and the join answer: its key is listed for a nexus that is gone.
-/// The refused writes to the quorum disk tell before any answer of the data disk does.
+/// The refused writes to the quorum disk reveal this before any reply from the data disk does.
 pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
     let trace = std::env::var_os("SIM_TRACE").is_some();
     let mut world = World::new(Options { trace, shares_lun: true, ..Options::calm(3, true) });

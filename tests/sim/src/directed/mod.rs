@@ -232,7 +232,7 @@ fn world(nodes: u8, on: &[u8]) -> World {
     world
 }
 
-/// Runs until the condition holds. A violation on the way is reported in its place.
+/// Runs until the condition holds. A violation on the way is reported instead.
 fn reach(world: &mut World, what: &str, condition: impl Fn(&World) -> bool) {
     if !world.run_until_exactly(30 * S, condition) {
         holds(world);
@@ -281,7 +281,7 @@ fn check_recovery(mut world: World) {
     holds(&world);
 }
 
-/// Checks that no node repeats a command at full speed.
+/// Checks that no node repeats a command in a busy loop.
 fn check_no_busy_loop(world: &mut World) {
     let (nodes, steps) = (u64::from(world.options().nodes), world.counters.steps);
     world.run_to(world.now() + 2 * S);
@@ -401,7 +401,7 @@ fn b3_new_incarnation_keeps_slot_contents() {
 }
 
 /// C1: the victim's key is already gone, and the target answers PREEMPT with RESERVATION CONFLICT. A healthy
-/// coordinator took that for its own eviction, which only its own missing key would prove.
+/// coordinator mistook that for its own eviction, which only its own missing key would prove.
 fn c1_preempt_of_missing_key_is_no_eviction() {
     let mut world = world(2, &[1]);
     let (leader, victim) = (node(1), node(2));
@@ -420,8 +420,8 @@ fn c1_preempt_of_missing_key_is_no_eviction() {
     check_recovery(world);
 }
 
-/// C3: a superseded coordinator takes the key of its successor for a foreign one. It may preempt only keys that its own
-/// committed view condemns.
+/// C3: a superseded coordinator mistakes the key of its successor for a foreign one. It may preempt only keys that its
+/// own committed view condemns.
 fn c3_only_condemned_keys_are_preempted() {
     // With quorum, the coordinator makes a view that condemns the key. Without quorum it can only wait.
     for helpless in [false, true] {

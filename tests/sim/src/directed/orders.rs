@@ -35,7 +35,7 @@ pub(super) fn a2_missing_key_is_no_fence_while_register_in_flight() {
 }
 
 /// A2: the nodes that evicted a member reboot, and the target loses their keys. The evicted member is the only node
-/// with a memory, and does not know of its eviction. No node may tell it to register again.
+/// that retains its state, and does not know of its eviction. No node may tell it to register again.
 pub(super) fn a2_cold_quorum_orders_no_registration() {
     let (mut world, leader, others) = all_in(Options { target_persists: false, ..Options::calm(3, false) });
     let (other, victim) = (others[0], others[1]);
@@ -153,7 +153,7 @@ pub(super) fn i5_evicted_node_resets_when_told() {
 }
 
 /// F25: a coordinator was restored from a snapshot, and finds the key of its own later incarnation. It can neither
-/// condemn that key nor continue beside it.
+/// condemn that key nor continue alongside it.
 pub(super) fn f25_coordinator_with_later_incarnation_resets() {
     let (mut world, leader, _) = all_in(Options::calm(3, true));
     world.outlive(leader, 0);
@@ -161,13 +161,13 @@ pub(super) fn f25_coordinator_with_later_incarnation_resets() {
     assert_eq!(
         world.counters.self_fences.get("overtaken"),
         Some(&1),
-        "the node continues beside its later incarnation"
+        "the node continues alongside its later incarnation"
     );
     check_recovery(world);
 }
 
 /// F25: a member was restored from a snapshot, and does not see the disk with the key of its later incarnation. A view
-/// with this member cannot condemn that key, and would be replaced at once, without end.
+/// with this member cannot condemn that key, and would be replaced at once, over and over.
 pub(super) fn f25_member_with_later_incarnation_is_evicted() {
     let (mut world, _, others) = all_in(Options::calm(3, true));
     let member = others[0];
@@ -247,13 +247,15 @@ pub(super) fn b8_old_images_form_no_cluster() {
     all.iter().for_each(|node| world.give_configuration(*node, number));
     let version = |world: &World, node: NodeId| world.status_of(node).map(|status| status.config.version);
     let images = version(&world, leader).unwrap();
-    reach(&mut world, "all have changed", |world| all.iter().all(|node| version(world, *node) > Some(images)));
+    reach(&mut world, "all nodes run the new configuration", |world| {
+        all.iter().all(|node| version(world, *node) > Some(images))
+    });
     all.iter().for_each(|node| world.power_off(*node));
     all.iter().for_each(|node| world.power_on(*node, 0));
     world.run_to(world.now() + 15 * S);
     for node in &all {
         assert_eq!(version(&world, *node), Some(images), "the node has received another configuration");
-        assert!(!world.gate_open(*node), "{node} formed a cluster by the votes of its image");
+        assert!(!world.gate_open(*node), "{node} formed a cluster using the votes in its image");
     }
     all.iter().for_each(|node| world.give_configuration(*node, number));
     reach(&mut world, "all are members", |world| world.all_in(all.iter().copied().collect()));
@@ -279,7 +281,9 @@ pub(super) fn f53_paused_node_learns_of_withdrawn_configuration() {
     world.give_configuration(other, later);
     let version = |world: &World, node| world.status_of(node).map(|status| status.config.version);
     let before = version(&world, leader);
-    reach(&mut world, "both have changed", |world| [leader, other].iter().all(|node| version(world, *node) > before));
+    reach(&mut world, "both nodes run the new configuration", |world| {
+        [leader, other].iter().all(|node| version(world, *node) > before)
+    });
     check_recovery(world);
 }
 
@@ -314,7 +318,9 @@ fn go_over(world: &mut World, members: NodeSet, change: impl FnOnce(&mut Setting
     members.iter().for_each(|node| world.give_configuration(node, number));
     let version = |world: &World, node| world.status_of(node).map(|status| status.config.version);
     let before = version(world, members.first().unwrap());
-    reach(world, "all have changed", |world| members.iter().all(|node| version(world, node) > before));
+    reach(world, "all nodes run the new configuration", |world| {
+        members.iter().all(|node| version(world, node) > before)
+    });
 }
 
 /// Boots the removed nodes from their old images, some of them with a connection to a member. They must not form a
@@ -334,8 +340,8 @@ fn removed_nodes_stay_out(world: &mut World, members: &[u8], removed: &[u8], tol
 }
 
 /// B8: five nodes are reduced to three, then to two, without a quorum disk. The three removed machines boot from their
-/// old images, by which they are a quorum of five and would fence the two members. The members tell them that they were
-/// removed, and a node that hears no member gets no promise from the others.
+/// old images, according to which they are a quorum of five and would fence the two members. The members tell them that
+/// they were removed, and a node that hears no member gets no promise from the others.
 pub(super) fn b8_removed_nodes_stay_out() {
     let mut world = World::new(Options::calm(5, false));
     reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3, 4, 5])));
@@ -347,7 +353,8 @@ pub(super) fn b8_removed_nodes_stay_out() {
     removed_nodes_stay_out(&mut world, &[1, 2], &[3, 4, 5], &[4, 5]);
 }
 
-/// B8: the same with a removed node that has a quorum of its own by an image from before its votes were changed.
+/// B8: the same with a removed node that has a quorum of its own according to an image from before its votes were
+/// changed.
 pub(super) fn b8_removed_node_with_most_votes_stays_out() {
     let mut world = World::new(Options { votes: vec![1, 1, 3], ..Options::calm(3, false) });
     let all = set(&[1, 2, 3]);

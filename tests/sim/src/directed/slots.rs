@@ -24,9 +24,8 @@ fn no_resets(world: &World) {
     assert!(world.counters.self_fences.is_empty(), "a node was reset: {:?}", world.counters.self_fences);
 }
 
-/// An acceptor's slot write fails, but it gives its promise nevertheless, and the next write tears the remains. After a
-/// reboot the acceptor helps to form another view, together with the disk. The proposer's own slot then serves as the
-/// memory.
+/// An acceptor's slot write fails, but it promises anyway, and the next write tears what is left. After a reboot the
+/// acceptor helps to form another view, together with the disk. The proposer's own slot then serves as the memory.
 pub(super) fn q1_promise_not_on_disk_may_be_lost() {
     let mut world = together(3);
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
@@ -70,8 +69,8 @@ pub(super) fn q1_promise_not_on_disk_may_be_lost() {
     check_recovery(world);
 }
 
-/// B7: while a slot write is overdue, no other command is sent to the disk, and no node resets for it. Once executed,
-/// the late write is the newest copy, and the next write must spare it.
+/// B7: while a slot write is overdue, no other command is sent to the disk, and no node resets because of it. Once
+/// executed, the late write is the newest copy, and the next write must not overwrite it.
 pub(super) fn q2_no_command_while_slot_write_is_overdue() {
     let mut world = together(3);
     let late = node(2);
@@ -82,7 +81,7 @@ pub(super) fn q2_no_command_while_slot_write_is_overdue() {
     let before = world.slot_on_disk(late).unwrap();
     // Two commands of one node in flight would violate the core's contract, which the simulator checks.
     world.run_to(world.now() + 20 * S);
-    assert_eq!(world.slot_on_disk(late).unwrap().sequence, before.sequence, "another write passed the late one");
+    assert_eq!(world.slot_on_disk(late).unwrap().sequence, before.sequence, "another write overtook the late one");
     no_resets(&world);
     world.release_held(late);
     reach(&mut world, "the late write was executed", |world| {
@@ -132,8 +131,9 @@ pub(super) fn q4_unreadable_own_slot_waits_for_view_without_disk() {
     check_recovery(world);
 }
 
-/// F56: a node is about to repair the slot of an absent one, which starts at that moment. The repair replaced the owner's
-/// first writes, so its promise was on the disk, and then no more. The owner counts nothing that it writes meanwhile.
+/// F56: a node is about to repair the slot of an absent one, which starts at that moment. The repair replaced the
+/// owner's first writes, so its promise reached the disk and then vanished. The owner does not rely on anything it
+/// writes meanwhile.
 pub(super) fn f56_owner_waits_while_others_repair_its_slot() {
     let mut world = together(2);
     let (other, owner) = (node(1), node(2));
@@ -291,7 +291,7 @@ pub(super) fn f23_own_slot_is_read_between_writes() {
 }
 
 /// F24: a machine without a clock dies before its incarnation is on its slot, and the next boot chooses the same
-/// number. If a peer had heard of the first one, it would take the second for another machine.
+/// number. If a peer had heard of the first one, it would mistake the second for another machine.
 pub(super) fn f24_incarnation_without_clock_is_written_first() {
     let trace = std::env::var_os("SIM_TRACE").is_some();
     let mut world = World::new(Options { trace, no_wall_clock: true, ..Options::calm(3, true) });

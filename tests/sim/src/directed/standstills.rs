@@ -171,7 +171,7 @@ pub(super) fn f40_returning_nodes_are_not_evicted() {
     check_recovery(world);
 }
 
-/// F47: the Azure host answers PREEMPT AND ABORT with an unspecific error. The node took that for a failing path and
+/// F47: the Azure host answers PREEMPT AND ABORT with a generic error. The node mistook that for a failing path and
 /// repeated the probe forever.
 pub(super) fn f47_unanswered_probe_blocks_no_node() {
     let options = Options { target_aborts: false, personality: Personality::Azure, ..Options::calm(2, true) };
@@ -200,7 +200,7 @@ fn incarnations(world: &World, nodes: NodeSet) -> Vec<Option<Incarnation>> {
 
 /// F48: a host pauses one VM, several at once or one after the other, or their network, for 3 s each, at any moment
 /// between two heartbeats and two reads of the qdisk. No node may be evicted. A node that had just been paused itself
-/// took its own pause for the silence of others.
+/// mistook its own pause for the silence of others.
 pub(super) fn f48_pause_of_three_seconds_evicts_no_node() {
     // A node that has just regained the quorum disk waits before it evicts, so the test is repeated without one, where
     // nothing hides a wrong suspicion.

@@ -73,7 +73,7 @@ pub(super) fn o6_forged_key_excludes_no_node() {
     world.power_off(node);
     world.forge_key(node, u32::MAX, 0);
     world.power_on(node, S);
-    reach(&mut world, "the node joins nevertheless", |world| world.all_in(set(&[1, 2, 3])));
+    reach(&mut world, "the node still joins", |world| world.all_in(set(&[1, 2, 3])));
     check_recovery(world);
     // Without this node's vote, no node can remove the key.
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..Options::calm(2, false) });

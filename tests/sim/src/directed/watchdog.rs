@@ -55,7 +55,7 @@ fn until_dead_with_late_writes(world: &mut World, victim: NodeId) {
         world.run_to(world.now() + 20 * MS);
         holds(world);
     }
-    assert!(!world.is_on(victim), "the node continues without any renewal");
+    assert!(!world.is_on(victim), "the node continues without renewing its lease");
 }
 
 /// W1: the node reads on the qdisk that it was evicted, long before its watchdog would fire.
@@ -103,7 +103,7 @@ pub(super) fn w3_watchdog_resets_hanging_agent() {
     world.pause(victim, true);
     let written = world.counters.writes_taken;
     reach(&mut world, "reset", |world| !world.is_on(victim));
-    assert!(world.counters.writes_taken > written, "the kernel did not write meanwhile");
+    assert!(world.counters.writes_taken > written, "the kernel did not write in the meantime");
     assert_eq!(resets(&world, "watchdog"), 1);
     reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
     check_recovery(world);
@@ -120,7 +120,7 @@ pub(super) fn w4_next_coordinator_awaits_both_leases() {
     world.run_to(world.now() + 3 * S);
     world.pause(leader, true);
     reach(&mut world, "the next coordinator released a view alone", |world| world.all_in(NodeSet::of(heir)));
-    assert!(world.now() - since >= LEASE + 2 * S, "the lease of the previous coordinator was not awaited");
+    assert!(world.now() - since >= LEASE + 2 * S, "view released before the previous coordinator's lease expired");
     assert_eq!(resets(&world, "watchdog"), 2);
     check_recovery(world);
 }
@@ -143,13 +143,13 @@ pub(super) fn w5_no_release_without_announcement() {
     });
     world.run_to(world.now() + 40 * S);
     holds(&world);
-    assert_eq!(announced(&world), 0, "announced on a hanging disk");
+    assert_eq!(announced(&world), 0, "announced on a hung disk");
     assert_eq!(world.checker.released().count(), released, "released without an announcement");
     check_recovery(world);
 }
 
 /// W6: the reply that lets a joiner open its gate is delayed until the joiner has been evicted and its lease has
-/// passed.
+/// expired.
 pub(super) fn w6_late_join_answer_opens_no_gate() {
     let mut world = watched(3, &[1, 2]);
     let order = settled(&mut world, set(&[1, 2]));
@@ -176,11 +176,11 @@ pub(super) fn w7_rebooted_victim_is_not_awaited() {
     world.power_off(order[2]);
     world.power_on(order[2], 300 * MS);
     reach(&mut world, "all are members again", |world| world.all_in(set(&[1, 2, 3])) && world.now() > since + S);
-    assert!(world.now() < since + LEASE - 2 * S, "the lease was awaited");
+    assert!(world.now() < since + LEASE - 2 * S, "the release waited for the lease to expire");
     check_recovery(world);
 }
 
-/// W8: the qdisk is lost, but every node is renewed by the heartbeats of all others.
+/// W8: the qdisk is lost, but every node's lease is renewed by the heartbeats of all others.
 pub(super) fn w8_qdisk_lost_by_all_resets_no_node() {
     let (mut world, order) = all_watched(3);
     order.iter().for_each(|node| world.hang_qdisk(*node, world.now() + 100 * S));
@@ -227,8 +227,8 @@ pub(super) fn w11_adopted_disk_takes_announcements() {
     check_recovery(world);
 }
 
-/// W12: the victim was renewed by heartbeats alone for longer than a lease, without the qdisk. Its slot is old, but its
-/// last frame is not.
+/// W12: the victim's lease was renewed by heartbeats alone for longer than a lease, without the qdisk. Its slot is old,
+/// but its last frame is not.
 pub(super) fn w12_heartbeats_extend_the_lease() {
     let (mut world, order) = all_watched(3);
     let (victim, others) = (order[2], &order[..2]);
@@ -324,10 +324,13 @@ pub(super) fn h4_watchdog_of_confirmed_node_is_not_awaited() {
     // A confirmation from before the view condemned the machine does not count, and the machine's commands in flight
     // must end first.
     world.run_to(since + LANDS_WITHIN + S);
-    assert!(!world.all_in(rest), "the watchdog was not awaited");
+    assert!(!world.all_in(rest), "the release did not wait for the watchdog");
     world.acknowledge(leader, victim);
     world.run_to(world.now() + S);
-    assert!(world.all_in(rest), "the watchdog is awaited although an operator confirmed that the machine is off");
+    assert!(
+        world.all_in(rest),
+        "still waiting for the watchdog although an operator confirmed that the machine is off"
+    );
     assert!(world.now() < since + LEASE - S, "the confirmation came no earlier than the watchdog");
     check_recovery(world);
 }
@@ -369,7 +372,7 @@ pub(super) fn h6_replaced_slot_confirms_no_fence() {
     isolate(&mut world, node(4), &[node(1), node(2), node(3)]);
     world.run_to(world.now() + 8 * S);
     let rest = on.without(NodeSet::of(node(4)));
-    assert!(!world.all_in(rest), "the watchdog was not awaited");
+    assert!(!world.all_in(rest), "the release did not wait for the watchdog");
     reach(&mut world, "released without the node", |world| world.all_in(rest));
     check_recovery(world);
 }

@@ -121,7 +121,7 @@ impl Kind {
             self,
             // The receiver always refuses the second copy.
             Kind::Twice
-            // These differ from a pause with a stopped clock only by the following look at the disks.
+            // These differ from a pause with a stopped clock only by the subsequent poll of the disks.
             | Kind::PauseRunning | Kind::PauseStale | Kind::PauseAfterRunning
             // The next action of the same step is an output too, and can have its own pause just before it.
             | Kind::PauseAfter

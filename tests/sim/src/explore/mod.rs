@@ -1,5 +1,5 @@
-//! Systematic exploration: small clusters on a calm schedule, with one or two deviations at every protocol output of
-//! every run.
+//! Systematic exploration: small clusters on a fault-free schedule, with one or two deviations at every protocol output
+//! of every run.
 //!
 //! ```text
 //! cargo xtask explore                                             all worlds, as a table

@@ -29,17 +29,17 @@ pub struct Run {
 }
 
 impl Run {
-    /// Plays up to the first numbered output.
+    /// Runs up to the first numbered output.
     pub fn begin(explored: &Explored, seed: Option<u64>, trace: bool) -> Run {
         let options = explored.options();
         let seed = seed.unwrap_or(options.seed);
         let mut world = World::new(Options { seed, trace, ..options }).explored();
         if explored.beginning == Beginning::Evict {
             let all: NodeSet = (1..=world.options().nodes).filter_map(NodeId::new).collect();
-            assert!(world.run_until(30 * S, |world| world.all_in(all)), "a calm cluster forms");
+            assert!(world.run_until(30 * S, |world| world.all_in(all)), "a fault-free cluster forms");
             world.run_to(world.now() + S);
-            let (view, _) = world.view_of(NodeId::new(1).expect("node 1")).expect("all are in");
-            world.part(view.coordinator().expect("a view has one"), PARTED);
+            let (view, _) = world.view_of(NodeId::new(1).expect("node 1")).expect("all nodes are members");
+            world.part(view.coordinator().expect("a view has a coordinator"), PARTED);
         }
         world.count_outputs();
         Run { world, together_since: None, healed_at: None }
@@ -50,7 +50,7 @@ impl Run {
         self.world.place(places);
     }
 
-    /// Plays up to this output. Returns `None` if the run ends before it.
+    /// Runs up to this output. Returns `None` if the run ends before it.
     pub fn stop_at(&mut self, point: u32) -> Option<(u32, Output)> {
         self.world.stop_at(point);
         self.play()
@@ -62,7 +62,7 @@ impl Run {
         self.play()
     }
 
-    /// Continues from an output to the end. Returns the report and the hash of the run's story.
+    /// Continues from an output to the end. Returns the report and the hash of the run's output sequence.
     pub fn finish_with(mut self, kind: Kind) -> (Report, u64) {
         self.world.go_on(Some(kind), false);
         self.play();
@@ -70,14 +70,14 @@ impl Run {
         (self.world.finish(), story)
     }
 
-    /// Plays to the end.
+    /// Runs to completion.
     pub fn play_out(mut self) -> Report {
         let stopped = self.play();
         assert!(stopped.is_none(), "no stop was requested");
         self.world.finish()
     }
 
-    /// Plays until the world stops at an output or the run is over.
+    /// Runs until the world stops at an output or the run is over.
     fn play(&mut self) -> Option<(u32, Output)> {
         loop {
             if let Some(at) = self.world.stopped_at() {

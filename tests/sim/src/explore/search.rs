@@ -16,7 +16,7 @@ use crate::check::Violation;
 pub struct Plan {
     /// The world.
     pub world: &'static Explored,
-    /// A seed in place of the world's own.
+    /// Overrides the world's seed.
     pub seed: Option<u64>,
     /// The number of threads.
     pub jobs: usize,
@@ -87,7 +87,7 @@ impl Tally {
         )
     }
 
-    /// The number of runs played to their end.
+    /// The number of completed runs.
     pub fn runs(&self) -> u64 {
         self.singles + self.pairs
     }

@@ -1,4 +1,4 @@
-//! Disks that an administrator may put in the place of the cluster's quorum disk by mistake, byte by byte.
+//! Disks that an administrator may put in place of the cluster's quorum disk by mistake, byte by byte.
 
 use quorate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Term};
 use quorate::disk::header::{self, Header};
@@ -112,7 +112,8 @@ fn first(disk: &mut [u8]) -> &mut Record {
     disk.first_chunk_mut().expect("a disk has a header")
 }
 
-/// A slot of the other cluster, with an incarnation and a promise that would outrank all others if a node accepted it.
+/// A slot of the other cluster, with an incarnation and a promise that would supersede all others if a node accepted
+/// it.
 fn put_slot(disk: &mut [u8], unit: Unit, cluster: ClusterId, node: NodeId) {
     let slot = slot_of(cluster, node);
     let offset = unit.slot_offset(node, slot::copy_of(slot.sequence));

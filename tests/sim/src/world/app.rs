@@ -33,7 +33,7 @@ impl World {
         if self.machines[node].boot != boot || self.machines[node].power == Power::Off {
             return;
         }
-        // Where watchdogs fence, a pause stops only the agent.
+        // With watchdog fencing, a pause stops only the agent.
         if self.machines[node].power == Power::On || self.options.watchdog.is_some() {
             self.app_write(node);
         }

@@ -10,7 +10,7 @@ use super::{Device, Mend, World, node_id};
 use crate::options::Fault;
 use crate::queue::{MS, Micros, S};
 
-/// The latency range of a crawling disk, which exceeds all timeouts at times.
+/// The latency range of a very slow disk, which exceeds all timeouts at times.
 const CRAWL: (Micros, Micros) = (S, 7 * S);
 
 /// How a path to a disk fails.
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    /// A random set of nodes with at least one node, and without at least one.
+    /// A random non-empty proper subset of the nodes.
     fn some_nodes(&mut self) -> Vec<bool> {
         let nodes = self.machines.len();
         let in_it = self.rng.below(nodes as u64) as usize;
@@ -273,7 +273,10 @@ impl World {
         if !able.is_empty() && !settled(self) && !excused && self.checker.violation.is_none() {
             let text = self.describe_divergence();
             let sides: Vec<String> = able.iter().map(NodeSet::to_string).collect();
-            let text = format!("{} could have quorum after a split and has no released view; {text}", sides.join(", "));
+            let text = format!(
+                "{} had enough votes for quorum after a split but did not release a view; {text}",
+                sides.join(", ")
+            );
             self.checker.fail("L1", self.now, text);
         }
         let whole = able.iter().any(|side| self.all_in(*side));

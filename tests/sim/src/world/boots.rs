@@ -20,7 +20,7 @@ use crate::queue::{MS, Micros, S};
 /// The wall clock at the start of the run, in seconds.
 const WALL_S: i64 = 1_000_000;
 
-/// A machine that was set back by more than this must not remain a member.
+/// A machine that was rolled back by more than this must not remain a member.
 const REWIND_NOTED: Micros = 2 * S;
 
 impl World {
@@ -92,7 +92,7 @@ impl World {
         self.machines[node].node.as_ref().map(|core| core.settings().config_version)
     }
 
-    /// The configurations that a node can vote by: the active and the staged one.
+    /// The configurations that a node can vote under: the active and the staged one.
     pub(super) fn configs_of(&self, node: usize) -> [ConfigStamp; 2] {
         let core = self.machines[node].node.as_ref();
         core.map_or([ConfigStamp::NONE; 2], |core| [core.configs_of(node_id(node)).0, core.staged_config()])
@@ -164,7 +164,7 @@ impl World {
         (machine.qdisk_busy, machine.pr_busy) = (false, [false; 4]);
         machine.incarnation = Incarnation::NONE;
         self.counters.agent_starts += 1;
-        self.tell(|| format!("n{}: agent starts again in the same boot", node + 1));
+        self.tell(|| format!("n{}: agent restarts in the same boot", node + 1));
         self.start_agent(node);
     }
 

@@ -278,8 +278,8 @@ impl World {
         }
     }
 
-    /// A node that booted with a later configuration than the running cluster's waits beside it, and says that all need
-    /// the same image. Operators follow that advice where applying a configuration has not helped.
+    /// A node that booted with a later configuration than the running cluster's waits outside the cluster, and says
+    /// that all need the same image. Operators follow that advice where applying a configuration has not helped.
     fn replace_later_image(&mut self, node: usize) {
         let Some(status) = self.status_of(node_id(node)) else { return };
         if let Waiting::OtherConfig { theirs, ours, .. } = status.waiting_for

@@ -226,7 +226,7 @@ impl World {
 
     /// A clone of the node writes to the slot that they share.
     pub fn clone_writes(&mut self, node: NodeId) {
-        let mut slot = self.slot_on_disk(node).expect("it has written");
+        let mut slot = self.slot_on_disk(node).expect("the node has written its slot");
         slot.nonce = Nonce(slot.nonce.0 ^ 1);
         // Written to the copy that the node's own next write does not overwrite.
         slot.sequence += 2;

@@ -24,7 +24,7 @@ const LATE_BOOT: Micros = 9 * S;
 /// The delay of an error.
 const ANSWER: Micros = 2 * MS;
 
-/// A continuation that waits until the other nodes have released a view, or for its time.
+/// A continuation that waits until the other nodes have released a view, or until its timeout.
 #[derive(Debug, Clone)]
 pub(super) struct Wait {
     node: usize,

@@ -55,7 +55,7 @@ pub(super) enum Due {
     Leave { node: usize, boot: u32, since: Micros },
     /// The heuristics of a node change their result.
     Flap { node: usize, until: Micros },
-    /// Heuristics that were run out of turn return their results.
+    /// Heuristics that were run ahead of schedule return their results.
     Answer { node: usize, boot: u32 },
     /// All heuristics have failed during this silence of the switch.
     NoRouter(u64),

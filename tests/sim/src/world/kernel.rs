@@ -1,7 +1,7 @@
 //! The lockspaces in the kernels: file systems that are mounted and unmounted while the gate is open, and a kernel that
 //! executes its agent's commands after some time, or fails to.
 //!
-//! All random choices of this module come from a stream of its own.
+//! This module has its own random stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -52,7 +52,7 @@ pub(super) struct Todo {
 pub(super) enum Power {
     Off,
     On,
-    /// Since when, the number of the pause, and whether the clock keeps running.
+    /// The start time, the number of the pause, and whether the clock keeps running.
     Paused {
         since: Micros,
         number: u64,
@@ -88,7 +88,7 @@ pub(super) struct Machine {
     pub asking: bool,
     pub wire: Option<Wire>,
     pub pauses: u64,
-    /// Since when the machine has been running without interruption.
+    /// When the machine's current uninterrupted run began.
     pub well_since: Micros,
     /// Commands in flight in the driver: the qdisk, then one for each data disk.
     pub qdisk_busy: bool,
@@ -99,10 +99,10 @@ pub(super) struct Machine {
     pub boot_id: u128,
     /// The error of the wall clock in seconds.
     pub wall_off_s: i64,
-    /// How often a peer received a frame of this machine, or the qdisk accepted its slot. Counts on across boots and
-    /// snapshots.
+    /// How often a peer received a frame of this machine, or the qdisk accepted its slot. Keeps counting across boots
+    /// and snapshots.
     pub heard: u64,
-    /// How often the machine sent a frame or performed another action. Counts on in the same way.
+    /// How often the machine sent a frame or performed another action. Keeps counting in the same way.
     pub said: u64,
     /// The highest commitments of earlier states of this incarnation.
     pub word: Option<Word>,
@@ -116,7 +116,7 @@ pub(super) struct Machine {
     pub unconfirmed_slot: Option<Slot>,
     /// When the last completed read of the qdisk began.
     pub qdisk_read: Micros,
-    /// The watchdog, where watchdogs fence.
+    /// The watchdog, if watchdog fencing is used.
     pub wdt: Option<Wdt>,
     /// When the previous boot ended.
     pub died: Micros,
@@ -124,7 +124,7 @@ pub(super) struct Machine {
     pub turn_ms: Option<u64>,
 }
 
-/// The limit of steps and actions without any progress of time: far more than a full socket can cause.
+/// The limit on steps and actions while time does not advance: far more than a full socket can cause.
 const TURNS_MAX: u32 = 100_000;
 
 /// Frames that a socket buffers while its process does not read.
@@ -197,7 +197,7 @@ impl World {
         machine.died = self.now;
         let (boot, who) = (machine.boot, machine.incarnation_id());
         self.checker.incarnation_ended(who);
-        // A lockspace that waits to be left was unmounted before.
+        // A lockspace that is waiting to leave has already been unmounted.
         for (name, space) in kernel.spaces.iter().filter(|(_, space)| space.leaving && !space.running) {
             self.checker.left(*name, space.instance);
         }
@@ -240,7 +240,7 @@ impl World {
             machine.clock.forget(since, self.now);
         }
         let length = self.now - since;
-        self.tell(|| format!("n{}: continues after {} ms", node + 1, length / MS));
+        self.tell(|| format!("n{}: resumes after {} ms", node + 1, length / MS));
         // The most dangerous moment: the kernel writes before the agent has noticed the pause.
         self.app_write(node);
         if self.rng.coin() {
@@ -291,7 +291,7 @@ impl World {
                 self.checker.fail(
                     "busy",
                     self.now,
-                    format!("n{}: endless work without any progress of time", node + 1),
+                    format!("n{}: livelock: work continues but time does not advance", node + 1),
                 );
                 return;
             }
@@ -346,10 +346,9 @@ impl World {
         machine.stepped_ms = now_ms;
         let event = match &input {
             Input::Tick => Event::Tick,
-            Input::Frame(_) if opened.is_none() => Event::Twin {
-                from: unheard.expect("looked at above").node,
-                incarnation: twin.expect("looked at above"),
-            },
+            Input::Frame(_) if opened.is_none() => {
+                Event::Twin { from: unheard.expect("checked above").node, incarnation: twin.expect("checked above") }
+            }
             Input::Frame(_) => {
                 let Opened { from, incarnation, nonce, message } = opened.as_ref().expect("opened above");
                 Event::Frame { from: *from, incarnation: *incarnation, nonce: *nonce, message }
@@ -458,7 +457,7 @@ impl World {
             let registered = self.options.watchdog.is_some()
                 || self.disks.iter().all(|disk| disk.target.keys().any(|other| other == key));
             if well && registered && view.condemns(who.0, who.1) && !self.checker.requested_evictions.contains(&who) {
-                let text = format!("view {} evicts {}, which has been well for at least 5 s", view.id, who.0);
+                let text = format!("view {} evicts {}, which has been healthy for at least 5 s", view.id, who.0);
                 self.checker.fail("I8", self.now, text);
             }
         }
@@ -508,7 +507,7 @@ impl World {
         let (id, incarnation) = self.machines[node].incarnation_id();
         let key = PrKey::new(CLUSTER, id, incarnation);
         let refused = |disk: &DataDisk| {
-            // A node that lost its access a moment ago, or during a pause, finds out from the next answer of the disk.
+            // A node that lost its access a moment ago, or during a pause, finds out from the next reply from the disk.
             if disk.released.is_some_and(|at| self.now < at.max(self.machines[node].well_since) + S) {
                 return false;
             }

@@ -145,7 +145,7 @@ pub struct World {
     writes: BTreeMap<u64, app::WriteFlight>,
     ticket: u64,
     faults_on: bool,
-    /// Since when there has been no fault; `Micros::MAX` before all faults are healed.
+    /// The start of the fault-free period; `Micros::MAX` before all faults are healed.
     calm_since: Micros,
     /// A buffer, lent to each step.
     actions: Option<Box<Actions>>,
@@ -154,7 +154,7 @@ pub struct World {
     hooks: Vec<control::Hook>,
     /// Present in an explored run only.
     placing: Option<Box<placing::Placing>>,
-    /// The checkers' books.
+    /// The checkers' state.
     pub checker: Checker,
     /// The counters of the run.
     pub counters: Counters,

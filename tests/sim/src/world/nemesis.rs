@@ -143,8 +143,7 @@ impl World {
             Fault::QdiskForgery => {
                 let owner = (self.rng.below(4) != 0).then_some(node_id(node));
                 let (record, bits) = (self.rng.below(3) as u8, self.rng.bits());
-                // Without a header, most nodes' slots must show which disk it is. On a disk that is new it takes a
-                // format.
+                // Without a header, most nodes' slots must show which disk it is. A new disk has to be formatted.
                 let slots = (0..self.machines.len()).filter(|node| self.slot_on_disk(node_id(*node)).is_some()).count();
                 if owner.is_some() || slots * 2 > self.machines.len() {
                     self.forge_record(owner, record, bits);
@@ -249,7 +248,7 @@ impl World {
         }
     }
 
-    /// Ends a fault.
+    /// Clears a fault.
     pub(super) fn mend(&mut self, mend: Mend) {
         match mend {
             Mend::Cut(network, from, to) => {
@@ -279,7 +278,7 @@ impl World {
         }
     }
 
-    /// Ends all faults: every path and link works, and all machines are switched on.
+    /// Clears all faults: every path and link works, and all machines are switched on.
     pub fn heal(&mut self) {
         self.tell(|| "*** all faults are healed".to_string());
         self.faults_on = false;

@@ -45,7 +45,7 @@ impl Datagram {
     }
 }
 
-/// The protocol state of one start of an agent, as in `src/agent/peers.rs`.
+/// The protocol state of one run of an agent, as in `src/agent/peers.rs`.
 #[derive(Debug, Clone)]
 pub(super) struct Wire {
     nonce: Nonce,
@@ -134,7 +134,7 @@ impl Net {
         }
     }
 
-    /// Ends all faults of the networks.
+    /// Clears all faults of the networks.
     pub fn heal(&mut self) {
         (self.base_loss, self.base_damage) = (0, 0);
         for links in &mut self.links {

@@ -1,4 +1,4 @@
-//! Actions of operators: fencing a node, and letting a node leave.
+//! Operator actions: fencing a node, and letting a node leave.
 
 use quorate::base::ViewId;
 
@@ -6,7 +6,7 @@ use super::machine::{Input, Power};
 use super::{Due, World, node_id};
 use crate::queue::{MS, Micros, S};
 
-/// An agent ends after this time even if the other nodes have not consented to its departure.
+/// An agent exits after this time even if the other nodes have not consented to its departure.
 const PATIENCE: Micros = 15 * S;
 /// Requests expire within this time. None is made so late that it would still be valid when all faults are healed.
 const LAST_ORDER: Micros = 31 * S;

@@ -43,7 +43,7 @@ impl World {
         (0..length).map(|_| self.rng.bits() as u8).collect()
     }
 
-    /// The most harmful message in the name of another node, with all the knowledge of an eavesdropper.
+    /// The most harmful message impersonating another node, with all the knowledge of an eavesdropper.
     fn forged(&mut self, to: usize) -> (NodeId, Incarnation, Nonce, Message) {
         let from = (to + 1 + self.rng.below(self.machines.len() as u64 - 1) as usize) % self.machines.len();
         let (from, incarnation) = (node_id(from), self.machines[from].incarnation);

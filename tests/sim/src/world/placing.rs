@@ -93,10 +93,10 @@ impl World {
     }
 
     pub(super) fn books(&mut self) -> &mut Placing {
-        self.placing.as_mut().expect("only asked in an explored run")
+        self.placing.as_mut().expect("only called in an explored run")
     }
 
-    /// Starts the counting of outputs.
+    /// Starts counting outputs.
     pub fn count_outputs(&mut self) {
         let now = self.now;
         let books = self.books();
@@ -104,7 +104,7 @@ impl World {
         books.placed_at = now;
     }
 
-    /// Stops the counting of outputs.
+    /// Stops counting outputs.
     pub fn stop_counting(&mut self) {
         self.books().counting = false;
     }

@@ -102,10 +102,10 @@ impl World {
         }
     }
 
-    /// Some targets hang forever if a PREEMPT AND ABORT meets another command of its sender on the same LUN.
+    /// Some targets hang forever if a PREEMPT AND ABORT overlaps another command from the same sender on the same LUN.
     pub(super) fn abort_meets_qdisk(&mut self, node: usize) {
         if self.settings.shares_lun {
-            let text = format!("n{}: a PREEMPT AND ABORT beside its own operation on the qdisk", node + 1);
+            let text = format!("n{}: a PREEMPT AND ABORT overlaps its own operation on the qdisk", node + 1);
             self.checker.fail("contract", self.now, text);
         }
     }

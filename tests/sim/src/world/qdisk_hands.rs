@@ -18,12 +18,12 @@ impl World {
         self.qdisk.slot(node.index())
     }
 
-    /// The following slot writes of the node return errors, one for each entry: torn, written, or not written.
+    /// The next slot writes of the node return errors, one for each entry: torn, written, or not written.
     pub fn fail_slot_writes(&mut self, node: NodeId, how: &[Mishap]) {
         self.qdisk.paths[node.index()].script = how.iter().copied().collect();
     }
 
-    /// This many of the node's following reads return errors.
+    /// This many of the node's next reads return errors.
     pub fn fail_reads(&mut self, node: NodeId, reads: u32) {
         self.qdisk.paths[node.index()].failing_reads = reads;
     }

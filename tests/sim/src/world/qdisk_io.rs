@@ -52,7 +52,7 @@ struct Write {
     rest: Option<Range<usize>>,
     /// The number of sectors that have reached the disk.
     landed: usize,
-    /// The written record was damaged, or is on another disk than the node's current one.
+    /// The written record was damaged, or is on a disk other than the node's current one.
     damaged: bool,
 }
 
@@ -303,7 +303,7 @@ impl World {
         let units = self.qdisk.units() as u64;
         let first = u64::from(self.rng.below(16) != 0);
         let place = self.rng.between(first, units - 2) as usize;
-        // Skip the right place.
+        // Skip the correct offset.
         let place = if self.qdisk.offset_of(place) >= right { place + 1 } else { place };
         self.qdisk.offset_of(place)
     }
@@ -322,7 +322,7 @@ impl World {
             self.checker.slot_landed(slot);
         }
         if slot.node.index() != node {
-            // Written again by a node that remembers it: perhaps with less than it held ("A signed quorum disk" in
+            // Rewritten by a node that remembers it, possibly with older contents ("A signed quorum disk" in
             // docs/PROTOCOL.md).
             let shown = self.qdisk.slot(slot.node.index());
             if self.checker.slot_went_back(slot.node, &shown).is_some() {

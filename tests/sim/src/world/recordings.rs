@@ -38,7 +38,7 @@ impl World {
     pub fn record_for(&mut self, time: Micros) -> Recording {
         self.begin_recording();
         self.run_to(self.now + time);
-        self.net.recording.take().expect("it was begun")
+        self.net.recording.take().expect("recording was started")
     }
 
     pub(super) fn begin_recording(&mut self) {

@@ -173,7 +173,7 @@ impl World {
         self.disks[disk].target.reset();
     }
 
-    /// The node's initiator logs in under another session name: the target takes it for a nexus that it has never met.
+    /// The node's initiator logs in under another session name: the target treats it as a new nexus.
     pub fn renew_session(&mut self, disk: usize, node: usize) {
         self.disks[disk].nexuses[node] += SESSION;
         self.attention(disk, node, Attention::PowerOn);

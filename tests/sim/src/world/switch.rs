@@ -7,11 +7,11 @@ use super::machine::Input;
 use super::{Due, Mend, World};
 use crate::queue::{MS, Micros, S};
 
-/// A heuristic fails after three failed tries, one every two seconds.
+/// A heuristic fails after three failed attempts, one every two seconds.
 const DOWN_AFTER: Micros = 6 * S;
-/// The interval between tries out of turn, if the last one failed.
+/// The interval between unscheduled attempts, if the last one failed.
 const AGAIN_AFTER: Micros = 100 * MS;
-/// Linux asks again for the address of a neighbour that has been silent for this long, and repeats the question every
+/// Linux asks again for the address of a neighbour that has been silent for this long, and repeats the request every
 /// second (`delay_first_probe_time` and `retrans_time_ms` of arp(7)).
 const ARP_FORGETS: Micros = 5 * S;
 const ARP_AGAIN: Micros = S;

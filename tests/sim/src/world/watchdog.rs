@@ -1,7 +1,7 @@
-//! Watchdogs, where they fence.
+//! Watchdogs, for clusters that use watchdog fencing.
 //!
-//! A watchdog has a clock of its own and resets the machine a fixed time after it was last fed, whatever agent, kernel
-//! and disks do. The core itself decides whether the agent may feed it. The agent feeds it at the end of a turn of its
+//! A watchdog has its own clock and resets the machine a fixed time after it was last fed, whatever agent, kernel and
+//! disks do. The core itself decides whether the agent may feed it. The agent feeds it at the end of a turn of its
 //! loop, as in src/agent/run.rs and src/drv/watchdog.rs.
 
 use quorate::base::limits::WATCHDOG_FEEDS;
@@ -43,7 +43,7 @@ impl World {
         let Some(wdt) = &mut machine.wdt else { return };
         wdt.fed_ms = own_ms;
         wdt.fires_ms = wdt.clock.ms(now) + watchdog.timeout_ms();
-        // Never early, whatever is lost by rounding.
+        // Never early, regardless of rounding.
         let at = wdt.clock.when(now, wdt.fires_ms) + MS;
         self.queue.push(at, Due::Watchdog { node, boot });
     }
