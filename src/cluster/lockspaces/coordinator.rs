@@ -1,4 +1,4 @@
-//! Runs on the coordinator: collects the reports of all members, and makes at most one change of each lockspace at a
+//! Runs on the coordinator: collects the reports of all members, and makes at most one change to each lockspace at a
 //! time.
 
 use heapless::Vec;
@@ -28,7 +28,7 @@ pub struct SpaceCoordinator {
     lockspaces: [Option<Lockspace>; SPACES_MAX],
 }
 
-/// One lockspace, and the present step of its change.
+/// One lockspace, and the current step of its change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Lockspace {
     name: SpaceName,
@@ -50,7 +50,7 @@ struct NodeReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(clippy::large_enum_variant)] // boxing needs a heap
 enum Step {
-    /// There is no change.
+    /// No change is in progress.
     Idle,
     /// All nodes with the lockspace are being stopped.
     Stopping { number: u32 },
@@ -86,7 +86,7 @@ impl SpaceCoordinator {
         }
     }
 
-    /// Follows a view. Forgets everything if it is another one than before.
+    /// Follows a view. Forgets everything if it differs from the previous one.
     pub fn follow(&mut self, view: ViewId) {
         if self.view != view {
             *self = SpaceCoordinator { view, ..SpaceCoordinator::new() };
@@ -106,7 +106,7 @@ impl SpaceCoordinator {
     pub fn reported(&mut self, from: NodeId, view: ViewId, version: u32, spaces: &[Option<SpaceReport>; SPACES_MAX]) {
         self.announced(from, view, version);
         let reported_version = &mut self.reported_version[from.index()];
-        // A repeated report is taken again, because there may now be room for a lockspace that did not fit before.
+        // A repeated report is processed again, because there may now be room for a lockspace that did not fit before.
         if view != self.view || version < *reported_version {
             return;
         }
@@ -148,13 +148,13 @@ impl SpaceCoordinator {
             } else if lockspace.poll(state, &mut self.number)
                 && let Some(order) = lockspace.order(self.view)
             {
-                // Cannot be full: it has as many places as there are lockspaces.
+                // Cannot overflow: it has one entry per lockspace.
                 let _ = orders.push(order);
             }
         }
     }
 
-    /// Adds all orders that are not carried out yet to `orders`.
+    /// Adds all orders that are still outstanding to `orders`.
     pub fn repeat(&self, view: ViewId, orders: &mut Orders) {
         if self.view != view {
             return;
@@ -244,7 +244,7 @@ impl Lockspace {
         self.step != before
     }
 
-    /// Does the lockspace need no change? True if all nodes with it run the same change, and are exactly its members.
+    /// Is the lockspace settled? True if all nodes with it run the same change, and are exactly its members.
     fn is_stable(&self) -> bool {
         let nodes = self.nodes();
         let mut change = None;
@@ -255,11 +255,12 @@ impl Lockspace {
         })
     }
 
-    /// Nodes that have not carried out the start of the present change.
+    /// Nodes that have not carried out the start of the current change.
     fn unfinished(&self) -> NodeSet {
         let Step::Starting { number, members, stays } = self.step else { return NodeSet::EMPTY };
         let unfinished = self.reports().filter(|(node, report)| match members.contains(*node) {
-            // A node in another stay than the ordered one waits for the next change. A failure ends this one.
+            // A node whose stay differs from the one in the order waits for the next change. A failure ends this
+            // change.
             true => report.stay == stays.of(*node) && report.stopped == number && report.failed != number,
             // A node that has entered since then waits for the next change.
             false => report.leaving,
@@ -267,7 +268,7 @@ impl Lockspace {
         unfinished.map(|(node, _)| node).collect()
     }
 
-    /// The order of the present step, for the nodes that have not carried it out. `None` if there is none left.
+    /// The order of the current step, for the nodes that have not carried it out. `None` if there is none left.
     fn order(&self, view: ViewId) -> Option<(NodeSet, Change, SpaceName, SpaceOrder)> {
         let (to, number, order) = match self.step {
             Step::Idle => return None,

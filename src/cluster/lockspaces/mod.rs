@@ -5,7 +5,7 @@
 //! removed without having left can no longer write to any disk.
 //!
 //! [`SpaceCoordinator`] runs on the coordinator and decides. [`Spaces`] runs on every node: it carries out the
-//! coordinator's orders and reports. Both are state machines of their own, so that tests can try every order of events.
+//! coordinator's orders and reports. Both are separate state machines, so that tests can try every ordering of events.
 //! `space_traffic` connects them with the node.
 //!
 //! A *change* gives one lockspace new members, in two steps:

@@ -19,9 +19,9 @@ pub struct Spaces {
     table: [Option<Space>; SPACES_MAX],
     /// Version of the report. Increases whenever the report changes; 0 before the first lockspace.
     version: u32,
-    /// The last number that was given to a stay.
+    /// The most recently assigned stay number.
     last_stay: u16,
-    /// Lockspaces that the kernel waits to enter and for which there is no room.
+    /// Lockspaces that the kernel is waiting to enter but for which there is no room.
     refused: Vec<SpaceName, SPACES_MAX>,
     /// Nodes to which the kernel may have connections, with the incarnations for which they were made.
     connected: NodeSet,
@@ -35,12 +35,12 @@ pub struct Spaces {
 struct Space {
     name: SpaceName,
     stay: Stay,
-    /// The kernel waits to leave.
+    /// The kernel is waiting to leave.
     leaving: bool,
     kernel: Kernel,
-    /// The kernel was started once in this stay. Until then its request to enter can still be refused.
+    /// The kernel has been started at least once in this stay. Until then its request to enter can still be refused.
     entered: bool,
-    /// The last change for which a stop was ordered. This node begins no older one.
+    /// The last change for which a stop was ordered. This node never starts an older one.
     promised: Change,
     /// The start that was ordered for the promised change, until it is carried out.
     order: Option<SpaceOrder>,
@@ -56,7 +56,7 @@ struct Space {
 /// State of a lockspace in the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Kernel {
-    /// Waits to enter, and was not started yet.
+    /// Waiting to enter; not started yet.
     Entering,
     /// May be granting locks.
     Running,
@@ -89,24 +89,24 @@ enum CommandKind {
 pub enum KernelCommand {
     /// A command for one lockspace.
     Space(SpaceName, SpaceCommand),
-    /// End all connections except those to these nodes in these incarnations.
+    /// Close all connections except those to these nodes in these incarnations.
     Disconnect(NodeSet, Incarnations),
 }
 
 /// State of a lockspace, for the status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Activity {
-    /// The kernel waits to enter.
+    /// The kernel is waiting to enter.
     Entering,
     /// The kernel is being started.
     Starting,
-    /// The kernel grants locks, or recovers before it does.
+    /// The kernel is granting locks, or recovering before it does.
     Running,
     /// The kernel is being stopped.
     Stopping,
     /// The kernel grants no locks.
     Stopped,
-    /// The kernel waits to leave.
+    /// The kernel is waiting to leave.
     Leaving,
 }
 
@@ -147,11 +147,11 @@ impl Spaces {
         self.version
     }
 
-    /// The kernel waits to enter a lockspace. Returns false if the request will be refused, because there is no room
-    /// for another lockspace, or no number is left for the stay.
+    /// The kernel is waiting to enter a lockspace. Returns false if the request will be refused, because there is no
+    /// room for another lockspace, or stay numbers are exhausted.
     pub fn online(&mut self, name: SpaceName, now_ms: u64) -> bool {
         if self.find(name).is_some() {
-            // The event was repeated.
+            // Duplicate event.
             return true;
         }
         let place = self.table.iter_mut().find(|place| place.is_none());
@@ -181,7 +181,7 @@ impl Spaces {
         true
     }
 
-    /// The kernel waits to leave. Returns whether that is new.
+    /// The kernel is waiting to leave. Returns whether that is new.
     pub fn offline(&mut self, name: SpaceName, now_ms: u64) -> bool {
         let Some(space) = self.find(name).filter(|space| !space.leaving) else { return false };
         space.leaving = true;
@@ -190,7 +190,7 @@ impl Spaces {
         true
     }
 
-    /// The kernel has no such lockspace any more, although it did not ask to leave: an attempt to enter has failed.
+    /// The kernel no longer has this lockspace, although it did not ask to leave: an attempt to enter has failed.
     /// Returns whether that is new.
     pub fn gone(&mut self, name: SpaceName) -> bool {
         self.remove_space(name)
@@ -223,7 +223,7 @@ impl Spaces {
             (CommandKind::Stop, Ok(())) => space.kernel = Kernel::Stopped,
             (CommandKind::Start, Ok(())) => space.entered = true,
             (CommandKind::Start, Err(_)) => {
-                // The kernel may have started in part, so it counts as running until it has stopped. If it was
+                // The kernel may have partially started, so it counts as running until it has stopped. If it was
                 // entering, it is refused after that.
                 space.failed = space.started.map_or(Change::ZERO, |(change, _)| change);
                 space.kernel = Kernel::Running;
@@ -255,7 +255,7 @@ impl Spaces {
     }
 
     /// The next command to the kernel, as operation `op`. Stops come first, because other nodes wait for them. Then
-    /// connections to former members are ended: a kernel that leaves its last lockspace sends a message to every
+    /// connections to former members are closed: a kernel that leaves its last lockspace sends a message to every
     /// connected node, and waits for the answer.
     pub fn next_command(&mut self, state: &NodeState<'_>, op: Op) -> Option<KernelCommand> {
         if self.in_flight.is_some() {
@@ -322,7 +322,7 @@ impl Spaces {
     }
 
     /// The report to the coordinator of this view. While the gate is shut no lockspace can be started here, so those
-    /// that the kernel waits to enter are left out. Otherwise the other members would wait for this node.
+    /// that the kernel is waiting to enter are left out. Otherwise the other members would wait for this node.
     pub fn report(&self, state: &NodeState<'_>) -> [Option<SpaceReport>; SPACES_MAX] {
         let is_reported = |space: &&Space| state.gate_open || space.kernel != Kernel::Entering;
         core::array::from_fn(|index| {
@@ -388,7 +388,7 @@ impl Spaces {
         true
     }
 
-    /// The gate has opened, so the report now includes the lockspaces that the kernel waits to enter.
+    /// The gate has opened, so the report now includes the lockspaces that the kernel is waiting to enter.
     pub fn gate_opened(&mut self) {
         if self.version > 0 {
             self.changed();
@@ -421,7 +421,7 @@ impl Space {
         state.now_ms >= self.not_before_ms && (ordered || failed || lost || !state.quorate)
     }
 
-    /// The next command for a lockspace that does not run; `None` if it has to wait.
+    /// The next command for a lockspace that is not running; `None` if it has to wait.
     fn next_command(&self, state: &NodeState<'_>) -> Option<SpaceCommand> {
         if state.now_ms < self.not_before_ms || self.kernel == Kernel::Running {
             return None;

@@ -11,7 +11,7 @@ use crate::base::{
 };
 use crate::wire::Message;
 
-/// A process's request that is not answered yet.
+/// A process's request that has not been answered yet.
 #[derive(Debug, Clone, Copy)]
 pub struct PendingOp {
     number: u32,
@@ -59,10 +59,10 @@ pub struct Client {
     session: Option<Session>,
     ops: Vec<PendingOp, PLOCK_OPS_MAX>,
     number: u32,
-    /// Locks held, to be reported to a new coordinator. The present one makes sure that they fit.
+    /// Locks held, to be reported to a new coordinator. The current one makes sure that they fit.
     held: Table<PLOCK_ENTRIES_MAX>,
     refusals: u32,
-    /// Lockspaces that this node has left and that the server does not know of yet.
+    /// Lockspaces that this node has left without the server knowing yet.
     left_spaces: Vec<u32, SPACES_MAX>,
     /// If a signal interrupts a wait for a lock, the kernel reports that by an unlock with `closes`. Kernels before Linux
     /// 6.6 do so; newer ones send `Cancel`.
@@ -89,7 +89,7 @@ impl Client {
         self.held.entries()
     }
 
-    /// Requests that are not answered yet.
+    /// Outstanding requests.
     pub fn ops(&self) -> &[PendingOp] {
         &self.ops
     }
@@ -123,7 +123,7 @@ impl Client {
                 .retain(|op| !(interrupts && is_closed(&op.lock) && op.request == PlockRequest::Lock { waits: true }));
             self.ops.iter_mut().filter(|op| is_closed(&op.lock)).for_each(|op| op.closed = true);
         }
-        // Half of the places are kept for unlocks and cancellations, because requests that wait depend on them.
+        // Half of the entries are reserved for unlocks and cancellations, because blocked requests depend on them.
         let releases = matches!(request, PlockRequest::Unlock { .. } | PlockRequest::Cancel);
         let room = self.ops.len() < PLOCK_OPS_MAX / 2;
         let refused = lock.start > lock.end || (!releases && !room) || matches!(request, PlockRequest::Other(_));
@@ -204,7 +204,7 @@ impl Client {
 
     /// Begins a session with the server of a new term.
     fn begin(&mut self, now_ms: u64, server: NodeId, term: Term) {
-        // A new server knows neither the lockspaces that were left nor the open requests.
+        // A new server knows neither the lockspaces that were left nor the outstanding requests.
         self.left_spaces.clear();
         self.ops.iter_mut().for_each(|op| op.sent = false);
         self.session = Some(Session {
@@ -255,8 +255,8 @@ impl Client {
             }
             _ => Ok(()),
         };
-        // The coordinator grants no lock that does not fit here. If one does not fit nevertheless, the process must not
-        // rely on it, because it would not be reported to a new coordinator.
+        // The coordinator never grants a lock that does not fit here. If that happens anyway, the process must not rely
+        // on it, because it would not be reported to a new coordinator.
         let result = if recorded.is_ok() { result } else { PlockResult::NoRoom };
         self.refusals += u32::from(result == PlockResult::NoRoom);
         answer(request, &lock, result);
@@ -275,7 +275,7 @@ impl Client {
         Some((server, Message::PlockRequests { term, batch, items, heard }))
     }
 
-    /// Makes the next batch if the last one was acknowledged. A session begins with the locks that are held, followed
+    /// Builds the next batch if the last one was acknowledged. A session begins with the locks that are held, followed
     /// by `Ready`. After that come the lockspaces that were left, and the requests.
     fn compose(&mut self, now_ms: u64) {
         let Client { session: Some(session), held, ops, left_spaces, .. } = self else { return };
@@ -314,7 +314,7 @@ impl Client {
         session.next_ms = now_ms;
     }
 
-    /// When the next message is due if none arrives before.
+    /// When the next message is due unless one arrives first.
     pub fn deadline_ms(&self) -> Option<u64> {
         self.session.as_ref().filter(|session| session.items.is_some()).map(|session| session.next_ms)
     }

@@ -5,9 +5,9 @@
 //! kernel <-                     <- PlockAnswers --
 //! ```
 //!
-//! Each direction is a stream of batches. A batch is repeated until it is acknowledged, and carried out once, in order.
-//! The server belongs to one term. Its table is empty when the term begins. Every member first reports the locks that
-//! its processes hold, and no request is served before all members have.
+//! Each direction is a stream of batches. A batch is retransmitted until it is acknowledged, and carried out once, in
+//! order. The server belongs to one term. Its table is empty when the term begins. Every member first reports the locks
+//! that its processes hold, and no request is served before all members have.
 //!
 //! Two owners never hold conflicting locks (P1). Within a term the server's table ensures that. Between terms:
 //!
@@ -26,7 +26,7 @@ pub use table::Entry;
 use crate::base::{Incarnation, NodeId, Plock, PlockRequest, PlockResult, View};
 use crate::wire::Message;
 
-/// Time after which a batch is repeated; half a heartbeat interval at the defaults.
+/// Retransmission interval for a batch; half a heartbeat interval at the defaults.
 const REPEAT_MS: u64 = 100;
 
 /// POSIX locks on this node: the client, and the server if this node is the coordinator.
@@ -55,7 +55,7 @@ impl Plocks {
         }
     }
 
-    /// Follows the committed view; `None` if this node is no member. `active`: the view is released and quorate.
+    /// Follows the committed view; `None` if this node is not a member. `active`: the view is released and quorate.
     pub fn follow(&mut self, now_ms: u64, incarnation: Incarnation, view: Option<&View>, active: bool) {
         if (self.incarnation, self.view.as_ref(), self.active) == (incarnation, view, active) {
             return;
@@ -104,7 +104,7 @@ impl Plocks {
         }
     }
 
-    /// When `turn` has to be called next if no message arrives before.
+    /// When `turn` has to be called next unless a message arrives first.
     pub fn deadline_ms(&self) -> u64 {
         [self.client.deadline_ms(), self.server.deadline_ms()].into_iter().flatten().min().unwrap_or(u64::MAX)
     }

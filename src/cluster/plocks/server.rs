@@ -11,7 +11,7 @@ use crate::base::{
 };
 use crate::wire::Message;
 
-/// A request that waits for a conflicting lock, or whose result is not yet in a batch of answers.
+/// A request that is blocked by a conflicting lock, or whose result is not yet in a batch of answers.
 #[derive(Debug, Clone, Copy)]
 pub struct Waiter {
     /// The node of the process.
@@ -77,7 +77,7 @@ impl Server {
         self.term.is_some()
     }
 
-    /// Members that have not reported all their locks. No request is served before.
+    /// Members that have not reported all their locks. No request is served until they have.
     pub fn missing_reports(&self) -> NodeSet {
         let members = self.members.iter().enumerate();
         let silent = members.filter(|(_, member)| member.as_ref().is_some_and(|member| !member.ready));
@@ -89,7 +89,7 @@ impl Server {
         self.table.entries()
     }
 
-    /// Requests that wait for a conflicting lock.
+    /// Requests blocked by a conflicting lock.
     pub fn waiters(&self) -> impl Iterator<Item = &Waiter> {
         self.waiters.iter().filter(|waiter| waiter.outcome.is_none())
     }
@@ -168,7 +168,7 @@ impl Server {
         let Some(member) = &mut self.members[node.index()] else { return };
         let has_requests = items.iter().flatten().any(|item| matches!(item, PlockItem::Request { .. }));
         if batch == member.heard && batch > 0 {
-            // The batch was repeated, so the acknowledgement was lost.
+            // The batch was retransmitted, so the acknowledgement was lost.
             member.ack_due = true;
         } else if batch == member.heard + 1 && acknowledged && (serves || !has_requests) {
             (member.heard, member.ack_due) = (batch, true);
@@ -244,7 +244,7 @@ impl Server {
     fn carry_out(&mut self, node: NodeId, item: &PlockItem) -> Option<PlockAnswer> {
         match *item {
             PlockItem::Holds(lock) => {
-                // Always fits, unless the previous coordinator was of a version with a larger table.
+                // Always fits, unless the previous coordinator ran a version with a larger table.
                 let recorded =
                     self.change(node, PLOCK_ENTRIES_MAX, |table, node_limit| table.lock(node, &lock, node_limit));
                 self.overfull |= recorded.is_err();
@@ -309,8 +309,8 @@ impl Server {
         }
     }
 
-    /// Grants waiting requests in the order of their arrival, and makes batches of answers for the members that have
-    /// acknowledged their last one.
+    /// Grants waiting requests in arrival order, and builds batches of answers for the members that have acknowledged
+    /// their last one.
     fn serve_waiters(&mut self, now_ms: u64) {
         if !self.serves() {
             return;
@@ -336,7 +336,7 @@ impl Server {
         }
     }
 
-    /// Makes the next batch of answers to a member.
+    /// Builds the next batch of answers to a member.
     fn answer(&mut self, now_ms: u64, node: NodeId, answers: &[PlockAnswer]) {
         let Some(member) = self.members[node.index()].as_mut().filter(|_| !answers.is_empty()) else { return };
         let mut batch = [None; PLOCK_ITEMS];
@@ -360,7 +360,7 @@ impl Server {
         Some((NodeId::new(index as u8 + 1)?, Message::PlockAnswers { term, incarnation, batch, answers, heard }))
     }
 
-    /// When the next message is due if none arrives before.
+    /// When the next message is due unless one arrives first.
     pub fn deadline_ms(&self) -> Option<u64> {
         let waits = |member: &&Member| member.answers.is_some() || !member.ready;
         self.members.iter().flatten().filter(waits).map(|member| member.next_ms).min()

@@ -1,6 +1,6 @@
 //! A table of POSIX locks: ranges of files and their owners.
 //!
-//! A range belongs to its owner, not to the call that locked it. A new lock replaces the owner's former ones in its
+//! A range belongs to its owner, not to the call that locked it. A new lock replaces the owner's existing ones in its
 //! range, whether for reading or for writing, and an unlock removes the range from them. So the locks of one owner
 //! never overlap, and one call may split a lock into two.
 
@@ -57,7 +57,7 @@ impl<const N: usize> Table<N> {
         self.entries.iter().filter(|entry| entry.node == node).count()
     }
 
-    /// Adds a lock, which replaces the owner's former ones in this range.
+    /// Adds a lock, which replaces the owner's existing ones in this range.
     ///
     /// # Errors
     /// Changes nothing if the node would then have more than `limit` locks.
