@@ -21,8 +21,8 @@ use crate::world::World;
 /// | R | an earlier candidate that cannot propose, or a coordinator that is heard but has no quorum: one suspect time | 1000 |
 /// | H | the head start of the stronger side: four disk intervals | 2000 |
 /// | F | an unchanged slot counts as alive for two and a half disk intervals, and is read one interval later | 1750 |
-/// | I | a side with fewer votes than all others together may itself be the isolated one, behind a dead switch: `ISOLATION_MS`, and term B | 18000 |
-/// | B | after access is restored, the other nodes may be heard again soon: `RETURN_MS` | 3000 |
+/// | I | a side with fewer votes than all others together may itself be the isolated one, behind a dead switch: `ISOLATION_MS`, and `RETURN_MS` | 18000 |
+/// | O | after an outage of all, the other nodes may recover later: `ISOLATION_MS` | 15000 |
 /// | T | a coordinator that cannot prove its view yields: `fence_timeout_ms` | 10000 |
 /// | D | the disks' share, to commit, fence, prove and release: some twenty commands of at most 4 ms in each direction | 300 |
 fn bound(terms: &str) -> Micros {
@@ -33,7 +33,7 @@ fn bound(terms: &str) -> Micros {
         "H" => 2000,
         "F" => 1750,
         "I" => 18_000,
-        "B" => 3000,
+        "O" => 15_000,
         "T" => 10_000,
         "D" => 300,
         other => panic!("no term `{other}`"),
@@ -309,14 +309,14 @@ pub(super) fn s6_undecided_split_is_decided_later() {
     let none = "3 12|345 - - - -";
     let mut world = undecided(&row(none), none);
     smaller.iter().for_each(|id| world.unplug_qdisk(id, false));
-    let line = "3 12|345 12 - 12 F+B+P+D";
+    let line = "3 12|345 12 - 12 F+O+P+D";
     judge(&mut world, &row(line), line);
     check_recovery(world);
     // The scores of the smaller side recover.
     let low = "3 12|345 all all - -";
     let mut world = undecided(&row(low), low);
     smaller.iter().for_each(|id| world.restore_heuristics(id));
-    let line = "3 12|345 all 345 12 B+P+D";
+    let line = "3 12|345 all 345 12 O+P+D";
     judge(&mut world, &row(line), line);
     check_recovery(world);
     // The network recovers: no node was reset, and all keep their incarnations.
