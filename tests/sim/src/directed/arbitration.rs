@@ -270,6 +270,10 @@ pub(super) fn s4_score_ranks_but_never_resets() {
           2      1|2345   all    2345 1        N+P+D
           1      12|34    all    1    34       N+P+D
           3      12|34    all    3    12       N+P+D
+        # the coordinator could claim the qdisk and is not outvoted, so only the head start makes it wait
+          1      12|34    all    2    34       N+P+D
+        # the only side that reaches the qdisk has low scores
+          1      12|345   12     12   -        -
         # all scores are low: no node may claim the qdisk
           1      12|345   all    all  -        -
           3      1|2345   all    all  -        -
