@@ -391,6 +391,7 @@ impl Node {
         }
         self.clone_signs.record_peer();
         if incarnation != Incarnation::NONE {
+            self.notice_end_of_silence(from);
             match self.peers.update_session(from, incarnation, nonce, self.now_ms) {
                 Session::Earlier => return,
                 Session::Twin => return self.handle_twin(from, incarnation, step),

@@ -183,6 +183,7 @@ macro_rules! each_directed_scenario {
             e7_switch_that_returns_port_by_port_resets_no_node,
             o6_highest_plausible_key_excludes_no_node,
             t2_operator_gives_up_own_lost_slot,
+            e8_silence_of_one_suspect_time_resets_no_node,
         }
     };
 }

@@ -184,3 +184,21 @@ pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
         check_recovery(world);
     }
 }
+
+/// The network returns at the moment at which some peers are lost, and others are not yet.
+pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
+    for (qdisk, seed) in [true, false].into_iter().flat_map(|qdisk| (1..=3).map(move |seed| (qdisk, seed))) {
+        let mut formed = World::new(Options { qdisk, seed, delay_max: 10 * MS, ..behind_a_switch(5) });
+        formed.run_to(25 * S);
+        assert!(formed.all_in(set(&[1, 2, 3, 4, 5])), "not reached: all are members");
+        for silent_ms in (3_500..4_300).step_by(20) {
+            let mut world = formed.clone();
+            world.silence_switch(false);
+            world.run_to(world.now() + silent_ms * MS);
+            world.end_silence(0);
+            world.run_to(world.now() + 2 * S);
+            holds(&world);
+            assert!(world.counters.self_fences.is_empty(), "a reset after {silent_ms} ms, seed {seed}, qdisk {qdisk}");
+        }
+    }
+}
