@@ -24,7 +24,7 @@ const DATE: &str = "November 28, 2026";
 #[derive(FromArgs)]
 #[argh(subcommand, name = "manual")]
 pub struct Manual {
-    /// folder to write to (default: manual in the lab's corner of the target directory)
+    /// output directory (default: manual, in the lab's part of the target directory)
     #[argh(option)]
     out: Option<PathBuf>,
 }
@@ -116,8 +116,8 @@ fn summary(description: &str) -> String {
 /// The commands by what somebody wants; each stands in one of them.
 const CHAPTERS: [(&str, &str, &[&str]); 6] = [
     (
-        "Looking",
-        "What the agent of this machine knows. With `--json` it is one object for programs; docs/status-json.md has its members.",
+        "Status",
+        "These commands query the local agent. With `--json` they print one JSON object, described in docs/status-json.md.",
         &[
             "status",
             "nodes",
@@ -138,21 +138,29 @@ const CHAPTERS: [(&str, &str, &[&str]); 6] = [
         ],
     ),
     (
-        "Doing",
-        "What changes something asks first: `yes`, typed in full, does it. A script says `--yes`.",
+        "Administration",
+        "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use `--yes`.",
         &["console", "fence", "ack", "admit", "leave", "mount", "umount", "wait"],
     ),
-    ("Configurations", "From a text to what the nodes run. quorate.toml(5) has the keys.", &["config"]),
+    (
+        "Configurations",
+        "Check, compile and apply configuration files. quorate.toml(5) describes the keys.",
+        &["config"],
+    ),
     (
         "Disks",
-        "They work without an agent: they look at the disks themselves.",
+        "These commands access the disks directly and need no agent.",
         &["qdisk format", "qdisk list", "qdisk show", "pr"],
     ),
-    ("The agent", "One on each node. In an initramfs of ours it is process 1 and takes no options.", &["agent"]),
     (
-        "As in RHCS",
-        "The old tools with their options, texts and exit codes. A link to the binary with the name of one is that tool. \
-         Where several agents run, `--socket NAME` comes first.",
+        "The agent",
+        "Each node runs one agent. In a quorate initramfs it runs as PID 1 and takes no options.",
+        &["agent"],
+    ),
+    (
+        "RHCS compatibility",
+        "The RHCS tools, with their original options, output and exit codes. Invoked through a link with one of these \
+         names, the binary acts as that tool. If several agents are running, `--socket NAME` must come first.",
         &rhcs::TOOLS,
     ),
 ];
@@ -165,14 +173,15 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.line(".Nm\n.Ar command\n.Op Ar argument ...");
     page.section("DESCRIPTION");
     for paragraph in [
-        "A few Linux machines share SCSI disks. Their agents agree on who is a member, count votes with the help of a quorum \
-         disk, and take every other node's access away at the data disks themselves, by persistent reservations. Only when \
-         that is proven on every disk is the view `released`, and only then does a node open its `gate`: what touches the \
-         shared storage starts then and not before. A node that was cut off cannot write again until it was reset and let in \
-         anew.",
-        "The same binary is the agent and every command. Most commands ask the agent of this machine through a socket, which \
-         answers root and the user that the agent runs as. A command waits three seconds for an agent that does not answer.",
-        "A mistyped command is answered with the nearest right one. Every command has `--help`.",
+        "A few Linux machines share SCSI disks. Their agents agree on who is a member, count votes with the help of a \
+         quorum disk, and revoke every other node's access at the data disks themselves, using persistent \
+         reservations. Only when that is proven on every disk is the view `released`, and only then does a node open \
+         its `gate`: nothing that uses the shared storage starts earlier. A node that was cut off cannot write again \
+         until it has been reset and readmitted.",
+        "One binary provides the agent and all commands. Most commands query the local agent through a socket, which \
+         is open to root and the user that the agent runs as. A command times out if the agent does not answer within \
+         three seconds.",
+        "For a mistyped command, the closest match is suggested. Every command accepts `--help`.",
     ] {
         page.paragraph(paragraph);
     }
@@ -196,7 +205,7 @@ fn command_page(commands: &Commands) -> Result<String> {
         page.end_list();
     }
     ensure!(told == leaves.len(), "{told} of {} commands have a chapter in the manual", leaves.len());
-    page.part("What quorate starts for itself");
+    page.part("Internal commands");
     page.list();
     let below = commands.0.commands.iter().flat_map(|sub| sub.command.commands.iter().chain([sub]));
     for sub in below.filter(|sub| INTERNAL.contains(&sub.name)) {
@@ -205,14 +214,14 @@ fn command_page(commands: &Commands) -> Result<String> {
     }
     page.end_list();
     let documented = configuration()?;
-    page.section("CONFIGURATIONS AND DISKS BY HAND");
+    page.section("MANAGING CONFIGURATIONS AND DISKS");
     let text = markdown::section(&documented, "## Commands")?;
     markdown::write(&mut page, text)?;
     page.section("CONSOLE");
     page.paragraph(
-        "`quorate console`, and each serial console of a node, has a shell of its own, with the commands of \"Looking\", \
-         `fence`, `ack`, `leave` and `reboot`, `config show`, `config status`, `clustat` and `cman_tool`. It edits lines as bash \
-         does. Tab completes words and names of nodes; `help` lists everything.",
+        "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
+         \"Status\", `fence`, `ack`, `leave` and `reboot`, `config show`, `config status`, `clustat` and `cman_tool`. \
+         Line editing works as in bash. Tab completes keywords and node names; `help` lists everything.",
     );
     markdown::write(&mut page, markdown::section(&documented, "## Consoles")?)?;
     closing(&mut page);
@@ -224,25 +233,30 @@ fn closing(page: &mut Page) {
     page.section("FILES");
     page.list();
     for (path, what) in [
-        ("/etc/quorate/config", "The compiled configuration of this node, mode 0600: the cluster's key is in it."),
+        (
+            "/etc/quorate/config",
+            "The compiled configuration of this node, mode 0600 because it contains the cluster key.",
+        ),
         (
             "/.extra/credentials/quorate.cred",
-            "The same in an image that firmware boots, where the first one is not there.",
+            "The configuration in a firmware-booted image, used if the file above does not exist.",
         ),
         ("/etc/quorate/modules", "Kernel modules for the initramfs (Debian package)."),
         (
             "/usr/sbin/clustat, /usr/sbin/cman_tool, /usr/sbin/mkqdisk",
-            "Links to quorate, which is the old tool by that name (Debian package).",
+            "Links to quorate, which acts as the RHCS tool of that name (Debian package).",
         ),
         ("/run/quorate/quorate", "The agent's socket. `--socket` takes another name in /run/quorate, or a path."),
-        ("/usr/share/doc/quorate", "More to read (Debian package): README.md, configuration.md, debian.md."),
+        ("/usr/share/doc/quorate", "Further documentation (Debian package): README.md, configuration.md, debian.md."),
     ] {
         page.raw_item(&format!("Pa {}", argument(path)));
         page.paragraph(what);
     }
     page.end_list();
     page.section("EXIT STATUS");
-    page.paragraph("One table for every command; `clustat`, `cman_tool` and `mkqdisk` end as they did in RHCS.");
+    page.paragraph(
+        "All commands use these codes, except that `clustat`, `cman_tool` and `mkqdisk` exit as they did in RHCS.",
+    );
     page.list();
     for exit in Exit::ALL {
         page.item(&exit.code().to_string());
@@ -251,22 +265,22 @@ fn closing(page: &mut Page) {
     page.end_list();
     page.section("EXAMPLES");
     for (what, lines) in [
-        ("Is all well, and if not, what is missing?", "quorate status\nquorate nodes"),
+        ("Check the health of the cluster:", "quorate status\nquorate nodes"),
         (
-            "Wait in a script until the shared storage may be used, and say every ten seconds for what:",
+            "Wait in a script until the shared storage may be used, reporting progress every ten seconds:",
             "quorate wait --released --tell 10 --timeout 300 || exit 1",
         ),
         (
-            "Make a quorum disk for the configuration of this node, before any node runs:",
+            "Format a quorum disk for this node's configuration, before starting any node:",
             "quorate qdisk format --config /etc/quorate/config --adopt",
         ),
         (
-            "Go over to another configuration while the cluster runs:",
+            "Reconfigure a running cluster:",
             "quorate config check new.toml --after /etc/quorate/config\nquorate config apply new.toml\nquorate config status",
         ),
-        ("Have node my-vm3 fenced, whether it lives or not:", "quorate fence my-vm3"),
+        ("Fence node my-vm3, whether or not it is running:", "quorate fence my-vm3"),
         ("Take this node out for maintenance:", "quorate leave && poweroff"),
-        ("Who is registered on the data disk?", "quorate pr keys lun:0"),
+        ("List the keys registered on the data disk:", "quorate pr keys lun:0"),
     ] {
         page.paragraph(what);
         page.literal(lines);
@@ -306,11 +320,11 @@ fn describe(page: &mut Page, path: &str, command: &CommandInfoWithArgs, same: Op
         page.end_list();
     }
     if let Some(same) = same {
-        page.paragraph(&format!("Options as of `{same}`."));
+        page.paragraph(&format!("Same options as `{same}`."));
     }
     command.notes.iter().for_each(|note| page.paragraph(note));
     if !command.error_codes.is_empty() {
-        page.paragraph("Its exit codes mean:");
+        page.paragraph("Exit codes:");
         page.list();
         for code in command.error_codes {
             page.item(&code.code.to_string());
@@ -344,22 +358,23 @@ fn configuration() -> Result<String> {
 /// quorate.toml(5), from docs/configuration.md. A test of the product keeps its tables equal to the list of keys.
 fn configuration_page() -> Result<String> {
     let document = configuration()?;
-    let mut page = Page::new(DATE, ("quorate.toml", 5), "configuration of a cluster of quorate");
+    let mut page = Page::new(DATE, ("quorate.toml", 5), "quorate cluster configuration file");
     page.section("DESCRIPTION");
     for paragraph in [
         "One TOML file describes a cluster, and is the same for all its nodes. `quorate config check` checks it, and \
-         `quorate config compile` compiles it for the agent, which reads /etc/quorate/config or the file that `quorate agent \
-         --config` names. `quorate config apply` changes a running cluster to another configuration; quorate(8) describes \
+         `quorate config compile` compiles it for the agent, which reads /etc/quorate/config or the file that \
+         `quorate agent --config` names. `quorate config apply` reconfigures a running cluster; quorate(8) describes \
          these commands.",
-        "A file needs `[cluster]`, a `[[node]]` for each node and a `[[data]]` for each disk that carries reservations. \
-         Everything else may be left out. A refusal names file, line, column, key, the reason, and what to write instead:",
+        "A file needs `[cluster]`, a `[[node]]` for each node and a `[[data]]` for each disk that carries \
+         reservations. Everything else is optional. Error messages give the file, line, column, key, reason, and what \
+         to write instead:",
     ] {
         page.paragraph(paragraph);
     }
     page.literal(
         "my-cluster.toml:33:1: node[2].votes: 70000 is not between 0 and 65535; write a number in this range, or remove the line to get the default, 1",
     );
-    page.paragraph("Lists count from 1 in the order of the file: `node[2]` is the second `[[node]]`.");
+    page.paragraph("Lists are numbered from 1 in file order: `node[2]` is the second `[[node]]`.");
     let headings: Vec<&str> = document.lines().filter(|line| line.starts_with("## [")).collect();
     for heading in headings {
         let text = markdown::section(&document, heading)?;
@@ -367,7 +382,7 @@ fn configuration_page() -> Result<String> {
         markdown::write(&mut page, text)?;
     }
     page.section("EXAMPLES");
-    page.paragraph("Three nodes without a quorum disk, any two of which are a cluster:");
+    page.paragraph("Three nodes without a quorum disk, any two of which form a quorum:");
     page.literal(&fs::read_to_string(paths::workspace().join("configs/three-node-no-qdisk.toml"))?);
     page.section("SEE ALSO");
     page.line(".Xr quorate 8");
@@ -426,7 +441,7 @@ mod tests {
             let end = page[at + 1..].find("\n.It \\fB").map_or(page.len(), |end| at + 1 + end);
             let text = &page[at..end];
             // Said once in a chapter.
-            let text = if text.contains("Options as of \\fBstatus\\fP.") { status_text } else { text };
+            let text = if text.contains("Same options as \\fBstatus\\fP.") { status_text } else { text };
             for flag in flags(command).filter(|_| rhcs::usage(&path).is_none()) {
                 assert!(text.contains(&option(flag)), "{path}: {} is missing", flag.long);
             }
