@@ -96,7 +96,10 @@ fn the_read_group_may_read_and_change_nothing() {
         // Without --socket the command looks for an agent in the directory, which also contains lock files.
         let found = Command::new("setpriv").args(whom).arg(&lab.binary).arg("status").output().unwrap();
         let err = String::from_utf8(found.stderr).unwrap();
-        assert!(found.status.success() || (err.contains("several agents run here") && !err.contains(".lock")), "{err}");
+        assert!(
+            found.status.success() || (err.contains("several agents are running") && !err.contains(".lock")),
+            "{err}"
+        );
         for words in
             [&["fence", "1", "--yes"][..], &["ack", "1", "--yes"], &["leave", "--yes"], &["leave", "--now", "--yes"]]
         {

@@ -228,8 +228,8 @@ fn every_fault_of_a_disk_is_shown() {
     assert!(shown.contains("Hung: a command is overdue; check the host's path to the disk.\n"), "{shown}");
     assert!(shown.contains("Online, Local, no data disk\n") && shown.contains("Online, no disks\n"), "{shown}");
     for (error, words) in [
-        (PrError::NotReady { asc: 0x3a, ascq: 0 }, "Last error: the device is not there.\n"),
-        (PrError::NoUnit, "Last error: the target maps no such unit to this machine any"),
+        (PrError::NotReady { asc: 0x3a, ascq: 0 }, "Last error: the device is missing.\n"),
+        (PrError::NoUnit, "Last error: the target no longer maps this LUN to this machine;"),
     ] {
         status.disks[0].error = Some(error);
         assert!(texts(&status, &cluster, &[Noun::Keys]).contains(words), "{words}");
@@ -426,7 +426,7 @@ fn a_full_table_of_posix_locks_is_shown() {
         let want = [
             "This node is the lock server. These are the locks of all nodes.",
             "The table is full: new locks fail with ENOLCK.",
-            "Requests of this node that failed with ENOLCK: 1",
+            "Local requests that failed with ENOLCK: 1",
         ];
         assert_eq!(head, want);
         assert!(json.contains("\"full\":true,\"refused\":1,"), "{json}");
@@ -745,7 +745,7 @@ fn status_begins_with_the_verdict() {
     assert_eq!(verdict(&|_| ()), format!("{may} on this node"));
     assert_eq!(verdict(&|status| status.stage = Stage::Committed), format!("{may}, but new mounts have to wait"));
     let blocked = verdict(&|status| (status.stage, status.quorate) = (Stage::Blocked, false));
-    assert_eq!(blocked, "Shared storage is blocked: votes are missing, and cluster file systems stand");
+    assert_eq!(blocked, "Shared storage is blocked: votes are missing, and cluster file systems are");
     let shut = "Shared storage must not be used";
     assert_eq!(verdict(&|status| status.gate_open = None), format!("{shut} on this node yet"));
     let resets = verdict(&|status| status.self_fence = Some(SelfFence::Clone));
@@ -765,10 +765,13 @@ fn a_pending_request_or_departure_refuses_others() {
         assert!(answer("fence my-vm3", false, None).starts_with("quorate 1 0\n"));
         for line in ["fence my-vm3", "ack my-vm3", "leave", "leave now", "reboot", "config apply /run/new.config"] {
             let said = answer(line, true, None);
-            assert!(said.starts_with("quorate 1 1\nNothing was done: another request was accepted"), "{line}: {said}");
+            assert!(
+                said.starts_with("quorate 1 1\nNothing was done: another request was just accepted"),
+                "{line}: {said}"
+            );
         }
         let said = answer("fence my-vm3", false, Some(Leaving::Closing));
-        assert!(said.starts_with("quorate 1 1\nNothing was done: this node is leaving already"), "{said}");
+        assert!(said.starts_with("quorate 1 1\nNothing was done: this node is already leaving"), "{said}");
     });
 }
 

@@ -89,7 +89,7 @@ fn config_apply_shows_differences_before_it_asks() {
     let (code, out, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
     assert_eq!(server.join().unwrap(), "config show\nconfig status\n");
     let told = "next.toml: version 2, 5 nodes, 9 votes expected
-Differs from the configuration that is running:
+Differs from the running configuration:
 cluster.version: 1 -> 2
 qdisk.heuristic[1].score: 2 -> 3
 Takes effect at each node's next boot:
@@ -164,7 +164,10 @@ fn format_warns_if_other_users_can_read_the_configuration() {
 fn a_missing_agent_is_reported() {
     let (code, out, err) = quorate(&["nodes", "--socket", "nobody-listens-here"]);
     assert_eq!((code, out.as_str()), (Some(3), ""));
-    assert_eq!(err, "quorate: no agent listens at /run/quorate/nobody-listens-here; start it with `quorate agent`\n");
+    assert_eq!(
+        err,
+        "quorate: no agent is listening at /run/quorate/nobody-listens-here; start it with `quorate agent`\n"
+    );
     let (name, server) = serve("strange", b"HTTP/1.1 400 Bad Request\n");
     assert_eq!(quorate(&["keys", "--socket", &name]).0, Some(3));
     server.join().unwrap();
@@ -178,7 +181,7 @@ fn a_missing_agent_is_reported() {
 fn a_stopped_agent_blocks_no_command() {
     let (name, listener) = listen("stopped");
     rustix::net::listen(&listener, 0).unwrap();
-    let told = format!("quorate: the agent at {name} does not answer within 2 s; is it stopped?\n");
+    let told = format!("quorate: the agent at {name} did not answer within 2 s; is it stopped?\n");
     for queue in ["has a place", "is full"] {
         assert_eq!(quorate(&["status", "--socket", &name]), (Some(7), String::new(), told.clone()), "{queue}");
     }
@@ -408,7 +411,7 @@ fn cman_tool_leave_w_waits() {
     let (name, _) = serve_all("leave-w-late", std::iter::once(begun).chain(answers).collect());
     let (code, _, err) = quorate(&["cman_tool", "--socket", &name, "leave", "force", "-wt1"]);
     assert_eq!(code, Some(2), "{err}");
-    assert!(err.ends_with("cman_tool: not done in time: unmounts\n"), "{err}");
+    assert!(err.ends_with("cman_tool: timed out: unmounts\n"), "{err}");
 }
 
 /// An agent accepts one request at a time, so the second node is fenced only after the first fence is proven.
@@ -451,13 +454,13 @@ fn cman_tool_kill_fences_nodes_one_by_one() {
     // The same command again skips the nodes that are already fenced.
     let ((code, _, err), asked) = kill("again", &["my-vm2", "my-vm3"], &[NODES, OWN, DEAD, MEMBER, BEGUN]);
     assert_eq!((code, asked), (Some(0), format!("{CHECKED}; {two}; {three}; fence my-vm3")), "{err}");
-    assert!(err.starts_with("cman_tool: my-vm2 is fenced already\n"), "{err}");
+    assert!(err.starts_with("cman_tool: my-vm2 is already fenced\n"), "{err}");
     // If one of the names is wrong, no node is fenced.
     for (what, wrong, why) in [
-        ("unknown", "my-vn3", "there is no node `my-vn3`; do you mean `my-vm3`?"),
+        ("unknown", "my-vn3", "there is no node `my-vn3`; did you mean `my-vm3`?"),
         ("disk", "/dev/sdb", "there is no node `/dev/sdb`."),
         ("zero", "0", "there is no node `0`."),
-        ("own", "my-vm1", "my-vm1 is this node, and a node does not fence itself; `cman_tool leave` lets it go"),
+        ("own", "my-vm1", "my-vm1 is this node, and a node does not fence itself; use `cman_tool leave`"),
     ] {
         let ((code, out, err), asked) = kill(what, &["my-vm2", wrong], &[NODES, OWN]);
         assert_eq!((code, asked.as_str(), out.as_str()), (Some(1), CHECKED, ""), "{what}");
@@ -472,7 +475,7 @@ fn a_node_whose_agent_vanished_has_not_left() {
     let (code, out, err) = quorate(&["leave", "--yes", "--socket", &name]);
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(3), ""), "{err}");
-    assert!(err.contains("it ended before it confirmed that this node left; see `fences` on another node"), "{err}");
+    assert!(err.contains("it exited before confirming that this node left; see `fences` on another node"), "{err}");
     let answers: [&'static [u8]; 3] =
         [b"quorate 1 0\nThis node is about to leave.\n", b"quorate 1 1\nasks\n", b"quorate 1 0\n"];
     let (name, server) = serve_all("leaves", answers.to_vec());

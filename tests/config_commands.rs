@@ -325,7 +325,10 @@ fn fence_devices_may_be_configured_per_node() {
             format!("<cluster name=\"c\">{}\n{}{devices}</cluster>", node("a", both, both), node("b", other, unfence));
         let imported = import(differ, &Given::default()).unwrap();
         let told = self::told(&imported);
-        assert!(told.contains("clusternode name=\"b\" (line 2), because fence_scsi has other disks there"), "{told}");
+        assert!(
+            told.contains("clusternode name=\"b\" (line 2), because fence_scsi has different disks there"),
+            "{told}"
+        );
         assert!(!imported.toml.contains("/dev/sd") && told.contains("[[data]] (--data DEVICE)"), "{told}");
     }
 }
@@ -372,14 +375,14 @@ fn other_encodings_are_refused_with_a_remedy() {
 #[test]
 fn only_a_cluster_conf_is_imported() {
     for (text, what) in [
-        ("", "line 1: not a cluster.conf: it has no element <cluster>"),
+        ("", "line 1: not a cluster.conf: it has no <cluster> element"),
         (
             "<?xml version=\"1.0\"?>\n\n<html/>",
             "line 3: not a cluster.conf: it begins with <html> instead of <cluster>",
         ),
         ("<cluster>\n <rm>\n</cluster>", "line 3: not a cluster.conf: "),
-        ("<cluster>\n <rm/>\n", "line 1: not a cluster.conf: the element <cluster> that begins here has no end"),
-        ("<cluster/><cluster/>", "line 1: not a cluster.conf: there is a second element at the top"),
+        ("<cluster>\n <rm/>\n", "line 1: not a cluster.conf: the element <cluster> that begins here is not closed"),
+        ("<cluster/><cluster/>", "line 1: not a cluster.conf: there is a second root element"),
         ("<!DOCTYPE cluster [<!ENTITY a \"b\">]><cluster/>", "line 1: not a cluster.conf: it declares a document type"),
         ("<cluster name=\"&lol;\"/>", "line 1: not a cluster.conf: <cluster>: "),
         ("<cluster name=x/>", "line 1: not a cluster.conf: <cluster>: "),
@@ -394,7 +397,7 @@ fn only_a_cluster_conf_is_imported() {
     assert_eq!(import(sample("walkthrough"), &given).unwrap_err().0, Exit::Usage);
     let attributes: String = (0..3000).map(|n| format!(" a{n}=\"x\"")).collect();
     for (large, what) in [
-        (format!("<cluster>{}", "<rm>".repeat(3000)), "more than 16 elements in one another"),
+        (format!("<cluster>{}", "<rm>".repeat(3000)), "elements are nested more than 16 deep"),
         (format!("<cluster{attributes}/>"), "<cluster> has more than 100 attributes"),
         (format!("<cluster name=\"{attributes}\"/>").replace("\"x\"", "x"), "<cluster>: name has more than 4096 bytes"),
         (

@@ -35,12 +35,12 @@ fn a_console_takes_commands_only_after_the_password() {
     assert!(!line.shown.contains("Member Status"), "a command got through:\n{}", line.shown);
     line.wait("Password: ");
     line.type_in("swordfish\r");
-    line.wait("Logged in; `logout` ends it.");
+    line.wait("Logged in; `logout` logs out.");
     line.type_in("terminal length 0\rview\r");
     line.wait("Members:");
     assert!(!line.shown.contains("swordfish"), "the password was shown:\n{}", line.shown);
     // The user goes away without logging out.
-    line.wait("Logged out: no key for 2 s.");
+    line.wait("Logged out: idle for 2 s.");
     line.type_in("view\r");
     line.wait("Wrong password.");
     // Root needs no password at the socket.
@@ -89,10 +89,10 @@ fn config_password_reads_a_pipe() {
     let again = printed_hash(&run(b"swordfish"));
     assert!(again.salt != made.salt && again.iterations >= 100_000, "each hash has its own salt");
     for (input, why) in [
-        (&b"short\n"[..], "a password has 8 to 128 characters"),
-        (b"", "a password has 8 to 128 characters"),
-        (&[b'x'; 129], "a password has 8 to 128 characters"),
-        ("schwertfisch\u{fc}\n".as_bytes(), "a password is printable ASCII"),
+        (&b"short\n"[..], "a password needs 8 to 128 characters"),
+        (b"", "a password needs 8 to 128 characters"),
+        (&[b'x'; 129], "a password needs 8 to 128 characters"),
+        ("schwertfisch\u{fc}\n".as_bytes(), "a password must be printable ASCII"),
     ] {
         let Output { status, stdout, stderr } = run(input);
         let told = String::from_utf8(stderr).unwrap();

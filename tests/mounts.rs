@@ -137,7 +137,7 @@ fn mounts_are_made_in_their_order_before_the_payload_starts() {
     let (code, said, why) = again(&gate, &storage);
     assert_eq!(code, Some(0), "{why}");
     assert!(said.starts_with(&format!("{storage} is mounted; the kernel took ")), "{said}");
-    assert_eq!(again(&gate, &storage).1, format!("{storage} is mounted already\n"));
+    assert_eq!(again(&gate, &storage).1, format!("{storage} is already mounted\n"));
     assert_eq!(again(&gate, &logs).0, Some(0));
     gate.agent.wait_line("mount /storage/logs: mounted by another process");
     gate.agent.wait_line("starting payload");
@@ -159,7 +159,7 @@ fn a_refused_mount_is_retried_and_logged_once() {
     let more: Vec<String> = gate.agent.says.try_iter().filter(|line| line.contains("mount ")).collect();
     assert!(more.is_empty(), "{more:?}");
     let (_, json, _) = gate.ask(&["status", "--json"]);
-    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["mounts"][1]["reason"], "waiting for the mount before it");
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["mounts"][1]["reason"], "waiting for the previous mount");
 
     let (data, here) = (gate.path("data.img"), gate.path("here"));
     let by_hand = |what: &str, kind: &str| gate.ask(&["mount", what, "--type", kind, "--timeout", "1"]);
@@ -172,10 +172,10 @@ fn a_refused_mount_is_retried_and_logged_once() {
     }
     let (code, _, why) = gate.ask(&["mount", &what, "--type", "no-such-fs", "--alone", "--timeout", "1"]);
     assert_eq!(code, Some(1), "{why}");
-    assert!(why.contains("the kernel does not know no-such-fs. Load its module"), "{why}");
+    assert!(why.contains("the kernel does not support no-such-fs. Load its module"), "{why}");
     let (code, _, why) = by_hand(&format!("{data}:{data}/x"), "tmpfs");
     assert_eq!(code, Some(1), "{why}");
-    assert!(why.contains("a part of its name is a file"), "{why}");
+    assert!(why.contains("a path component is a file"), "{why}");
     let (code, _, why) = by_hand(&format!("{}:{here}", gate.path("absent")), "tmpfs");
     assert_eq!(code, Some(7), "{why}");
     assert!(why.contains("gave up waiting for the device"), "{why}");

@@ -341,7 +341,7 @@ fn damaged_and_foreign_headers_are_distinguished() {
     let what = |extent| Kind::of(&read_here(&disk.0, extent).unwrap()).unwrap_err();
     assert_eq!(what(Extent::Head), "no quorum disk: it begins with zeros, like a new disk");
     disk.put(0, b"what");
-    let unknown = "no quorum disk: it begins with [77, 68, 61, 74, 00, 00, 00, 00], which is no known format";
+    let unknown = "no quorum disk: it begins with [77, 68, 61, 74, 00, 00, 00, 00], an unknown format";
     assert_eq!(what(Extent::Head), unknown);
     disk.put(0, b"XFSB");
     assert_eq!(what(Extent::Head), "no quorum disk; it holds an XFS file system");

@@ -118,7 +118,7 @@ fn ack_ends_the_wait_for_a_watchdog() {
     let ack = || lab.quorate(1, &["ack", "my-vm2", "--yes"]);
     let (code, _, why) = ack();
     assert!(
-        code == Some(1) && why.contains("the cluster does not wait for a confirmation about that node"),
+        code == Some(1) && why.contains("the cluster is not waiting for confirmation about that node"),
         "{code:?} {why}"
     );
     drop(agents.pop());
@@ -152,9 +152,9 @@ fn the_example_key_raises_an_alarm_and_can_only_be_replaced() {
     let lab = Lab::new("example-key", 1, |cluster| cluster.key = EXAMPLE_KEY);
     let mut next = lab.cluster.clone();
     let agents = lab.start_all();
-    assert!(agents[0].log.contains("ALARM: this cluster accepts the key of the example files"), "{}", agents[0].log);
+    assert!(agents[0].log.contains("ALARM: this cluster accepts the public example key"), "{}", agents[0].log);
     let status = || unwrapped(&lab.quorate(1, &["status"]).1);
-    assert!(status().contains("Residue: this cluster's key is that of the example files"), "{}", status());
+    assert!(status().contains("Residue: this cluster's key is the public example key"), "{}", status());
     let mut apply = |key, previous_key| {
         next.version += 1;
         (next.key, next.previous_key) = (key, previous_key);

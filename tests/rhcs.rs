@@ -262,12 +262,12 @@ fn config_status_as_json() {
 fn an_unknown_node_is_refused_with_a_suggestion() {
     let (cluster, status) = five();
     let (exit, text) = answer("clustat -m my-vn3", &status, &cluster);
-    assert_eq!((exit, text.as_str()), (Exit::No, "There is no node `my-vn3`; do you mean `my-vm3`?\n"));
+    assert_eq!((exit, text.as_str()), (Exit::No, "There is no node `my-vn3`; did you mean `my-vm3`?\n"));
     let (exit, text) = answer("cman_tool nodes -n somebody-else", &status, &cluster);
     assert_eq!((exit, text.as_str()), (Exit::No, "There is no node `somebody-else`.\n"));
     let (exit, text) = answer("stauts", &status, &cluster);
     assert_eq!(exit, Exit::Usage);
-    assert_eq!(text, "the agent does not know this request; do you mean `status`?\n");
+    assert_eq!(text, "the agent does not know this request; did you mean `status`?\n");
     let (exit, text) = answer("cman_tool nodes -F id,foo", &status, &cluster);
     assert_eq!(exit, Exit::Usage);
     assert!(text.starts_with("Usage: cman_tool") && text.contains("id,name,type,addr,votes,exp,state"), "{text}");

@@ -104,9 +104,9 @@ impl Target for Sg {
             PrCommand::Confirm { .. } => {
                 if let Some(map) = scan::multipath_map(&self.path) {
                     log::error!(
-                        "{}: dm-multipath map {map} uses this disk since this node registered, but only this path is \
-                         registered; the node will reset itself when writes take another path. Blacklist the disk in \
-                         /etc/multipath.conf",
+                        "{}: dm-multipath map {map} claimed this disk after this node registered, but only this path \
+                         is registered; the node will reset itself when writes take another path. Blacklist the disk \
+                         in /etc/multipath.conf",
                         self.path.display()
                     );
                 }

@@ -77,7 +77,7 @@ impl fmt::Display for CannotStart {
         match self {
             CannotStart::Read(path, why) if why.kind() == std::io::ErrorKind::NotFound => write!(
                 f,
-                "cannot read the configuration {path}: {why}; make it with `quorate config compile FILE.toml -o {path}`"
+                "cannot read the configuration {path}: {why}; create it with `quorate config compile FILE.toml -o {path}`"
             ),
             CannotStart::Read(path, why) => write!(f, "cannot read the configuration {path}: {why}"),
             CannotStart::Blob(path, why) => write!(f, "{path}: {why}"),
@@ -144,7 +144,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
     let started = prepare(way).and_then(|()| {
         let cluster = read_config(&options.config)?;
         if let Some(folder) = options.emulate.as_deref().filter(|folder| !Path::new(folder).is_dir()) {
-            let why = format!("--emulate {folder}: there is no such directory; make it, with a file for each disk");
+            let why = format!("--emulate {folder}: no such directory; create it, with a file for each disk");
             return Err(CannotStart::Runtime(std::io::Error::other(why)));
         }
         let node = match options.early {
@@ -352,7 +352,7 @@ fn claim<'a>(places: &[(&'a Interface, &Address)], cards: &[Interface], consoles
                 let twin = if mac == card.mac { ", the same as here" } else { "" };
                 log::error!(
                     "{}: another machine (MAC {}{twin}) already uses {ip}. If one is a copy of the other, switch it \
-                     off or give it another address. This machine adds {ip} after a minute without an answer",
+                     off or give it another address. This machine adds {ip} after a minute with no reply",
                     card.name,
                     mac_text(mac)
                 );

@@ -32,8 +32,8 @@ fn check(running: &Cluster, next: &Cluster, folder: &Path) -> Result<(), Refusal
         if missing {
             let folder = folder.display();
             return Err(because(format_args!(
-                "qdisk.heuristic[{at}].target: `{probe}` is not allowed: this node does not run it already, and it \
-                 is not a file in {folder} that only root can write to. Install it there on every node, or boot all \
+                "qdisk.heuristic[{at}].target: `{probe}` is not allowed: this node does not already run it, and it is \
+                 not a file in {folder} that only root can write to. Install it there on every node, or boot all \
                  nodes with this configuration"
             )));
         }

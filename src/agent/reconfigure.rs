@@ -146,7 +146,7 @@ impl Configs {
             }
         }
         Err(because(
-            "the received data are another configuration, or are encrypted with a key that this node does not have",
+            "the received data is a different configuration, or is encrypted with a key that this node does not have",
         ))
     }
 

@@ -312,7 +312,7 @@ impl Listener {
         };
         if let Err(error) = taken {
             log::error!(
-                "cannot read POSIX lock requests any more; processes that use fcntl locks on GFS2 will hang: {error}"
+                "can no longer read POSIX lock requests; processes that use fcntl locks on GFS2 will hang: {error}"
             );
             self.plocks = None;
         }

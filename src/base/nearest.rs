@@ -45,7 +45,7 @@ pub struct Meant<'a>(pub Option<&'a str>);
 impl Display for Meant<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(word) => write!(f, "; do you mean `{word}`?"),
+            Some(word) => write!(f, "; did you mean `{word}`?"),
             None => f.write_str("."),
         }
     }

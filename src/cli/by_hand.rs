@@ -18,57 +18,57 @@ const TELL: Duration = Duration::from_secs(5);
 pub(super) const FENCED_WITHIN_S: u64 = 40;
 
 /// Evict and fence a member: the others remove its key from the data disks, and if it is running, it resets itself. Returns when it is
-/// proven fenced. Exit code 1: refused; 7: not in time.
+/// proven fenced. Exit code 1: refused; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "fence")]
 pub struct FenceCommand {
-    /// the node, by its name or id
+    /// the node, by name or id
     #[argh(positional)]
     pub node: String,
     /// do not ask
     #[argh(switch, short = 'y')]
     pub yes: bool,
-    /// seconds to wait for it (default 40)
+    /// seconds to wait (default 40)
     #[argh(option, default = "FENCED_WITHIN_S")]
     pub timeout: u64,
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
 
-/// DANGER: confirm that the machine of a node that is being fenced is off, where no disk can prove it. If it is not off, both
+/// DANGER: confirm that the machine of a node that is being fenced is off, when no disk can prove it. If it is not off, both
 /// sides write and the file system is destroyed. Exit code 1: refused.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "ack")]
 pub struct AckCommand {
-    /// the node, by its name or id
+    /// the node, by name or id
     #[argh(positional)]
     pub node: String,
     /// do not ask
     #[argh(switch, short = 'y')]
     pub yes: bool,
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
 
-/// Admit a node at once that is kept out because it failed repeatedly. Exit code 1: refused.
+/// Immediately admit a node that is kept out because it failed repeatedly. Exit code 1: refused.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "admit")]
 pub struct AdmitCommand {
-    /// the node, by its name or id
+    /// the node, by name or id
     #[argh(positional)]
     pub node: String,
     /// do not ask
     #[argh(switch, short = 'y')]
     pub yes: bool,
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
 
-/// End the payload, unmount, and let this node leave the cluster. Returns when the agent has ended. Exit code 1: refused,
-/// or something is still in use; 7: not in time.
+/// Stop the payload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
+/// something is still in use; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "leave")]
 pub struct LeaveCommand {
@@ -78,10 +78,10 @@ pub struct LeaveCommand {
     /// leave even if the others lose quorum, or cannot be asked
     #[argh(switch)]
     pub now: bool,
-    /// seconds to wait for it (default 100)
+    /// seconds to wait (default 100)
     #[argh(option, default = "100")]
     pub timeout: u64,
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
@@ -159,7 +159,7 @@ impl LeaveCommand {
                 }
                 // An agent that has left stays for a while to say so.
                 Err((Exit::NoAgent, why)) => {
-                    let way_out = "it ended before it confirmed that this node left; see `fences` on another node";
+                    let way_out = "it exited before confirming that this node left; see `fences` on another node";
                     return Err((Exit::NoAgent, format!("{why}; {way_out}")));
                 }
                 // The agent has given up leaving.
@@ -195,7 +195,7 @@ fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failur
         if !std::io::stdin().is_terminal() {
             return Err((Exit::Usage, "no terminal to confirm on; use --yes".into()));
         }
-        print!("{text}Type `yes` to go on: ");
+        print!("{text}Type `yes` to continue: ");
         let _ = std::io::stdout().flush();
         let mut line = String::new();
         let read = std::io::stdin().read_line(&mut line);
@@ -204,9 +204,7 @@ fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failur
         }
     }
     let (exit, text) = socket::fetch(socket, request).map_err(|(exit, why)| match exit {
-        Exit::Timeout => {
-            (exit, format!("{why} It may carry out the request all the same: check before you repeat it."))
-        }
+        Exit::Timeout => (exit, format!("{why} It may still carry out the request: check before you retry.")),
         _ => (exit, why),
     })?;
     if exit != Exit::Ok {
@@ -231,7 +229,7 @@ impl Patience {
 
     fn go_on(&self, text: &str) -> Result<(), Failure> {
         if self.until.is_some_and(|until| Instant::now() >= until) {
-            return Err((Exit::Timeout, format!("not done in time: {text}")));
+            return Err((Exit::Timeout, format!("timed out: {text}")));
         }
         if self.told.get().elapsed() >= TELL {
             self.told.set(Instant::now());

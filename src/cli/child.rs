@@ -8,15 +8,15 @@ use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
 use crate::ui::exit::Exit;
 
-/// Do one task that may hang for another command (the agent, `mount` and `umount` start this).
+/// Run a task that may hang, on behalf of another command (the agent, `mount` and `umount` start this).
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "child")]
 pub struct ChildCommand {
-    /// process id of the agent; this ends with it
+    /// process id of the agent; this exits with it
     #[argh(option)]
     pub agent: Option<u32>,
-    /// what: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which say in bytes on standard output how it
-    /// goes; or `run` PROGRAM ARGUMENT...
+    /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
+    /// output; or `run` PROGRAM ARGUMENT...
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }

@@ -17,8 +17,8 @@ use super::wait::WaitCommand;
 use crate::ui::options::{AgentCommand, PayloadCommand};
 
 /// Membership, quorum disk and SCSI-3 fencing for a few VMs on shared disks. Exit codes: 0 done (status: quorate), 1 not
-/// quorate or not done, 2 bad command line, 3 no agent, 4 not allowed, 5 bad configuration, 6 device, 7 no answer in time,
-/// 8 agent cannot start, 85 gate was open in this boot, 86 self-fence.
+/// quorate or not done, 2 bad command line, 3 no agent, 4 not allowed, 5 bad configuration, 6 device, 7 timeout, 8 agent
+/// cannot start, 85 gate was open in this boot, 86 self-fence.
 #[derive(FromArgs, ArgsInfo, Debug)]
 pub struct Arguments {
     /// what to do
@@ -74,7 +74,7 @@ pub struct VersionCommand {}
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "metrics")]
 pub struct MetricsCommand {
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
@@ -91,4 +91,4 @@ macro_rules! old_tool {
 
 old_tool!(ClustatCommand, "clustat", "Show the members as RHCS did: `quorate clustat -h`.");
 old_tool!(CmanToolCommand, "cman_tool", "Show and wait as RHCS did: `quorate cman_tool -h`.");
-old_tool!(MkqdiskCommand, "mkqdisk", "Show and make quorum disks as RHCS did: `quorate mkqdisk -h`.");
+old_tool!(MkqdiskCommand, "mkqdisk", "Show and create quorum disks as RHCS did: `quorate mkqdisk -h`.");

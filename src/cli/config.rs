@@ -34,8 +34,8 @@ pub const WORDS: [&str; 8] = ["check", "compile", "show", "diff", "import", "app
 /// The configuration of an image.
 const INSTALLED: &str = "/etc/quorate/config";
 
-/// Check a configuration, compile it to the blob that an agent reads, show one, compare two, import a cluster.conf of RHCS, or
-/// make the password of a console.
+/// Check a configuration, compile it to the blob that an agent reads, show one, compare two, import an RHCS cluster.conf, or
+/// hash a console password.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(
     subcommand,
@@ -48,9 +48,9 @@ const INSTALLED: &str = "/etc/quorate/config";
     error_code(3, "show --running, apply, status: no agent"),
     error_code(
         5,
-        "a configuration is missing, damaged or refused; check --after: the version did not grow; apply: not for a running cluster"
+        "a configuration is missing, damaged or refused; check --after: the version did not increase; apply: not possible in a running cluster"
     ),
-    error_code(7, "apply: not in force in time")
+    error_code(7, "apply: timed out")
 )]
 pub struct ConfigCommand {
     /// check, compile, show, diff, import, apply, status or password
@@ -68,7 +68,7 @@ pub struct ConfigCommand {
     /// show: the configuration of the running agent
     #[argh(switch)]
     pub running: bool,
-    /// show --running, apply, status: the agent's socket, where several run (default: the only one)
+    /// show --running, apply, status: the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
     /// import: NODE=IP[:PORT][/PREFIX]; once for each network of each node
@@ -80,7 +80,7 @@ pub struct ConfigCommand {
     /// import: the quorum disk, by path, lun:N or label:LABEL
     #[argh(option)]
     pub qdisk: Option<String>,
-    /// import: make a key
+    /// import: generate a key
     #[argh(switch)]
     pub new_key: bool,
     /// status: one JSON object instead of text
@@ -106,7 +106,7 @@ impl ConfigCommand {
             "apply" => self.apply(),
             "status" => self.status(),
             "password" => self.password(),
-            other => Err((Exit::Usage, format!("`{other}` is none of {}", WORDS.join(", ")))),
+            other => Err((Exit::Usage, format!("`{other}` is not one of {}", WORDS.join(", ")))),
         };
         done.unwrap_or_else(|(exit, why)| {
             complain(format_args!("quorate config: {why}"));
@@ -217,7 +217,7 @@ impl ConfigCommand {
         match &self.output {
             // The file may have been edited, and its key may be in use.
             Some(output) if output.exists() => {
-                let why = format!("{}: the file exists already; use another name, or move it away", output.display());
+                let why = format!("{}: the file already exists; use another name, or move it away", output.display());
                 return Err((Exit::Usage, why));
             }
             Some(output) => file::write(output, imported.toml.as_bytes())?,
@@ -225,7 +225,7 @@ impl ConfigCommand {
         }
         imported.notes.iter().for_each(complain);
         match &imported.refused {
-            Some(refused) => complain(format_args!("Not a configuration yet: {refused}")),
+            Some(refused) => complain(format_args!("Not valid yet: {refused}")),
             None => complain("The result is a valid configuration; compile it with `quorate config compile`."),
         }
         Ok(Exit::Ok)

@@ -84,7 +84,7 @@ pub fn main(
         Err(early) => {
             eprintln!("{}", early.output.trim_end());
             if let Some(command) = words.first().filter(|word| !word.starts_with('-')) {
-                eprintln!("`quorate {command} --help` shows how it is used.");
+                eprintln!("`quorate {command} --help` shows the usage.");
             }
             return Exit::Usage.into();
         }
@@ -132,7 +132,7 @@ fn unknown_command(words: &[&str]) -> Option<String> {
     let unknown = |word: &str, of: &str, known: &[&str]| {
         let wrong = !word.starts_with('-') && word != "help" && !known.contains(&word);
         wrong.then(|| match nearest(word, known.iter().copied()) {
-            Some(meant) => format!("There is no command `{of}{word}`; do you mean `{of}{meant}`?"),
+            Some(meant) => format!("There is no command `{of}{word}`; did you mean `{of}{meant}`?"),
             None => format!("There is no command `{of}{word}`; `quorate {of}--help` lists all commands."),
         })
     };
@@ -152,15 +152,15 @@ mod tests {
     #[test]
     fn an_unknown_command_gets_a_suggestion() {
         for (words, want) in [
-            (&["stauts"][..], Some("There is no command `stauts`; do you mean `status`?")),
-            (&["qdisk", "lits"], Some("There is no command `qdisk lits`; do you mean `qdisk list`?")),
-            (&["config", "chekc"], Some("There is no command `config chekc`; do you mean `config check`?")),
+            (&["stauts"][..], Some("There is no command `stauts`; did you mean `status`?")),
+            (&["qdisk", "lits"], Some("There is no command `qdisk lits`; did you mean `qdisk list`?")),
+            (&["config", "chekc"], Some("There is no command `config chekc`; did you mean `config check`?")),
             (
                 &["config", "frobnicate"],
                 Some("There is no command `config frobnicate`; `quorate config --help` lists all commands."),
             ),
             (&["config", "check", "chekc"], None),
-            (&["pr", "kesy", "/dev/sda"], Some("There is no command `pr kesy`; do you mean `pr keys`?")),
+            (&["pr", "kesy", "/dev/sda"], Some("There is no command `pr kesy`; did you mean `pr keys`?")),
             (&["defragment"], Some("There is no command `defragment`; `quorate --help` lists all commands.")),
             (&["status", "--jsn"], None),
             (&["--help"], None),

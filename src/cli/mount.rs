@@ -41,13 +41,13 @@ pub struct MountCommand {
     /// type of the file system (default gfs2, or what the configuration says)
     #[argh(option, long = "type")]
     pub kind: Option<String>,
-    /// no other node has it mounted: for file systems that only one node may mount at a time, such as ext4
+    /// confirm that no other node has it mounted: for file systems that only one node may mount at a time, such as ext4
     #[argh(switch)]
     pub alone: bool,
-    /// seconds until it gives up (default: never)
+    /// timeout in seconds (default: none)
     #[argh(option)]
     pub timeout: Option<u32>,
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
@@ -56,10 +56,10 @@ pub struct MountCommand {
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "umount")]
 pub struct UmountCommand {
-    /// where it is mounted
+    /// the mount point
     #[argh(positional)]
     pub directory: String,
-    /// seconds until it gives up (default: never)
+    /// timeout in seconds (default: none)
     #[argh(option)]
     pub timeout: Option<u32>,
 }
@@ -96,7 +96,7 @@ impl MountCommand {
         }
         self.wait_for_gate(until)?;
         if mount::mounted(directory).is_ok_and(|there| there.as_deref() == Some(kind)) {
-            say(format_args!("{directory} is mounted already"));
+            say(format_args!("{directory} is already mounted"));
             return Ok(());
         }
         let looks = format!("waiting for the device {device}");
@@ -164,7 +164,7 @@ impl UmountCommand {
 
     fn unmount(&self) -> Result<(), socket::Failure> {
         let Some(directory) = directory(&self.directory) else {
-            return Err((Exit::Usage, format!("`{}` is not the whole path of a directory", self.directory)));
+            return Err((Exit::Usage, format!("`{}` is not the absolute path of a directory", self.directory)));
         };
         let until = deadline(self.timeout);
         let nothing = || (Exit::No, format!("nothing is mounted on {directory}"));
@@ -196,7 +196,7 @@ fn busy(directory: &str) -> String {
             "{directory} is in use, but not by a process: look for a loop device, swap, an NFS export, or another mount namespace"
         );
     }
-    let more = if users.len() == USERS_MAX { ", and perhaps by more" } else { "" };
+    let more = if users.len() == USERS_MAX { ", and possibly others" } else { "" };
     format!("{directory} is in use by {}{more}", users.join(", "))
 }
 

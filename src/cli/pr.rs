@@ -49,24 +49,24 @@ const ATTENTIONS_MAX: usize = 4;
 const NEXUS: u32 = 0xff_ffff;
 
 /// Show and change the persistent reservations of a disk: keys, initiators, reservation, capabilities; register, unregister, reserve, release,
-/// preempt, clear. Changes are refused for a disk that an agent of this machine owns, or that a cluster has reserved.
+/// preempt, clear. Changes are refused for a disk that an agent on this machine owns, or that a cluster has reserved.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
     name = "pr",
     example = "quorate pr keys lun:0\nquorate pr register /dev/sdb --key 0x1\nquorate pr preempt /dev/sdb --key 0x1 --victim 0x2 --abort",
     error_code(1, "a reservation conflict, or a cluster uses the disk"),
-    error_code(6, "the disk is not there, or refused the command"),
+    error_code(6, "the disk is missing, or refused the command"),
     error_code(7, "an agent that may own the disk does not answer")
 )]
 pub struct PrCommandLine {
     /// keys, initiators (who registered them), reservation, capabilities, register, unregister, reserve, release, preempt or clear
     #[argh(positional)]
     pub what: String,
-    /// the disk, by path or lun:N; a file of `agent --emulate` as well
+    /// the disk, by path or lun:N; or a file used by `agent --emulate`
     #[argh(positional)]
     pub device: String,
-    /// own key: of register the new one, of the others the registered one; decimal or 0x...
+    /// our key: the new one for register, otherwise the registered one; decimal or 0x...
     #[argh(option, from_str_fn(parse_key))]
     pub key: Option<PrKey>,
     /// preempt: the key whose registrations are removed
@@ -78,10 +78,10 @@ pub struct PrCommandLine {
     /// preempt: abort the victim's commands as well
     #[argh(switch)]
     pub abort: bool,
-    /// register: keep it over a loss of power
+    /// register: persist through power loss
     #[argh(switch)]
     pub aptpl: bool,
-    /// sg (SCSI commands) or ioctl (linux/pr.h); default: sg where the disk takes it, ioctl for dm-multipath and others
+    /// sg (SCSI commands) or ioctl (linux/pr.h); default: sg if the disk supports it, ioctl for dm-multipath and others
     #[argh(option, from_str_fn(parse_backend))]
     pub backend: Option<Backend>,
     /// the only agent to ask whether it owns the disk (default: all that run here)
@@ -115,7 +115,7 @@ fn parse_key(text: &str) -> Result<PrKey, String> {
         None => text.parse(),
     };
     let number = number.ok().filter(|&number| number != 0);
-    number.map(PrKey).ok_or_else(|| format!("`{text}` is not a key: a number of 64 bits above 0, e.g. 0x63d20001"))
+    number.map(PrKey).ok_or_else(|| format!("`{text}` is not a key: a nonzero 64-bit number, e.g. 0x63d20001"))
 }
 
 /// An open disk.
@@ -233,7 +233,7 @@ impl PrCommandLine {
         let own = || self.key.ok_or_else(|| usage("--key is missing"));
         let kind = self.kind;
         if !is_type(kind) {
-            return Err(usage("the types of a reservation are 1, 3, 5, 6, 7 and 8"));
+            return Err(usage("valid reservation types are 1, 3, 5, 6, 7 and 8"));
         }
         Ok(match self.what.as_str() {
             "keys" => PrCommand::ReadKeys.into(),
@@ -249,7 +249,7 @@ impl PrCommandLine {
                 let victim = self.victim.ok_or_else(|| usage("--victim is missing: the key to preempt"))?;
                 Request::Preempt { own: own()?, victim, kind, abort: self.abort }
             }
-            _ => return Err(usage(&format!("it is none of {}", WORDS.join(", ")))),
+            _ => return Err(usage(&format!("it is not one of {}", WORDS.join(", ")))),
         })
     }
 
@@ -267,7 +267,7 @@ impl PrCommandLine {
                     let _ = socket::fetch(Some(&agent), SocketQuery::Forced(&format!("{} {}", self.what, self.device)));
                 }
                 Ok(true) => {
-                    let why = "the agent of this machine owns this disk, and this change would reset this machine or others; \
+                    let why = "the local agent owns this disk, and this change would reset this machine or others; \
                                --force does it anyway";
                     return Err((Exit::No, why.into()));
                 }

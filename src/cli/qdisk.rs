@@ -40,7 +40,7 @@ const FORMAT: &str = "quorate qdisk format";
 const LIST: &str = "quorate qdisk list";
 const SHOW: &str = "quorate qdisk show";
 
-/// Make and show quorum disks.
+/// Create and show quorum disks.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "qdisk")]
 pub struct QdiskCommand {
@@ -229,7 +229,7 @@ fn failed(tool: &str, error: &FindError) -> Exit {
 }
 
 fn none(tool: &str) -> Exit {
-    complain(tool, &"no quorum disk found; `quorate qdisk format` makes one");
+    complain(tool, &"no quorum disk found; `quorate qdisk format` creates one");
     Exit::No
 }
 

@@ -18,11 +18,11 @@ const FOLLOW_MS: u64 = 1_000;
 /// Asks for the ids and names of the nodes. The quorum disk is number 0.
 const NAMES: &str = "cman_tool nodes -F id,name";
 
-/// The console's shell on this terminal. Ctrl-D or `exit` leaves.
+/// Run the console shell on this terminal. Ctrl-D or `exit` quits.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "console")]
 pub struct ConsoleCommand {
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }
@@ -43,7 +43,7 @@ impl ConsoleCommand {
         if !is_there() {
             return Err((Exit::Usage, "`console` needs a terminal; in a script use `quorate status --json`".into()));
         }
-        let failed = |error| (Exit::No, format!("this terminal failed: {error}"));
+        let failed = |error| (Exit::No, format!("terminal error: {error}"));
         let (exit, nodes) = socket::fetch(self.socket.as_deref(), Noun::Nodes.word())?;
         if exit == Exit::Permission {
             return Err((exit, nodes.trim_end().into()));

@@ -19,7 +19,7 @@ macro_rules! show {
             /// print nothing; only the exit code counts
             #[argh(switch, short = 'q')]
             pub quiet: bool,
-            /// the agent's socket, where several run (default: the only one)
+            /// the agent's socket, if several run (default: the only one)
             #[argh(option)]
             pub socket: Option<String>,
         }
@@ -39,7 +39,7 @@ show!(
     StatusCommand,
     "status",
     Status,
-    "Show votes, quorum, gate, and what is being waited for. Exit code 1: not quorate."
+    "Show votes, quorum, gate, and what the node waits for. Exit code 1: not quorate."
 );
 show!(NodesCommand, "nodes", Nodes, "Show every node: online or not, incarnation, last heard.");
 show!(ViewCommand, "view", View, "Show the view that the members agreed on.");

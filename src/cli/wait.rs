@@ -11,7 +11,7 @@ use crate::ui::socket;
 /// Interval between questions.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Wait until this node's cluster is quorate, or its view released. Exit code 7: not in time.
+/// Wait until this node's cluster is quorate, or its view released. Exit code 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "wait")]
 pub struct WaitCommand {
@@ -21,13 +21,13 @@ pub struct WaitCommand {
     /// until there is quorum
     #[argh(switch)]
     pub quorate: bool,
-    /// seconds to wait at most (default: no end)
+    /// timeout in seconds (default: none)
     #[argh(option)]
     pub timeout: Option<u64>,
     /// seconds between reports of what it waits for (default: one report)
     #[argh(option)]
     pub tell: Option<u64>,
-    /// the agent's socket, where several run (default: the only one)
+    /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
 }

@@ -53,25 +53,27 @@ pub enum BlobError {
 impl fmt::Display for BlobError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BlobError::Short => f.write_str("the compiled configuration is truncated; build the image again"),
-            BlobError::Magic => {
-                f.write_str("this is not a compiled configuration; make one with `quorate config compile FILE.toml -o BLOB`")
-            }
+            BlobError::Short => f.write_str("the compiled configuration is truncated; rebuild the image"),
+            BlobError::Magic => f.write_str(
+                "this is not a compiled configuration; make one with `quorate config compile FILE.toml -o BLOB`",
+            ),
             BlobError::Text => f.write_str(
-                "this is a text, not a compiled configuration; compile it with `quorate config compile FILE -o BLOB`, or apply it with \
-                 `quorate config apply FILE` in a shell",
+                "this is text, not a compiled configuration; compile it with `quorate config compile FILE -o BLOB`, \
+                 or apply it with `quorate config apply FILE` in a shell",
             ),
             BlobError::Version(found) => write!(
                 f,
                 "the compiled configuration has format {found}, and this version reads {VERSION} and {VERSION_SIGNED}; compile it with the version that the nodes run"
             ),
-            BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); build the image again"),
-            BlobError::Payload => {
-                f.write_str("the compiled configuration cannot be decoded; compile it with the version that the nodes run")
-            }
+            BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); rebuild the image"),
+            BlobError::Payload => f.write_str(
+                "the compiled configuration cannot be decoded; compile it with the version that the nodes run",
+            ),
             BlobError::Order => f.write_str("the nodes are not sorted by id; compile the configuration again"),
             BlobError::Check(error) => error.fmt(f),
-            BlobError::Full => write!(f, "the configuration is larger than its buffer; {BLOB_BYTES_MAX} bytes hold the largest"),
+            BlobError::Full => {
+                write!(f, "the configuration is larger than its buffer; {BLOB_BYTES_MAX} bytes hold the largest")
+            }
         }
     }
 }

@@ -94,7 +94,7 @@ pub(super) fn text<const N: usize>(place: &str, text: &str) -> Result<String<N>,
     match String::try_from(text) {
         Ok(text) => Ok(text),
         Err(_) => {
-            refuse!("{place}"; "the text has {length} bytes, and at most {N} are possible"; "write a shorter one")
+            refuse!("{place}"; "the text has {length} bytes, and at most {N} are allowed"; "write a shorter one")
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::base::NodeId;
 ///
 /// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data disk.
 pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), CheckError> {
-    const REBOOT: &str = "make new images and boot all nodes from them";
+    const REBOOT: &str = "build new images and boot all nodes from them";
     if after.version <= before.version {
         let (old, new) = (before.version, after.version);
         return refuse!("cluster.version"; "{new} is not above the running configuration's {old}"; "write a higher version");

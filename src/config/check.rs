@@ -19,7 +19,7 @@ pub const EXAMPLE_KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
 /// Refuses the example key. Not part of [`cluster`]: a cluster that already runs with it must still boot.
 pub fn secret_key(cluster: &Cluster) -> Result<(), CheckError> {
     if cluster.key == EXAMPLE_KEY {
-        return refuse!("cluster.key"; "this is the public key of the example files"; "write a key of your own; this command makes one: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+        return refuse!("cluster.key"; "this is the public key of the example files"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
     }
     Ok(())
 }
@@ -62,7 +62,7 @@ fn head(cluster: &Cluster) -> Result<(), CheckError> {
         return refuse!("cluster.name"; "{why}"; "use letters, digits, '-', '_' and '.', as in the part of a GFS2 lock table before the colon");
     }
     if cluster.key == [0; 32] {
-        return refuse!("cluster.key"; "the key is all zeros"; "write a key of your own; this command makes one: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+        return refuse!("cluster.key"; "the key is all zeros"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
     }
     if cluster.previous_key == Some(cluster.key) {
         return refuse!("cluster.previous_key"; "it is the same as cluster.key"; "write the key that was in use before, or remove the line");
@@ -101,7 +101,7 @@ fn nodes(cluster: &Cluster) -> Result<(), CheckError> {
                 return refuse!("node[{at}].name"; "node[{earlier}] already has the name \"{name}\""; "write the host name of this node");
             }
             if node.mac.is_some() && other.mac == node.mac {
-                return refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own card: machines find out by it which node they are");
+                return refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own card: it tells the machine which node it is");
             }
             for (which, address) in node.addresses.iter().enumerate() {
                 if other.addresses.iter().any(|theirs| same_socket(theirs, address)) {
@@ -159,7 +159,7 @@ fn disks(cluster: &Cluster) -> Result<(), CheckError> {
         if let Some(key) = qdisk.signing_key
             && ([[0; 32], EXAMPLE_KEY, cluster.key].contains(&key) || cluster.previous_key == Some(key))
         {
-            return refuse!("qdisk.signing_key"; "the key is all zeros, public, or the same as a key of [cluster]"; "write a key of its own; this command makes one: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            return refuse!("qdisk.signing_key"; "the key is all zeros, public, or the same as a key of [cluster]"; "write a key of its own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
         }
         device::check(&"qdisk.device", &qdisk.device)?;
         if let Some(label) = qdisk.device.strip_prefix("label:")
@@ -169,7 +169,7 @@ fn disks(cluster: &Cluster) -> Result<(), CheckError> {
             return refuse!("qdisk.device"; "it searches for the label {label:?}, but qdisk.label is {wanted:?}"; "write \"label:{wanted}\", or name the device by its path or LUN");
         }
         if qdisk.label.is_empty() || !qdisk.label.bytes().all(|b| b.is_ascii_graphic()) {
-            return refuse!("qdisk.label"; "the label is empty, or contains a blank or a character that is not ASCII"; "write the label that was given to `quorate qdisk format`, e.g. \"myqdisk\"");
+            return refuse!("qdisk.label"; "the label is empty, or contains a space or a non-ASCII character"; "write the label that was given to `quorate qdisk format`, e.g. \"myqdisk\"");
         }
     }
     for (index, disk) in cluster.data.iter().enumerate() {
@@ -223,7 +223,7 @@ fn votes(cluster: &Cluster) -> Result<(), CheckError> {
     let Some(qdisk) = &cluster.qdisk else { return Ok(()) };
     let (q, quorum, most) = (u32::from(qdisk.votes), cluster.quorum(), sum.saturating_sub(1));
     if most == 0 {
-        return refuse!("qdisk.votes"; "the nodes have only one vote together, so a quorum disk decides nothing"; "remove [qdisk], or add nodes");
+        return refuse!("qdisk.votes"; "the nodes have only one vote in total, so a quorum disk decides nothing"; "remove [qdisk], or add nodes");
     }
     if q >= quorum {
         return refuse!("qdisk.votes"; "{q} votes are a quorum ({quorum}) without any node"; "write at most {most}, one less than the nodes have together, or remove the line for the default");

@@ -91,7 +91,7 @@ pub(super) fn check(console: &Console) -> Result<(), CheckError> {
     let Some(login) = &console.login else { return Ok(()) };
     let (given, least, most) = (login.password.iterations, ITERATIONS.start(), ITERATIONS.end());
     if !ITERATIONS.contains(&given) {
-        return refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "make it anew with `quorate config password`");
+        return refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate it with `quorate config password`");
     }
     Ok(())
 }

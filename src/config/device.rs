@@ -10,7 +10,7 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
         return refuse!("{place}"; "the device name is empty"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
     }
     if !device.bytes().all(|b| b.is_ascii_graphic()) {
-        return refuse!("{place}"; "{device:?} contains a blank or a character that is not ASCII"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
+        return refuse!("{place}"; "{device:?} contains a space or a non-ASCII character"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
     }
     if is_numbered(device) || ["disk/", "mapper/"].iter().any(|folder| device.starts_with(folder)) {
         return refuse!("{place}"; "{device:?} is not a path"; "write \"/dev/{device}\", or a LUN, e.g. \"lun:0\"");
@@ -42,7 +42,7 @@ pub fn doubt(name: &str) -> Option<&'static str> {
         );
     }
     let is_file = !name.starts_with('/') && !name.starts_with("lun:") && !name.starts_with("label:");
-    is_file.then_some("this is no path in /dev. Only an agent with --emulate finds it, in its folder")
+    is_file.then_some("this is not a path in /dev. Only an agent with --emulate finds it, in its directory")
 }
 
 /// Splits off the partition number of `lun:0-part1`, `/dev/disk/by-id/NAME-part1` (and any other name that ends in `-partN`) and

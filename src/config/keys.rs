@@ -117,9 +117,9 @@ impl Display for Key {
             Takes::Table(_) => write!(f, "table [{}]", self.name),
             Takes::Tables(_) => write!(f, "tables [[{}]]", self.name),
             Takes::Parts(_) => Ok(()),
-            Takes::Text => f.write_str("text"),
+            Takes::Text => f.write_str("string"),
             Takes::Flag => f.write_str("`true` or `false`"),
-            Takes::List => f.write_str("list of texts"),
+            Takes::List => f.write_str("list of strings"),
             Takes::Number => match self.range {
                 (least, u32::MAX) => write!(f, "{least} or more"),
                 (least, most) => write!(f, "{least} to {most}"),

@@ -56,7 +56,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
         options(at, mount, &cluster.name)?;
         let kind = &mount.kind;
         if is_for_one_node(kind, &mount.options) {
-            return refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, with ro too"; "use gfs2; or remove this table and mount it on one node by hand with `quorate mount --alone`. A disk that each machine has for itself can be mounted by the payload");
+            return refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "use gfs2; or remove this table and mount it on one node by hand with `quorate mount --alone`. A disk local to each machine can be mounted by the payload");
         }
     }
     match &cluster.payload {
@@ -105,7 +105,7 @@ fn directory(at: usize, path: &str) -> Result<(), CheckError> {
     if path.bytes().all(|byte| byte.is_ascii_graphic()) && path.strip_prefix('/').is_some_and(plain) {
         return Ok(());
     }
-    refuse!("mount[{at}].directory"; "{path:?} is not an absolute path in its shortest form"; "write it like \"/srv/storage\": in ASCII, without blanks, \".\", \"..\", \"//\" or a slash at the end")
+    refuse!("mount[{at}].directory"; "{path:?} is not an absolute path in its shortest form"; "write it like \"/srv/storage\": in ASCII, without spaces, \".\", \"..\", \"//\" or a slash at the end")
 }
 
 /// Is the first directory inside the second?
@@ -115,7 +115,7 @@ fn is_below(inner: &str, outer: &str) -> bool {
 
 fn options(at: usize, mount: &Mount, cluster: &str) -> Result<(), CheckError> {
     if !mount.options.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return refuse!("mount[{at}].options"; "the options contain a blank or a character that is not ASCII"; "separate them by commas only, e.g. \"noatime,nodev\"");
+        return refuse!("mount[{at}].options"; "the options contain a space or a non-ASCII character"; "separate them by commas only, e.g. \"noatime,nodev\"");
     }
     for option in mount.options.split(',') {
         if matches!(option, "bind" | "rbind" | "move" | "remount") {

@@ -203,7 +203,7 @@ impl<T: Read, const N: usize> Read for Vec<T, N> {
             {
                 let (place, count) = (&at.place, at.elements().count());
                 let surplus = count - N;
-                return refuse!("{place}"; "{count} are listed, and at most {N} are possible"; "remove {surplus}");
+                return refuse!("{place}"; "{count} are listed, and at most {N} are allowed"; "remove {surplus}");
             }
         }
         Ok(Some(list))
@@ -216,13 +216,13 @@ impl Read for [u8; 32] {
         let Some(written) = at.text() else { return Ok(None) };
         let (place, length) = (&at.place, written.chars().count());
         if length != 64 {
-            return refuse!("{place}"; "the key has {length} characters instead of 64"; "write 64 hex digits; this command makes a new key: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            return refuse!("{place}"; "the key has {length} characters instead of 64"; "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
         }
         let mut key = [0; 32];
         for (index, c) in written.chars().enumerate() {
             let Some(digit) = c.to_digit(16) else {
                 let position = index + 1;
-                return refuse!("{place}"; "character {position} of the key is not a hex digit"; "write 64 hex digits; this command makes a new key: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+                return refuse!("{place}"; "character {position} of the key is not a hex digit"; "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
             };
             key[index / 2] = key[index / 2] << 4 | digit as u8;
         }
@@ -315,7 +315,7 @@ fn command(program: &At<'_>, arguments: &At<'_>) -> Result<heapless::String<COMM
     match heapless::String::try_from(&*line) {
         Ok(line) => Ok(line),
         Err(_) => {
-            refuse!("{place}"; "program and arguments have {length} bytes, and at most {COMMAND_BYTES_MAX} are possible"; "put the long command into a script and name the script")
+            refuse!("{place}"; "program and arguments have {length} bytes, and at most {COMMAND_BYTES_MAX} are allowed"; "put the long command into a script and name the script")
         }
     }
 }

@@ -228,7 +228,7 @@ impl Setting for Payload {
 impl Setting for Login {
     const TAKES: Takes = Takes::Parts(&[
         Key::new("password", Takes::Text, "none", "Output of `quorate config password`, never the password itself."),
-        Key::new("idle_s", Takes::Number, "600", "A console logs out after this time without a key; 0: never.")
+        Key::new("idle_s", Takes::Number, "600", "A console logs out after this much idle time; 0: never.")
             .within(0, IDLE_S_MAX),
     ]);
 }

@@ -76,7 +76,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     let lease_ms = watchdog.lease_ms(&cluster.timing);
     let least = lease_ms + u64::from(io_timeout_ms);
     if u64::from(fence_timeout_ms) < least {
-        return refuse!("timing.fence_timeout_ms"; "{fence_timeout_ms} ms is too short with method = \"watchdog\": a victim has certainly been reset only {lease_ms} ms after its last renewal"; "write {least} or more");
+        return refuse!("timing.fence_timeout_ms"; "{fence_timeout_ms} ms is too short with method = \"watchdog\": a victim is only known to be reset {lease_ms} ms after its last renewal"; "write {least} or more");
     }
     Ok(())
 }

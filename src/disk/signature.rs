@@ -62,7 +62,7 @@ impl fmt::Display for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Signature::Quorate => "a quorum disk of quorate",
-            Signature::RhcsQdisk => "a quorum disk of RHCS (mkqdisk)",
+            Signature::RhcsQdisk => "an RHCS quorum disk (mkqdisk)",
             Signature::Sbd => "an SBD device",
             Signature::Sanlock => "a sanlock lease area",
             Signature::Gfs2 => "a GFS2 file system",
@@ -80,7 +80,7 @@ impl fmt::Display for Signature {
             Signature::Luks => "a LUKS encrypted volume",
             Signature::Lvm2 => "an LVM2 physical volume",
             Signature::MdRaid => "a member of a Linux software RAID (md)",
-            Signature::OracleAsm => "a disk of Oracle ASM",
+            Signature::OracleAsm => "an Oracle ASM disk",
             Signature::Zfs => "a member of a ZFS pool",
             Signature::Gpt => "a GPT partition table",
             Signature::Mbr => "an MBR partition table",

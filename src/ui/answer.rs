@@ -73,7 +73,9 @@ fn typed(line: &str, query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write
             head(Exit::Usage, out)?;
             match usage::meant(line, false) {
                 Some(word) => writeln!(out, "the agent does not know this request{}", Meant(Some(word))),
-                None => out.write_str("the agent does not know this request; are agent and command of one version?\n"),
+                None => {
+                    out.write_str("the agent does not know this request; are agent and command the same version?\n")
+                }
             }
         }
         query => {
@@ -206,9 +208,7 @@ fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
         }
         None => {
             head(Exit::Usage, out)?;
-            out.write_str(
-                "this node stays in the cluster: what uses the shared storage did not end in time; see `events`\n",
-            )
+            out.write_str("this node stays in the cluster: the workload did not stop in time; see `events`\n")
         }
     }
 }

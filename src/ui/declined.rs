@@ -6,7 +6,7 @@ pub const VOTES: &str = "Votes are part of the configuration, so that all nodes 
 
 /// `cman_tool version -r`.
 pub(super) const REREAD: &str =
-    "A running cluster gets another configuration from a file, not by its version: `config apply BLOB`.";
+    "A running cluster is reconfigured from a file, not by its version: `config apply BLOB`.";
 /// `cman_tool join`.
 pub(super) const JOIN: &str =
     "A node joins by itself when its agent starts. One that has left joins again after `reboot`.";

@@ -59,14 +59,14 @@ impl Exit {
         match self {
             Exit::Ok => "done; for `status`: quorate",
             Exit::No => "`status`: not quorate; otherwise: not done, and the reason was printed",
-            Exit::Usage => "the command line makes no sense",
+            Exit::Usage => "invalid command line",
             Exit::NoAgent => "no agent is running, or several and none was named",
-            Exit::Permission => "not allowed: be root",
+            Exit::Permission => "not allowed: run as root",
             Exit::Config => "the configuration is missing, damaged or refused",
-            Exit::Device => "a device is not there, too small, has foreign data, or failed",
+            Exit::Device => "a device is missing, too small, has foreign data, or failed",
             Exit::Timeout => "the agent, or a disk, did not answer in time",
-            Exit::Start => "the agent lacks a socket, a thread or memory, and decided nothing yet",
-            Exit::StaleBoot => "`agent --self-fence exit`: a gate was open in this boot before; reset the machine",
+            Exit::Start => "the agent could not get a socket, thread or memory, and took no action",
+            Exit::StaleBoot => "`agent --self-fence exit`: a gate was already opened in this boot; reset the machine",
             Exit::SelfFence => "`agent --self-fence exit` or `--emulate`: the node fenced itself",
         }
     }

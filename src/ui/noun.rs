@@ -75,7 +75,7 @@ impl Noun {
     /// A description for `help`.
     pub const fn summary(self) -> &'static str {
         match self {
-            Noun::Status => "votes, quorum, gate, and what is being waited for",
+            Noun::Status => "votes, quorum, gate, and what the node waits for",
             Noun::Nodes => "every node: online or not, incarnation, last heard",
             Noun::View => "the view that the members agreed on",
             Noun::Votes => "whose votes count now",

@@ -5,8 +5,8 @@ use argh::{ArgsInfo, FromArgs};
 use super::socket;
 use crate::base::NodeId;
 
-/// Run the agent of this node. Ends with 86 when it fences itself and may not reset the machine, with 85 when the gate
-/// was open in this boot before.
+/// Run this node's agent. Exits with 86 when it fences itself and may not reset the machine, with 85 when the gate was
+/// already opened in this boot.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "agent")]
 pub struct AgentCommand {
@@ -16,7 +16,7 @@ pub struct AgentCommand {
     /// which node this is (default: the one whose MAC address this machine has)
     #[argh(option, from_str_fn(node))]
     pub node: Option<NodeId>,
-    /// directory of the disks' files, with emulated reservations: nothing is fenced for real
+    /// directory of disk files, with emulated reservations: nothing is actually fenced
     #[argh(option)]
     pub emulate: Option<String>,
     /// the agent's socket: a name in /run/quorate, or a path (default quorate)
@@ -28,7 +28,7 @@ pub struct AgentCommand {
     /// on a self-fence `reset` the machine (default) or `exit` the process with code 86 (always with --emulate)
     #[argh(option, default = "SelfFenceWay::Reset", from_str_fn(way))]
     pub self_fence: SelfFenceWay,
-    /// watchdog device or `none` (default /dev/watchdog where a self-fence resets the machine)
+    /// watchdog device or `none` (default /dev/watchdog if a self-fence resets the machine)
     #[argh(option)]
     pub watchdog: Option<String>,
     /// console to serve, may be repeated (default: none; lines go to standard error)
@@ -37,11 +37,11 @@ pub struct AgentCommand {
     /// neither mount nor start anything when the gate opens
     #[argh(switch)]
     pub no_payload: bool,
-    /// for an initramfs and for units: find this machine's agent, or leave one behind that survives the change to the real
-    /// root; it gives the network card its addresses, logs to the kernel's log, and implies --no-payload
+    /// for an initramfs and for units: find this machine's agent, or start one that survives the switch to the real root;
+    /// it gives the network card its addresses, logs to the kernel log, and implies --no-payload
     #[argh(switch)]
     pub early: bool,
-    /// end with the process that started the agent (for test harnesses)
+    /// exit with the process that started the agent (for test harnesses)
     #[argh(switch)]
     pub die_with_parent: bool,
 }
@@ -76,10 +76,10 @@ pub struct PayloadCommand {
     /// the writer's incarnation
     #[argh(option)]
     pub incarnation: u32,
-    /// directory of the disks' files, with emulated reservations
+    /// directory of disk files, with emulated reservations
     #[argh(option)]
     pub emulate: Option<String>,
-    /// process id of the agent; the writer ends with it
+    /// process id of the agent; the writer exits with it
     #[argh(option)]
     pub agent: u32,
 }

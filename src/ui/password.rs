@@ -95,11 +95,11 @@ pub fn is_right(typed: &Secret, password: &Password) -> bool {
 /// The bytes of a password that is long enough and can be typed on any console, or the reason why not.
 pub fn fit(typed: &Secret) -> Result<&[u8], String> {
     let Some(bytes) = typed.bytes().filter(|bytes| bytes.len() >= PASSWORD_BYTES_MIN) else {
-        return Err(format!("a password has {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} characters"));
+        return Err(format!("a password needs {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} characters"));
     };
     match bytes.iter().all(|byte| matches!(byte, b' '..=b'~')) {
         true => Ok(bytes),
-        false => Err("a password is printable ASCII, which every serial line carries".into()),
+        false => Err("a password must be printable ASCII, to work on any serial line".into()),
     }
 }
 

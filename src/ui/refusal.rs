@@ -103,13 +103,13 @@ impl Display for Consequences<'_> {
             Request::Leave | Request::LeaveNow => {
                 let then = match request {
                     _ if alone => ", which ends with it",
-                    Request::LeaveNow => ", even if the others lose quorum by that",
+                    Request::LeaveNow => ", even if the others lose quorum",
                     _ => "",
                 };
                 write!(
                     f,
-                    "This node ends its payload, unmounts what it mounted, and leaves the cluster{then}. It joins again when the machine is \
-                     rebooted."
+                    "This node stops its payload, unmounts what it mounted, and leaves the cluster{then}. It joins \
+                     again when the machine is rebooted."
                 )
             }
             Request::Apply(_) => f.write_str(
@@ -146,20 +146,20 @@ impl Display for Refusal {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::Busy => {
-                f.write_str("another request was accepted at this moment. Look at its result, then repeat this one.")
+                f.write_str("another request was just accepted. Check its result, then retry.")
             }
             Refusal::Emulated => {
-                f.write_str("this agent is emulated and has no machine to reset. End its process instead.")
+                f.write_str("this agent is emulated and has no machine to reset. Stop its process instead.")
             }
             // No name is suggested: the nearest one may be that of a healthy node.
             Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
             Refusal::Alone => f.write_str(
-                "no other node is a member, so the cluster ends when this one leaves. `leave now` (in a shell `quorate leave --now`) leaves all \
-                 the same.",
+                "no other node is a member, so the cluster ends when this one leaves. `leave now` (in a shell \
+                 `quorate leave --now`) leaves anyway.",
             ),
             Refusal::Stays(RequestRefused::NotReleased | RequestRefused::NotMember) => f.write_str(
-                "this node is in no released view (see `status`), so the others cannot agree to its leaving. `leave now` (in a shell `quorate leave --now`) \
-                 leaves without asking them.",
+                "this node is not in a released view (see `status`), so the others cannot agree to its leaving. \
+                 `leave now` (in a shell `quorate leave --now`) leaves without asking them.",
             ),
             Refusal::Stays(RequestRefused::Votes { have, need }) => write!(
                 f,
@@ -167,15 +167,15 @@ impl Display for Refusal {
                  `quorate leave --now`).",
                 Count(*have as usize, "vote")
             ),
-            Refusal::AskAt(name) => write!(f, "only the coordinator can do this: type it on {}.", name.as_str()),
+            Refusal::AskAt(name) => write!(f, "only the coordinator can do this: run it on {}.", name.as_str()),
             Refusal::Core(why) | Refusal::Stays(why) => match why {
                 RequestRefused::Unknown => Refusal::NoNode.fmt(f),
                 RequestRefused::Myself => f.write_str(
                     "a node does not fence itself. `leave` makes it leave the cluster, and `reboot` resets its machine.",
                 ),
                 RequestRefused::NotReleased => f.write_str(
-                    "this node is in no released view (see `status`) and cannot evict others. Type it on one that is, or reset that \
-                     machine.",
+                    "this node is not in a released view (see `status`) and cannot evict others. Run it on one that \
+                     is, or reset that machine.",
                 ),
                 RequestRefused::NotMember => {
                     f.write_str("that node is not a member; `fences` shows whether it was evicted.")
@@ -185,12 +185,12 @@ impl Display for Refusal {
                     "without that node the others have {}, need {need}, and would stop. Start another node first.",
                     Count(*have as usize, "vote")
                 ),
-                RequestRefused::Leaving => f.write_str("this node is leaving already."),
+                RequestRefused::Leaving => f.write_str("this node is already leaving."),
                 RequestRefused::Pending(node) => write!(
                     f,
-                    "this node has requested that node {node} is fenced, which is not done yet (see `fences`). Repeat this when it is."
+                    "this node already has a request pending to fence node {node} (see `fences`). Retry when it is done."
                 ),
-                RequestRefused::NotCoordinator(_) => f.write_str("there is no coordinator that waits for that node."),
+                RequestRefused::NotCoordinator(_) => f.write_str("no coordinator is waiting for that node."),
                 RequestRefused::NotKeptOut => f.write_str(
                     "that node is not kept out. If it does not join, `status` on that node shows what it is waiting for.",
                 ),
@@ -198,8 +198,8 @@ impl Display for Refusal {
                     "that node is running: this one hears it, with another configuration. Give both the same one (see `nodes`).",
                 ),
                 RequestRefused::NotAwaited => f.write_str(
-                    "the cluster does not wait for a confirmation about that node: a disk proves that it is fenced, or it is not \
-                     being fenced. `status` shows what is waited for.",
+                    "the cluster is not waiting for confirmation about that node: a disk proves that it is fenced, or \
+                     it is not being fenced. `status` shows what it waits for.",
                 ),
             },
         }

@@ -85,20 +85,24 @@ pub fn exchange(
         let most = REQUEST_BYTES_MAX - 1;
         return Err((Exit::Usage, format!("the request is too long: an agent takes at most {most} bytes")));
     }
-    let path = match socket {
-        Some(given) => path(given),
-        None => {
-            let mut names = names();
-            if names.len() > 1 {
-                return Err((
+    let path =
+        match socket {
+            Some(given) => path(given),
+            None => {
+                let mut names = names();
+                if names.len() > 1 {
+                    return Err((
+                        Exit::NoAgent,
+                        format!("several agents are running; choose one: --socket {}", names.join("|")),
+                    ));
+                }
+                let only = names.pop();
+                path(&only.ok_or((
                     Exit::NoAgent,
-                    format!("several agents run here; choose one: --socket {}", names.join("|")),
-                ));
+                    "no agent is running on this machine; start it with `quorate agent`".into(),
+                ))?)
             }
-            let only = names.pop();
-            path(&only.ok_or((Exit::NoAgent, "no agent runs on this machine; start it with `quorate agent`".into()))?)
-        }
-    };
+        };
     let until = Instant::now() + DEADLINE;
     let stream = connect(&path)?;
     let failed = |error: Errno| match error {
@@ -154,7 +158,7 @@ fn connect(path: &Path) -> Result<OwnedFd, Failure> {
     let at = path.display();
     let failed = |error: Errno| match error {
         Errno::CONNREFUSED | Errno::NOENT => {
-            (Exit::NoAgent, format!("no agent listens at {at}; start it with `quorate agent`"))
+            (Exit::NoAgent, format!("no agent is listening at {at}; start it with `quorate agent`"))
         }
         Errno::ACCESS => (
             Exit::Permission,
@@ -174,7 +178,7 @@ fn connect(path: &Path) -> Result<OwnedFd, Failure> {
 
 fn hung(path: &Path) -> Failure {
     let seconds = DEADLINE.as_secs();
-    (Exit::Timeout, format!("the agent at {} does not answer within {seconds} s; is it stopped?", path.display()))
+    (Exit::Timeout, format!("the agent at {} did not answer within {seconds} s; is it stopped?", path.display()))
 }
 
 fn not_ours(path: &Path) -> Failure {

@@ -81,7 +81,7 @@ pub static WORDS: [Usage; 28] = [
         "cman_tool",
         "status | nodes [-af] [-n NODE] [-F id,name,type,addr,votes,exp,state] | version | expected | votes | services | \
          kill -n NODE | leave [force]",
-        "status, nodes, version, votes, kill, leave and more, as of RHCS",
+        "status, nodes, version, votes, kill, leave and more, as in RHCS",
         &["status", "nodes", "version", "expected", "votes", "services", "kill", "leave"],
     ),
     row(Kind::Show, "metrics", "", "all counters and gauges, for Prometheus", &[]),
@@ -92,17 +92,17 @@ pub static WORDS: [Usage; 28] = [
         "the configuration; `config status`, `config apply BLOB`",
         &["show", "status", "apply"],
     ),
-    row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`, after a question", &[]),
+    row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
     row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; `leave now`: without asking", &["now"]),
-    row(Kind::Change, "reboot", "", "reset this machine, after a question", &[]),
+    row(Kind::Change, "reboot", "", "reset this machine; asks first", &[]),
     row(Kind::Show, "help", "", "this list", &[]),
     row(
         Kind::Console,
         "watch",
         "COMMAND, one that only shows something, like `watch nodes`",
-        "`watch nodes`, `watch clustat`: repeat every 2 s, until a key",
+        "`watch nodes`, `watch clustat`: every 2 s until a keypress",
         &[],
     ),
     row(
@@ -113,7 +113,7 @@ pub static WORDS: [Usage; 28] = [
         &["length", "dumb", "ansi"],
     ),
     row(Kind::Console, "exit", "", "leave `quorate console`; with a password: log out", &[]),
-    row(Kind::Console, "logout", "", "the same", &[]),
+    row(Kind::Console, "logout", "", "same as `exit`", &[]),
 ];
 
 /// The command with this first word.
@@ -148,7 +148,7 @@ impl Display for Misuse<'_> {
         // Single letters are too short to guess which option was meant.
         let words = next.iter().copied().filter(|next| !next.starts_with('-'));
         match line.split_ascii_whitespace().nth(1).and_then(|second| nearest(second, words).filter(|n| *n != second)) {
-            Some(next) => write!(f, "; do you mean `{word} {next}`?"),
+            Some(next) => write!(f, "; did you mean `{word} {next}`?"),
             None => f.write_str("."),
         }
     }
@@ -172,11 +172,11 @@ mod tests {
         for (line, want) in [
             ("fence", "Usage: fence NODE, by its name or its number in `nodes`."),
             ("status xml", "Usage: status [json]."),
-            ("status jsno", "Usage: status [json]; do you mean `status json`?"),
+            ("status jsno", "Usage: status [json]; did you mean `status json`?"),
             ("reboot now", "Usage: reboot, without arguments."),
             (
                 "terminal dum",
-                "Usage: terminal length LINES | dumb | ansi; LINES are 0 (no pause) to 65535; do you mean `terminal dumb`?",
+                "Usage: terminal length LINES | dumb | ansi; LINES are 0 (no pause) to 65535; did you mean `terminal dumb`?",
             ),
         ] {
             let usage = of(line.split(' ').next().unwrap()).unwrap();

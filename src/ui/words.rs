@@ -82,7 +82,7 @@ impl Display for WithNames<'_, PrKey> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.1.owner(self.0.facts.cluster.id) {
             Some((node, incarnation)) => write!(f, "{}, incarnation {incarnation}", WithNames(self.0, node)),
-            None => f.write_str("not of this cluster"),
+            None => f.write_str("not from this cluster"),
         }
     }
 }
@@ -189,14 +189,14 @@ impl Display for WithNames<'_, Waiting> {
             }
             Waiting::Copy => write!(
                 f,
-                "its next boot: another machine runs as {} already. If this machine is the copy, switch it off. If it is to replace the other one, \
-                 switch the other one off, then `reboot` this one",
+                "its next boot: another machine already runs as {}. If this machine is the copy, switch it off. If it \
+                 is to replace the other one, switch the other one off, then `reboot` this one",
                 WithNames(snapshot, snapshot.status.node)
             ),
             Waiting::Network(nodes) => write!(
                 f,
-                "heartbeats of {}: the quorum disk shows that they are running. If this persists, repair the network, or switch off the nodes that \
-                 this one does not hear",
+                "heartbeats from {}: the quorum disk shows that they are running. If this persists, repair the \
+                 network, or switch off the nodes that this one cannot hear",
                 WithNames(snapshot, nodes)
             ),
             Waiting::Coordinator(node) => {
@@ -209,8 +209,8 @@ impl Display for WithNames<'_, Waiting> {
             ),
             Waiting::Removed(config) => write!(
                 f,
-                "a configuration that includes this node: it was removed from the cluster, which runs configuration {config}. Switch this machine off, or \
-                 add the node by `quorate config apply` on a member"
+                "a configuration that includes this node: it was removed from the cluster, which runs configuration \
+                 {config}. Switch this machine off, or add the node with `quorate config apply` on a member"
             ),
             Waiting::OtherConfig { node, theirs, ours } => write!(
                 f,
@@ -219,12 +219,12 @@ impl Display for WithNames<'_, Waiting> {
                 WithNames(snapshot, node)
             ),
             Waiting::QdiskAdoption => f.write_str(
-                "the quorum disk to be adopted: this cluster has not seen it before. Start all nodes. If none of this \
-                 cluster is running anywhere, you can format it instead with `quorate qdisk format --adopt`",
+                "the quorum disk to be adopted: this cluster has not seen it before. Start all nodes. If no node of \
+                 this cluster is running anywhere, you can format it instead with `quorate qdisk format --adopt`",
             ),
             Waiting::SlotRefused => write!(f, "its slot on the quorum disk: {}", SlotRefused { shares_lun }),
             Waiting::DataDisk { disk: index } => {
-                write!(f, "{}, which does not answer. Check that the host still attaches it", disk(index))
+                write!(f, "{}, which does not answer. Check that it is still attached", disk(index))
             }
             Waiting::TargetRefused { disk: index, why } => write!(f, "{}, {}", disk(index), Plain(why)),
             Waiting::ForeignKey { disk: index, key } => write!(
@@ -235,7 +235,7 @@ impl Display for WithNames<'_, Waiting> {
             ),
             Waiting::Fencing(nodes) => write!(
                 f,
-                "proof that {} cannot write any more. If this persists, the coordinator does not reach a data disk: see \
+                "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \
                  `keys` there",
                 WithNames(snapshot, nodes)
             ),
@@ -299,8 +299,8 @@ impl Display for Plain<TargetRefusal> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0 {
             TargetRefusal::NoPreemptAbort => f.write_str(
-                "refused: it does not know PREEMPT AND ABORT, so a queued write of a fenced node could still reach it. Use a \
-                 target that does, or accept a drain time with fencing.abort = \"preferred\"",
+                "refused: it does not support PREEMPT AND ABORT, so a queued write of a fenced node could still reach \
+                 it. Use a target that does, or accept a drain time with fencing.abort = \"preferred\"",
             ),
             TargetRefusal::NoPersistence => f.write_str(
                 "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a target \
@@ -326,10 +326,10 @@ impl Display for Plain<PrError> {
         match self.0 {
             PrError::ReservationConflict => f.write_str("reservation conflict"),
             PrError::UnitAttention { asc, ascq } => write!(f, "unit attention {asc:02x}h/{ascq:02x}h"),
-            PrError::NotReady { asc: 0x3a, .. } => f.write_str("the device is not there"),
+            PrError::NotReady { asc: 0x3a, .. } => f.write_str("the device is missing"),
             PrError::NotReady { asc, ascq } => write!(f, "not ready {asc:02x}h/{ascq:02x}h"),
             PrError::IllegalRequest { asc, ascq } => write!(f, "illegal request {asc:02x}h/{ascq:02x}h"),
-            PrError::NoUnit => f.write_str("the target maps no such unit to this machine any more; check its mapping"),
+            PrError::NoUnit => f.write_str("the target no longer maps this LUN to this machine; check its mapping"),
             PrError::Busy => f.write_str("busy"),
             PrError::Transport => f.write_str("path failed or timed out"),
             PrError::Stale => f.write_str("not sent in time"),
@@ -346,7 +346,7 @@ impl Display for Plain<DiskError> {
         f.write_str(match self.0 {
             DiskError::Io => "input/output error",
             DiskError::Stale => "not sent in time",
-            DiskError::Absent => "the device is not there",
+            DiskError::Absent => "the device is missing",
             DiskError::Conflict => "a reservation on its LUN refuses this node's writes",
         })
     }
@@ -361,10 +361,10 @@ impl Display for Plain<Errno> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0.0 {
             libc::EPERM | libc::EACCES => "not allowed; the agent must run as root, with all capabilities",
-            libc::ENOENT | libc::ENODEV | libc::ENXIO | libc::ENOMEDIUM => "it is not there",
+            libc::ENOENT | libc::ENODEV | libc::ENXIO | libc::ENOMEDIUM => "not found",
             libc::EIO | libc::EREMOTEIO => "input/output error",
             libc::EBADE => "reservation conflict",
-            libc::ENOEXEC => "not a program for this machine",
+            libc::ENOEXEC => "wrong executable format",
             libc::ENOMEM | libc::ENOBUFS | libc::EAGAIN => "out of memory or processes",
             libc::ENOTDIR | libc::EISDIR => "not a file",
             libc::ECONNREFUSED => "connection refused",
@@ -373,7 +373,7 @@ impl Display for Plain<Errno> {
             libc::EHOSTUNREACH | libc::EHOSTDOWN => "no route to this host",
             libc::ENETDOWN => "the network is down",
             libc::EADDRNOTAVAIL => "no local address to send from",
-            libc::EAFNOSUPPORT => "the kernel lacks this kind of network",
+            libc::EAFNOSUPPORT => "network type not supported",
             other => return write!(f, "kernel error {other} (errno)"),
         })
     }
@@ -403,7 +403,7 @@ impl Display for Plain<HeaderFault> {
             HeaderFault::NotAQdisk => f.write_str(
                 "there is no quorum disk on it. Check qdisk.device, or format it with `quorate qdisk format`",
             ),
-            HeaderFault::Corrupt => f.write_str("its header is damaged. Format it anew with `quorate qdisk format`"),
+            HeaderFault::Corrupt => f.write_str("its header is damaged. Reformat it with `quorate qdisk format`"),
             HeaderFault::Unsigned => f.write_str(
                 "nothing on it is signed with this node's qdisk.signing_key. If other nodes use the disk, they have another key: give this node their \
                  configuration. If the disk was never signed, apply the configuration without signing_key first, and then with it",
@@ -416,7 +416,7 @@ impl Display for Plain<HeaderFault> {
             }
             HeaderFault::OtherLabel => f.write_str("its label is not qdisk.label. Check qdisk.device and qdisk.label"),
             HeaderFault::OtherSettings => {
-                f.write_str("it was formatted for other votes or timing. Format it anew with `quorate qdisk format`")
+                f.write_str("it was formatted for different votes or timing. Reformat it with `quorate qdisk format`")
             }
         }
     }
@@ -434,7 +434,7 @@ pub fn qdisk_trouble(qdisk: &QdiskStatus) -> Option<impl Display> {
                     "NOT usable: it does not answer, an operation is overdue. Check the host's path to the disk",
                 ),
                 (_, Some(DiskError::Absent), _) => {
-                    f.write_str("NOT usable: the device is not there. Check that the host still attaches it")
+                    f.write_str("NOT usable: the device is missing. Check that it is still attached")
                 }
                 (_, Some(DiskError::Conflict), _) => {
                     write!(f, "NOT usable: {}", SlotRefused { shares_lun: qdisk.shares_lun })
@@ -475,7 +475,7 @@ impl Display for ResetReason<'_> {
                 device(disk)
             ),
             SelfFence::RegisterUnknown { disk } => {
-                write!(f, "data disk {} did not answer whether it registered this node's key", device(disk))
+                write!(f, "data disk {} did not report whether it registered this node's key", device(disk))
             }
             SelfFence::Clone => {
                 f.write_str("a second machine runs as the same incarnation of this node: a clone or an old snapshot")

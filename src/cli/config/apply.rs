@@ -167,10 +167,10 @@ fn tell_differences(running: &Cluster, next: &Cluster) {
     take_over(&mut soon, next);
     let (now, later) = (differences(running, &soon), differences(&soon, next));
     if now.is_empty() && later.is_empty() {
-        say("Nothing differs from the configuration that is running.");
+        say("No differences from the running configuration.");
     }
     for (what, lines) in
-        [("Differs from the configuration that is running:", now), ("Takes effect at each node's next boot:", later)]
+        [("Differs from the running configuration:", now), ("Takes effect at each node's next boot:", later)]
     {
         if !lines.is_empty() {
             say(what);
@@ -185,8 +185,8 @@ fn tell_removed(running: &Cluster, next: &Cluster) {
         running.nodes.iter().filter(|node| next.node(node.id).is_none()).map(|node| node.name.as_str()).collect();
     if !removed.is_empty() && next.qdisk.is_none() {
         complain(format_args!(
-            "Delete the images of {} before these machines start again: without a quorum disk, and without contact to a member, they form a \
-             cluster with the old configuration.",
+            "Delete the images of {} before these machines start again: without a quorum disk, and without contact \
+             with a member, they form a cluster with the old configuration.",
             removed.join(", ")
         ));
     }

@@ -47,7 +47,7 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
     match elements.first() {
         Some(top) if top.name == "cluster" => {}
         Some(top) => return Err(wrong(top.line, &format_args!("it begins with <{}> instead of <cluster>", top.name))),
-        None => return Err(wrong(1, &"it has no element <cluster>")),
+        None => return Err(wrong(1, &"it has no <cluster> element")),
     }
     let mut import = Import { elements: &elements, given, out: String::new(), notes: Vec::new(), blank: Vec::new() };
     import.all()?;
@@ -228,7 +228,7 @@ impl<'a> Import<'a> {
 
     fn head(&mut self, nodes: &[Node<'_>]) {
         let top = &self.elements[0];
-        self.line("# Imported from a cluster.conf of RHCS. docs/configuration.md explains every key.");
+        self.line("# Imported from an RHCS cluster.conf. docs/configuration.md explains every key.");
         self.line("\n[cluster]");
         self.text_key("name", top.get("name").unwrap_or_default());
         let cman = self.first("cman");
@@ -331,8 +331,8 @@ impl<'a> Import<'a> {
                 ""
             };
         self.notes.push(format!(
-            "The quorum disk has another format than that of qdiskd: once the old cluster is stopped, format it with \
-             `quorate qdisk format --force`.{votes}"
+            "The quorum disk format differs from qdiskd's: once the old cluster is stopped, format it with `quorate \
+             qdisk format --force`.{votes}"
         ));
     }
 
@@ -395,8 +395,8 @@ impl<'a> Import<'a> {
             self.left(
                 other,
                 "name",
-                "fence_scsi has other disks there than on the first node, and a disk may have a different name on each; \
-                 name the shared ones with --data lun:N",
+                "fence_scsi has different disks there than on the first node, and a disk may have a different name on \
+                 each; name the shared ones with --data lun:N",
             );
             return Vec::new();
         }
@@ -454,7 +454,7 @@ impl<'a> Import<'a> {
         self.line("\n[timing]");
         let usual_ms = default.suspect_ms();
         self.line(&format!(
-            "# As long as totem's token. Without these lines a node that is silent for {usual_ms} ms counts as lost."
+            "# Matches totem's token. Without these lines a node that is silent for {usual_ms} ms counts as lost."
         ));
         self.number_key("heartbeat_ms", Some(heartbeat));
         self.number_key("suspect", Some(suspect));

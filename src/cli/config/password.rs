@@ -18,7 +18,7 @@ impl ConfigCommand {
     pub(super) fn password(&self) -> Result<Exit, Failure> {
         let [] = self.files(&[])?;
         let secret = if std::io::stdin().is_terminal() { typed_twice()? } else { piped()? };
-        let typed = fit(&secret).map_err(|why| (Exit::No, format!("{why}; no password was made")))?;
+        let typed = fit(&secret).map_err(|why| (Exit::No, format!("{why}; no hash was created")))?;
         let mut salt = [0; SALT_BYTES];
         salt.chunks_mut(8).for_each(|part| part.copy_from_slice(&clock::random_u64().to_ne_bytes()));
         print(&format!("password = \"{}\"\n", hash(typed, salt, NEW_ITERATIONS)));
@@ -28,18 +28,18 @@ impl ConfigCommand {
 
 /// Reads a password from the terminal, twice, since it is not shown.
 fn typed_twice() -> Result<Secret, Failure> {
-    let failed = |error| (Exit::No, format!("this terminal failed: {error}"));
+    let failed = |error| (Exit::No, format!("terminal error: {error}"));
     let terminal = Terminal::open().map_err(failed)?;
     let first = ask(&terminal, "Password for the consoles: ")?;
     let second = ask(&terminal, "Repeat it: ")?;
     if first.bytes() != second.bytes() {
-        return Err((Exit::No, "the passwords differ; no password was made".into()));
+        return Err((Exit::No, "the passwords differ; no hash was created".into()));
     }
     Ok(first)
 }
 
 fn ask(terminal: &Terminal, what: &str) -> Result<Secret, Failure> {
-    let nothing = || (Exit::No, String::from("no password was made"));
+    let nothing = || (Exit::No, String::from("no hash was created"));
     let (mut line, mut hidden) = (Secret::new(), Hidden::new());
     eprint!("{what}");
     loop {

@@ -125,13 +125,11 @@ impl fmt::Display for FormatError {
             FormatError::LabelTaken(path, label, other) => {
                 write!(
                     f,
-                    "{}: {} is a quorum disk `{label}` of this cluster already, ",
+                    "{}: {} is already a quorum disk `{label}` of this cluster, ",
                     path.display(),
                     other.display()
                 )?;
-                f.write_str(
-                    "and nodes refuse a label that two disks have; nothing was written. Use another label, or --force",
-                )
+                f.write_str("and nodes refuse a duplicate label; nothing was written. Use another label, or --force")
             }
             FormatError::Disk(path, error) | FormatError::Unfit(path, error) => {
                 write!(f, "{}: {error}", path.display())
@@ -153,7 +151,7 @@ impl fmt::Display for FormatError {
             }
             FormatError::Declined => f.write_str("nothing was written"),
             FormatError::Verify(path, what) => {
-                write!(f, "{}: the disk returned other data than was written: {what}; do not use it", path.display())
+                write!(f, "{}: the data read back differs from that written: {what}; do not use it", path.display())
             }
         }
     }
@@ -378,7 +376,7 @@ fn verify(wanted: &Wanted, file: &BlockFile, unit: Unit) -> Result<(), FormatErr
     let area = Area::read_ours(file).map_err(|error| FormatError::Disk(wanted.device.clone(), error))?;
     match header::decode(first_record(&area.head), unit) {
         Ok(header) if header == wanted.header => {}
-        Ok(_) => return Err(fail("another header; somebody else is formatting it too".into())),
+        Ok(_) => return Err(fail("a different header; someone else is formatting it too".into())),
         Err(error) => return Err(fail(error.to_string())),
     }
     let (image, unit) = (image(&area, &wanted.header), Unit::SMALLEST);

@@ -8,25 +8,25 @@ use argh::{ArgsInfo, FromArgs};
 /// Default time that a disk may take to answer, in seconds.
 const PATIENCE_S: u64 = 10;
 
-/// Make a quorum disk. Everything on the device is lost. Missing options are taken from the configuration.
+/// Create a quorum disk. Everything on the device is lost. Missing options are taken from the configuration.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(
     subcommand,
     name = "format",
-    error_code(1, "the operator said no, or could not be asked"),
+    error_code(1, "the operator declined, or could not be asked"),
     error_code(2, "wrong or missing options"),
     error_code(5, "the configuration is missing, damaged or refused"),
-    error_code(6, "the disk cannot be read or written, is too small, or something is on it"),
+    error_code(6, "the disk cannot be read or written, is too small, or is not empty"),
     error_code(7, "the disk did not answer in time")
 )]
 pub struct FormatCommand {
     /// configuration, TOML or blob: the file that was built into the image
     #[argh(option)]
     pub config: Option<PathBuf>,
-    /// block device or file, lun:N, or of a quorum disk label:LABEL or uuid:UUID
+    /// block device or file, lun:N, or an existing quorum disk's label:LABEL or uuid:UUID
     #[argh(option)]
     pub device: Option<String>,
-    /// label, up to 64 printable characters without blanks
+    /// label, up to 64 printable characters without spaces
     #[argh(option)]
     pub label: Option<String>,
     /// cluster id, 1..=65535, decimal or 0x...
@@ -38,10 +38,10 @@ pub struct FormatCommand {
     /// votes of the quorum disk
     #[argh(option)]
     pub votes: Option<u16>,
-    /// milliseconds between two writes of a node (default 500)
+    /// milliseconds between a node's writes (default 500)
     #[argh(option)]
     pub interval: Option<u32>,
-    /// overwrite what is there, even a quorum disk in use; a mounted disk is refused all the same
+    /// overwrite existing data, even a quorum disk in use; a mounted disk is still refused
     #[argh(switch)]
     pub force: bool,
     /// no node of this cluster is running anywhere: booting nodes may count the new disk at once
@@ -50,7 +50,7 @@ pub struct FormatCommand {
     /// do not ask
     #[argh(switch)]
     pub yes: bool,
-    /// seconds until a disk that does not answer is given up (default 10)
+    /// seconds to wait for an unresponsive disk (default 10)
     #[argh(option, from_str_fn(seconds))]
     pub timeout: Option<u64>,
 }
@@ -61,23 +61,26 @@ pub struct FormatCommand {
     subcommand,
     name = "list",
     error_code(1, "no quorum disk found"),
-    error_code(6, "a disk named on the command line is none, or could not be read; two disks have the name"),
+    error_code(
+        6,
+        "a disk named on the command line is not a quorum disk, or could not be read; the name is ambiguous"
+    ),
     error_code(7, "a disk named on the command line did not answer in time")
 )]
 pub struct ListCommand {
-    /// devices, files, or folders of them; all disks of this machine if none is named
+    /// devices, files, or directories of them; all disks of this machine if none is named
     #[argh(positional)]
     pub devices: Vec<PathBuf>,
-    /// only the one with this label; two are an error
+    /// only the one with this label; must be unique
     #[argh(option)]
     pub label: Option<String>,
-    /// only the one with this uuid; two are an error
+    /// only the one with this uuid; must be unique
     #[argh(option)]
     pub uuid: Option<String>,
     /// as JSON
     #[argh(switch)]
     pub json: bool,
-    /// seconds until a disk that does not answer is given up (default 10)
+    /// seconds to wait for an unresponsive disk (default 10)
     #[argh(option, from_str_fn(seconds))]
     pub timeout: Option<u64>,
 }
@@ -88,17 +91,18 @@ pub struct ListCommand {
     subcommand,
     name = "show",
     error_code(1, "no quorum disk found"),
-    error_code(6, "the disk is no quorum disk, or could not be read; two disks have the name"),
+    error_code(6, "the disk is not a quorum disk, or could not be read; the name is ambiguous"),
     error_code(7, "a disk did not answer in time")
 )]
 pub struct ShowCommand {
-    /// devices, files or folders, lun:N, label:LABEL or uuid:UUID; every quorum disk of this machine if none is named
+    /// devices, files or directories, lun:N, label:LABEL or uuid:UUID; every quorum disk of this machine if none is
+    /// named
     #[argh(positional)]
     pub devices: Vec<String>,
     /// as JSON
     #[argh(switch)]
     pub json: bool,
-    /// seconds until a disk that does not answer is given up (default 10)
+    /// seconds to wait for an unresponsive disk (default 10)
     #[argh(option, from_str_fn(seconds))]
     pub timeout: Option<u64>,
 }

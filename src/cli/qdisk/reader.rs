@@ -46,7 +46,7 @@ impl fmt::Display for ReadError {
             ReadError::Failed(why) => f.write_str(why),
             ReadError::Timeout(patience) => write!(
                 f,
-                "did not answer within {} s; its path may be down. See the kernel's log, or wait longer with --timeout",
+                "did not answer within {} s; its path may be down. See the kernel log, or wait longer with --timeout",
                 patience.as_secs()
             ),
         }
@@ -171,7 +171,7 @@ fn start(path: &Path, command: &dyn Fn(&Path) -> Command) -> io::Result<(Child, 
 }
 
 fn receive(stdout: ChildStdout) -> Result<Area, ReadError> {
-    let broken = || ReadError::Failed("the process that reads it ended early".into());
+    let broken = || ReadError::Failed("the reader process exited early".into());
     let mut stdout = BufReader::new(stdout);
     let mut line = String::new();
     stdout.read_line(&mut line).map_err(|_| broken())?;
@@ -214,7 +214,7 @@ mod tests {
         });
         assert_eq!(answers[0], Err(ReadError::Timeout(PATIENCE)));
         assert_eq!(answers[1], Err(ReadError::Failed("cannot open: no".into())));
-        assert!(matches!(&answers[2], Err(ReadError::Failed(why)) if why.contains("ended early")));
+        assert!(matches!(&answers[2], Err(ReadError::Failed(why)) if why.contains("exited early")));
         let zeros = Area { sector_bytes: 512, disk_bytes: 4096, head: vec![0; HEAD_BYTES], records: Vec::new() };
         assert_eq!(answers[3], Ok(zeros));
     }

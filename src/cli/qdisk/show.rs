@@ -206,7 +206,7 @@ fn render_slots(image: &Image, watch: &Watch, out: &mut Wrap<'_>) -> fmt::Result
             SlotRead::Valid(slot) => render_slot(slot, watch.age(node), out)?,
             SlotRead::Unreadable => {
                 let age = watch.age(node);
-                writeln!(out, "{:>4} unreadable: both copies are torn, rotted or misdirected; age {age}", node.get())?;
+                writeln!(out, "{:>4} unreadable: both copies are torn, corrupt or misdirected; age {age}", node.get())?;
             }
             SlotRead::Empty => {}
         }

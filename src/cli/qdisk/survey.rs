@@ -28,21 +28,19 @@ impl Kind {
             return Ok(Kind::Sbd(sbd));
         }
         let Some(unit) = area.unit() else {
-            return Err(format!("its logical sectors have {} bytes, which no quorum disk has", area.sector_bytes));
+            return Err(format!("a quorum disk cannot have {}-byte logical sectors", area.sector_bytes));
         };
         match header::decode(first_record(&area.head), unit) {
             Ok(header) => Ok(Kind::Quorate(header)),
             Err(RecordError::Magic) if !area.records.is_empty() && area.is_ours() => {
-                Err("no quorum disk: its header was wiped, but slots of nodes are still there".into())
+                Err("no quorum disk: its header was wiped, but node slots remain".into())
             }
             Err(RecordError::Magic) => match at_start(&area.head).first() {
                 Some(signature) => Err(format!("no quorum disk; it holds {signature}")),
                 None if area.head.iter().all(|byte| *byte == 0) => {
                     Err("no quorum disk: it begins with zeros, like a new disk".into())
                 }
-                None => {
-                    Err(format!("no quorum disk: it begins with {:02x?}, which is no known format", &area.head[..8]))
-                }
+                None => Err(format!("no quorum disk: it begins with {:02x?}, an unknown format", &area.head[..8])),
             },
             Err(error) => Err(format!("a quorum disk whose header cannot be used: {error}")),
         }

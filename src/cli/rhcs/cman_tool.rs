@@ -61,10 +61,9 @@ pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     match options.words[0] {
-        "version" if options.has('r') => refuse(
-            TOOL,
-            "a running cluster gets another configuration from a file: `quorate config apply FILE` (docs/rhcs.md)",
-        ),
+        "version" if options.has('r') => {
+            refuse(TOOL, "a running cluster is reconfigured from a file: `quorate config apply FILE` (docs/rhcs.md)")
+        }
         "expected" | "votes" if options.has('e') || options.has('v') => refuse(TOOL, CONFIGURED),
         "join" => refuse(TOOL, "a node joins by itself when its agent starts: boot it, or start `quorate agent`"),
         "debug" => refuse(TOOL, "there are no debug masks here; `quorate events` shows what happened"),
@@ -114,7 +113,7 @@ fn wait(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
 fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     let given = options.given.iter().filter(|(letter, _)| *letter == 'n').map(|(_, node)| *node);
     let nodes: Vec<&str> = given.collect();
-    let Some((last, before)) = nodes.split_last() else { return refuse(TOOL, "kill whom? -n NODE") };
+    let Some((last, before)) = nodes.split_last() else { return refuse(TOOL, "kill needs -n NODE") };
     if before.is_empty() {
         return ask(socket, &format!("fence {last}"));
     }
@@ -127,7 +126,7 @@ fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
         // Some may be fenced already if the command is repeated after an error.
         let state = socket::fetch(socket, format!("cman_tool nodes -n {node} -F state"));
         if matches!(&state, Ok((Exit::Ok, state)) if state.trim() == "Dead") {
-            eprintln!("{TOOL}: {node} is fenced already");
+            eprintln!("{TOOL}: {node} is already fenced");
             continue;
         }
         eprintln!("{TOOL}: fencing {node}");
@@ -168,7 +167,7 @@ fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> 
             ));
         };
         if Some(*id) == own {
-            return Err(format!("{name} is this node, and a node does not fence itself; `cman_tool leave` lets it go"));
+            return Err(format!("{name} is this node, and a node does not fence itself; use `cman_tool leave`"));
         }
         if !victims.iter().any(|victim| victim == name) {
             victims.push((*name).to_owned());
@@ -181,10 +180,10 @@ fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> 
 fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     let words = &options.words[1..];
     if let Some(other) = words.iter().find(|word| !["remove", "force"].contains(word)) {
-        return refuse(TOOL, format_args!("leave knows `remove` and `force`, and not `{other}`"));
+        return refuse(TOOL, format_args!("leave takes `remove` and `force`, not `{other}`"));
     }
     let timeout_s = match options.seconds('t') {
-        Ok(Some(_)) if !options.has('w') => return refuse(TOOL, "-t SECONDS is for -w: only that waits"),
+        Ok(Some(_)) if !options.has('w') => return refuse(TOOL, "-t SECONDS requires -w"),
         Ok(timeout_s) => timeout_s,
         Err(why) => return refuse(TOOL, why),
     };

@@ -16,7 +16,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
             }
             if ip.is_loopback() != first.ip.is_loopback() {
                 let other = first.ip;
-                return refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] do not reach each other: one is a loopback address, which only its own machine reaches"; "write the addresses of the network cards for all nodes");
+                return refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] cannot reach each other: one is a loopback address, local to its machine"; "write the addresses of the network cards for all nodes");
             }
         }
     }

@@ -102,7 +102,7 @@ fn entries(text: &str) -> Result<Entries, TextError> {
     let whole = |what: String| TextError { at: None, what };
     if text.trim_start().starts_with('<') {
         return Err(whole(String::from(
-            "this is XML, not TOML; convert a cluster.conf of RHCS with `quorate config import cluster.conf -o my-cluster.toml`",
+            "this is XML, not TOML; convert an RHCS cluster.conf with `quorate config import cluster.conf -o my-cluster.toml`",
         )));
     }
     if text.len() > TEXT_BYTES_MAX {
@@ -248,7 +248,7 @@ impl<'a> Reader<'a> {
 
     fn put(&mut self, place: String, value: Value, at: usize) -> bool {
         if place.len() > PLACE_BYTES_MAX && self.error.is_none() {
-            self.error = Some((at, "no key has such a long name; look for a dot or a bracket too many".into()));
+            self.error = Some((at, "no key has such a long name; look for an extra dot or bracket".into()));
         }
         if self.error.is_none() {
             self.entries.push(Entry { place, value, at });
@@ -360,7 +360,7 @@ impl Entries {
         for (index, Entry { place, value, at }) in self.0.iter().enumerate() {
             if let Some(first) = self.0.iter().take(index).find(|entry| entry.place == *place) {
                 let (line, _) = line_and_column(text, first.at);
-                return Some((*at, format!("{place}: this is already in line {line}; remove one of the two")));
+                return Some((*at, format!("{place}: this is already on line {line}; remove one of the two")));
             }
             let name = general(place);
             let (name, element) = name.strip_suffix("[]").map_or((&*name, false), |list| (list, true));
@@ -412,7 +412,7 @@ fn misfit(key: &Key, value: &Value, element: bool) -> Option<String> {
         Value::Table if element => "[[...]]",
         Value::Table => "[...]",
         Value::List => "a list",
-        Value::Text(_) => "a text",
+        Value::Text(_) => "a string",
         Value::Number(_) => "a number",
         Value::Flag(_) => "true or false",
         Value::Other(what) => what,
@@ -429,13 +429,13 @@ fn misfit(key: &Key, value: &Value, element: bool) -> Option<String> {
         }
         (Takes::OneOf(words), Value::Text(text)) if !element && words.contains(&text.as_str()) => return None,
         (Takes::OneOf(words), Value::Text(text)) => {
-            return Some(format!("{text:?} is not possible here; write \"{}\"", words.join("\" or \"")));
+            return Some(format!("{text:?} is not valid here; write \"{}\"", words.join("\" or \"")));
         }
         (Takes::Table(_) | Takes::Parts(_), _) => ("[...]", example(key)),
         (Takes::Tables(_), _) => ("[[...]]", example(key)),
-        (Takes::List, _) if element => ("a text", String::from("it in quotes")),
-        (Takes::List, _) => ("a list of texts", example(key)),
-        (Takes::Text | Takes::OneOf(_), _) => ("a text", example(key)),
+        (Takes::List, _) if element => ("a string", String::from("it in quotes")),
+        (Takes::List, _) => ("a list of strings", example(key)),
+        (Takes::Text | Takes::OneOf(_), _) => ("a string", example(key)),
         (Takes::Flag, _) => ("true or false", example(key)),
         (Takes::Number, _) => ("a whole number", format!("{key}, without quotes")),
     };
@@ -467,7 +467,7 @@ fn unknown(name: &str, keys: &[(String, &'static Key)]) -> String {
     let elsewhere: Vec<String> = elsewhere.map(|(of, _)| header(of)).collect();
     if !elsewhere.is_empty() {
         return match table {
-            "" => format!("this key is in no table; write {} in a line above it", elsewhere.join(" or ")),
+            "" => format!("this key is outside any table; write {} on a line above it", elsewhere.join(" or ")),
             _ => format!("{} has no such key; it belongs to {}", header(table), elsewhere.join(" or ")),
         };
     }
@@ -476,6 +476,6 @@ fn unknown(name: &str, keys: &[(String, &'static Key)]) -> String {
     match nearest(key, siblings.iter().copied()) {
         Some(other) => format!("unknown name; did you mean {other}?"),
         None if siblings.is_empty() => String::from("unknown name; see quorate.toml(5) or docs/configuration.md"),
-        None => format!("unknown name; possible are {}", siblings.join(", ")),
+        None => format!("unknown name; expected {}", siblings.join(", ")),
     }
 }

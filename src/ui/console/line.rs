@@ -115,7 +115,7 @@ impl Console {
 
 fn prompt_of<'a>(mode: &Mode, name: &'a str) -> [&'a str; 2] {
     match mode {
-        Mode::Confirm(_) => ["Type yes to do it: ", ""],
+        Mode::Confirm(_) => ["Type yes to confirm: ", ""],
         _ => [name, "> "],
     }
 }

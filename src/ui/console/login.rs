@@ -164,7 +164,7 @@ impl Console {
         match right {
             true => {
                 login.enter(self.now_ms);
-                let _ = self.output.write_str("Logged in; `logout` ends it.\n");
+                let _ = self.output.write_str("Logged in; `logout` logs out.\n");
                 self.prompt();
             }
             false => {

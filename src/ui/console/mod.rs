@@ -140,7 +140,7 @@ impl Console {
         {
             let idle_s = login.idle_ms / 1000;
             if login.state == State::LoggedIn {
-                self.log_out(format_args!("Logged out: no key for {idle_s} s.\n"));
+                self.log_out(format_args!("Logged out: idle for {idle_s} s.\n"));
             } else {
                 login.state = State::Prompt;
                 self.prompt();
@@ -300,7 +300,7 @@ impl Console {
         } else if self.login.is_some() {
             self.log_out(format_args!("Logged out.\n"));
         } else {
-            let _ = self.output.write_str("\nThis console cannot be left: it belongs to the machine.\n");
+            let _ = self.output.write_str("\nYou cannot exit this console: it belongs to the machine.\n");
             self.prompt();
         }
     }
@@ -337,7 +337,7 @@ impl Console {
         let page = self.mode == Mode::Command && self.terminal_lines > 0;
         if let Mode::Watch { query, every_ms, .. } = &self.mode {
             self.output.raw(if self.ansi { b"\x1b[H\x1b[2J" } else { b"----\r\n" });
-            let _ = writeln!(self.output, "Every {} s: {query}. Any key ends this.\n", every_ms / 1000);
+            let _ = writeln!(self.output, "Every {} s: {query}. Any key stops it.\n", every_ms / 1000);
         }
         // Writing to the ring cannot fail: it drops what does not fit.
         let _ = match query {
@@ -347,7 +347,7 @@ impl Console {
         match self.mode {
             Mode::Watch { .. } => {}
             Mode::Follow => {
-                let _ = self.output.write_str("Showing new events. Any key ends this.\n");
+                let _ = self.output.write_str("Showing new events. Any key stops it.\n");
             }
             Mode::Command | Mode::Confirm(_) => {
                 if page {

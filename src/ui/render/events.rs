@@ -43,7 +43,7 @@ impl Display for WithNames<'_, Happening> {
             Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
             Happening::OtherKey(node) => write!(f, "ALARM: {}", OtherKey(self.0, node)),
             Happening::ExampleKey => f.write_str(
-                "ALARM: this cluster accepts the key of the example files, which is public. `status` says what to do.",
+                "ALARM: this cluster accepts the public example key. `status` says what to do.",
             ),
             Happening::PlockRefused { unlocks: false } => {
                 f.write_str("The POSIX lock table is full: fcntl fails with ENOLCK. `plocks` shows who holds the locks.")

@@ -22,7 +22,7 @@ pub(super) fn verdict(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Resul
         _ if snapshot.facts.leaving.is_some() => "Shared storage must not be used: this node is leaving the cluster\n",
         None => "Shared storage must not be used on this node yet\n",
         Some(_) if !status.quorate => {
-            "Shared storage is blocked: votes are missing, and cluster file systems stand still\n"
+            "Shared storage is blocked: votes are missing, and cluster file systems are stalled\n"
         }
         Some(_) if status.stage != Stage::Released => "Shared storage may be used, but new mounts have to wait\n",
         Some(_) => "Shared storage may be used on this node\n",

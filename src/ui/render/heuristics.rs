@@ -145,7 +145,7 @@ impl Display for Failure<'_> {
             (Outcome::Good, _) => f.write_str("good"),
             (Outcome::Late, Probe::Ping(_)) => write!(f, "no reply within {timeout_ms} ms"),
             (Outcome::Late, Probe::Tcp(_)) => write!(f, "no connection within {timeout_ms} ms"),
-            (Outcome::Late, Probe::Link(_)) => write!(f, "no answer of the kernel within {timeout_ms} ms"),
+            (Outcome::Late, Probe::Link(_)) => write!(f, "no reply from the kernel within {timeout_ms} ms"),
             (Outcome::Late, Probe::Disk(_)) => write!(f, "first block not read within {timeout_ms} ms"),
             (Outcome::Late, Probe::Program(_) | Probe::Shell(_)) => write!(f, "killed after {timeout_ms} ms"),
             (Outcome::Os(errno), Probe::Link(_)) if errno == libc::ENOENT => f.write_str("no such interface"),
@@ -158,7 +158,7 @@ impl Display for Failure<'_> {
             (Outcome::Short, _) => f.write_str("it is shorter than one block"),
             (Outcome::NotADisk, _) => f.write_str("neither a block device nor a file"),
             (Outcome::Exit(code), _) => write!(f, "exit code {code}"),
-            (Outcome::Signal(signal), _) => write!(f, "ended by signal {signal}"),
+            (Outcome::Signal(signal), _) => write!(f, "killed by signal {signal}"),
         }
     }
 }

@@ -88,7 +88,7 @@ type Family<T> = (&'static str, &'static str, fn(&T) -> Option<Value>);
 
 const NODES: [Family<NodeStatus>; 9] = [
     ("node_member", "1 if the node is a member of the committed view.", |node| flag(node.member)),
-    ("node_alive", "1 if heartbeats arrive in both directions; without meaning for the agent's own node.", |node| {
+    ("node_alive", "1 if heartbeats arrive in both directions; meaningless for the agent's own node.", |node| {
         flag(node.alive)
     }),
     ("node_victim", "1 while the node is evicted and not proven fenced.", |node| flag(node.victim)),
@@ -136,7 +136,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     one(out, "votes_present", "Votes that count now.", number(status.total_votes))?;
     one(out, "votes_qdisk", "Votes of the quorum disk that count now.", number(status.qdisk_votes.unwrap_or(0)))?;
     one(out, "gate_open", "1 if shared storage may be used.", flag(status.gate_open.is_some()))?;
-    head(out, "waiting", "The reason label says what is waited for; always 1.")?;
+    head(out, "waiting", "The reason label says what the node waits for; always 1.")?;
     writeln!(out, "quorate_waiting{{reason=\"{}\"}} 1", waiting_kind(&status.waiting_for))?;
     let help = "A node that is silent for longer is evicted.";
     one(out, "suspect_seconds", help, Some(Value::Ms(facts.cluster.timing.suspect_ms())))?;
@@ -152,7 +152,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
         one(out, "qdisk_usable", "1 if the quorum disk works and belongs to this cluster.", flag(qdisk.usable))?;
         one(out, "qdisk_hung", "1 while an operation on the quorum disk is overdue.", flag(qdisk.hung))?;
         let took = qdisk.good_ms_ago.map(|_| Value::Ms(qdisk.cycle_ms));
-        one(out, "qdisk_cycle_seconds", "Time that the last good cycle of reads and writes took.", took)?;
+        one(out, "qdisk_cycle_seconds", "Duration of the last good cycle of reads and writes.", took)?;
         one(out, "qdisk_good_age_seconds", "Time since the last good cycle.", qdisk.good_ms_ago.map(Value::Ms))?;
         one(out, "qdisk_errors_total", "Cycles that failed since the agent started.", number(qdisk.errors))?;
     }
@@ -178,7 +178,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     let memory = facts.memory;
     one(out, "memory_arena_bytes", "Size of the fixed arena.", number(memory.arena))?;
     one(out, "memory_used_bytes", "Bytes of the arena in use.", number(memory.used))?;
-    one(out, "memory_high_water_bytes", "Most bytes of the arena ever in use.", number(memory.high_water))?;
+    one(out, "memory_high_water_bytes", "Peak arena usage in bytes.", number(memory.high_water))?;
     one(out, "memory_resident_bytes", "Resident set of the agent.", memory.resident.map(Value::Number))
 }
 
@@ -195,7 +195,7 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
         let (kind, probe, up) = (heuristic.probe.kind(), Label(&heuristic.probe), u8::from(row.state == State::Up));
         writeln!(out, "quorate_heuristic_up{{number=\"{index}\",kind=\"{kind}\",target=\"{probe}\"}} {up}")?;
     }
-    head(out, "heuristic_duration_seconds", "Time that the last try of the heuristic took.")?;
+    head(out, "heuristic_duration_seconds", "Duration of the heuristic's last run.")?;
     for ((_, row), index) in rows() {
         let Some(last) = row.last else { continue };
         writeln!(out, "quorate_heuristic_duration_seconds{{number=\"{index}\"}} {}", Value::Ms(last.took_ms))?;

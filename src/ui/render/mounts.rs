@@ -76,7 +76,7 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, facts: &MountFacts) -> 
             let Reason(mount, state, age_ms, cluster) = self;
             match state {
                 MountState::Waiting(MountWait::Gate) => f.write_str("waiting for the gate"),
-                MountState::Waiting(MountWait::Turn) => f.write_str("waiting for the mount before it"),
+                MountState::Waiting(MountWait::Turn) => f.write_str("waiting for the previous mount"),
                 MountState::Waiting(MountWait::Device) => f.write_str("waiting for its device"),
                 MountState::Waiting(MountWait::Hand) => {
                     write!(f, "this agent does not mount; use `quorate mount {}`", mount.directory)

@@ -82,7 +82,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     }
     match plocks.client.refusals() {
         0 => {}
-        count => writeln!(out, "Requests of this node that failed with ENOLCK: {count}")?,
+        count => writeln!(out, "Local requests that failed with ENOLCK: {count}")?,
     }
     let count = rows(snapshot, &mut |row| {
         let Row { node, lock, waits } = row;

@@ -11,7 +11,7 @@ use crate::base::NodeSet;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.facts.spaces.is_empty() {
-        return writeln!(out, "This node is in no lockspace: no cluster file system is mounted or being mounted here.");
+        return writeln!(out, "This node has no lockspaces: no cluster file system is mounted or being mounted here.");
     }
     for space in snapshot.facts.spaces {
         writeln!(out, "{}:", space.name)?;
@@ -90,7 +90,7 @@ impl Display for WithNames<'_, SpaceWait> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.1 {
             SpaceWait::Quorum => f.write_str("quorum; see `status`"),
-            SpaceWait::Release => f.write_str("proof that the evicted nodes cannot write any more; see `status`"),
+            SpaceWait::Release => f.write_str("proof that the evicted nodes can no longer write; see `status`"),
             SpaceWait::ToStop(nodes) => write!(f, "{} to stop it", WithNames(self.0, nodes)),
             SpaceWait::ToStart(nodes) => write!(f, "{} to start it", WithNames(self.0, nodes)),
             SpaceWait::Report(nodes) => {

@@ -175,18 +175,18 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
 fn residues(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     let fencing = snapshot.facts.cluster.fencing;
     if snapshot.facts.emulated {
-        tell(format_args!("the disks are files and reservations are emulated: nothing is fenced for real"))?;
+        tell(format_args!("the disks are files and reservations are emulated: nothing is actually fenced"))?;
     }
     let cluster = snapshot.facts.cluster;
     if cluster.key == EXAMPLE_KEY {
         tell(format_args!(
-            "this cluster's key is that of the example files, which is public: anybody can fence any node with it. Change it now: \
+            "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
              docs/configuration.md, \"Another key\""
         ))?;
     }
     if cluster.previous_key == Some(EXAMPLE_KEY) {
         tell(format_args!(
-            "the key of the example files, which is public, is still accepted as `previous_key`. Remove it with another `config apply`"
+            "the public example key is still accepted as `previous_key`. Remove it with another `config apply`"
         ))?;
     }
     if let Some(watchdog) = fencing.watchdog {
@@ -201,8 +201,8 @@ fn residues(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) ->
         let device = snapshot.data_device(index);
         if fencing.abort == Demand::Preferred && disk.abort == Some(false) {
             tell(format_args!(
-                "{device} does not know PREEMPT AND ABORT: a write that a fenced node had queued there for more than {} ms \
-                 can still reach it",
+                "{device} does not support PREEMPT AND ABORT: a write that a fenced node had queued there for more \
+                 than {} ms can still reach it",
                 fencing.drain_ms
             ))?;
         }

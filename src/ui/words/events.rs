@@ -40,7 +40,7 @@ impl Display for WithNames<'_, Trace> {
             }
             Trace::Proven(view) => write!(f, "Verified keys and reservation of view {view} on every data disk."),
             Trace::Registered => f.write_str("Registered this node's key on every data disk."),
-            Trace::Reserved { disk: index } => write!(f, "Made the reservation on {}.", disk(index)),
+            Trace::Reserved { disk: index } => write!(f, "Created the reservation on {}.", disk(index)),
             Trace::OrderedToRegister { disk: index } => {
                 write!(f, "Registering again on {}, which lost every key.", disk(index))
             }
@@ -61,11 +61,11 @@ impl Display for WithNames<'_, Trace> {
             Trace::QdiskFault(fault) => write!(f, "ALARM: quorum disk {}: {}.", snapshot.qdisk_device(), Plain(fault)),
             Trace::QdiskRepaired(Some(owner)) => write!(
                 f,
-                "ALARM: the slot of {} on the quorum disk was damaged, or not signed. Writing it again as it was.",
+                "ALARM: the slot of {} on the quorum disk was damaged, or not signed. Restoring it.",
                 node(owner)
             ),
             Trace::QdiskRepaired(None) => {
-                f.write_str("ALARM: the header of the quorum disk was damaged, or not signed. Writing it again.")
+                f.write_str("ALARM: the header of the quorum disk was damaged, or not signed. Rewriting it.")
             }
             Trace::QdiskSlotLost(owner) => write!(
                 f,
@@ -94,13 +94,13 @@ impl Display for WithNames<'_, Trace> {
                 write!(f, "ALARM: {} runs configuration {config}; this node does not vote with it.", node(peer))
             }
             Trace::CloneNode(peer) => {
-                write!(f, "ALARM: two machines run as {}. Give every machine a node id of its own.", node(peer))
+                write!(f, "ALARM: two machines run as {}. Give every machine its own node id.", node(peer))
             }
             Trace::Stalled { ms } => write!(f, "This machine was paused for {}; reading everything again.", Age(ms)),
             Trace::SpaceEntering(name) => write!(f, "The kernel wants to join lockspace {name}."),
             Trace::SpaceLeaving(name) => write!(f, "The kernel wants to leave lockspace {name}."),
             Trace::SpaceRefused(name) => {
-                write!(f, "Refused lockspace {name}: this node is in {SPACES_MAX} already. Unmount one first.")
+                write!(f, "Refused lockspace {name}: this node is already in {SPACES_MAX}. Unmount one first.")
             }
             Trace::SpaceStopping(name) => write!(f, "Stopping the locks of lockspace {name}."),
             Trace::SpaceStarting { name, change, members } => {
@@ -118,7 +118,7 @@ impl Display for WithNames<'_, Trace> {
                 write!(f, "ALARM: an operator confirmed that {}, incarnation {incarnation}, is off.", node(peer))
             }
             Trace::AdmissionDelayed(peer) => {
-                write!(f, "{} failed repeatedly: keeping it out for a while. `status` tells how long.", node(peer))
+                write!(f, "{} failed repeatedly: keeping it out for a while. `status` shows how long.", node(peer))
             }
             Trace::Leaving => f.write_str("Ready to leave; waiting for a view without this node."),
             Trace::Left(view) => write!(f, "Left the cluster with view {view}."),

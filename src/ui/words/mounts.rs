@@ -23,15 +23,15 @@ impl Display for Trouble<'_> {
             Fault::Kernel(errno) => self.kernel(errno, f),
             Fault::Directory(libc::EROFS) => f.write_str("cannot create the directory: its file system is read-only"),
             Fault::Directory(libc::ENOTDIR | libc::EEXIST) => {
-                f.write_str("cannot create the directory: a part of its name is a file")
+                f.write_str("cannot create the directory: a path component is a file")
             }
             Fault::Directory(errno) => write!(f, "cannot create the directory: {}", Plain(Errno(errno))),
             Fault::Occupied => {
                 f.write_str("a file system of another type is mounted there. Unmount it, or use another directory")
             }
             Fault::Ambiguous => f.write_str("several disks have this LUN. Name the device by its path"),
-            Fault::Start(errno) => write!(f, "cannot start the process that mounts: {}", Plain(Errno(errno))),
-            Fault::Lost => f.write_str("the process that mounts was killed. See the kernel's log for the reason"),
+            Fault::Start(errno) => write!(f, "cannot start the mount process: {}", Plain(Errno(errno))),
+            Fault::Lost => f.write_str("the mount process was killed. See the kernel log for the reason"),
         }
     }
 }
@@ -42,32 +42,32 @@ impl Trouble<'_> {
         let Trouble { kind, cluster, .. } = *self;
         let gfs2 = kind == defaults::FILE_SYSTEM;
         match errno {
-            libc::ENODEV => write!(f, "the kernel does not know {kind}. Load its module, or put it into the image"),
+            libc::ENODEV => write!(f, "the kernel does not support {kind}. Load its module, or put it into the image"),
             libc::EINVAL if gfs2 => write!(
                 f,
-                "wrong file system, or an option that gfs2 does not know; see the kernel's log. To create one: \
+                "wrong file system, or an option that gfs2 does not know; see the kernel log. To create one: \
                  mkfs.gfs2 -p lock_dlm -t {cluster}:NAME -j N, with N journals"
             ),
             libc::EINVAL => {
-                write!(f, "wrong file system, or an option that {kind} does not know; see the kernel's log")
+                write!(f, "wrong file system, or an option that {kind} does not know; see the kernel log")
             }
             libc::EBADR if gfs2 => write!(
                 f,
                 "its lock table names another cluster. Correct it: tunegfs2 -o locktable={cluster}:NAME, while it is \
-                 mounted nowhere"
+                 not mounted anywhere"
             ),
             libc::EUSERS if gfs2 => f.write_str("it has too few journals for one more node. Add one: gfs2_jadd -j 1"),
             libc::EUNATCH if gfs2 => f.write_str(
                 "the agent does not control the kernel's DLM here. Load its modules before the agent starts",
             ),
             libc::EEXIST if gfs2 => {
-                f.write_str("a file system with the same lock table is mounted here. Give each a name of its own")
+                f.write_str("a file system with the same lock table is mounted here. Give each a unique name")
             }
             libc::ENOENT if gfs2 => f.write_str("not found, or this kernel's gfs2 was built without the DLM"),
             libc::EBUSY => f.write_str("it is in use: mounted elsewhere, or part of an LVM, md or multipath device"),
             libc::EROFS => f.write_str("the disk is read-only. Make it writable, or mount it with the option ro"),
             libc::ENOTBLK => f.write_str("it is not a block device"),
-            libc::EUCLEAN => f.write_str("the file system is damaged. Check it while it is mounted nowhere"),
+            libc::EUCLEAN => f.write_str("the file system is damaged. Check it while it is not mounted anywhere"),
             errno => Plain(Errno(errno)).fmt(f),
         }
     }

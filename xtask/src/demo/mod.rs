@@ -40,7 +40,7 @@ impl Demo {
             "Five real agent processes on loopback UDP. The disks are files and their persistent reservations are"
         );
         println!(
-            "EMULATED: nothing is fenced for real. A pause is SIGSTOP, a reset is exit code 86 and a new process."
+            "EMULATED: nothing is actually fenced. A pause is SIGSTOP, a reset is exit code 86 and a new process."
         );
         println!("The data disk behaves like one of `{}` (docs/targets.md).", self.personality);
         println!("Files: {}", cluster.files().display());

@@ -106,7 +106,7 @@ fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) ->
         stream.read_to_string(&mut said)?;
         let head = match number {
             0 => "quorate 1 0\nThe other members are evicting that node",
-            1 | 8 => "quorate 1 1\nNothing was done: another request was accepted",
+            1 | 8 => "quorate 1 1\nNothing was done: another request was just accepted",
             _ => "quorate 1 0\n",
         };
         ensure!(said.starts_with(head), "{number}: {said}");

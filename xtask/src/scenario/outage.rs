@@ -16,7 +16,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// The node that is copied. The lab's last machine is the copy.
 pub const COPIED: u8 = 2;
 /// The message of a copy that hears the original, or sees it write to the quorum disk.
-const RUNS_ELSEWHERE: &str = "another machine runs as";
+const RUNS_ELSEWHERE: &str = "another machine already runs as";
 /// The message of a copy whose address is in use by the original.
 const HAS_ADDRESS: &str = "another machine (";
 

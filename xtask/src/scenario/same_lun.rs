@@ -171,10 +171,8 @@ fn closed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 
 fn detached(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let node = coordinator(watch)?.1[0];
-    let words = [
-        ("status", "Quorum disk: NOT usable: the device is not there"),
-        ("keys", "Last error: the device is not there"),
-    ];
+    let words =
+        [("status", "Quorum disk: NOT usable: the device is missing"), ("keys", "Last error: the device is missing")];
     let fault = || {
         watch.lab.unplug_disk(node, Which::Data)?;
         Ok(format!("detached the LUN from node {node}"))

@@ -109,17 +109,17 @@ pub fn elements(
             Event::Eof => {
                 let last = open.last().and_then(|&index| found.get(index));
                 return Err(last.map_or((here, String::new()), |element| {
-                    (element.line, format!("the element <{}> that begins here has no end", element.name))
+                    (element.line, format!("the element <{}> that begins here is not closed", element.name))
                 }));
             }
             _ => continue,
         };
         if open.len() == DEPTH_MAX {
-            return Err((here, format!("there are more than {DEPTH_MAX} elements in one another")));
+            return Err((here, format!("elements are nested more than {DEPTH_MAX} deep")));
         }
         let parent = open.last().copied();
         if parent.is_none() && !found.is_empty() {
-            return Err((here, "there is a second element at the top; a cluster.conf has one, <cluster>".into()));
+            return Err((here, "there is a second root element; a cluster.conf has one, <cluster>".into()));
         }
         let element = element(start, parent, here).map_err(|what| (here, what))?;
         let texts = element.attributes.iter().map(|(key, value)| BOOKS_BYTES + key.len() + value.len());
@@ -150,11 +150,9 @@ fn words(error: &Error, encoding: &str) -> String {
         Error::Encoding(_) => {
             return format!("this is not UTF-8; convert it with `iconv -f {encoding} -t UTF-8 cluster.conf`");
         }
-        Error::Syntax(_) => "something begins here that has no end: a tag, a quotation or a comment",
-        Error::IllFormed(IllFormedError::MismatchedEndTag { .. }) => {
-            "the end of an element, and it is not the end of the one that began last"
-        }
-        Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => "the end of an element that has not begun",
+        Error::Syntax(_) => "an unterminated tag, quoted value or comment begins here",
+        Error::IllFormed(IllFormedError::MismatchedEndTag { .. }) => "this end tag does not match the last start tag",
+        Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => "this end tag has no start tag",
         _ => "it is not well-formed XML",
     };
     words.into()
@@ -168,7 +166,7 @@ fn is_name(word: &str) -> bool {
 fn element(start: &BytesStart<'_>, parent: Option<usize>, line: usize) -> Result<Element, String> {
     let name = start.name().as_ref().to_string();
     if !is_name(&name) {
-        return Err("an element's name has letters, digits, '-', '_', '.' and ':'".into());
+        return Err("element names may only use letters, digits, '-', '_', '.' and ':'".into());
     }
     let mut attributes = Vec::new();
     for attribute in start.attributes() {
@@ -178,13 +176,13 @@ fn element(start: &BytesStart<'_>, parent: Option<usize>, line: usize) -> Result
         let attribute = attribute.map_err(|error| format!("<{name}>: {error}"))?;
         let key = attribute.key.as_ref().to_string();
         if !is_name(&key) {
-            return Err(format!("<{name}>: an attribute's name has letters, digits, '-', '_', '.' and ':'"));
+            return Err(format!("<{name}>: attribute names may only use letters, digits, '-', '_', '.' and ':'"));
         }
         if attribute.value.len() > VALUE_BYTES_MAX {
             return Err(format!("<{name}>: {key} has more than {VALUE_BYTES_MAX} bytes; shorten it"));
         }
         let value = quick_xml::escape::unescape(&attribute.value)
-            .map_err(|_| format!("<{name}>: there is an & in {key} that begins no entity; write &amp;"))?;
+            .map_err(|_| format!("<{name}>: unescaped & in {key}; write &amp;"))?;
         attributes.push((key, value.into_owned()));
     }
     Ok(Element { name, parent, line, attributes, more: 0 })

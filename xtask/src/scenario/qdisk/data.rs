@@ -48,7 +48,7 @@ fn path(story: &mut Story, watch: &Watch<'_>, path: Path) -> Result<()> {
     let ill = others[0];
     let sessions = watch.lab.sessions(ill, Which::Data)?;
     let words = match path {
-        Path::Gone => [("status", "Waiting for: data disk lun:0"), ("keys", "the target maps no such unit")],
+        Path::Gone => [("status", "Waiting for: data disk lun:0"), ("keys", "the target no longer maps this LUN")],
         _ => {
             [("status", "Waiting for: data disk lun:0, which does not answer"), ("keys", "Hung: a command is overdue")]
         }
@@ -143,7 +143,7 @@ fn renewed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn unplugged(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (_, others) = coordinator(watch)?;
     let ill = others[0];
-    let words = [("status", "Waiting for: data disk lun:0"), ("keys", "the device is not there")];
+    let words = [("status", "Waiting for: data disk lun:0"), ("keys", "the device is missing")];
     let seen = Seen { by: &[ill], words: &words, votes: Some(watch.votes(watch.ids().len())) };
     let fault = || {
         watch.lab.unplug_disk(ill, Which::Data)?;

@@ -127,7 +127,7 @@ fn unplugged(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let ill = others[0];
     let seen = Seen {
         by: &[ill],
-        words: &[("status", "Quorum disk: NOT usable: the device is not there")],
+        words: &[("status", "Quorum disk: NOT usable: the device is missing")],
         votes: Some(watch.votes(watch.ids().len())),
     };
     let fault = || {
