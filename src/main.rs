@@ -9,7 +9,7 @@ use quorate::ui::Exit;
 #[global_allocator]
 static ALLOCATOR: sys::Heap<{ memory::ARENA_CHUNKS }> = sys::Heap(&memory::HEAP);
 
-/// More than the loop or a command ever uses, and a small part of what the kernel gives.
+/// More than the loop or a command ever uses, and a small part of what the kernel allows.
 const STACK_BYTES: usize = 512 * 1024;
 
 fn main() -> ExitCode {

@@ -17,7 +17,7 @@ use crate::wire::keys::KEYS;
 
 /// Delay between the release of a view and storing its configuration. There is no hurry, and a fence may be in progress.
 const KEEP_AFTER_MS: u64 = 2_000;
-/// Delay after an error of the disk.
+/// Delay after a disk error.
 const RETRY_MS: u64 = 30_000;
 /// Interval between searches for a configuration.
 const SEARCH_MS: u64 = 2_000;
@@ -84,9 +84,9 @@ pub struct ConfigArea {
     blob: Option<Box<Blob>>,
     /// The configuration being stored, and the number of completed steps.
     kept: (ConfigStamp, u32),
-    /// When to store it at the earliest.
+    /// Earliest time to store it.
     keep_ms: Option<u64>,
-    /// When to search for a missing one at the earliest.
+    /// Earliest time to search for a missing one.
     search_ms: u64,
     /// The last error that was logged.
     reported: Refusal,

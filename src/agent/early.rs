@@ -20,7 +20,7 @@ use crate::ui::socket;
 
 /// Process name of the agent that keeps running.
 const NAME: &str = "@quorate";
-/// Interval between checks whether it has started.
+/// Polling interval while the agent starts.
 const POLL: Duration = Duration::from_millis(50);
 /// After this time it has started, or waits for something that the caller need not wait for. The agent itself waits at most 20 s for each
 /// device.
@@ -77,7 +77,7 @@ pub fn start(options: &AgentCommand) -> Exit {
 fn lock(name: &str) -> Option<Stdio> {
     let path = socket::path(name).with_added_extension("starting");
     let _ = path.parent().map(fs::create_dir_all);
-    // Start the agent without a lock then. It will report what is wrong with the folder.
+    // Start the agent without a lock then. It will report what is wrong with the directory.
     let Ok(file) = File::create(path) else { return Some(Stdio::null()) };
     (!matches!(file.try_lock(), Err(TryLockError::WouldBlock))).then(|| file.into())
 }

@@ -15,11 +15,11 @@ use rustix::io::ioctl_fionbio;
 
 use crate::base::{Incarnation, NodeId, ViewId};
 
-/// Folder of the markers. It is on a tmpfs, which is lost in a reboot.
+/// Directory of the markers. It is on a tmpfs, which is lost in a reboot.
 pub const MARKERS: &str = "/run/quorate";
 /// Contents of the marker after the node has left the cluster.
 const LEFT: &str = "left\n";
-/// Folders in which the kernel shows lockspaces and cluster file systems in use.
+/// Directories in which the kernel shows lockspaces and cluster file systems in use.
 const KERNEL_USERS: [&str; 2] = ["/sys/kernel/dlm", "/sys/fs/gfs2"];
 
 /// The shared storage was already accessible in this boot.
@@ -57,12 +57,12 @@ fn check_boot_in(markers: &Path, users: &[&Path], boot_id: u128) -> Result<(), S
     if fs::read_to_string(&marker).is_ok_and(|text| text == LEFT) {
         return Err(StaleBoot::Left);
     }
-    // If the marker cannot be checked, it counts as found unless its folder is missing.
+    // If the marker cannot be checked, it counts as found unless its directory is missing.
     if marker.try_exists().unwrap_or(true) {
         return Err(StaleBoot::Marker(marker));
     }
     for user in users {
-        // Only folders count: on some kernels the DLM has attribute files of its own there.
+        // Only directories count: on some kernels the DLM has attribute files of its own there.
         let in_use = fs::read_dir(user).ok().and_then(|entries| entries.flatten().find(|entry| entry.path().is_dir()));
         if let Some(entry) = in_use {
             return Err(StaleBoot::InUse(entry.path()));
@@ -103,7 +103,7 @@ pub fn start_payload(device: &str, node: NodeId, incarnation: Incarnation, emula
 }
 
 /// Starts the payload program in its own process group, and returns it with a pipe for its output. The program is started through this
-/// binary, which first makes settings that only the process itself can make.
+/// binary, which first applies settings that only the process itself can change.
 pub fn start_program<'a>(words: impl Iterator<Item = &'a str>) -> io::Result<(Child, PipeReader)> {
     let (pipe, theirs) = io::pipe()?;
     ioctl_fionbio(&pipe, true)?;
@@ -113,7 +113,7 @@ pub fn start_program<'a>(words: impl Iterator<Item = &'a str>) -> io::Result<(Ch
     Ok((command.spawn()?, pipe))
 }
 
-/// A command that runs this binary as a child that ends with the agent.
+/// A command that runs this binary as a child that exits with the agent.
 fn this_binary(what: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.args([what, "--agent", &std::process::id().to_string()]).stdin(Stdio::null());

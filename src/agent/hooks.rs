@@ -26,7 +26,7 @@ use crate::ui::render::sentence;
 use crate::ui::words::WithNames;
 use crate::ui::{Happening, Snapshot};
 
-/// Text for a program: the event description, or two digits and a blank for each member.
+/// Text for a program: the event description, or two digits and a space for each member.
 type Text = String<HOOK_TEXT_BYTES_MAX>;
 const _: () = assert!(HOOK_TEXT_BYTES_MAX >= 3 * NODES_MAX);
 
@@ -128,7 +128,7 @@ impl Hooks {
         if let Some((kind, node)) = kind_of(&entry.what) {
             self.notify(snapshot, kind, node.unwrap_or(self.me), format_args!("{}", sentence(snapshot, entry)));
         }
-        // Skip views that have been succeeded meanwhile. Their changes are part of the comparison with the successor.
+        // Skip views that have been superseded. Their changes are part of the comparison with the successor.
         let in_force = snapshot.status.view.as_ref().map(|(view, _)| view);
         match entry.what {
             Happening::Core(Trace::Committed(id, _)) => {

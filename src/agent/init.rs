@@ -1,6 +1,6 @@
 //! Starts the agent: as PID 1 of an image, as a normal daemon, or as the process that `early` leaves running.
 //!
-//! PID 1 never ends. If something is wrong, it keeps the gate shut, logs the reason every few seconds, and retries.
+//! PID 1 never exits. If something is wrong, it keeps the gate shut, logs the reason every few seconds, and retries.
 
 use std::fmt;
 use std::fs;

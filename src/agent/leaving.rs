@@ -1,7 +1,8 @@
-//! Leaving the cluster: the workload is stopped first, then the other members are asked to remove this node, and then the agent ends.
+//! Leaving the cluster: the workload is stopped first, then the other members are asked to remove this node, and then the agent
+//! exits.
 //!
-//! By the time the others are asked, this machine no longer writes to the shared disks. So it may also end without an answer, and the
-//! others fence it like any node that is silent.
+//! By the time the others are asked, this machine no longer writes to the shared disks. So it may also exit without an answer, and
+//! the others fence it like any node that is silent.
 
 use std::fmt;
 

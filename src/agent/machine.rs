@@ -234,7 +234,7 @@ mod tests {
             turn_ms_max: 0,
         };
         let waits = |machine: &Machine, wait| machine.workload.mounts()[0].state == MountState::Waiting(wait);
-        // A folder in the place of the marker makes the write fail.
+        // A directory in the place of the marker makes the write fail.
         let marker = format!("{}/gate-{boot_id:032x}", gate::MARKERS);
         std::fs::create_dir_all(&marker).unwrap();
         machine.apply(1_000, &Action::OpenGate { view: ViewId::ZERO }, &cluster);

@@ -9,7 +9,7 @@ use crate::drv::sys::Arena;
 use crate::ui::Exit;
 
 /// Size of the arena: 1.25 MiB in chunks. Unused pages cost no memory. A node with a GFS2 uses at most 1073 KiB. The C library needs 32 KiB
-/// for each folder being read, which several threads may do at the same time.
+/// for each directory being read, which several threads may do at the same time.
 pub const ARENA_CHUNKS: usize = 640;
 const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 5 << 18);
 

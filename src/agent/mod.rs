@@ -17,7 +17,7 @@
 //! | `async-io` | smol's: waits for sockets and the deadline |
 //!
 //! The loop, `async-io`, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
-//! quorum disk. Mounts and the payload are processes of their own.
+//! quorum disk. Mounts and the payload are separate processes.
 
 mod config_area;
 mod config_file;

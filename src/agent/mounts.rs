@@ -27,7 +27,7 @@ const LOG_MS: (u64, u64) = (2_000, 10_000);
 /// The mounts of this node.
 pub struct Mounts {
     known: Known,
-    /// Device and directory to use for each mount. In emulation they are below the folder of the emulated disks.
+    /// Device and directory to use for each mount. In emulation they are below the directory of the emulated disks.
     wanted: Vec<(String, String)>,
     plan: Plan,
     helper: Option<Running>,
@@ -91,7 +91,8 @@ impl Mounts {
 
     /// Unmounts everything in reverse order. Failed attempts are repeated.
     pub fn close(&mut self, now_ms: u64) {
-        // End a helper that may wait forever for a device. A mount that the kernel has begun will complete and then be unmounted.
+        // Kill a helper that may wait forever for a device. A mount that the kernel has begun will complete and then be
+        // unmounted.
         if let Some(running) = self.helper.as_mut().filter(|running| !running.unmounts && !running.over) {
             let waits = self.plan.facts.get(running.index).map(|mount| mount.state);
             if waits == Some(MountState::Waiting(MountWait::Device)) {
@@ -216,7 +217,7 @@ impl Mounts {
         }
     }
 
-    /// Reaps a helper that is finished. Only then another one can be started.
+    /// Reaps a helper that is finished. Only then can another be started.
     fn reap(&mut self) {
         let pid = self.helper.as_ref().filter(|running| running.over).and_then(|running| pid_of(&running.helper));
         if let Some(pid) = pid.filter(|pid| process::has_ended(*pid)) {

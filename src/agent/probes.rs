@@ -34,7 +34,7 @@ pub struct Probes {
 }
 
 impl Probes {
-    /// Starts the threads. The first tries begin with the first turn. `emulate` is the folder of the emulated disks.
+    /// Starts the threads. The first tries begin with the first turn. `emulate` is the directory of the emulated disks.
     pub fn start(qdisk: Option<&Qdisk>, emulate: Option<&str>) -> io::Result<Probes> {
         let mut threads = heapless::Vec::new();
         for (index, heuristic) in qdisk.iter().flat_map(|qdisk| &qdisk.heuristics).enumerate() {

@@ -12,7 +12,7 @@ use rustix::process::geteuid;
 use super::refusal::{Refusal, because};
 use crate::config::{Cluster, Probe};
 
-/// The folder for these programs.
+/// The directory for these programs.
 const FOLDER: &str = "/etc/quorate/programs";
 
 /// Checks that every program of the next configuration is allowed on this machine.
@@ -45,7 +45,7 @@ fn probes(cluster: &Cluster) -> impl Iterator<Item = &Probe> {
     cluster.qdisk.iter().flat_map(|qdisk| &qdisk.heuristics).map(|heuristic| &heuristic.probe)
 }
 
-/// True if this is an executable file directly in the folder, and only an administrator can have put it there.
+/// True if this is an executable file directly in the directory, and only an administrator can have put it there.
 fn is_in(folder: &Path, program: &str) -> bool {
     // Compared as text, because `Path` ignores repeated slashes.
     let name = program.strip_prefix(folder.to_str().unwrap_or_default()).and_then(|rest| rest.strip_prefix('/'));

@@ -1,4 +1,4 @@
-//! The text that says why a configuration is refused. It takes no memory from the heap.
+//! The reason a configuration is refused. Does not allocate.
 
 pub type Refusal = heapless::String<480>;
 

@@ -50,7 +50,7 @@ use crate::wire::{Message, Opened};
 const CONSOLE_RETRY_MS: u64 = 20;
 /// Interval between log lines that say why the gate is shut.
 const GATE_LINE_MS: u64 = 5_000;
-/// Interval between checks for ended children.
+/// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
 /// If a turn takes longer, the watchdog is not fed after it, because the loop was unresponsive.
 const HEALTHY_TURN_MS_MAX: u64 = 2_000;
@@ -70,7 +70,7 @@ pub struct Setup {
     pub node: NodeId,
     /// Kernel boot id. In emulation a random number.
     pub boot_id: u128,
-    /// Folder of the emulated disks, if emulated.
+    /// Directory of the emulated disks, if emulated.
     pub emulate: Option<String>,
     /// Mount file systems and start the payload when the gate opens.
     pub payload: bool,
@@ -96,7 +96,7 @@ pub struct Agent {
     configs: Box<Configs>,
     config_area: Option<ConfigArea>,
     config_file: ConfigFile,
-    /// Folder of the emulated disks, if emulated.
+    /// Directory of the emulated disks, if emulated.
     emulate: Option<String>,
     consoles: Consoles,
     server: Option<Server>,
@@ -114,9 +114,9 @@ pub struct Agent {
     pace: Pace,
     /// Number of the first entry in the event log that has not been reported yet.
     events_told: u64,
-    /// When to log next why the gate is shut.
+    /// When to next log why the gate is shut.
     gate_line_ms: u64,
-    /// When to check next for ended children.
+    /// When to next check for exited children.
     reap_ms: u64,
     /// Networks that may have datagrams.
     readable: [bool; NETWORKS_MAX],

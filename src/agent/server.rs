@@ -69,7 +69,7 @@ impl Server {
     pub fn bind(path: &Path, read_group: Option<u32>) -> io::Result<Server> {
         if let Some(folder) = path.parent().filter(|folder| *folder == Path::new(socket::DIRECTORY)) {
             fs::create_dir_all(folder)?;
-            // Members of the group need access to the folder, regardless of the umask.
+            // Members of the group need access to the directory, regardless of the umask.
             fs::set_permissions(folder, Permissions::from_mode(0o755))?;
         }
         let _lock = lock(path)?;

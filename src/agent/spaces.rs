@@ -347,7 +347,7 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
     events
 }
 
-/// Scans the folders and the kernel log, and updates the table. `entering`: lockspaces announced by uevents.
+/// Scans the directories and the kernel log, and updates the table. `entering`: lockspaces announced by uevents.
 fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceName]) {
     let mut seen = heapless::Vec::<Seen, SEEN_MAX>::new();
     if let Err(error) = dlm::scan(files, &mut |space| _ = seen.push(space)) {
@@ -356,8 +356,8 @@ fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceN
     }
     let known: heapless::Vec<SpaceName, ENTRIES_MAX> =
         shared.heard().table.entries().iter().map(|entry| entry.name).collect();
-    // The log is read after listing the folders and before adding new lockspaces to the table. A lockspace logs that it is leaving before
-    // another one with the same name can be created, so no line is attributed to a successor.
+    // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs that it is leaving
+    // before another one with the same name can be created, so no line is attributed to a successor.
     let mut leaving = heapless::Vec::<SpaceName, ENTRIES_MAX>::new();
     files.kernel_log(&mut |line| {
         if let Some(name) = known.iter().find(|&&name| dlm::is_leaving(name, line)) {

@@ -16,7 +16,7 @@ use crate::ui::MountFacts;
 
 /// Delay before a payload that ended is restarted.
 const RETRY_MS: u64 = 1_000;
-/// How long a payload may take to end before it is killed.
+/// How long a payload may take to exit before it is killed.
 const KILL_MS: u64 = 20_000;
 /// Bytes of an output line; longer lines are split.
 const LINE_BYTES_MAX: usize = 200;
@@ -45,7 +45,7 @@ struct Payload {
     start_ms: Option<u64>,
     /// Output of a program; `None` for the built-in writer.
     output: Option<Output>,
-    /// When to kill it; set when it was asked to end.
+    /// When to kill it; set when it was asked to exit.
     kill_ms: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ enum PayloadKind {
     Writer {
         /// The first data disk.
         device: heapless::String<PATH_BYTES_MAX>,
-        /// Folder of the emulated disks, if emulated.
+        /// Directory of the emulated disks, if emulated.
         emulate: Option<String>,
     },
     /// Path and arguments, separated by NULs.
@@ -146,7 +146,7 @@ impl Workload {
         self.mounts.has_child(pid) || self.payload.as_ref().is_some_and(|payload| payload.child == Some(pid))
     }
 
-    /// Checks that are sufficient once per second: whether the payload has ended, and whether mounts have changed.
+    /// Checks needed only once per second: whether the payload has ended, and whether mounts have changed.
     pub fn poll_children(&mut self, now_ms: u64) {
         self.mounts.poll_table(now_ms);
         if let Some(payload) = &mut self.payload {
@@ -181,7 +181,7 @@ impl Payload {
         }
     }
 
-    /// Asks the payload to end, and prevents a restart.
+    /// Asks the payload to exit, and prevents a restart.
     fn close(&mut self, now_ms: u64) {
         self.start_ms = None;
         self.kill_ms = Some(now_ms + KILL_MS);

@@ -42,7 +42,7 @@ impl Durations {
         self.longest_us
     }
 
-    /// Upper bound in us and count of each bucket, in rising order. The last bucket's bound is `None`.
+    /// Upper bound in us and count of each bucket, in ascending order. The last bucket's bound is `None`.
     pub fn buckets(&self) -> impl Iterator<Item = (Option<u64>, u64)> + '_ {
         (0..BUCKETS)
             .map(|index| ((index + 1 < BUCKETS).then(|| 1 << (FIRST_BITS as usize + index)), self.counts[index]))

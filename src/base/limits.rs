@@ -18,7 +18,7 @@ pub const NAME_BYTES_MAX: usize = 32;
 pub const LABEL_BYTES_MAX: usize = 64;
 /// Bytes of a device path in the configuration.
 pub const PATH_BYTES_MAX: usize = 96;
-/// Heuristics. Each runs in a thread of its own. qdiskd allowed 10.
+/// Heuristics. Each runs in its own thread. qdiskd allowed 10.
 pub const HEURISTICS_MAX: usize = 16;
 /// Bytes of a program's path and arguments, or of a shell command line.
 pub const COMMAND_BYTES_MAX: usize = 240;
@@ -34,7 +34,7 @@ pub const RESOURCES_MAX: usize = 8;
 pub const OUTPUT_LINE_BYTES_MAX: usize = 96;
 /// Lines kept of the output of one program run.
 pub const OUTPUT_LINES_MAX: usize = 4;
-/// Hooks: programs that are notified of events. Each runs in a thread of its own.
+/// Hooks: programs that are notified of events. Each runs in its own thread.
 pub const HOOKS_MAX: usize = 8;
 /// Events queued for one hook. When the queue is full, the oldest event is dropped.
 pub const HOOK_QUEUE_MAX: usize = 16;

@@ -30,7 +30,7 @@ fn distance(a: &str, b: &str) -> Option<usize> {
     Some(row[b.len()])
 }
 
-/// The word that was most likely meant: the first of the nearest, if at most a third of the letters is wrong.
+/// The word that was most likely meant: the first of the nearest, if at most a third of the letters are wrong.
 pub fn nearest<'a>(typed: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let close = |word: &'a str| {
         let wrong = distance(typed, word)?;
@@ -39,7 +39,7 @@ pub fn nearest<'a>(typed: &str, words: impl IntoIterator<Item = &'a str>) -> Opt
     words.into_iter().filter_map(close).min_by_key(|&(wrong, _)| wrong).map(|(_, word)| word)
 }
 
-/// Ends a sentence with `; do you mean `status`?`, or with a full stop.
+/// Ends a sentence with `; did you mean `status`?`, or with a full stop.
 pub struct Meant<'a>(pub Option<&'a str>);
 
 impl Display for Meant<'_> {

@@ -76,7 +76,7 @@ impl NodeSet {
         self.iter().next()
     }
 
-    /// The nodes in rising order of id.
+    /// The nodes in ascending order of id.
     pub fn iter(self) -> impl Iterator<Item = NodeId> + Clone {
         let mut rest = self.0;
         core::iter::from_fn(move || {
@@ -98,7 +98,7 @@ impl FromIterator<NodeId> for NodeSet {
     }
 }
 
-/// Ids separated by blanks; `-` for the empty set.
+/// Ids separated by spaces; `-` for the empty set.
 impl fmt::Display for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {

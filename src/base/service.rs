@@ -53,7 +53,7 @@ impl ServiceSet {
         ServiceSet(self.0 & !other.0)
     }
 
-    /// The indices, rising.
+    /// The indices, ascending.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..SERVICES_MAX).filter(move |index| self.contains(*index))
     }
@@ -74,23 +74,23 @@ impl fmt::Debug for ServiceSet {
 /// From the core to the runner of this node's services. A service in neither set is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Permissions {
-    /// Rises with every change. The runner's report repeats it.
+    /// Increases with every change. The runner's report repeats it.
     pub number: u32,
-    /// These may be started, and started again after a failure: this node owns them, and no other node can hold them.
+    /// These may be started, and restarted after a failure: this node owns them, and no other node can hold them.
     pub run: ServiceSet,
     /// These may keep running as they are, and are neither checked, started nor stopped. Contains no service of `run`.
     pub keep: ServiceSet,
-    /// Raised by one to have a service stopped and started again.
+    /// Incremented to restart a service.
     pub restarts: [u8; SERVICES_MAX],
 }
 
 /// From the runner to the core, whenever something in it has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ServiceReport {
-    /// Something of these may be in use on this node: a disk, a mount, an address, a process. From before the first
-    /// resource is started until every one is proven stopped, and from the agent's start until it has looked.
+    /// Services that may hold a resource on this node: a disk, a mount, an address, a process. Set from before the
+    /// first resource is started until all are proven stopped, and from agent start until the runner has checked.
     pub held: ServiceSet,
-    /// This node could run these now: the system is up, their disks are there, and no failure was too recent.
+    /// This node could run these now: the system is up, their disks are present, and no failure was too recent.
     pub able: ServiceSet,
     /// These cannot be stopped in time. Only a reset of the machine ends them.
     pub stuck: ServiceSet,

@@ -137,7 +137,7 @@ impl View {
         self.reregister.without(self.forgotten).contains(node) && self.lost_disks & 1 << disk != 0
     }
 
-    /// The configuration that is active for certain when this view has reached this phase.
+    /// The configuration that is known to be active when this view has reached this phase.
     pub fn config_in_force(&self, phase: Phase) -> ConfigStamp {
         let is_changing = self.config_before != ConfigStamp::NONE && phase < Phase::Committed;
         if is_changing { self.config_before } else { self.config }

@@ -1,4 +1,4 @@
-//! Commands that consist of one question to the agent.
+//! Commands that consist of one query to the agent.
 
 use std::io::Write as _;
 
@@ -10,7 +10,7 @@ pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
     ask_as("quorate", socket, request, quiet)
 }
 
-/// The same for a command with another name.
+/// The same, under a different command name.
 pub(super) fn ask_as(tool: &str, socket: Option<&str>, request: &str, quiet: bool) -> Exit {
     match ask_for(socket, request, quiet) {
         Ok(exit) => exit,

@@ -10,9 +10,9 @@ use crate::ui::query::{Query, SocketQuery};
 use crate::ui::request::{NodeName, Request};
 use crate::ui::socket::{self, Failure};
 
-/// Interval between questions about the progress.
+/// Interval between polls of the progress.
 const EVERY: Duration = Duration::from_millis(200);
-/// Interval between lines about the progress.
+/// Interval between progress lines.
 const TELL: Duration = Duration::from_secs(5);
 /// Default time to wait for a fence, in seconds.
 pub(super) const FENCED_WITHIN_S: u64 = 40;
@@ -108,7 +108,7 @@ impl FenceCommand {
         self.run_as("quorate fence")
     }
 
-    /// The same for a command with another name.
+    /// The same, under a different command name.
     pub(super) fn run_as(&self, tool: &'static str) -> Exit {
         let socket = self.socket.as_deref();
         let fenced = name(&self.node).and_then(|node| {
@@ -142,7 +142,7 @@ impl LeaveCommand {
         self.run_as("quorate leave")
     }
 
-    /// The same for a command with another name.
+    /// The same, under a different command name.
     pub(super) fn run_as(&self, tool: &'static str) -> Exit {
         let socket = self.socket.as_deref();
         let request = if self.now { Request::LeaveNow } else { Request::Leave };
@@ -165,7 +165,7 @@ impl LeaveCommand {
                 // The agent has given up leaving.
                 Ok((Exit::Usage, text)) => return Err((Exit::No, text.trim_end().to_owned())),
                 Ok((_, text)) => patience.go_on(text.trim_end())?,
-                // An agent that is about to end does not answer.
+                // An agent that is about to exit does not answer.
                 Err((Exit::Timeout, why)) => patience.go_on(&why)?,
                 Err(failure) => return Err(failure),
             }
@@ -185,7 +185,8 @@ fn end(tool: &str, result: Result<Exit, Failure>) -> Exit {
     })
 }
 
-/// Asks the operator to confirm the request, unless `sure`, and sends it. A request that the agent would refuse is not asked about.
+/// Asks the operator to confirm the request, unless `sure`, and sends it. Does not prompt for a request that the agent would
+/// refuse.
 fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failure> {
     if !sure {
         let (exit, text) = socket::fetch(socket, Query::May(request))?;
@@ -214,7 +215,7 @@ fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failur
     Ok(())
 }
 
-/// A limited wait that reports now and then what it waits for.
+/// A bounded wait that periodically reports what it waits for.
 struct Patience {
     tool: &'static str,
     until: Option<Instant>,

@@ -79,7 +79,7 @@ pub struct MetricsCommand {
     pub socket: Option<String>,
 }
 
-/// Adds a tool of RHCS to the list of commands. `cli::rhcs` runs it before argh sees its options.
+/// Adds an RHCS tool to the list of commands. `cli::rhcs` runs it before argh sees its options.
 macro_rules! old_tool {
     ($command:ident, $name:tt, $help:tt) => {
         #[doc = $help]

@@ -1,7 +1,7 @@
 //! `quorate config`: checks, compiles, shows, compares, imports and applies configurations.
 //!
 //! Exit codes: 1 two configurations differ; 2 options; 3 no agent; 5 a configuration is missing, damaged or refused, or its version did not
-//! grow.
+//! increase.
 
 mod apply;
 mod difference;
@@ -232,7 +232,7 @@ impl ConfigCommand {
     }
 }
 
-/// The message if two configurations differ and the version did not grow.
+/// The message if two configurations differ and the version did not increase.
 fn version_stands(before: &Cluster, after: &Cluster, differ: bool) -> Option<String> {
     let (old, new) = (before.version, after.version);
     (differ && new <= old).then(|| {

@@ -20,11 +20,11 @@ use crate::ui::words::Age;
 use crate::ui::words::mounts::Trouble;
 use crate::ui::wrap::Wrap;
 
-/// Interval between questions about the gate.
+/// Interval between polls of the gate.
 const GATE_POLL: Duration = Duration::from_millis(500);
-/// Interval between lines about the progress.
+/// Interval between progress lines.
 const TELL: Duration = Duration::from_secs(5);
-/// Most users of a busy file system that are listed.
+/// Maximum number of users listed for a busy file system.
 const USERS_MAX: usize = 8;
 /// Placeholder for the cluster's name in hints, since this command does not know it.
 const CLUSTER: &str = "CLUSTER";
@@ -209,7 +209,7 @@ fn parse(what: &str) -> Option<Spec> {
     Some(Spec { device: device.to_owned(), directory, kind: None, options: options.to_owned() })
 }
 
-/// A whole path, without slashes at its end; `None` also for the root, which is neither mounted nor unmounted here.
+/// An absolute path without trailing slashes; `None` also for the root, which is neither mounted nor unmounted here.
 fn directory(text: &str) -> Option<&str> {
     let text = text.trim_end_matches('/');
     text.starts_with('/').then_some(text)
@@ -219,8 +219,8 @@ fn deadline(timeout: Option<u32>) -> Option<Instant> {
     timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()))
 }
 
-/// Runs a helper to its end and reports every few seconds what it waits for: `waits[0]` before the kernel was called, `waits[1]` since.
-/// Returns the milliseconds that the kernel took, or the fault.
+/// Runs a helper to completion and reports every few seconds what it waits for: `waits[0]` before the kernel was called, `waits[1]`
+/// after. Returns the milliseconds that the kernel took, or the fault.
 fn follow(
     command: &str,
     task: Task<'_>,

@@ -43,7 +43,7 @@ pub const WORDS: [&str; 10] = [
 
 /// Timeout of a command in the kernel's driver.
 const TIMEOUT_MS: u32 = 10_000;
-/// Most retries of a command that is answered with a unit attention.
+/// Maximum retries of a command that is answered with a unit attention.
 const ATTENTIONS_MAX: usize = 4;
 /// The I_T nexus of this command on an emulated disk.
 const NEXUS: u32 = 0xff_ffff;
@@ -272,7 +272,7 @@ impl PrCommandLine {
                     return Err((Exit::No, why.into()));
                 }
                 Err(_) if self.force => {}
-                // The agent has ended meanwhile.
+                // The agent has since exited.
                 Err((Exit::NoAgent, _)) if self.socket.is_none() => {}
                 Err((exit, why)) => {
                     return Err((exit, format!("{why}; it may own this disk. --force skips this check")));

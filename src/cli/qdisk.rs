@@ -258,7 +258,7 @@ pub(super) fn ask_anybody(question: &str) -> bool {
     put(question);
     let yes = is_yes();
     if !io::stdin().is_terminal() {
-        // No Enter was typed that would have ended the line.
+        // The line was not terminated by Enter.
         eprint!("\n");
     }
     yes

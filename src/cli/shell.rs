@@ -1,6 +1,6 @@
 //! `quorate console`: the console's shell on a terminal, for an agent reached through its socket.
 //!
-//! The shell runs in this process, and each command is one question to the agent. A shell in the agent would need memory there, and a place
+//! The shell runs in this process, and each command is one query to the agent. A shell in the agent would need memory there, and a place
 //! among its clients, for as long as the terminal is open. If the agent hangs, the shell stays usable.
 
 use argh::{ArgsInfo, FromArgs};
@@ -13,7 +13,7 @@ use crate::ui::noun::{Form, Noun};
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::socket::{self, Failure};
 
-/// Interval between questions for new events.
+/// Interval between polls for new events.
 const FOLLOW_MS: u64 = 1_000;
 /// Asks for the ids and names of the nodes. The quorum disk is number 0.
 const NAMES: &str = "cman_tool nodes -F id,name";
@@ -131,7 +131,7 @@ impl ConsoleCommand {
 struct Follow {
     /// Number of the next event.
     next: u64,
-    /// Time of the next question.
+    /// Time of the next poll.
     look_ms: u64,
 }
 

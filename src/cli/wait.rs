@@ -8,7 +8,7 @@ use crate::ui::exit::Exit;
 use crate::ui::query::{Goal, SocketQuery};
 use crate::ui::socket;
 
-/// Interval between questions.
+/// Polling interval.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Wait until this node's cluster is quorate, or its view released. Exit code 7: timed out.

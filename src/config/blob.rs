@@ -1,4 +1,4 @@
-//! The compiled configuration that an image carries. An agent reads it without a parser for texts.
+//! The compiled configuration that an image carries. An agent reads it without a text parser.
 //!
 //! | bytes | content |
 //! |---|---|
@@ -19,7 +19,7 @@ use crate::base::limits::BLOB_BYTES_MAX;
 
 /// First bytes of every blob.
 pub const MAGIC: [u8; 4] = *b"QRTC";
-/// Grows when [`Cluster`] changes: postcard does not describe itself.
+/// Incremented when [`Cluster`] changes: postcard is not self-describing.
 pub const VERSION: u16 = 6;
 /// Format with a key that signs the quorum disk. Releases that cannot sign refuse it and read the other one.
 pub const VERSION_SIGNED: u16 = 7;
@@ -42,7 +42,7 @@ pub enum BlobError {
     Crc,
     /// The payload does not match the format.
     Payload,
-    /// The nodes are not by rising id.
+    /// The nodes are not in ascending id order.
     Order,
     /// The configuration is refused.
     Check(CheckError),
@@ -80,7 +80,7 @@ impl fmt::Display for BlobError {
 
 impl core::error::Error for BlobError {}
 
-/// Writes the blob into `buffer`, of which `BLOB_BYTES_MAX` bytes hold any, and returns the written part. A configuration that
+/// Writes the blob into `buffer` (`BLOB_BYTES_MAX` bytes always suffice) and returns the written part. A configuration that
 /// [`decode`] would refuse is refused here.
 pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], BlobError> {
     accept(cluster)?;

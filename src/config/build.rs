@@ -1,4 +1,4 @@
-//! Configurations made by code: the loopback cluster of the demo and of tests.
+//! Configurations built in code: the loopback cluster of the demo and of tests.
 
 use core::net::{IpAddr, Ipv4Addr};
 
@@ -9,7 +9,8 @@ use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Payload, Qdisk, 
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, NodeId};
 
-/// Timing for loopback clusters, the demo and the lab's VMs: nothing stops there by accident, and tests wait for what follows.
+/// Timing for loopback clusters, the demo and the lab's VMs: nothing stalls there by accident, and tests have to wait out the
+/// timeouts.
 pub const LAB_TIMING: Timing = Timing { suspect: 5, join_wait_ms: 3000, ..TIMING };
 const _: () = assert!(LAB_TIMING.check().is_ok());
 

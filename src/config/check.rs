@@ -252,7 +252,7 @@ fn fencing(timing: &Timing, fencing: &Fencing) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// A time that does not fit the others.
+/// A timing value that conflicts with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimingFault {
     /// The key in `[timing]`.
@@ -268,7 +268,7 @@ pub struct TimingFault {
 }
 
 impl Timing {
-    /// Checks what the times require of each other. The range of each is in the list of keys.
+    /// Checks the constraints between the timing values. The range of each is in the list of keys.
     ///
     /// Safety does not depend on these times: a late node is stopped by its promise and by the disk. They decide how soon a failure
     /// is acted upon, and keep a short delay from evicting or resetting a node. At the defaults:

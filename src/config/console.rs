@@ -1,4 +1,4 @@
-//! Access to a machine's serial consoles and to its agent's socket. It is each node's own matter and no part of the configuration's stamp.
+//! Access to a machine's serial consoles and to its agent's socket. It is local to each node and not part of the configuration's stamp.
 
 use core::fmt::{self, Display, Formatter};
 use core::ops::RangeInclusive;
@@ -14,7 +14,7 @@ pub const SALT_BYTES: usize = 16;
 pub const HASH_BYTES: usize = 32;
 /// Iterations of PBKDF2. With fewer, passwords could be guessed fast; with more, a slow machine would take minutes for one login.
 pub const ITERATIONS: RangeInclusive<u32> = 10_000..=2_000_000;
-/// Seconds of a day.
+/// Seconds in a day.
 pub const IDLE_S_MAX: u32 = 86_400;
 /// The kernel shows this id for users and groups of another namespace that have no id in this one.
 const NOBODY: u32 = 65_534;
@@ -31,7 +31,7 @@ impl Console {
 pub struct Login {
     /// The password.
     pub password: Password,
-    /// Seconds without a key after which the console logs out; 0: never.
+    /// Seconds of inactivity after which the console logs out; 0: never.
     pub idle_s: u32,
 }
 

@@ -8,7 +8,7 @@ use super::{Demand, Watchdog};
 pub const PORT: u16 = 5405;
 /// Votes of a node.
 pub const NODE_VOTES: u16 = 1;
-/// Seconds without a key after which a console logs out.
+/// Seconds of inactivity after which a console logs out.
 pub const CONSOLE_IDLE_S: u32 = 600;
 /// The built-in writer, as `program` of `[payload]`.
 pub const WRITER: &str = "writer";
@@ -17,13 +17,13 @@ pub const FILE_SYSTEM: &str = "gfs2";
 /// Fencing by watchdog, where it is chosen.
 pub const WATCHDOG: Watchdog = Watchdog { timeout_s: 10, margin_ms: 3000 };
 
-/// A default that is a text. It fits: the capacity of a key is above that of its default.
+/// A string default. It fits: the capacity of a key is above that of its default.
 #[cfg(feature = "agent")]
 pub(super) fn text<const N: usize>(default: &str) -> heapless::String<N> {
     heapless::String::try_from(default).unwrap_or_default()
 }
 
-/// Wait after a PREEMPT for commands that the target still holds. Without ABORT it is all there is.
+/// Wait after a PREEMPT for commands that the target still holds. Without ABORT it is the only protection.
 pub const fn drain_ms(abort: Demand) -> u32 {
     match abort {
         Demand::Required => 0,
@@ -31,7 +31,7 @@ pub const fn drain_ms(abort: Demand) -> u32 {
     }
 }
 
-/// Prefix length of an address: 24 with IPv4 and 64 with IPv6, but for loopback addresses.
+/// Prefix length of an address: 24 with IPv4 and 64 with IPv6, except for loopback addresses.
 pub const fn prefix(ip: IpAddr) -> u8 {
     match ip {
         IpAddr::V4(ip) if ip.is_loopback() => 8,
@@ -53,8 +53,8 @@ pub const fn cluster_id(name: &str) -> u16 {
     value as u16
 }
 
-/// Votes of the quorum disk with which the node with the fewest votes goes on alone: the sum of the nodes' votes less the smallest.
-/// Nodes without votes are ignored, since they can never be the last man standing.
+/// Votes of the quorum disk with which the node with the fewest votes continues alone: the sum of the nodes' votes less the
+/// smallest. Nodes without votes are ignored, since they can never be the last man standing.
 pub fn qdisk_votes(node_votes: impl Iterator<Item = u16> + Clone) -> u32 {
     let sum: u32 = node_votes.clone().map(u32::from).sum();
     sum - node_votes.filter(|&votes| votes > 0).min().map_or(0, u32::from)

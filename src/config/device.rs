@@ -34,7 +34,7 @@ fn is_numbered(name: &str) -> bool {
         || after(&["nvme", "dm-", "md"]).starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Why a well-formed name may not lead to the intended disk; `None` if nothing speaks against it.
+/// Why a well-formed name may not lead to the intended disk; `None` if there is no reason for doubt.
 pub fn doubt(name: &str) -> Option<&'static str> {
     if name.strip_prefix("/dev/").is_some_and(is_numbered) {
         return Some(

@@ -22,9 +22,9 @@ pub enum Probe {
     Link(String<INTERFACE_BYTES_MAX>),
     /// The first block of this device can be read: a path, or `lun:N`.
     Disk(String<PATH_BYTES_MAX>),
-    /// A program ends with exit code 0: its path and its arguments, with a NUL between them as in /proc/PID/cmdline.
+    /// A program exits with code 0: its path and its arguments, with a NUL between them as in /proc/PID/cmdline.
     Program(String<COMMAND_BYTES_MAX>),
-    /// A command line for /bin/sh ends with exit code 0.
+    /// A command line for /bin/sh exits with code 0.
     Shell(String<COMMAND_BYTES_MAX>),
 }
 
@@ -55,7 +55,7 @@ impl Display for Probe {
     }
 }
 
-/// Shows a program and its arguments with blanks in place of the NULs between them.
+/// Shows a program and its arguments with spaces in place of the NULs between them.
 pub struct Words<'a>(pub &'a str);
 
 impl Display for Words<'_> {

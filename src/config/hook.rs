@@ -1,4 +1,4 @@
-//! Events that a node runs programs for. Hooks are each node's own matter and no part of the configuration's stamp.
+//! Events that a node runs programs for. Hooks are local to each node and not part of the configuration's stamp.
 
 use core::fmt;
 

@@ -1,6 +1,6 @@
-//! How a key of the configuration is declared. The keys themselves are in [`super::tables`]; everything that knows of them is made
-//! from that list: the agent's types and their defaults, the reader of the TOML text, the range check, `quorate config show`, the
-//! tables in docs/configuration.md and the manual page.
+//! How a key of the configuration is declared. The keys themselves are in [`super::tables`]; everything that depends on them is
+//! generated from that list: the agent's types and their defaults, the reader of the TOML text, the range check, `quorate config
+//! show`, the tables in docs/configuration.md and the manual page.
 
 use core::fmt::{self, Display};
 
@@ -40,13 +40,13 @@ pub enum Takes {
     Tables(&'static [Key]),
     /// Several keys of one table that make one value together. The name in the list is not written in the file.
     Parts(&'static [Key]),
-    /// A text in quotes.
+    /// A quoted string.
     Text,
     /// A whole number.
     Number,
     /// `true` or `false`.
     Flag,
-    /// A list of texts.
+    /// A list of strings.
     List,
     /// One of these words, in quotes.
     OneOf(&'static [&'static str]),
@@ -72,7 +72,7 @@ impl Takes {
 }
 
 impl Key {
-    /// A key of [`Takes::Parts`], or of a table that is no struct.
+    /// A key of [`Takes::Parts`], or of a table that is not a struct.
     pub(super) const fn new(name: &'static str, takes: Takes, default: &'static str, meaning: &'static str) -> Key {
         Key { name, takes, range: ANY, default, meaning }
     }
@@ -182,7 +182,7 @@ impl<T: Setting, const N: usize> Setting for Vec<T, N> {
     const DEFAULT: &'static str = "none";
 }
 
-/// Declares a table of the configuration: a struct of which every field is a key. A row is
+/// Declares a table of the configuration: a struct in which every field is a key. A row is
 ///
 /// ```text
 /// /// Meaning of the key.
@@ -192,7 +192,7 @@ impl<T: Setting, const N: usize> Setting for Vec<T, N> {
 /// Only the meaning, the field and its type are required. A default can use the fields before it. `= NAME` after the name of the struct
 /// also defines a constant with all defaults.
 ///
-/// The compiled configuration contains the fields in this order and does not describe itself, so a new key needs a new `blob::VERSION`.
+/// The compiled configuration contains the fields in this order and is not self-describing, so a new key needs a new `blob::VERSION`.
 macro_rules! table {
     (
         $(#[$attribute:meta])*

@@ -1,5 +1,5 @@
-//! File systems that a node mounts when its gate opens, and the payload that it starts then. Both are each node's own matter: no part of
-//! the configuration's stamp, and nodes that differ here vote together all the same.
+//! File systems that a node mounts when its gate opens, and the payload that it starts then. Both are local to each node: they are not
+//! part of the configuration's stamp, and nodes that differ here still vote together.
 
 use heapless::String;
 use serde::{Deserialize, Serialize};
@@ -10,8 +10,8 @@ use super::{Cluster, Mount, defaults, program};
 use crate::base::limits::COMMAND_BYTES_MAX;
 
 /// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other, such as ext4 or
-/// xfs, is destroyed when a second node mounts it, with `ro` too, since it replays its journal even then. ocfs2 is not among them because
-/// it can have been made for one node (`mkfs.ocfs2 -M local`).
+/// xfs, is destroyed when a second node mounts it, even with `ro`, since it replays its journal even then. ocfs2 is not among them
+/// because it may have been created for one node (`mkfs.ocfs2 -M local`).
 const SHARED: [&str; 5] = [defaults::FILE_SYSTEM, "tmpfs", "squashfs", "erofs", "iso9660"];
 
 /// Can only one node mount it at a time? The type is enough to tell: the kernel refuses to mount a file system as another type.

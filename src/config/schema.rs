@@ -193,7 +193,7 @@ impl<T: Read> Read for Option<T> {
     }
 }
 
-/// A list of tables, or of texts.
+/// A list of tables, or of strings.
 impl<T: Read, const N: usize> Read for Vec<T, N> {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let mut list = Vec::new();
@@ -304,7 +304,7 @@ impl Read for Kinds {
 
 /// Reads a program and its arguments, and puts a NUL between them as in /proc/PID/cmdline.
 fn command(program: &At<'_>, arguments: &At<'_>) -> Result<heapless::String<COMMAND_BYTES_MAX>, CheckError> {
-    // A NUL inside of a word would split it; the check refuses a line break too.
+    // A NUL inside a word would split it; the check refuses a line break too.
     let word = |text: &str| text.replace('\0', "\n");
     let mut line = word(program.needed()?);
     for argument in arguments.elements() {

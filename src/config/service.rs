@@ -22,9 +22,9 @@ pub struct Service {
     pub failback: bool,
     /// Services that never run on the same node.
     pub apart_from: ServiceSet,
-    /// It does things outside the cluster that must not happen twice, and that no fence ends.
+    /// It has effects outside the cluster that must not happen twice, and that no fence stops.
     pub outside: bool,
-    /// So many times within `restart_window_ms` it is started again in place before another node takes it.
+    /// Number of local restarts within `restart_window_ms` before it moves to another node.
     pub restarts: u16,
     /// See `restarts`.
     pub restart_window_ms: u32,
@@ -50,7 +50,7 @@ pub struct Resource {
 /// The kinds of resources.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// A volume group of LVM, active on one node.
+    /// An LVM volume group, active on one node.
     Lvm(String<PATH_BYTES_MAX>),
     /// A file system that one node mounts.
     Mount {
@@ -72,13 +72,13 @@ pub enum Kind {
         /// The network card; `None`: the one with an address of the same network.
         interface: Option<String<INTERFACE_BYTES_MAX>>,
     },
-    /// A unit of systemd.
+    /// A systemd unit.
     Unit(String<PATH_BYTES_MAX>),
     /// An OCF resource agent.
     Agent {
         /// Provider and type, as in `heartbeat:apache`.
         agent: String<PATH_BYTES_MAX>,
-        /// `name=value`, with a NUL between two of them.
+        /// `name=value` pairs, separated by NULs.
         parameters: String<COMMAND_BYTES_MAX>,
     },
     /// A program that takes `start`, `stop` and `status` as its last argument, as an init script does: path and

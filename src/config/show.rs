@@ -15,7 +15,7 @@ use crate::base::{ClusterId, NodeId};
 /// Shown in place of a key or a password.
 pub const KEY_SET: &str = "(set)";
 
-/// A table, and which of its list it is.
+/// A table, and its position in its list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Table {
     /// The name in the brackets of its header.
@@ -261,7 +261,7 @@ impl Show for Option<Watchdog> {
     }
 }
 
-/// A text in quotes, with escapes for quotes, backslashes and control characters.
+/// A quoted string, with escapes for quotes, backslashes and control characters.
 pub struct Text<'a>(pub &'a str);
 
 impl Display for Text<'_> {

@@ -24,13 +24,14 @@ table! {
         id: ClusterId = ClusterId(defaults::cluster_id(&name)) => "derived from `name`, as cman did", 1..=u16::MAX;
         /// Version of the configuration. Raise it with every change.
         version: u32 = 1, 1..=u32::MAX;
-        /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` makes one. Nodes drop frames made with another key, and anybody who has it can fence every node.
+        /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` generates one. Nodes drop frames signed with another key, and anybody who has it can fence every
+        /// node.
         key: [u8; 32];
-        /// The key that was in use before `key`. Nodes accept frames made with it as well; see "Another key".
+        /// The key that was in use before `key`. Nodes accept frames signed with it as well; see "Another key".
         previous_key: Option<[u8; 32]>;
-        /// UDP port of every node whose address names none.
+        /// UDP port of every node whose address has no port.
         port: u16 = defaults::PORT => "5405", 1..=u16::MAX;
-        /// The nodes, by rising id.
+        /// The nodes, in ascending id order.
         nodes as "node": Vec<Node, NODES_MAX>;
         /// The quorum disk.
         qdisk: Option<Qdisk>;
@@ -64,7 +65,7 @@ table! {
         votes: u16 = defaults::NODE_VOTES => "1", 0..=u16::MAX;
         /// One address for each network, at most two, the preferred one first: `ip`, `ip:port`, `ip/prefix` or `ip:port/prefix`. IPv6 with a port needs brackets. Without a prefix it is 24, or 64 with IPv6; for loopback addresses 8 or 128.
         addresses: Vec<Address, NETWORKS_MAX>;
-        /// MAC address of the network card on the first network, by which a machine finds out which node it is.
+        /// MAC address of the network card on the first network, which tells a machine which node it is.
         mac: Option<[u8; 6]>;
     }
 }
@@ -76,7 +77,7 @@ table! {
         device: String<PATH_BYTES_MAX>;
         /// Label that was given to `quorate qdisk format`.
         label: String<LABEL_BYTES_MAX>;
-        /// Votes of the quorum disk. With the default the last node goes on alone.
+        /// Votes of the quorum disk. With the default the last node continues alone.
         votes: u16 = 0 => "all node votes less the smallest that is not 0", 1..=u16::MAX;
         /// Score that a node needs to use the quorum disk's votes.
         min_score: u16 = 0 => "more than half of all scores", 0..=u16::MAX;
@@ -85,7 +86,7 @@ table! {
         /// Tests that a node's score is made of.
         heuristics as "heuristic": Vec<Heuristic, HEURISTICS_MAX>;
         /// Key that signs every record on the disk, 64 hex digits, not the cluster's key; see "A signed quorum disk".
-        // The blob has it behind everything else.
+        // Stored last in the blob.
         #[serde(skip)]
         signing_key: Option<[u8; 32]>;
     }
@@ -102,7 +103,7 @@ table! {
         interval_ms: u32 = 2000, 100..=60000;
         /// A try that takes longer has failed. At most `interval_ms`.
         timeout_ms: u32 = interval_ms => "`interval_ms`", 10..=60000;
-        /// Failures in a row until the heuristic is down.
+        /// Consecutive failures before the heuristic is down.
         tko: u16 = 3, 1..=100;
     }
 }
@@ -110,7 +111,8 @@ table! {
 table! {
     /// A disk that carries reservations.
     pub struct DataDisk, "data" {
-        /// Path, `lun:N` or `lun:N-partM`. Not the quorum disk, and no dm-multipath device unless watchdogs fence (docs/targets.md).
+        /// Path, `lun:N` or `lun:N-partM`. Not the quorum disk, and not a dm-multipath device unless watchdogs fence
+        /// (docs/targets.md).
         device: String<PATH_BYTES_MAX>;
     }
 }
@@ -136,7 +138,7 @@ table! {
         on: Kinds = Kinds::ALL => "all events";
         /// The program.
         command: CommandLine;
-        /// The program is killed when it runs longer.
+        /// The program is killed if it runs longer.
         timeout_ms: u32 = 10000, 100..=300000;
     }
 }
@@ -170,7 +172,7 @@ table! {
         persist: Demand = Demand::Required => "`required`";
         /// Wait after every PREEMPT for writes of the victim that the target still holds: longer than a write ever takes there. At least 1000 with `abort = "preferred"`.
         drain_ms: u32 = defaults::drain_ms(abort) => "0; 3000 with `abort = \"preferred\"`", 0..=600000;
-        /// Fencing by the victim's own watchdog: the data disks get no command of ours.
+        /// Fencing by the victim's own watchdog: no commands are sent to the data disks.
         watchdog: Option<Watchdog> = None;
     }
 }

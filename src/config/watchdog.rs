@@ -34,7 +34,7 @@ use crate::base::limits::WATCHDOG_FEEDS;
 /// Fencing by watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Watchdog {
-    /// Time from the last feeding to the reset, in seconds as watchdogs count.
+    /// Time from the last feeding to the reset, in seconds (the unit that watchdogs use).
     pub timeout_s: u32,
     /// Time for the reset to take effect, and for clocks that differ.
     pub margin_ms: u32,

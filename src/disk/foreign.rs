@@ -74,7 +74,7 @@ pub struct SbdSlot {
     pub from: String<64>,
 }
 
-/// Parses the header of an RHCS quorum disk. `None` if the disk is none.
+/// Parses the header of an RHCS quorum disk. `None` if it is not one.
 pub fn rhcs(head: &[u8]) -> Option<Rhcs> {
     let data = rhcs_data(head, RHCS_HEADER_MAGIC)?;
     let sector_bytes = be32(data, 264)?;
@@ -101,13 +101,13 @@ pub fn rhcs_node(block: &[u8]) -> Option<RhcsNode> {
     Some(RhcsNode { node, state, written_s: be64(data, 8)? })
 }
 
-/// The data after the common block header. The header is little-endian, the data are big-endian.
+/// The data after the common block header. The header is little-endian, the data is big-endian.
 fn rhcs_data(block: &[u8], magic: u32) -> Option<&[u8]> {
     let data = block.get(RHCS_DATA..)?;
     (block.starts_with(&RHCS_BLOCK_MAGIC.to_le_bytes()) && be32(data, 0)? == magic).then_some(data)
 }
 
-/// Parses the header of an SBD device. `None` if the disk is none.
+/// Parses the header of an SBD device. `None` if it is not one.
 pub fn sbd(head: &[u8]) -> Option<Sbd> {
     if !head.starts_with(SBD_MAGIC) {
         return None;

@@ -115,7 +115,7 @@ bitflags::bitflags! {
         const SCORE_OK = 1 << 7;
         /// Its latest heuristic tries failed, and its score will be too low if that continues.
         const UNANSWERED = 1 << 8;
-        /// It is about to write the damaged slots of other nodes again. Set on the quorum disk only.
+        /// It is about to rewrite the damaged slots of other nodes. Set on the quorum disk only.
         const REPAIRS_SLOTS = 1 << 9;
     }
 }

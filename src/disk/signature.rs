@@ -14,7 +14,7 @@ pub enum Signature {
     Quorate,
     /// A quorum disk of RHCS (`mkqdisk`).
     RhcsQdisk,
-    /// A device of SBD.
+    /// An SBD device.
     Sbd,
     /// A sanlock lockspace or resource lease.
     Sanlock,

@@ -259,7 +259,7 @@ impl BlockFile {
         self.file.read_exact_at(into, at).map_err(|error| BlockError::os(Doing::Read, at, &error))
     }
 
-    /// Writes `from` at byte offset `at`. When this returns, the data are on the disk. Alignment as for `read_at`.
+    /// Writes `from` at byte offset `at`. When this returns, the data is on the disk. Alignment as for `read_at`.
     pub fn write_at(&self, from: &[u8], at: u64) -> Result<(), BlockError> {
         self.file.write_all_at(from, at).map_err(|error| BlockError::os(Doing::Write, at, &error))
     }

@@ -10,7 +10,7 @@ use rustix::system::finit_module;
 
 use super::scan;
 
-/// Folder with the kernel modules of an image, which are loaded in alphabetical order.
+/// Directory with the kernel modules of an image, which are loaded in alphabetical order.
 pub const MODULES: &str = "/lib/quorate/modules";
 /// linux/module.h MODULE_INIT_COMPRESSED_FILE.
 const COMPRESSED: i32 = 4;
@@ -36,8 +36,8 @@ pub fn mount_all(tell: &mut dyn FnMut(std::fmt::Arguments<'_>)) {
     }
 }
 
-/// Loads all modules of a folder in alphabetical order and returns their number. Because that may not be dependency order, failed ones are
-/// retried once at the end. Those that fail again are reported to `tell`.
+/// Loads all modules of a directory in alphabetical order and returns their number. Because that may not be dependency order, failed ones
+/// are retried once at the end. Those that fail again are reported to `tell`.
 pub fn load_modules(folder: &str, tell: &mut dyn FnMut(std::fmt::Arguments<'_>)) -> usize {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|path| is_module(path)).collect();
@@ -97,7 +97,7 @@ pub struct Interface {
     pub mac: [u8; 6],
 }
 
-/// All interfaces in a folder like /sys/class/net except loopback, sorted by index.
+/// All interfaces in a directory like /sys/class/net except loopback, sorted by index.
 pub fn interfaces(folder: &str) -> Vec<Interface> {
     let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
     let mut found: Vec<Interface> = entries.flatten().filter_map(|entry| interface(&entry.path())).collect();
@@ -188,7 +188,8 @@ fn disk_of_lun(folder: &str, lun: &str, partition: Option<&str>) -> io::Result<O
     Ok(found)
 }
 
-/// The name of a disk's partition. Each partition has a folder in the disk's folder, with its number in the file `partition`.
+/// The name of a disk's partition. Each partition has a directory in the disk's directory, with its number in the file
+/// `partition`.
 fn partition_of(disk: &Path, number: &str) -> Option<std::ffi::OsString> {
     let is_it = |entry: &fs::DirEntry| {
         fs::read_to_string(entry.path().join("partition")).is_ok_and(|found| found.trim() == number)

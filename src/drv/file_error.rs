@@ -10,18 +10,18 @@ pub const PATH_BYTES_MAX: usize = 192;
 /// A path of a kernel file.
 pub type Path = heapless::String<PATH_BYTES_MAX>;
 
-/// A failed operation on a file or folder.
+/// A failed operation on a file or directory.
 #[derive(Clone, PartialEq, Eq)]
 pub struct FileError {
     /// The operation, as a verb.
     pub verb: &'static str,
-    /// The file or folder.
+    /// The file or directory.
     pub path: Path,
     /// The cause.
     pub cause: Cause,
 }
 
-/// Cause an operation failed.
+/// Why an operation failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// The system call failed.

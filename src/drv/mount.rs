@@ -143,7 +143,7 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
             let took_ms = since(asked_ms, now_ms);
             Report::Done { took_ms, listed: there(wanted) == Ok(true) }
         }
-        // Another process has just mounted the same.
+        // Another process has just mounted it.
         Err(Errno::BUSY) if there(wanted) == Ok(true) => Report::Done { took_ms: 0, listed: true },
         Err(errno) => Report::Failed(Fault::Kernel(errno.raw_os_error())),
     }
@@ -353,7 +353,7 @@ pub fn users(directory: &str, most: usize) -> Vec<String> {
 
 /// A path in the directory that the process uses as its working directory, root, executable, open file or mapping.
 fn use_of(process: &Path, directory: &str) -> Option<PathBuf> {
-    // Folders in /proc that are no processes do not have these links.
+    // Directories in /proc that are not processes do not have these links.
     for link in ["cwd", "root", "exe"] {
         if let Some(path) = link_into(&process.join(link), directory) {
             return Some(path);

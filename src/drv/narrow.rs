@@ -40,7 +40,7 @@ impl Narrow {
         let (major, minor) = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
         let mut own = String::<64>::new();
         core::fmt::write(&mut own, format_args!("/sys/dev/block/{major}:{minor}")).ok()?;
-        // A partition's folder is in the folder of its disk, and they share a queue.
+        // A partition's directory is in the directory of its disk, and they share a queue.
         let partition = File::open(path(&own, "partition")?.as_str()).is_ok();
         if partition {
             own.push_str("/..").ok()?;
@@ -48,7 +48,7 @@ impl Narrow {
         Narrow::at(&own)
     }
 
-    /// Like [`Narrow::new`], for the disk with this folder in /sys.
+    /// Like [`Narrow::new`], for the disk with this directory in /sys.
     fn at(folder: &str) -> Option<Narrow> {
         let name = path(folder, "device/queue_depth")?;
         let file = OpenOptions::new().read(true).write(true).open(name.as_str()).ok()?;

@@ -91,8 +91,8 @@ impl<'a> Claim<'a> {
     }
 }
 
-/// The MAC address of the machine that claims the address in this frame. Probes are no claims: some switches send them constantly to find
-/// active machines.
+/// The MAC address of the machine that claims the address in this frame. Probes are not claims: some switches send them constantly to
+/// find active machines.
 fn owner_in(frame: &[u8], ip: IpAddr) -> Option<[u8; 6]> {
     let has = |at: usize, bytes: &[u8]| frame.get(at..at + bytes.len()) == Some(bytes);
     let mac_at = match ip {

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use super::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::heuristics::Outcome;
 
-/// Contains a folder for each interface of the network namespace in which it was mounted.
+/// Contains a directory for each interface of the network namespace in which it was mounted.
 pub const INTERFACES: &str = "/sys/class/net";
 
 /// Opens a TCP connection and closes it.

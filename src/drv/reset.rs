@@ -101,7 +101,7 @@ pub fn disarm_watchdog() {
     }
 }
 
-/// Resets the machine, or ends the process if prepared so. Does not allocate and does not return.
+/// Resets the machine, or ends the process if set up that way. Does not allocate and does not return.
 pub fn self_fence(reason: fmt::Arguments<'_>) -> ! {
     end(None, reason)
 }

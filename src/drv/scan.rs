@@ -9,7 +9,7 @@ use super::block::{Access, AlignedBuf, BlockFile};
 use crate::disk::record::first_record;
 use crate::disk::{Expect, Header, Image, decode_image, header};
 
-/// Contains a folder for every disk and partition.
+/// Contains a directory for every disk and partition.
 const BLOCK: &str = "/sys/class/block";
 
 /// All disks and partitions of this machine, except those that are part of another device (multipath, LVM, md), which is listed instead.
@@ -21,7 +21,7 @@ pub fn disks() -> Vec<PathBuf> {
         .collect()
 }
 
-/// The files and block devices in a folder, sorted by name.
+/// The files and block devices in a directory, sorted by name.
 pub fn folder(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     let is_disk = |path: &PathBuf| {
         fs::metadata(path).is_ok_and(|metadata| metadata.is_file() || metadata.file_type().is_block_device())
@@ -38,7 +38,7 @@ fn partitions(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn has_holders(block: &Path, name: &str) -> bool {
-    // In these folders a slash in a name (cciss/c0d0) is replaced by an exclamation mark.
+    // In these directories a slash in a name (cciss/c0d0) is replaced by an exclamation mark.
     fs::read_dir(block.join(name.replace('/', "!")).join("holders")).is_ok_and(|mut holders| holders.next().is_some())
 }
 
@@ -151,7 +151,7 @@ fn map_among(units: &[PathBuf]) -> Option<String> {
 /// Maximum nesting of mapped devices.
 const DEPTH_MAX: usize = 4;
 
-/// The folders in /sys of the disks that a device is or is on.
+/// The directories in /sys of the disks that a device is or is on.
 pub(super) fn units(path: &Path) -> Vec<PathBuf> {
     let Ok(meta) = fs::metadata(path) else { return Vec::new() };
     if !meta.file_type().is_block_device() {
@@ -181,7 +181,7 @@ fn wwid(path: &Path) -> Option<String> {
     let own = Path::new(BLOCK).join(path.strip_prefix("/dev").ok()?.to_str()?.replace('/', "!"));
     let read = |path: PathBuf| fs::read_to_string(path).ok().map(|text| text.trim().to_owned());
     let partition = read(own.join("partition"));
-    // A partition's folder is in the folder of its disk.
+    // A partition's directory is in the directory of its disk.
     let disk = if partition.is_some() { own.join("..") } else { own };
     let name = read(disk.join("device/wwid")).or_else(|| read(disk.join("wwid")))?;
     let given = ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind));

@@ -175,8 +175,8 @@ pub type Exhausted = fn(bytes: usize, usage: Usage);
 pub struct Arena<const CHUNKS: usize> {
     blocks: UnsafeCell<[[u8; CHUNK_BYTES]; CHUNKS]>,
     book: Mutex<Book<CHUNKS>>,
-    /// Called when an allocation fails, and expected not to return. This is no `OnceLock`, because its initial state is not all zeros, and
-    /// the whole arena would then be stored in the binary.
+    /// Called when an allocation fails, and expected not to return. This is not a `OnceLock`, because its initial state is not all zeros,
+    /// and the whole arena would then be stored in the binary.
     exhausted: Mutex<Option<Exhausted>>,
 }
 

@@ -20,7 +20,8 @@ use crate::config::Qdisk;
 const FIRST_INTERVAL_MS: u64 = 500;
 /// Interval while a peer is silent and the heuristic has not succeeded since.
 const DOUBT_INTERVAL_MS: u64 = 100;
-/// A try hangs if it has not returned this long after its timeout. A driver that keeps its timeout needs a moment to report it.
+/// A try hangs if it has not returned this long after its timeout. A driver that honours its timeout needs a moment to report
+/// it.
 const HUNG_AFTER_MS: u64 = 500;
 
 /// State of a heuristic. Its score counts only if it is up.
@@ -50,7 +51,7 @@ pub struct Last {
 pub struct Try {
     /// Index of the heuristic.
     pub heuristic: usize,
-    /// Rises by one with every try of this heuristic.
+    /// Increases by one with every try of this heuristic.
     pub number: u64,
 }
 

@@ -29,7 +29,7 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
     }
 }
 
-/// Answers one line of a client.
+/// Answers one line from a client.
 pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match SocketQuery::parse(line) {
         SocketQuery::Typed(query) => typed(line, &query, snapshot, out),
@@ -213,7 +213,7 @@ fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     }
 }
 
-/// The number to continue from, then one event a line.
+/// The number to continue from, then one event per line.
 fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     head(Exit::Ok, out)?;
     writeln!(out, "{}", snapshot.traces.next_number())?;

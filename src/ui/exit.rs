@@ -8,21 +8,21 @@ pub enum Exit {
     Ok = 0,
     /// `status`: not quorate. Otherwise: not done, and the reason was printed.
     No = 1,
-    /// The command line or the request is wrong.
+    /// The command line or the request is invalid.
     Usage = 2,
     /// No agent is running, or several and none was named.
     NoAgent = 3,
-    /// The user lacks the permission.
+    /// Permission denied.
     Permission = 4,
     /// The configuration is missing, damaged or refused.
     Config = 5,
-    /// A device is not there, too small, has foreign data, or failed.
+    /// A device is missing, too small, has foreign data, or failed.
     Device = 6,
     /// The agent, or a disk, did not answer in time.
     Timeout = 7,
-    /// The agent lacks a socket, a thread or memory, and decided nothing yet.
+    /// The agent could not get a socket, thread or memory, and took no action.
     Start = 8,
-    /// The gate was open in this boot before: only a reset starts a new incarnation of this node.
+    /// The gate was already opened in this boot: only a reset starts a new incarnation of this node.
     StaleBoot = 85,
     /// The node fenced itself, and the process represents a machine that would have been reset.
     SelfFence = 86,

@@ -21,7 +21,7 @@ pub struct AgentFacts<'a> {
     pub cluster: &'a Cluster,
     /// Version of the binary.
     pub version: &'a str,
-    /// The time, by the clock of the events.
+    /// The time, on the event log's clock.
     pub now_ms: u64,
     /// The wall clock, in seconds since 1970; 0 if it is not set.
     pub clock_s: u32,
@@ -41,7 +41,7 @@ pub struct AgentFacts<'a> {
     pub heuristics: &'a Tracker,
     /// State of the configured mounts, in the order of the configuration.
     pub mounts: &'a [MountFacts],
-    /// The lockspaces that this node's kernel is in, joins or leaves.
+    /// The lockspaces that this node's kernel is in, joining or leaving.
     pub spaces: &'a [SpaceFacts],
     /// POSIX locks.
     pub plocks: &'a Plocks,
@@ -57,14 +57,14 @@ pub struct AgentFacts<'a> {
     pub other_key: NodeSet,
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
-    /// The disks are files and reservations are emulated: nothing is fenced for real.
+    /// The disks are files and reservations are emulated: nothing is actually fenced.
     pub emulated: bool,
 }
 
 /// Progress of leaving the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leaving {
-    /// The payload is ending, or a mount or lockspace is still there.
+    /// The payload is stopping, or a mount or lockspace remains.
     Closing,
     /// Waiting for a view without this node.
     Asking,
@@ -89,7 +89,7 @@ pub struct Memory {
     pub arena: u64,
     /// Bytes of the arena in use.
     pub used: u64,
-    /// Most bytes of the arena ever in use.
+    /// Peak arena usage in bytes.
     pub high_water: u64,
     /// Resident set of the process; `None` where it cannot be read.
     pub resident: Option<u64>,
@@ -118,7 +118,7 @@ pub struct Counter {
 pub struct MountFacts {
     /// Its state.
     pub state: MountState,
-    /// Start of this state, by the clock of the events.
+    /// Start of this state, on the event log's clock.
     pub since_ms: u64,
 }
 
@@ -134,7 +134,7 @@ pub enum MountState {
         /// How long the kernel took; `None` if it was mounted already.
         took_ms: Option<u32>,
     },
-    /// The last try failed. There will be another.
+    /// The last attempt failed and will be retried.
     Failed(Fault),
     /// Somebody unmounted it by hand.
     Unmounted,
@@ -168,7 +168,7 @@ pub struct SpaceFacts {
     pub state: SpaceState,
     /// The condition that it waits for, if any.
     pub waits: Option<SpaceWait>,
-    /// Start of this state, by the clock of the events.
+    /// Start of this state, on the event log's clock.
     pub since_ms: u64,
     /// The kernel's last error, until its next success.
     pub error: Option<SpaceError>,
@@ -185,7 +185,7 @@ pub enum SpaceState {
     Running,
     /// The kernel is recovering the locks of former members.
     Recovering,
-    /// The kernel is stopping to grant locks.
+    /// The kernel is suspending locking.
     Stopping,
     /// No lock is granted.
     Stopped,
@@ -208,7 +208,7 @@ pub enum SpaceWait {
     Report(NodeSet),
     /// This node's kernel.
     Kernel,
-    /// An instruction of the coordinator, whose status says more.
+    /// An instruction from the coordinator, whose status says more.
     Coordinator(NodeId),
 }
 

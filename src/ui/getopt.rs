@@ -1,4 +1,4 @@
-//! A parser for options with the rules of getopt(3), without a heap: `-af`, `-n NODE`, `-nNODE`, before and behind other words.
+//! A parser for options with the rules of getopt(3), without a heap: `-af`, `-n NODE`, `-nNODE`, before and after other words.
 
 /// A part of a command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum Part<'a> {
 
 /// An iterator over the parts of a command line.
 pub struct Parts<'a, I> {
-    /// The letters of the options. A colon behind a letter demands a value; two colons allow one in the same word.
+    /// The letters of the options. A colon after a letter requires a value; two colons allow one in the same word.
     known: &'static str,
     words: I,
     /// The remaining letters of the current word.

@@ -10,7 +10,7 @@ pub struct Word<const N: usize>([u8; N]);
 
 /// A node as the operator named it: by its name or its id.
 pub type NodeName = Word<NAME_BYTES_MAX>;
-/// The path of a file, as long as a console's line has room for.
+/// The path of a file, limited by the console's line length.
 pub type FilePath = Word<115>;
 
 impl<const N: usize> Word<N> {
@@ -51,7 +51,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// `None` if the words are no request, or not exactly one.
+    /// `None` if the words are not exactly one request.
     pub fn parse<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<Request> {
         match (first, rest.next(), rest.next()) {
             ("fence", Some(node), None) => NodeName::of(node).map(Request::Fence),

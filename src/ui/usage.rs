@@ -1,4 +1,4 @@
-//! The table of commands. `help`, Tab and the answers to wrong lines are all made from it, so that they cannot disagree.
+//! The table of commands. `help`, Tab and the usage errors are all generated from it, so that they cannot disagree.
 
 use core::fmt::{self, Display, Formatter, Write};
 

@@ -267,7 +267,8 @@ impl Display for WithNames<'_, Waiting> {
 
 /// How to remove another cluster's key from a data disk while this cluster is running.
 ///
-/// The command has no `--abort`: a target may hang on a PREEMPT AND ABORT that meets other commands of this machine (`drv::narrow`).
+/// The command has no `--abort`: a target may hang on a PREEMPT AND ABORT that overlaps other commands from this machine
+/// (`drv::narrow`).
 #[derive(Clone, Copy)]
 pub struct RemoveKey {
     /// Index of the disk.
@@ -356,7 +357,7 @@ impl Display for Plain<DiskError> {
 #[derive(Clone, Copy)]
 pub struct Errno(pub i32);
 
-/// The errors that networks, disks and programs cause. std's own texts would take memory from the heap.
+/// The errors that networks, disks and programs cause. std's own messages would allocate.
 impl Display for Plain<Errno> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0.0 {
@@ -496,7 +497,7 @@ impl Display for WithNames<'_, SelfFence> {
     }
 }
 
-/// The line that is repeated on consoles until the gate is open: why nothing is mounted yet. `None` if there is no reason to tell.
+/// The line that is repeated on consoles until the gate is open: why nothing is mounted yet. `None` if there is nothing to report.
 pub fn gate_line<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a> {
     struct Line<'a>(&'a Snapshot<'a>);
     impl Display for Line<'_> {

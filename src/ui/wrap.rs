@@ -18,12 +18,12 @@ pub struct Wrap<'a> {
 }
 
 impl<'a> Wrap<'a> {
-    /// `indent` is the number of blanks before continued lines.
+    /// `indent` is the number of spaces before continued lines.
     pub fn new(out: &'a mut dyn Write, indent: usize) -> Wrap<'a> {
         Wrap { out, indent, column: 0, blanks: 0, word: String::new() }
     }
 
-    /// Changes the number of blanks before continued lines.
+    /// Changes the number of spaces before continued lines.
     pub fn indent(&mut self, indent: usize) {
         self.indent = indent;
     }

@@ -90,7 +90,7 @@ pub enum Message {
     },
     /// To the coordinator: the state of the sender's lockspaces. Repeated with every heartbeat.
     Spaces {
-        /// The committed view that the sender follows. It starts no change of an older view any more.
+        /// The committed view that the sender follows. It no longer starts changes from older views.
         view: ViewId,
         /// The version of this state, as in the sender's heartbeats.
         version: u32,
@@ -117,7 +117,8 @@ pub enum Message {
         /// The last batch of answers received.
         heard: u32,
     },
-    /// From the coordinator: answers to POSIX lock requests. Repeated until acknowledged. Without answers it announces that the sender serves now.
+    /// From the coordinator: answers to POSIX lock requests. Repeated until acknowledged. Without answers it announces that the sender is now the
+    /// lock server.
     PlockAnswers {
         /// The term under which the sender is coordinator.
         term: Term,

@@ -84,7 +84,7 @@ pub enum Refusal {
     UnknownSender,
     /// Not signed with any known key: a different key, forged or damaged.
     Tag,
-    /// Does not contain our current nonce: the sender has not been greeted yet, or the frame is a recording.
+    /// Does not contain our current nonce: the sender has not been greeted yet, or the frame is a replay.
     Stale,
     /// The message cannot be decoded.
     Message,

@@ -1,5 +1,5 @@
-//! Manual pages and shell completions, from what the command line and the configuration are defined by: argh's description of every
-//! command, the table of exit codes, the keys of the schema and docs/configuration.md.
+//! Manual pages and shell completions, generated from the definitions of the command line and the configuration: argh's description
+//! of every command, the table of exit codes, the keys of the schema and docs/configuration.md.
 
 mod completion;
 mod markdown;
@@ -77,12 +77,12 @@ impl Commands {
         Commands(Arguments::get_args_info())
     }
 
-    /// First words that people type.
+    /// The user-facing top-level commands.
     fn top(&self) -> impl Iterator<Item = &CommandInfoWithArgs> {
         self.0.commands.iter().map(|sub| &sub.command).filter(|command| !INTERNAL.contains(&command.name))
     }
 
-    /// Those that have commands below them, with the words of these.
+    /// The commands that have subcommands, with the subcommands' names.
     fn groups(&self) -> Vec<(&str, Vec<&str>)> {
         let words = |command: &CommandInfoWithArgs| {
             command.commands.iter().map(|sub| sub.name).filter(|name| !INTERNAL.contains(name)).collect()
@@ -93,7 +93,7 @@ impl Commands {
             .collect()
     }
 
-    /// Whole commands, `qdisk format`.
+    /// Complete commands, such as `qdisk format`.
     fn leaves(&self) -> Vec<(String, &CommandInfoWithArgs)> {
         let mut leaves = Vec::new();
         for command in self.top() {
@@ -113,7 +113,7 @@ fn summary(description: &str) -> String {
     description.split(". ").next().unwrap_or_default().trim_end_matches('.').to_owned()
 }
 
-/// The commands by what somebody wants; each stands in one of them.
+/// The commands grouped by purpose; each is in exactly one chapter.
 const CHAPTERS: [(&str, &str, &[&str]); 6] = [
     (
         "Status",
@@ -335,7 +335,7 @@ fn describe(page: &mut Page, path: &str, command: &CommandInfoWithArgs, same: Op
     command.examples.iter().for_each(|lines| page.literal(lines));
 }
 
-/// All options but the one that every command has.
+/// All options except `--help`.
 fn flags(command: &CommandInfoWithArgs) -> impl Iterator<Item = &'static FlagInfo<'static>> {
     command.flags.iter().filter(|flag| flag.long != "--help")
 }
@@ -389,14 +389,14 @@ fn configuration_page() -> Result<String> {
     Ok(page.text())
 }
 
-/// Writes what a distribution installs below this folder.
+/// Writes what a distribution installs below this directory.
 pub fn install(put: &mut dyn FnMut(&Path, &Path) -> Result<()>) -> Result<()> {
     let scratch = tempfile::tempdir()?;
     for file in files()? {
         let mut path = scratch.path().join(file.name);
         fs::write(&path, &file.text)?;
         if file.installed.ends_with(".gz") {
-            // Without name and time: the same text makes the same bytes.
+            // Omit name and timestamp, for reproducible output.
             crate::process::output(std::process::Command::new("gzip").args(["-9", "--no-name"]).arg(&path))?;
             path.add_extension("gz");
         }
@@ -440,7 +440,7 @@ mod tests {
                 .unwrap_or_else(|| panic!("{path} is missing"));
             let end = page[at + 1..].find("\n.It \\fB").map_or(page.len(), |end| at + 1 + end);
             let text = &page[at..end];
-            // Said once in a chapter.
+            // Shared options are listed once per chapter.
             let text = if text.contains("Same options as \\fBstatus\\fP.") { status_text } else { text };
             for flag in flags(command).filter(|_| rhcs::usage(&path).is_none()) {
                 assert!(text.contains(&option(flag)), "{path}: {} is missing", flag.long);
@@ -475,13 +475,13 @@ mod tests {
         }
     }
 
-    /// bash itself, with what is typed up to Tab.
+    /// Runs bash's completion on the words typed before Tab.
     fn tab(line: &[&str]) -> String {
         let folder = tempfile::tempdir().unwrap();
         let script = folder.path().join("quorate");
         fs::write(&script, file("quorate.bash")).unwrap();
         fs::write(folder.path().join("my.toml"), "").unwrap();
-        // Where no agent runs nobody knows a node.
+        // No agent is running, so stub the node list.
         let ask = "quorate() { [[ \"$*\" == 'cman_tool nodes -F id,name' ]] && printf '0 disk\\n1 n1\\n12 n2\\n'; }";
         let quoted: Vec<String> = line.iter().map(|word| format!("'{word}'")).collect();
         let words = quoted.join(" ");
@@ -552,7 +552,7 @@ mod tests {
         }
     }
 
-    /// Shells that are here read theirs without a complaint.
+    /// Each installed shell parses its completion file without errors.
     #[test]
     fn shells_read_their_completions() {
         let folder = tempfile::tempdir().unwrap();

@@ -1,8 +1,8 @@
 //! The lockspaces of the kernel, their states, and what has been reported to the core.
 //!
 //! There is no event queue. Pending events are the difference between the actual state and the reported one, so none can be lost or
-//! reported twice. A lockspace is identified by its name and the inode number of its folder, because one that leaves can be followed
-//! immediately by another one with the same name.
+//! reported twice. A lockspace is identified by its name and the inode number of its directory, because one that leaves can be
+//! followed immediately by another one with the same name.
 
 use crate::base::limits::SPACES_MAX;
 use crate::base::{SpaceError, SpaceName};
@@ -11,15 +11,15 @@ use crate::drv::dlm::{Progress, Seen};
 
 /// The lockspaces in use, and as many that are disappearing.
 pub const ENTRIES_MAX: usize = 2 * SPACES_MAX;
-/// A new lockspace without a uevent after this time will not get one any more.
+/// A new lockspace without a uevent after this time will never get one.
 const EVENT_LOST_MS: u64 = 1_000;
 
 /// State of a lockspace in the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Its folder was found. Its uevent will arrive or has been lost.
+    /// Its directory was found. Its uevent will arrive or has been lost.
     Found {
-        /// When the folder was found.
+        /// When the directory was found.
         since_ms: u64,
     },
     /// The kernel is waiting to join.
@@ -31,9 +31,9 @@ pub enum Stage {
         /// As if the node had failed: see `drv::uevent::Uevent::Offline`.
         failed: bool,
     },
-    /// Leaving was completed or joining refused. The folder disappears when everything has been released.
+    /// Leaving was completed or joining refused. The directory disappears when everything has been released.
     Releasing,
-    /// The folder disappeared without a request to leave.
+    /// The directory disappeared without a request to leave.
     Vanished,
 }
 
@@ -159,7 +159,7 @@ impl Table {
         }
     }
 
-    /// The kernel is waiting to join. Applies only to a lockspace whose folder has been found.
+    /// The kernel is waiting to join. Applies only to a lockspace whose directory has been found.
     pub fn enters(&mut self, name: SpaceName) {
         if let Some(entry) = self.present(name).filter(|entry| matches!(entry.stage, Stage::Found { .. })) {
             entry.stage = Stage::Enters;
@@ -192,7 +192,8 @@ impl Table {
         owed
     }
 
-    /// Call this before leaving is completed or joining refused, because the folder may disappear immediately after that.
+    /// Call this before leaving is completed or joining refused, because the directory may disappear immediately after
+    /// that.
     pub fn begin_release(&mut self, name: SpaceName) {
         if let Some(entry) = self.present(name) {
             entry.stage = Stage::Releasing;

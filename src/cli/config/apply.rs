@@ -1,4 +1,4 @@
-//! `quorate config apply`: gives a configuration to the agent of this machine, and waits until the cluster has gone over to it.
+//! `quorate config apply`: sends a configuration to the local agent, and waits until the cluster has switched to it.
 
 use std::io::{BufRead, IsTerminal};
 use std::time::{Duration, Instant};
@@ -179,7 +179,7 @@ fn tell_differences(running: &Cluster, next: &Cluster) {
     }
 }
 
-/// Warns of removed nodes that cannot learn of their removal. They do from a member or from the quorum disk.
+/// Warns of removed nodes that cannot learn of their removal. Nodes learn of it from a member or from the quorum disk.
 fn tell_removed(running: &Cluster, next: &Cluster) {
     let removed: Vec<&str> =
         running.nodes.iter().filter(|node| next.node(node.id).is_none()).map(|node| node.name.as_str()).collect();

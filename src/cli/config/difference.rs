@@ -1,4 +1,4 @@
-//! The differences of two configurations, key by key.
+//! The differences between two configurations, key by key.
 
 use crate::config::show::{Table, lines};
 use crate::config::{Cluster, show};
@@ -19,8 +19,8 @@ fn flat(cluster: &Cluster) -> Flat {
     flat
 }
 
-/// One line for each key that differs. Nodes are matched by their ids, and disks, heuristics, mounts and hooks by their positions. Of secrets
-/// it only says whether they differ.
+/// One line for each key that differs. Nodes are matched by their ids, and disks, heuristics, mounts and hooks by their positions. For
+/// secrets it only says whether they differ.
 pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
     let (old, new) = (flat(before), flat(after));
     let mut found = Vec::new();

@@ -31,9 +31,9 @@ pub struct Loaded {
 pub enum FileError {
     /// It cannot be read.
     Read(io::Error),
-    /// The TOML text is wrong.
+    /// The TOML text is invalid.
     Text(TextError),
-    /// The blob is wrong.
+    /// The blob is invalid.
     Blob(BlobError),
     /// It is neither TOML nor a blob.
     Neither,
@@ -81,7 +81,7 @@ fn try_load(path: &Path) -> Result<Loaded, FileError> {
     Ok(Loaded { cluster: Box::new(cluster), open: open_to_others(mode) })
 }
 
-/// Whether a file with this mode is accessible to other users than its owner.
+/// Whether a file with this mode is accessible to users other than its owner.
 fn open_to_others(mode: u32) -> bool {
     mode & 0o077 != 0
 }
@@ -104,7 +104,7 @@ pub(super) fn compile(path: &Path, cluster: &Cluster) -> Result<usize, Failure> 
     }
 }
 
-/// Replaces the file in one step, so that it is never incomplete.
+/// Replaces the file atomically, so that it is never incomplete.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");

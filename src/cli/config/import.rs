@@ -1,4 +1,4 @@
-//! `quorate config import`: converts a cluster.conf of RHCS, and names everything that has no counterpart here.
+//! `quorate config import`: converts an RHCS cluster.conf, and lists everything that has no counterpart here.
 
 mod reasons;
 mod xml;
@@ -90,7 +90,7 @@ fn left_whole(element: &Element) -> Option<&'static str> {
     }
 }
 
-/// The fence agent whose work the agent of quorate does itself.
+/// The fence agent whose work the quorate agent does itself.
 const SCSI_AGENT: &str = "fence_scsi";
 
 struct Import<'a> {
@@ -173,7 +173,7 @@ impl<'a> Import<'a> {
         self.notes.push(format!("Not converted: {}, because {reason}.", place(element, attribute)));
     }
 
-    /// The number of an optional attribute.
+    /// The numeric value of an optional attribute.
     fn number(&mut self, element: &Element, attribute: &str) -> Option<i64> {
         let value = element.get(attribute)?;
         let number = value.parse().ok();
@@ -217,7 +217,7 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Elements of this name inside of another one, at any depth.
+    /// Elements of this name inside another one, at any depth.
     fn inside(&self, outer: &'a Element, name: &'static str) -> impl Iterator<Item = &'a Element> + use<'a> {
         let elements = self.elements;
         let parent = move |element: &&'a Element| element.parent.and_then(|index| elements.get(index));

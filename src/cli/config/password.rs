@@ -11,7 +11,7 @@ use crate::ui::exit::Exit;
 use crate::ui::password::{NEW_ITERATIONS, Secret, fit, hash};
 use crate::ui::socket::Failure;
 
-/// Longest wait for a key, after which the next wait begins.
+/// Timeout of each wait for a keypress.
 const WAIT_MS: u64 = 60_000;
 
 impl ConfigCommand {

@@ -83,7 +83,7 @@ impl Area {
         kept
     }
 
-    /// Distance of the records on this disk.
+    /// Record spacing on this disk.
     pub fn unit(&self) -> Option<Unit> {
         Unit::of_sector(self.sector_bytes)
     }

@@ -93,7 +93,7 @@ pub fn find(name: &str, among: &[PathBuf], patience: Duration) -> Result<PathBuf
     }
 }
 
-/// Replaces folders by the files and devices in them.
+/// Replaces directories by the files and devices in them.
 pub fn expand(devices: &[PathBuf]) -> Result<Vec<PathBuf>, FindError> {
     let mut all = Vec::new();
     for device in devices {

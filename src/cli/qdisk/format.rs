@@ -92,7 +92,7 @@ pub enum FormatError {
     LivingAdopt(PathBuf, Vec<String>),
     /// The operator declined.
     Declined,
-    /// The disk returned other data than was written.
+    /// The data read back differs from that written.
     Verify(PathBuf, String),
 }
 

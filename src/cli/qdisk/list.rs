@@ -73,7 +73,7 @@ pub fn same_label(found: &[Found]) -> Vec<TwoDisks> {
     groups.into_iter().filter_map(one).collect()
 }
 
-/// The text for people.
+/// Human-readable text.
 pub fn render(found: &[Found]) -> String {
     apart(found, INDENT, head)
 }
@@ -122,7 +122,7 @@ pub(super) fn head(disk: &Found, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "  Size     {} KiB, {}-byte sectors", disk.disk_bytes >> 10, disk.sector_bytes)
 }
 
-/// The JSON for programs, which docs/status-json.md describes.
+/// The JSON output, which docs/status-json.md describes.
 pub fn render_json(listing: &Listing) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.

@@ -1,5 +1,5 @@
-//! Reads disks that may never answer. A process whose read hangs in the kernel cannot be ended, so each disk is read by a process of its
-//! own, which is left behind when its time is over.
+//! Reads disks that may never answer. A process whose read hangs in the kernel cannot be killed, so each disk is read by a separate
+//! process, which is abandoned on timeout.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -16,7 +16,7 @@ use crate::ui::Exit;
 
 /// A wait that takes longer is reported.
 const TELL_AFTER: Duration = Duration::from_secs(2);
-/// Most processes that read at the same time.
+/// Maximum number of concurrent reader processes.
 const READERS_MAX: usize = 16;
 /// First word of the output of the reading process.
 const GREETING: &str = "quorate-area";
@@ -92,7 +92,7 @@ pub fn serve(path: &Path, extent: Extent, out: &mut dyn Write) -> io::Result<()>
     }
 }
 
-/// Reads several disks, each in a process of its own. The answers have the order of the paths.
+/// Reads several disks, each in a separate process. The answers are in the order of the paths.
 pub fn read_within(paths: &[PathBuf], extent: Extent, patience: Duration) -> Vec<Result<Area, ReadError>> {
     let mut answers = Vec::new();
     for batch in paths.chunks(READERS_MAX) {

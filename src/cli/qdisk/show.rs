@@ -47,15 +47,15 @@ impl fmt::Display for SlotAge {
 #[derive(Debug)]
 pub struct Watch {
     latest: Area,
-    /// Begin and end of the first and of the last read, in milliseconds.
+    /// Start and end of the first and of the last read, in milliseconds.
     first: (u64, u64),
     last: (u64, u64),
-    /// For each node the begin of the last read before its change, and the end of the first read after it.
+    /// For each node the start of the last read before its change, and the end of the first read after it.
     changed: [Option<(u64, u64)>; NODES_MAX],
 }
 
 impl Watch {
-    /// Records the first read, with its begin and end in milliseconds of any clock.
+    /// Records the first read, with its start and end in milliseconds of any clock.
     pub fn start(area: Area, begun_ms: u64, ended_ms: u64) -> Watch {
         let times = (begun_ms, ended_ms);
         Watch { latest: area, first: times, last: times, changed: [None; NODES_MAX] }
@@ -69,7 +69,7 @@ impl Watch {
         (self.latest, self.last) = (area, (begun_ms, ended_ms));
     }
 
-    /// The age of a node's slot at the begin of the last read.
+    /// The age of a node's slot at the start of the last read.
     pub fn age(&self, node: NodeId) -> SlotAge {
         let now = self.last.0;
         match self.changed[node.index()] {
@@ -129,7 +129,7 @@ impl Shown {
         Ok(Shown { disk, detail })
     }
 
-    /// Watches a disk of quorate for somewhat longer than its interval. Disks of RHCS and SBD are read once.
+    /// Watches a quorate disk for somewhat longer than its interval. RHCS and SBD disks are read once.
     pub fn read(path: &Path, patience: Duration) -> Result<Shown, ReadError> {
         let clock = Instant::now();
         let now = || clock.elapsed().as_millis() as u64;
@@ -158,7 +158,7 @@ impl Shown {
     }
 }
 
-/// The text for people.
+/// Human-readable text.
 pub fn render_shown(shown: &[Shown]) -> String {
     let mut out = apart(shown, INDENT, render_one);
     let slots = |disk: &Shown| matches!(&disk.detail, Detail::Quorate(image, ..) if used(image).next().is_some());
@@ -225,8 +225,8 @@ fn render_slot(slot: &Slot, age: SlotAge, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "     promised {}  accepted {accepted}  hears {}", slot.promised, slot.hears)
 }
 
-/// The JSON for programs, which docs/status-json.md describes. Numbers that may be above 2^53 are strings, since many readers lose their
-/// last digits.
+/// The JSON output, which docs/status-json.md describes. Numbers that may be above 2^53 are strings, since many readers lose their last
+/// digits.
 pub fn render_shown_json(shown: &[Shown]) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.

@@ -10,11 +10,11 @@ use crate::ui::date::Date;
 /// The kind of a quorum disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Kind {
-    /// Of quorate.
+    /// quorate's own format.
     Quorate(Header),
-    /// Of RHCS. quorate only reads it.
+    /// RHCS format. quorate only reads it.
     Rhcs(foreign::Rhcs),
-    /// Of SBD. quorate only reads it.
+    /// SBD format. quorate only reads it.
     Sbd(foreign::Sbd),
 }
 
@@ -65,7 +65,7 @@ impl Kind {
     }
 }
 
-/// The slots and evictions of a disk of quorate, decoded by its own header.
+/// The slots and evictions of a quorate disk, decoded by its own header.
 pub fn image(area: &Area, header: &Header) -> Box<Image> {
     let mut image = Box::new(Image::EMPTY);
     let expect = Expect {

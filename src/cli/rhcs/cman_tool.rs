@@ -108,8 +108,8 @@ fn wait(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     }
 }
 
-/// One is ordered out, as it was, without waiting. A node follows one order at a time, so of several each has to be fenced before
-/// the next can be ordered out.
+/// A single node is evicted without waiting, as in RHCS. A node handles one request at a time, so with several, each must be
+/// fenced before the next can be evicted.
 fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     let given = options.given.iter().filter(|(letter, _)| *letter == 'n').map(|(_, node)| *node);
     let nodes: Vec<&str> = given.collect();
@@ -158,7 +158,7 @@ fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> 
     let rows: Vec<_> = rows.filter(|(id, _)| *id != 0).collect();
     let mut victims = Vec::new();
     for word in named {
-        // A name first, as the agent does: names may be numbers.
+        // Match names first, as the agent does: names may be numbers.
         let by_name = rows.iter().find(|(_, name)| name == word);
         let Some((id, name)) = by_name.or_else(|| rows.iter().find(|(id, _)| word.parse() == Ok(*id))) else {
             return Err(format!(
@@ -176,7 +176,7 @@ fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> 
     Ok(victims)
 }
 
-/// `remove` is `leave`, with a word about what it does not do. Both words may be there, as they might in RHCS.
+/// `remove` is `leave`, with a note about what it does not do. Both words may be given, as in RHCS.
 fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     let words = &options.words[1..];
     if let Some(other) = words.iter().find(|word| !["remove", "force"].contains(word)) {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use crate::ui::exit::Exit;
 use crate::ui::getopt::{Part, Parts};
 
-/// Exit code of a wait that `-t` ended.
+/// Exit code when the `-t` timeout expires.
 const TIMED_OUT: u8 = 2;
 
 /// The options with their values, and the other words.

@@ -5,8 +5,8 @@ use core::net::IpAddr;
 use crate::config::refusal::{CheckError, refuse};
 use crate::config::{Address, Cluster};
 
-/// Refuses addresses over which a node cannot reach the others. Only a text is refused for them: a cluster that already runs
-/// with such a configuration must still boot.
+/// Refuses addresses over which a node cannot reach the others. Applies only to TOML input: a cluster that already runs with
+/// such a configuration must still boot.
 pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     let Some(first) = cluster.nodes.first().and_then(|node| node.addresses.first()) else { return Ok(()) };
     for (at, node) in (1..).zip(&cluster.nodes) {
@@ -23,7 +23,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// The kind of an IPv4 address that its network keeps for itself. Networks of one or two addresses keep none (RFC 3021).
+/// The kind of an IPv4 address that its network reserves. Networks of one or two addresses reserve none (RFC 3021).
 fn reserved(ip: IpAddr, prefix: u8) -> Option<&'static str> {
     let IpAddr::V4(ip) = ip else { return None };
     let host = u32::MAX.checked_shr(prefix.into()).filter(|_| prefix < 31)?;

@@ -16,11 +16,11 @@ use crate::config::keys::{Key, Takes};
 use crate::config::show::ROOT;
 use crate::config::{CheckError, Cluster};
 
-/// Bytes of a text. The largest configuration has some 20 KB.
+/// Maximum file size in bytes. The largest configuration is about 20 KB.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
-/// Tokens of a text. Each takes memory while the text is read.
+/// Maximum number of tokens. Each takes memory while the text is read.
 const TOKENS_MAX: usize = 8192;
-/// Bytes of a place. The longest has less.
+/// Maximum length of a key path in bytes. All valid ones are shorter.
 const PLACE_BYTES_MAX: usize = 64;
 /// Nesting of lists and tables: `node = [{ addresses = [] }]`.
 const DEPTH_MAX: u32 = 4;
@@ -45,7 +45,7 @@ impl fmt::Display for TextError {
 
 impl std::error::Error for TextError {}
 
-/// Every table and key with its place in general, `node.votes`, in the order of the documentation.
+/// Every table and key with its generic path, `node.votes`, in the order of the documentation.
 pub fn keys() -> Vec<(String, &'static Key)> {
     fn add(table: &str, keys: &'static [Key], all: &mut Vec<(String, &'static Key)>) {
         for key in (0..=2).flat_map(|order| keys.iter().filter(move |key| key.takes.order() == order)) {
@@ -159,7 +159,7 @@ fn line_and_column(text: &str, byte: usize) -> (usize, usize) {
     (before.iter().filter(|&&b| b == b'\n').count() + 1, characters + 1)
 }
 
-/// Makes entries of the parser's events.
+/// Builds entries from the parser's events.
 struct Reader<'a> {
     source: Source<'a>,
     entries: Vec<Entry>,
@@ -375,7 +375,7 @@ impl Entries {
         None
     }
 
-    /// Adds line and column of the place, or of the table that it is missing in.
+    /// Adds line and column of the place, or of the table that it is missing from.
     pub(super) fn locate(&self, text: &str, refused: &CheckError) -> TextError {
         let mut place = refused.place.as_str();
         let at = loop {
@@ -391,7 +391,7 @@ impl Entries {
         TextError { at, what: format!("{refused}") }
     }
 
-    /// The first entry at this place or inside of it. A table can be written without a header of its own: `cluster.name = "c"`.
+    /// The first entry at this place or inside it. A table can be written without a header of its own: `cluster.name = "c"`.
     fn at(&self, place: &str) -> Option<&Entry> {
         let rest = |entry: &Entry| entry.place.strip_prefix(place).map(|rest| rest.chars().next());
         self.0.iter().find(|entry| !place.is_empty() && matches!(rest(entry), Some(None | Some('.' | '['))))

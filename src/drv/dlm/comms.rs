@@ -112,7 +112,8 @@ fn folder(node: NodeId) -> Path {
 }
 
 fn fill(files: &mut impl Files, folder: &str, node: NodeId, ip: IpAddr) -> Result<(), FileError> {
-    // The id must be set before the address, which is stored under it. Newer kernels take the id from the folder name.
+    // The id must be set before the address, which is stored under it. Newer kernels take the id from the directory
+    // name.
     write(files, &path(&[folder, "/nodeid"]), &number(node))?;
     let addr = path(&[folder, "/addr"]);
     files.write(&addr, &sockaddr(ip)).map_err(|errno| FileError::errno("write", &addr, errno))?;

@@ -19,15 +19,15 @@ const ENTRIES_BYTES: usize = 2048;
 
 /// Operations on the kernel's files.
 pub trait Files {
-    /// Creates a folder.
+    /// Creates a directory.
     fn mkdir(&mut self, path: &str) -> Result<(), Errno>;
-    /// Removes an empty folder.
+    /// Removes an empty directory.
     fn rmdir(&mut self, path: &str) -> Result<(), Errno>;
     /// Writes to an existing file in a single call, since the kernel evaluates each call separately.
     fn write(&mut self, path: &str, bytes: &[u8]) -> Result<(), Errno>;
     /// Reads the start of a file and returns the number of bytes.
     fn read(&mut self, path: &str, buffer: &mut [u8]) -> Result<usize, Errno>;
-    /// Lists the folders in a folder with their inode numbers.
+    /// Lists the directories in a directory with their inode numbers.
     fn folders(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno>;
     /// Opens a misc device and keeps it open until this value is dropped.
     fn hold(&mut self, device: &str) -> Result<(), FileError>;
@@ -127,7 +127,7 @@ pub fn write(files: &mut impl Files, path: &str, text: &str) -> Result<(), FileE
     files.write(path, text.as_bytes()).map_err(|errno| FileError::errno("write", path, errno))
 }
 
-/// Creates a folder unless it exists.
+/// Creates a directory unless it exists.
 pub fn mkdir(files: &mut impl Files, path: &str) -> Result<(), FileError> {
     match files.mkdir(path) {
         Ok(()) | Err(Errno::EXIST) => Ok(()),
@@ -135,7 +135,7 @@ pub fn mkdir(files: &mut impl Files, path: &str) -> Result<(), FileError> {
     }
 }
 
-/// Creates a folder, and replaces an existing one.
+/// Creates a directory, and replaces an existing one.
 pub fn mkdir_new(files: &mut impl Files, path: &str) -> Result<(), FileError> {
     let mut made = files.mkdir(path);
     if made == Err(Errno::EXIST) {
@@ -145,7 +145,7 @@ pub fn mkdir_new(files: &mut impl Files, path: &str) -> Result<(), FileError> {
     made.map_err(|errno| FileError::errno("create", path, errno))
 }
 
-/// Removes a folder if it exists.
+/// Removes a directory if it exists.
 pub fn rmdir(files: &mut impl Files, path: &str) -> Result<(), FileError> {
     match files.rmdir(path) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
@@ -159,13 +159,14 @@ pub fn read<'a>(files: &mut impl Files, path: &str, buffer: &'a mut [u8]) -> Res
     Ok(core::str::from_utf8(buffer.get(..length).unwrap_or_default()).unwrap_or_default().trim_end())
 }
 
-/// Removes all folders in a folder. `inside` is called for each of them first.
+/// Removes all directories in a directory. `inside` is called for each of them first.
 pub fn clear<F: Files>(
     files: &mut F,
     folder: &str,
     inside: &mut dyn FnMut(&mut F, &str) -> Result<(), FileError>,
 ) -> Result<(), FileError> {
-    /// More entries than any cluster software creates. A folder that cannot be removed ends the loop earlier with an error.
+    /// More entries than any cluster software creates. A directory that cannot be removed ends the loop earlier with an
+    /// error.
     const ROUNDS_MAX: usize = 1024;
     for _ in 0..ROUNDS_MAX {
         let mut first = Path::new();

@@ -27,11 +27,11 @@ use crate::base::space::{Roster, SpaceCommand, SpaceError, SpaceName};
 use crate::base::{Incarnations, NodeId, NodeSet};
 use crate::drv::file_error::{Cause, FileError, Path, is_absent, path};
 
-/// Contains a folder for each lockspace in use.
+/// Contains a directory for each lockspace in use.
 pub const SPACES: &str = "/sys/kernel/dlm";
 /// Mount point of configfs.
 const CONFIGFS: &str = "/sys/kernel/config";
-/// The configfs folder of the DLM module.
+/// The configfs directory of the DLM module.
 const CONFIG: &str = "/sys/kernel/config/dlm";
 /// The only cluster of this kernel. dlm_controld uses the same name.
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
@@ -50,7 +50,7 @@ pub struct Setup<'a> {
     pub addresses: [Option<IpAddr>; NODES_MAX],
 }
 
-/// Cause the kernel's DLM is not usable.
+/// Why the kernel's DLM is not usable.
 #[derive(Debug, PartialEq, Eq)]
 pub enum OpenError {
     /// The kernel has no DLM.
@@ -247,7 +247,7 @@ impl FileError {
 pub struct Seen {
     /// Its name.
     pub name: SpaceName,
-    /// Inode number of its folder, which differs for every lockspace that the kernel creates.
+    /// Inode number of its directory, which differs for every lockspace that the kernel creates.
     pub inode: u64,
     /// State of its recovery.
     pub progress: Progress,
@@ -293,7 +293,7 @@ pub fn scan(files: &mut impl Files, each: &mut dyn FnMut(Seen)) -> Result<(), Fi
     Ok(())
 }
 
-/// The nodes with a folder in this folder.
+/// The nodes with a directory in this directory.
 fn nodes_in(files: &mut impl Files, folder: &str) -> Result<NodeSet, FileError> {
     let mut nodes = NodeSet::EMPTY;
     let listed = files.folders(folder, &mut |name, _| {

@@ -9,7 +9,7 @@ use crate::base::space::{Roster, SpaceName, Stay};
 use crate::base::{Incarnation, NodeId};
 use crate::drv::file_error::{FileError, Path, path};
 
-/// The configfs folder with the members of all lockspaces.
+/// The configfs directory with the members of all lockspaces.
 const FOLDER: &str = "/sys/kernel/config/dlm/cluster/spaces";
 /// How long to wait for a start to take effect. The kernel's thread only has to wake up.
 const START_WAIT: Duration = Duration::from_secs(3);
@@ -46,7 +46,7 @@ impl Members {
         path(&[&self.nodes(), "/", &number(node)])
     }
 
-    /// Removes all entries but keeps the folder.
+    /// Removes all entries but keeps the directory.
     pub fn clear(&mut self, files: &mut impl Files) -> Result<(), FileError> {
         clear(files, &self.nodes(), &mut |_, _| Ok(()))?;
         self.made = [None; NODES_MAX];
@@ -79,7 +79,7 @@ impl Members {
             let folder = self.node(node);
             mkdir_new(files, &folder)?;
             // Writing the id also links the member to its connection, so `comms` must be set first. Newer kernels take the id from the
-            // folder name.
+            // directory name.
             if let Err(error) = write(files, &path(&[&folder, "/nodeid"]), &number(node)) {
                 // An entry without an id would be a member without an id.
                 let _ = rmdir(files, &folder);

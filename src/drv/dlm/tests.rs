@@ -1,4 +1,4 @@
-//! A simulated kernel: files and folders that behave like the real ones, and a log of all operations.
+//! A simulated kernel: files and directories that behave like the real ones, and a log of all operations.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

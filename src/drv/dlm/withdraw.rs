@@ -7,14 +7,14 @@ use super::files::{Files, read, write};
 use crate::base::SpaceName;
 use crate::drv::file_error::{FileError, path};
 
-/// Contains a folder for each GFS2.
+/// Contains a directory for each GFS2.
 const FOLDER: &str = "/sys/fs/gfs2";
 /// More file systems than a node mounts. Beyond that, some would be acknowledged repeatedly.
 const ANSWERED_MAX: usize = 16;
 
 /// The file systems that have been acknowledged.
 pub struct Withdrawals {
-    /// Inode numbers of their folders.
+    /// Inode numbers of their directories.
     answered: heapless::Vec<u64, ANSWERED_MAX>,
 }
 

@@ -37,7 +37,7 @@ pub enum Heard {
 }
 
 impl Helper {
-    /// Starts a helper. It ends with the process `agent`, if that is given.
+    /// Starts a helper. It exits with the process `agent`, if that is given.
     pub fn start(task: Task<'_>, agent: Option<u32>) -> Result<Helper, Fault> {
         Helper::spawn(task, agent).map_err(|error| Fault::Start(error.raw_os_error().unwrap_or(libc::EIO)))
     }
@@ -73,12 +73,12 @@ impl Helper {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
                 Heard::Nothing
             }
-            // A report is written at once, so a part of one is an error.
+            // A report is written atomically, so a partial one is an error.
             Ok(_) | Err(_) => Heard::End,
         }
     }
 
-    /// Waits so long for the next message.
+    /// Waits this long for the next message.
     pub fn wait(&mut self, time: Duration) -> Heard {
         let time = Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() };
         let _ = poll(&mut [PollFd::from_borrowed_fd(self.pipe.as_fd(), PollFlags::IN)], Some(&time));

@@ -8,7 +8,7 @@ use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::ffi::c_void;
 use std::ptr::{copy_nonoverlapping, null_mut};
 
-/// Bytes in front of each block: as many as C's alignment, so that the block behind them stays aligned.
+/// Bytes in front of each block: as many as C's alignment, so that the block after them stays aligned.
 const HEADER_BYTES: usize = 16;
 
 fn layout(bytes: usize) -> Option<Layout> {

@@ -30,11 +30,11 @@ pub(super) enum Input {
     Query(Query),
 }
 
-/// Most choices for the next word: the names of all nodes.
+/// Maximum choices for the next word: the names of all nodes.
 const CHOICES_MAX: usize = NODES_MAX;
 const _: () = assert!(usage::WORDS.len() <= CHOICES_MAX);
 
-/// The line without the `quorate` with which commands begin in a shell.
+/// The line without the leading `quorate` used in a shell.
 pub(super) fn without_name(line: &str) -> &str {
     let line = line.trim_start();
     match line.strip_prefix("quorate") {
@@ -89,7 +89,7 @@ fn last_word(text: &str) -> (&str, &str) {
 /// Second words that make a command that cannot be watched.
 const UNWATCHED: [&str; 4] = ["follow", "apply", "kill", "leave"];
 
-/// The command behind `watch`, once its first word is complete.
+/// The command after `watch`, once its first word is complete.
 fn watched(text: &str) -> Option<&str> {
     let line = without_name(text).strip_prefix("watch ")?.trim_start();
     line.contains(' ').then_some(line)
@@ -140,7 +140,7 @@ impl<'a> Choices<'a> {
         Choices { typed: begun.len(), words }
     }
 
-    /// The longest common beginning of the words.
+    /// The longest common prefix of the words.
     pub(super) fn common(&self) -> &'a str {
         let first = self.words.first().copied().unwrap_or_default();
         let common = |word: &&str| first.bytes().zip(word.bytes()).take_while(|(one, other)| one == other).count();

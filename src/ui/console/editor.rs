@@ -66,7 +66,7 @@ impl Editor {
 
     /// The part of the line that fits this many columns, and the cursor's column.
     pub(super) fn window(&mut self, columns: usize) -> (&[u8], usize) {
-        // The cursor needs a column of its own behind the last character.
+        // The cursor needs a column of its own after the last character.
         self.from = match self.line.len() < columns {
             true => 0,
             false => self.from.clamp((self.cursor + 1).saturating_sub(columns), self.cursor),

@@ -29,7 +29,7 @@ pub(super) struct Login {
     pub(super) state: State,
     pub(super) idle_ms: u64,
     pub(super) typed: Secret,
-    /// Time of the last key.
+    /// Time of the last keypress.
     pub(super) touched_ms: u64,
     /// Number of wrong passwords since the last right one.
     wrong: u32,
@@ -138,7 +138,7 @@ impl Default for Hidden {
 }
 
 impl Console {
-    /// Demands a password from now on. A user is logged out after `idle_ms` without a key; 0: never.
+    /// Requires a password from now on. A user is logged out after `idle_ms` of inactivity; 0: never.
     pub fn lock(&mut self, idle_ms: u64) {
         self.login = Some(Login::new(idle_ms));
         self.log_out(format_args!(""));
@@ -174,7 +174,7 @@ impl Console {
         }
     }
 
-    /// Removes everything of the last user: a repeated query, a question, the typed line, the history, a page.
+    /// Clears the previous user's state: a repeated query, a question, the typed line, the history, a page.
     pub(super) fn log_out(&mut self, why: fmt::Arguments<'_>) {
         if let Some(login) = &mut self.login {
             login.reset();

@@ -43,7 +43,7 @@ pub use output::OUTPUT_BYTES;
 
 /// Lines of a terminal whose size is unknown.
 const TERMINAL_LINES: u16 = 24;
-/// The pager gives up an answer after this time without a key, so that new events appear again.
+/// The pager discards an answer after this time without a keypress, so that new events appear again.
 pub const PAGER_MS_MAX: u64 = 60_000;
 /// Interval of `watch`. `clustat -i` has its own.
 pub const WATCH_MS: u64 = 2_000;
@@ -63,23 +63,23 @@ pub struct Console {
     may_end: bool,
     ended: bool,
     now_ms: u64,
-    /// Time of the last key or answer.
+    /// Time of the last keypress or command output.
     touched_ms: u64,
 }
 
-/// The effect of keys at the moment.
+/// The current input mode.
 #[derive(Debug, PartialEq, Eq)]
 enum Mode {
-    /// They edit a command.
+    /// Editing a command.
     Command,
-    /// They edit the answer to whether this is to be done.
+    /// Editing the reply to a confirmation prompt.
     Confirm(Request),
     /// Any key ends the repeated query.
     Watch {
         query: Query,
         every_ms: u64,
         next_ms: u64,
-        /// Number of log lines that were not shown, to keep the picture whole.
+        /// Number of log lines that were not shown, to keep the screen intact.
         missed: u32,
     },
     /// Any key ends the display of new events.
@@ -108,7 +108,7 @@ impl Console {
         }
     }
 
-    /// A shell that can be left, for a terminal with this many lines.
+    /// A shell that the user can exit, for a terminal with this many lines.
     pub fn of_terminal(name: &str, lines: u16) -> Console {
         Console { may_end: true, terminal_lines: lines, ..Console::new(name) }
     }
@@ -149,7 +149,7 @@ impl Console {
         match &mut self.mode {
             Mode::Watch { query, every_ms, next_ms, .. } if now_ms >= *next_ms => {
                 *next_ms = now_ms + *every_ms;
-                // A slow line must take the last picture before it gets another.
+                // A slow line must finish sending one screen before the next is drawn.
                 self.output.is_empty().then(|| query.clone())
             }
             _ => None,
@@ -165,8 +165,8 @@ impl Console {
         shell_ms.into_iter().chain(self.login.as_ref().and_then(Login::deadline_ms)).min()
     }
 
-    /// Processes typed bytes up to the end of a line. Returns their number and the query that the line makes. The rest must be fed after
-    /// the answer.
+    /// Processes typed bytes up to the end of a line. Returns their number and the query parsed from the line. The rest must be fed
+    /// after the answer.
     pub fn feed(&mut self, bytes: &[u8]) -> (usize, Option<Query>) {
         for (position, &byte) in bytes.iter().enumerate() {
             if let Some(request) = self.keys.take(byte).and_then(|key| self.key(key)) {
@@ -413,7 +413,7 @@ impl Console {
             answer(self, request);
         }
         let mut bytes = [0; 64];
-        // One read for each call, so that a line that never stops sending does not hold the caller.
+        // One read for each call, so that a line that never stops sending does not block the caller.
         if port.read_ready()? {
             let count = port.read(&mut bytes)?;
             let mut rest = &bytes[..count];

@@ -131,7 +131,8 @@ impl Output {
         }
     }
 
-    /// Discards the rest of the answer, but not the output behind it. `read`: the user wants it. Only while the pager waits.
+    /// Discards the rest of the answer, but not the output after it. `read`: the user asked for this. Only while the pager
+    /// waits.
     pub(super) fn give_up(&mut self, read: bool) {
         if let Some(page) = self.page.take() {
             self.skip(page.left);

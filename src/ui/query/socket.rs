@@ -6,7 +6,7 @@ use super::typed::Query;
 use crate::base::ConfigStamp;
 use crate::ui::request::NodeName;
 
-/// One line of a client.
+/// One line from a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SocketQuery<'a> {
     /// A query that can also be typed on a console.

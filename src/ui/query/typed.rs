@@ -140,7 +140,7 @@ fn clustat<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
                 seconds.parse::<u16>().ok()?;
                 repeated = true;
             }
-            // `-f` and `-l` chose between a fast and a long answer. There is one.
+            // `-f` and `-l` chose between a fast and a long answer. Here there is only one.
             Part::Option(..) => {}
             Part::Word(_) | Part::Unknown(_) | Part::Lacks(_) => return None,
         }

@@ -58,7 +58,7 @@ pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt
     }
 }
 
-/// Version of the JSON objects. It grows when a member is removed or changes its meaning, not when one is added.
+/// Version of the JSON objects. It increases when a member is removed or changes its meaning, not when one is added.
 pub const SCHEMA: u32 = 1;
 
 /// Writes one noun of the snapshot.

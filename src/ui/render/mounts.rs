@@ -9,7 +9,7 @@ use super::super::words::mounts::Trouble;
 use super::super::wrap::Wrap;
 use crate::config::Mount;
 
-/// A mount that waits for the replay of another node's journal takes less.
+/// Longer than a mount takes when it waits for another node's journal to be replayed.
 const SLOW_MS: u64 = 60_000;
 
 /// The mounts with their state.

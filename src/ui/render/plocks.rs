@@ -15,10 +15,10 @@ struct Row {
     waits: bool,
 }
 
-/// Most rows shown: a full table does not fit an answer.
+/// Maximum rows shown: a full table does not fit in an answer.
 const ROWS_MAX: usize = 400;
 
-/// Shows the rows up to that limit, and returns the number of all.
+/// Shows the rows up to that limit, and returns the total count.
 fn rows(snapshot: &Snapshot<'_>, show: &mut dyn FnMut(&Row) -> fmt::Result) -> Result<usize, fmt::Error> {
     let mut count = 0;
     let mut each = |row: &Row| {

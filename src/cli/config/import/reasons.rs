@@ -3,7 +3,7 @@
 //! | line | meaning |
 //! |---|---|
 //! | `ELEMENT: ATTRIBUTE...` | these are converted, or not needed; `*` stands for all others |
-//! | two blanks, `ATTRIBUTE... \| REASON` | these of the element above are not converted |
+//! | two spaces, `ATTRIBUTE... \| REASON` | these of the element above are not converted |
 //! | `ELEMENT... \| REASON` | these are not converted, nor their contents |
 
 const TABLE: &str = include_str!("reasons.txt");

@@ -1,4 +1,4 @@
-//! Reads the elements of an XML text in their order, each with its parent.
+//! Reads the elements of an XML document in order, each with its parent.
 
 use std::io::{self, BufRead, Read};
 
@@ -12,7 +12,7 @@ const KEPT_BYTES_MAX: usize = 512 * 1024;
 const BOOKS_BYTES: usize = 128;
 /// Bytes of one tag, comment or text. The reader keeps it in memory, and twice while it grows.
 const PIECE_BYTES_MAX: usize = 128 * 1024;
-/// Most attributes of one element.
+/// Maximum attributes per element.
 const ATTRIBUTES_MAX: usize = 100;
 /// Bytes of the value of one attribute. Converted ones have at most 240.
 const VALUE_BYTES_MAX: usize = 4096;
