@@ -13,6 +13,7 @@ use quorate::wire::Message;
 
 mod arbitration;
 mod frames;
+mod lockspaces;
 mod losses;
 mod luns;
 mod orders;
@@ -26,6 +27,7 @@ mod watchdog;
 
 use arbitration::*;
 use frames::*;
+use lockspaces::*;
 use losses::*;
 use luns::*;
 use orders::*;
@@ -184,6 +186,9 @@ macro_rules! each_directed_scenario {
             o6_highest_plausible_key_excludes_no_node,
             t2_operator_gives_up_own_lost_slot,
             e8_silence_of_one_suspect_time_resets_no_node,
+            locks_late_start_of_an_older_change_is_ignored,
+            locks_repeated_start_is_ignored,
+            locks_orders_for_an_earlier_stay_are_ignored,
         }
     };
 }

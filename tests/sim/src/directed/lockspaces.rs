@@ -1,0 +1,87 @@
+//! Orders for a lockspace that arrive late or twice. Random runs hardly ever produce these sequences, so the scenarios
+//! drive one node's `Spaces` directly.
+
+use quorate::base::space::{Change, SpaceCommand, SpaceName, Stay, Stays};
+use quorate::cluster::lockspaces::{KernelCommand, NodeState, Spaces};
+use quorate::wire::SpaceOrder;
+
+use super::*;
+
+/// Plays `event => kernel command` lines on node 1 of a released view. `start N S` is the order of change N that lists
+/// stay S of this node; with S = 0 it does not list this node.
+fn play(script: &str) {
+    let mut world = world(2, &[1, 2]);
+    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+    let (view, _) = world.view_of(node(1)).unwrap();
+    let mut state = NodeState { now_ms: 0, me: node(1), view: &view, released: true, quorate: true, gate_open: true };
+    let (mut spaces, name) = (Spaces::new(), SpaceName::new("store").unwrap());
+    let change = |number: &str| Change { view: view.id, number: number.parse().unwrap() };
+    for (op, line) in (1..).zip(script.lines()) {
+        let (event, expected) = line.split_once(" => ").unwrap_or((line, "nothing"));
+        match event.split_whitespace().collect::<Vec<_>>()[..] {
+            ["mount"] => assert!(spaces.online(name, 0)),
+            ["unmount"] => assert!(spaces.offline(name, 0)),
+            ["quorum", word] => state.quorate = word == "regained",
+            ["stop", number] => spaces.take_order(&state, change(number), name, &SpaceOrder::Stop),
+            ["start", number, stay] => {
+                let members = if stay == "0" { set(&[2]) } else { set(&[1, 2]) };
+                let stays = Stays([Stay(stay.parse().unwrap()); _]);
+                spaces.take_order(&state, change(number), name, &SpaceOrder::Start { members, stays });
+            }
+            _ => panic!("unknown event: {line}"),
+        }
+        let command = match spaces.next_command(&state, op) {
+            None => "nothing",
+            Some(KernelCommand::Space(_, SpaceCommand::Start { .. })) => "start",
+            Some(KernelCommand::Space(_, SpaceCommand::Stop)) => "stop",
+            Some(KernelCommand::Space(_, SpaceCommand::Leave)) => "leave",
+            Some(other) => panic!("unexpected command: {other:?}"),
+        };
+        assert_eq!(command, expected, "line {op}: {line}");
+        spaces.done(op, Ok(()), 0);
+    }
+}
+
+/// A node that has stopped for a change begins no older one.
+pub(super) fn locks_late_start_of_an_older_change_is_ignored() {
+    play(
+        "mount
+         stop 1
+         stop 2
+         start 1 1
+         start 2 1 => start",
+    );
+}
+
+/// After a loss of quorum only a new change starts the lockspace again.
+pub(super) fn locks_repeated_start_is_ignored() {
+    play(
+        "mount
+         stop 1
+         start 1 1 => start
+         quorum lost => stop
+         quorum regained
+         start 1 1
+         stop 2
+         start 2 1 => start",
+    );
+}
+
+/// All orders for the first mount arrive once more during the second.
+pub(super) fn locks_orders_for_an_earlier_stay_are_ignored() {
+    play(
+        "mount
+         stop 1
+         start 1 1 => start
+         unmount
+         stop 2 => stop
+         start 2 0 => leave
+         mount
+         stop 1
+         start 1 1
+         stop 2
+         start 2 0
+         stop 3
+         start 3 2 => start",
+    );
+}
