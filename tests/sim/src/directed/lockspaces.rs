@@ -1,7 +1,7 @@
-//! Orders for a lockspace that arrive late or twice. Random runs hardly ever produce these sequences, so the scenarios
-//! drive one node's `Spaces` directly.
+//! Orders for a lockspace that arrive late or twice, and kernels that fail. Random runs hardly ever depend on these
+//! sequences, so the scenarios drive one node's `Spaces` directly.
 
-use quorate::base::space::{Change, SpaceCommand, SpaceName, Stay, Stays};
+use quorate::base::space::{Change, SpaceCommand, SpaceError, SpaceName, Stay, Stays};
 use quorate::cluster::lockspaces::{KernelCommand, NodeState, Spaces};
 use quorate::wire::SpaceOrder;
 
@@ -13,15 +13,20 @@ fn play(script: &str) {
     let mut world = world(2, &[1, 2]);
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
     let (view, _) = world.view_of(node(1)).unwrap();
+    let alone = View { members: set(&[1]), ..view };
     let mut state = NodeState { now_ms: 0, me: node(1), view: &view, released: true, quorate: true, gate_open: true };
     let (mut spaces, name) = (Spaces::new(), SpaceName::new("store").unwrap());
     let change = |number: &str| Change { view: view.id, number: number.parse().unwrap() };
+    let mut next_result = Ok(());
     for (op, line) in (1..).zip(script.lines()) {
         let (event, expected) = line.split_once(" => ").unwrap_or((line, "nothing"));
         match event.split_whitespace().collect::<Vec<_>>()[..] {
             ["mount"] => assert!(spaces.online(name, 0)),
             ["unmount"] => assert!(spaces.offline(name, 0)),
             ["quorum", word] => state.quorate = word == "regained",
+            ["kernel", "fails"] => next_result = Err(SpaceError::Ignored),
+            ["peer", "evicted"] => state.view = &alone,
+            ["poll"] => {}
             ["stop", number] => spaces.take_order(&state, change(number), name, &SpaceOrder::Stop),
             ["start", number, stay] => {
                 let members = if stay == "0" { set(&[2]) } else { set(&[1, 2]) };
@@ -35,10 +40,13 @@ fn play(script: &str) {
             Some(KernelCommand::Space(_, SpaceCommand::Start { .. })) => "start",
             Some(KernelCommand::Space(_, SpaceCommand::Stop)) => "stop",
             Some(KernelCommand::Space(_, SpaceCommand::Leave)) => "leave",
-            Some(other) => panic!("unexpected command: {other:?}"),
+            Some(KernelCommand::Space(_, SpaceCommand::Refuse)) => "refuse",
+            Some(KernelCommand::Disconnect(..)) => "disconnect",
         };
         assert_eq!(command, expected, "line {op}: {line}");
-        spaces.done(op, Ok(()), 0);
+        if spaces.done(op, next_result, 0).is_some() {
+            next_result = Ok(());
+        }
     }
 }
 
@@ -83,5 +91,29 @@ pub(super) fn locks_orders_for_an_earlier_stay_are_ignored() {
          start 2 0
          stop 3
          start 3 2 => start",
+    );
+}
+
+/// Otherwise the mount would hang forever.
+pub(super) fn locks_mount_that_cannot_start_is_refused() {
+    play(
+        "mount
+         stop 1
+         kernel fails
+         start 1 1 => start
+         poll => stop
+         poll => refuse",
+    );
+}
+
+/// A kernel that leaves its last lockspace waits for an answer from every connected node.
+pub(super) fn locks_evicted_peer_is_disconnected_without_a_start() {
+    play(
+        "mount
+         stop 1
+         start 1 1 => start
+         unmount
+         peer evicted => stop
+         poll => disconnect",
     );
 }

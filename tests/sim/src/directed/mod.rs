@@ -189,6 +189,9 @@ macro_rules! each_directed_scenario {
             locks_late_start_of_an_older_change_is_ignored,
             locks_repeated_start_is_ignored,
             locks_orders_for_an_earlier_stay_are_ignored,
+            locks_mount_that_cannot_start_is_refused,
+            locks_evicted_peer_is_disconnected_without_a_start,
+            e9_coordinator_acts_first_after_a_wait,
         }
     };
 }

@@ -202,3 +202,24 @@ pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
         }
     }
 }
+
+/// The strongest of three partitions has waited for the network. Its coordinator then evicts the others, and no member
+/// competes with it.
+pub(super) fn e9_coordinator_acts_first_after_a_wait() {
+    for seed in 1..=8 {
+        let mut world = World::new(Options { seed, ..behind_a_switch(7) });
+        let all: NodeSet = (1..=7).map(node).collect();
+        reach(&mut world, "all are members", |world| world.all_in(all));
+        world.run_to(world.now() + 10 * S + seed * 23 * MS);
+        let term = world.view_of(node(1)).unwrap().0.id.term;
+        let mut nodes: Vec<NodeId> = all.iter().collect();
+        nodes.sort_by_key(|id| Some(*id) != term.node);
+        // The members notice the split before their coordinator does.
+        world.cut(&nodes[1..3], &nodes[3..], true);
+        world.run_to(world.now() + S);
+        world.cut(&nodes[..1], &nodes[3..], true);
+        world.cut(&nodes[3..5], &nodes[5..], true);
+        reach(&mut world, "the strongest side continues", |world| world.all_in(nodes[..3].iter().copied().collect()));
+        assert_eq!(world.status_of(nodes[1]).unwrap().promised, term, "a member proposed, seed {seed}");
+    }
+}
