@@ -82,7 +82,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
                 config: ConfigStamp { version: 8, digest: 0x8765_4321 },
                 offset: 1024,
                 total: 1100,
-                bytes: [[0xab; 32]; 32],
+                bytes: [0xab; 1024],
             },
         ),
         ("prepare", Message::Prepare { term: term(4, 2) }),
@@ -228,7 +228,7 @@ fn the_largest_messages_fit() {
             config: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             offset: u16::MAX,
             total: u16::MAX,
-            bytes: [[0xff; 32]; 32],
+            bytes: [0xff; 1024],
         },
         Message::Heartbeat(Heartbeat {
             number: u32::MAX,

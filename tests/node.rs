@@ -82,7 +82,7 @@ impl World {
         let qdisk = qdisk.then_some("qdisk.img");
         let plan =
             Loopback { name: "node", id: CLUSTER.0, nodes, first_port: 17001, key: [1; 32], data: "data.img", qdisk };
-        let mut image = Box::new(Image::EMPTY);
+        let mut image = Box::new(Image::empty());
         image.header = Ok(HeaderFacts { uuid: 7, adopted: true });
         World {
             settings: Settings::from_cluster(&plan.cluster().unwrap()),
@@ -197,7 +197,7 @@ impl World {
             ["disk", "answers"] => self.data_disk_hangs = false,
             ["qdisk", "formatted"] => {
                 let uuid = self.image.header.map_or(0, |header| header.uuid) + 1;
-                *self.image = Image::EMPTY;
+                *self.image = Image::empty();
                 self.image.header = Ok(HeaderFacts { uuid, adopted: false });
             }
             // Runs until the log contains this, for at most a minute.

@@ -73,7 +73,7 @@ fn format_write_and_read_back() {
         let wanted = disk.wanted(sector);
         format(&wanted, |_| true).unwrap();
         let mut driver = disk.driver(sector, nodes(&[1, 2, 64]));
-        let mut image = Box::new(Image::EMPTY);
+        let mut image = Box::new(Image::empty());
         driver.read_image(&mut image).unwrap();
         assert_eq!(image.header.unwrap().uuid, wanted.header.uuid);
         assert!(image.slots.iter().all(|slot| *slot == SlotRead::Empty));
@@ -98,7 +98,7 @@ fn format_write_and_read_back() {
 fn another_sector_size_is_detected() {
     let disk = Disk::new("sector", DISK_BYTES);
     format(&disk.wanted(4096), |_| true).unwrap();
-    let mut image = Box::new(Image::EMPTY);
+    let mut image = Box::new(Image::empty());
     disk.driver(512, nodes(&[1])).read_image(&mut image).unwrap();
     assert_eq!(image.header, Err(HeaderFault::OtherSettings));
 }

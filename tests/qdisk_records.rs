@@ -83,7 +83,7 @@ fn a_signed_disk_with_a_damaged_header_is_recognised_by_its_slots() {
     let (unit, uuid) = (unit(512), samples::header().uuid);
     let expect = quorate::disk::Expect { key: Some(Key::new(&KEY)), ..samples::expect(nodes(&[3])) };
     let mut disk = vec![0; expect.read_len(unit)];
-    let mut image = Box::new(Image::EMPTY);
+    let mut image = Box::new(Image::empty());
     let mut read = |disk: &[u8]| {
         decode_image(&mut image, disk, unit, &expect);
         (image.header.map(|header| header.uuid), image.header_damaged)
@@ -314,7 +314,7 @@ fn an_image_contains_only_configured_nodes() {
         eviction::encode(&samples::eviction(3), &mut record);
         put(unit.eviction_offset(node(3)), &record);
         let expect = expect(nodes(&[1, 2, 3, 5]));
-        let mut image = Image::EMPTY;
+        let mut image = Image::empty();
         // Decoding has to replace old contents of the image.
         image.slots[40] = SlotRead::Unreadable;
         decode_image(&mut image, &disk[..expect.read_len(unit)], unit, &expect);
@@ -333,7 +333,7 @@ fn noise_never_panics() {
     let mut noise = Noise(7);
     let expect = expect(quorate::base::NodeSet(u64::MAX));
     let mut disk = vec![0; unit(512).area_bytes()];
-    let mut image = Image::EMPTY;
+    let mut image = Image::empty();
     for _ in 0..20 {
         noise.fill(&mut disk);
         decode_image(&mut image, &disk, unit(512), &expect);

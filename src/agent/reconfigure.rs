@@ -252,9 +252,9 @@ impl Configs {
             Message::ConfigAsk { config, offset } => {
                 let blob = self.cover_for(*config, keys.shared_with(from)?)?;
                 let rest = blob.get(usize::from(*offset)..).filter(|rest| !rest.is_empty())?;
-                let mut bytes = [[0; 32]; CONFIG_PIECE_BYTES / 32];
+                let mut bytes = [0; CONFIG_PIECE_BYTES];
                 let length = rest.len().min(CONFIG_PIECE_BYTES);
-                bytes.as_flattened_mut()[..length].copy_from_slice(&rest[..length]);
+                bytes[..length].copy_from_slice(&rest[..length]);
                 answer(&Message::ConfigPiece { config: *config, offset: *offset, total: blob.len() as u16, bytes });
                 None
             }
@@ -264,7 +264,7 @@ impl Configs {
                     return None;
                 }
                 let length = (total - offset).min(CONFIG_PIECE_BYTES);
-                if self.incoming.extend_from_slice(&bytes.as_flattened()[..length]).is_err() {
+                if self.incoming.extend_from_slice(&bytes[..length]).is_err() {
                     self.from = None;
                     self.refuse(now_ms, *config, format_args!("the configuration is too large"));
                     return None;
@@ -464,7 +464,7 @@ mod tests {
         for piece in pieces {
             let Message::ConfigPiece { bytes, .. } = piece else { panic!("{piece:?} is not a piece") };
             for key in [[8; 32], [7; 32]] {
-                assert!(!bytes.as_flattened().windows(32).any(|window| window == key));
+                assert!(!bytes.windows(32).any(|window| window == key));
             }
         }
     }
@@ -557,7 +557,7 @@ mod tests {
             let (_, config, offset) = behind.asks(now_ms).unwrap();
             let mut piece = ahead.frame(now_ms, 1, &Message::ConfigAsk { config, offset }).1.unwrap();
             if let Message::ConfigPiece { offset, total, bytes, .. } = &mut piece {
-                bytes[0][0] ^= 1;
+                bytes[0] ^= 1;
                 last = usize::from(*total - *offset) <= CONFIG_PIECE_BYTES;
             }
             assert!(behind.frame(now_ms, 2, &piece).0.is_none());
@@ -577,7 +577,7 @@ mod tests {
         while let Some((_, config, offset)) = behind.asks(now_ms) {
             asked += 1;
             assert!(asked <= BLOB_BYTES_MAX, "it asks for ever");
-            let bytes = [[0; 32]; CONFIG_PIECE_BYTES / 32];
+            let bytes = [0; CONFIG_PIECE_BYTES];
             let piece = Message::ConfigPiece { config, offset, total: u16::MAX, bytes };
             assert!(behind.frame(now_ms, 2, &piece).0.is_none());
         }

@@ -496,7 +496,7 @@ fn signing_key(cluster: &Cluster) -> Option<Key> {
 
 /// Allocated at start, because it is too large for a thread's stack.
 fn empty_image() -> Box<crate::disk::Image> {
-    Box::new(crate::disk::Image::EMPTY)
+    Box::new(crate::disk::Image::empty())
 }
 
 fn empty_slot(cluster: &Cluster, node: NodeId) -> Box<crate::disk::Slot> {

@@ -5,7 +5,7 @@ use crc::{CRC_32_ISO_HDLC, Crc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::limits::{NODES_MAX, SPACE_NAME_BYTES_MAX};
-use super::{Incarnation, Incarnations, NodeId, NodeSet, ViewId, per_node};
+use super::{Incarnation, Incarnations, NodeId, NodeSet, ViewId, serde_array};
 
 /// The name of a lockspace as in /sys/kernel/dlm. For GFS2 it is the part of the lock table name after the colon. 1 to 64 bytes
 /// (DLM_LOCKSPACE_LEN in include/uapi/linux/dlmconstants.h) of printable ASCII without slashes, because it is used as a directory name.
@@ -76,7 +76,7 @@ pub struct Stay(pub u16);
 
 /// The stay number of each node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Stays(#[serde(with = "per_node")] pub [Stay; NODES_MAX]);
+pub struct Stays(#[serde(with = "serde_array")] pub [Stay; NODES_MAX]);
 
 impl Stays {
     /// No stays.

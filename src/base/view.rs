@@ -4,7 +4,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::limits::NODES_MAX;
-use super::{ConfigStamp, Incarnation, NodeId, NodeSet, per_node};
+use super::{ConfigStamp, Incarnation, NodeId, NodeSet, serde_array};
 
 /// A proposer's ballot, ordered by counter, node, incarnation. The incarnation is included because a proposer that lost its counter in a
 /// reboot must not reuse a term.
@@ -54,7 +54,7 @@ impl fmt::Display for ViewId {
 
 /// For each node, the highest incarnation that any view of this lineage admitted or evicted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Incarnations(#[serde(with = "per_node")] pub [Incarnation; NODES_MAX]);
+pub struct Incarnations(#[serde(with = "serde_array")] pub [Incarnation; NODES_MAX]);
 
 impl Incarnations {
     /// No node was ever admitted.

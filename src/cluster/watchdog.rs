@@ -399,7 +399,7 @@ mod tests {
         node.qdisk.own_slot = OwnSlot::Writable;
         node.qdisk.in_flight = Some((1, InFlight::Read(Some(1)), 10_000));
         (node.qdisk.cycle_began_ms, node.qdisk.sequence_ms) = (9_500, 9_000);
-        let mut image = Box::new(Image::EMPTY);
+        let mut image = Box::new(Image::empty());
         image.header = Ok(HeaderFacts { uuid: DISK, adopted: true });
         image.slots[0] = SlotRead::Valid(node.own_slot());
         image.slots[1] = SlotRead::Unreadable;

@@ -21,14 +21,29 @@ pub fn decode_image(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expect
 /// If the header of a signed disk is damaged, takes the disk's uuid from its newest slot. The configuration has all other fields of the
 /// header.
 pub fn find_identity(image: &mut Image) {
-    let signed = image.slots.iter().filter_map(SlotRead::valid).filter(|slot| slot.disk != 0);
     if image.header_damaged
-        && let Some(uuid) = signed.max_by_key(|slot| slot.incarnation).map(|newest| newest.disk)
+        && let Some(uuid) = newest_uuid(image.slots.iter().copied())
     {
         image.header = Ok(HeaderFacts { uuid, adopted: false });
         let on_other_disk = |slot: &&mut SlotRead| slot.valid().is_some_and(|slot| slot.disk != uuid);
         image.slots.iter_mut().filter(on_other_disk).for_each(|slot| *slot = SlotRead::Unreadable);
     }
+}
+
+/// The uuid that [`find_identity`] would find; `None` if the header is intact. It needs no [`Image`], which is too large
+/// for a worker's stack.
+///
+/// # Panics
+/// If `bytes` is shorter than `expect.read_len(unit)`.
+pub fn uuid_without_header(bytes: &[u8], unit: Unit, expect: &Expect) -> Option<u128> {
+    let key = expect.key.as_ref().filter(|key| verify(record_at(bytes, 0), Some(key)).is_err())?;
+    let slot = |node| resolve_at(bytes, unit, Owner { cluster: expect.cluster, node }, Some((key, 0)));
+    newest_uuid(expect.nodes.iter().map(slot))
+}
+
+fn newest_uuid(slots: impl Iterator<Item = SlotRead>) -> Option<u128> {
+    let named = slots.filter_map(|read| read.valid().map(|slot| (slot.incarnation, slot.disk)));
+    named.filter(|(_, uuid)| *uuid != 0).max_by_key(|(incarnation, _)| *incarnation).map(|(_, uuid)| uuid)
 }
 
 /// The first step of [`decode_image`]: decodes each record on its own.

@@ -150,13 +150,15 @@ pub struct Image {
 }
 
 impl Image {
-    /// No header and no slots, as before the first read.
-    pub const EMPTY: Image = Image {
-        header: Err(HeaderFault::NotAQdisk),
-        header_damaged: false,
-        slots: [SlotRead::Empty; NODES_MAX],
-        evictions: [None; NODES_MAX],
-    };
+    /// No header and no slots, as before the first read. As a constant this would take 48 KB of the binary.
+    pub fn empty() -> Image {
+        Image {
+            header: Err(HeaderFault::NotAQdisk),
+            header_damaged: false,
+            slots: [SlotRead::Empty; NODES_MAX],
+            evictions: [None; NODES_MAX],
+        }
+    }
 }
 
 /// The header fields that the core uses.

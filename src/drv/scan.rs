@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::block::{Access, AlignedBuf, BlockFile};
 use crate::disk::record::first_record;
-use crate::disk::{Expect, Header, Image, decode_image, header};
+use crate::disk::{Expect, Header, header};
 
 /// Contains a directory for every disk and partition.
 const BLOCK: &str = "/sys/class/block";
@@ -89,21 +89,19 @@ pub fn with_label(disks: &[PathBuf], expect: &Expect) -> Result<Option<PathBuf>,
     };
     let mut found: Vec<Carrier> = disks.iter().filter_map(carries).collect();
     if found.is_empty() {
-        let signed = |path: &PathBuf| Some(Carrier { path: path.clone(), uuid: signing_uuid(path, expect)? });
+        let signed = |path: &PathBuf| Some(Carrier { path: path.clone(), uuid: uuid_from_slots(path, expect)? });
         found = disks.iter().filter_map(signed).collect();
     }
     only_one(&format!("the label `{label}`"), &found)
 }
 
-/// The uuid of a disk with a damaged header, taken from slots that are signed with the cluster key.
-fn signing_uuid(path: &Path, expect: &Expect) -> Option<u128> {
+/// The uuid of a disk with a damaged header, taken from slots that are signed with the disk's key.
+fn uuid_from_slots(path: &Path, expect: &Expect) -> Option<u128> {
     let file = BlockFile::open(path, Access::Read).ok()?;
     let unit = file.unit().ok()?;
     let mut area = AlignedBuf::zeroed(expect.read_len(unit));
     file.read_at(&mut area, 0).ok()?;
-    let mut image = Box::new(Image::EMPTY);
-    decode_image(&mut image, &area, unit, expect);
-    image.header.ok().filter(|_| image.header_damaged).map(|header| header.uuid)
+    crate::disk::image::uuid_without_header(&area, unit, expect)
 }
 
 fn read_header(path: &Path) -> Option<Header> {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::{BLOB_BYTES_MAX, SPACES_MAX};
 use crate::base::{
     Change, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal,
-    SpaceName, Stay, Stays, Term, View, ViewId,
+    SpaceName, Stay, Stays, Term, View, ViewId, serde_array,
 };
 use crate::disk::Standing;
 
@@ -95,6 +95,7 @@ pub enum Message {
         /// The version of this state, as in the sender's heartbeats.
         version: u32,
         /// Every lockspace that the sender is in, is joining or is leaving.
+        #[serde(with = "serde_array")]
         spaces: [Option<SpaceReport>; SPACES_MAX],
     },
     /// From the coordinator: one step of a lockspace change. Repeated until the reports show it done.
@@ -113,6 +114,7 @@ pub enum Message {
         /// Increases by one with every batch of this term; 0 if there is none yet.
         batch: u32,
         /// The batch; empty if already acknowledged.
+        #[serde(with = "serde_array")]
         items: [Option<PlockItem>; PLOCK_ITEMS],
         /// The last batch of answers received.
         heard: u32,
@@ -127,6 +129,7 @@ pub enum Message {
         /// Increases by one with every batch to this incarnation; 0 if there is none yet.
         batch: u32,
         /// The batch; empty if already acknowledged.
+        #[serde(with = "serde_array")]
         answers: [Option<PlockAnswer>; PLOCK_ITEMS],
         /// The last batch of the receiver that was processed.
         heard: u32,
@@ -147,7 +150,8 @@ pub enum Message {
         /// Size of the whole blob in bytes.
         total: u16,
         /// The data, padded with zeros after the end of the blob.
-        bytes: ConfigPiece,
+        #[serde(with = "serde_array")]
+        bytes: [u8; CONFIG_PIECE_BYTES],
     },
     /// Announces the sender's nonce, without which the receiver's frames do not count. It answers a frame that did not count, and is sent
     /// by nodes that are choosing their incarnation.
@@ -166,8 +170,6 @@ pub enum Message {
 
 /// Bytes of a blob that fit into a frame.
 pub const CONFIG_PIECE_BYTES: usize = 1024;
-/// These bytes in a shape that serde supports.
-pub type ConfigPiece = [[u8; 32]; CONFIG_PIECE_BYTES / 32];
 
 const _: () = assert!(BLOB_BYTES_MAX <= u16::MAX as usize);
 

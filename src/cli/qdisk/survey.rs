@@ -67,7 +67,7 @@ impl Kind {
 
 /// The slots and evictions of a quorate disk, decoded by its own header.
 pub fn image(area: &Area, header: &Header) -> Box<Image> {
-    let mut image = Box::new(Image::EMPTY);
+    let mut image = Box::new(Image::empty());
     let expect = Expect {
         cluster: header.cluster,
         cluster_name: header.cluster_name.clone(),

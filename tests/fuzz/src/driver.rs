@@ -56,7 +56,7 @@ pub struct Driver {
 
 impl Driver {
     pub fn new(node: Node, targets: Vec<Target>) -> Driver {
-        let mut image = Box::new(Image::EMPTY);
+        let mut image = Box::new(Image::empty());
         image.header = Ok(HeaderFacts { uuid: 1, adopted: true });
         Driver {
             node: Box::new(node),

@@ -47,7 +47,7 @@ pub fn image(bytes: &[u8]) {
     }
     // Copied to the heap with its exact size, so that the sanitizer detects a read beyond the end.
     let read = disk[..expect.read_len(unit)].to_vec().into_boxed_slice();
-    let mut image = Box::new(Image::EMPTY);
+    let mut image = Box::new(Image::empty());
     decode_image(&mut image, &read, unit, &expect);
     judge(&image, &read, unit, &expect);
     // Bytes between or after the records must not affect the result.
@@ -55,7 +55,7 @@ pub fn image(bytes: &[u8]) {
         unit_bytes[RECORD_BYTES..].fill(0xa5);
     }
     disk[expect.read_len(unit)..].fill(0xa5);
-    let mut again = Box::new(Image::EMPTY);
+    let mut again = Box::new(Image::empty());
     decode_image(&mut again, &disk, unit, &expect);
     assert_eq!(image, again);
 }

@@ -339,5 +339,5 @@ pub fn expect(cluster: quorate::base::ClusterId, votes: u16, disk_interval_ms: u
 
 /// An image without any contents.
 pub fn empty_image() -> Box<Image> {
-    Box::new(Image::EMPTY)
+    Box::new(Image::empty())
 }

@@ -66,7 +66,7 @@ fn slot(watch: &Watch<'_>, node: u8) -> Result<(Incarnation, u64)> {
     let expect = Expect::of(&watch.cluster).context("the configuration has a quorum disk")?;
     let mut records = vec![0; expect.read_len(Unit::SMALLEST)];
     watch.lab.qdisk_file().read_at(&mut records, 0)?;
-    let mut image = Image::EMPTY;
+    let mut image = Image::empty();
     decode_image(&mut image, &records, Unit::SMALLEST, &expect);
     let index = NodeId::new(node).context("lab node ids are in range")?.index();
     let slot = image.slots[index].valid().with_context(|| format!("node {node} has no slot on the disk"))?;

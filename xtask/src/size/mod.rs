@@ -13,8 +13,8 @@ use crate::build;
 use crate::loopback::{Cluster, Options};
 pub use measure::median;
 
-/// The limit for the stripped static binary: 2.1 MiB.
-pub const BINARY_BYTES_MAX: u64 = (21 << 20) / 10;
+/// The limit for the stripped static binary: 2.0 MiB.
+pub const BINARY_BYTES_MAX: u64 = 2 << 20;
 /// The limit for the resident memory of an agent in a cluster of five.
 pub const RESIDENT_KIB_MAX: u64 = 3584;
 /// The CPU load of an idle node, in percent of a core.

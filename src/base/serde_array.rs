@@ -1,0 +1,40 @@
+//! Serde support for long arrays. Serde's own ends at 32 entries, and repeats the decoder's code for each of them. The
+//! bytes are the same: a tuple, for which postcard writes no length.
+
+use core::fmt;
+use core::marker::PhantomData;
+use serde::de::{Error, SeqAccess, Visitor};
+use serde::ser::SerializeTuple;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// For `#[serde(with = ...)]`.
+pub fn serialize<T: Serialize, S: Serializer, const N: usize>(all: &[T; N], serializer: S) -> Result<S::Ok, S::Error> {
+    let mut tuple = serializer.serialize_tuple(N)?;
+    for entry in all {
+        tuple.serialize_element(entry)?;
+    }
+    tuple.end()
+}
+
+/// For `#[serde(with = ...)]`.
+pub fn deserialize<'de, T, D, const N: usize>(deserializer: D) -> Result<[T; N], D::Error>
+where
+    T: Deserialize<'de> + Copy + Default,
+    D: Deserializer<'de>,
+{
+    struct Entries<T, const N: usize>(PhantomData<T>);
+    impl<'de, T: Deserialize<'de> + Copy + Default, const N: usize> Visitor<'de> for Entries<T, N> {
+        type Value = [T; N];
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "{N} entries")
+        }
+        fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<[T; N], A::Error> {
+            let mut all = [T::default(); N];
+            for (index, entry) in all.iter_mut().enumerate() {
+                *entry = seq.next_element()?.ok_or_else(|| A::Error::invalid_length(index, &self))?;
+            }
+            Ok(all)
+        }
+    }
+    deserializer.deserialize_tuple(N, Entries(PhantomData))
+}
