@@ -192,6 +192,8 @@ macro_rules! each_directed_scenario {
             locks_mount_that_cannot_start_is_refused,
             locks_evicted_peer_is_disconnected_without_a_start,
             e9_coordinator_acts_first_after_a_wait,
+            f55_qdisk_with_a_members_lost_slot_is_dropped,
+            b8_no_view_by_an_outdated_configuration,
         }
     };
 }

@@ -363,3 +363,20 @@ pub(super) fn b8_removed_node_with_most_votes_stays_out() {
     keep_only(&mut world, &[1, 2]);
     removed_nodes_stay_out(&mut world, &[1, 2], &[3], &[3]);
 }
+
+/// B8: both nodes boot from old images. Only the one that missed the change can read it on the qdisk, and it must refuse
+/// the other's proposal.
+pub(super) fn b8_no_view_by_an_outdated_configuration() {
+    let (mut world, all) = (world(2, &[1, 2]), set(&[1, 2]));
+    reach(&mut world, "both are members", |world| world.all_in(all));
+    world.power_off(node(2));
+    reach(&mut world, "node 1 continues", |world| world.all_in(set(&[1])));
+    go_over(&mut world, set(&[1]), |_| ());
+    world.run_to(world.now() + 2 * S);
+    world.power_off(node(1));
+    world.unplug_qdisk(node(1), true);
+    all.iter().for_each(|id| world.power_on(id, S));
+    world.run_to(world.now() + 30 * S);
+    holds(&world);
+    assert!(!all.iter().any(|id| world.gate_open(id)), "a view was released under the old configuration");
+}

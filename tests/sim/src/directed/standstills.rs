@@ -293,3 +293,19 @@ pub(super) fn f52_own_pause_is_not_silence_of_others() {
         check_recovery(world);
     }
 }
+
+/// F55: the view counts a new qdisk already when a member reads it for the first time, and finds its slot damaged.
+pub(super) fn f55_qdisk_with_a_members_lost_slot_is_dropped() {
+    let (mut world, leader, member) = (world(2, &[1, 2]), node(1), node(2));
+    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+    world.fail_reads(member, u32::MAX);
+    world.run_to(world.now() + 2 * S);
+    world.new_qdisk(0x77);
+    let claimed = |view: View| view.holds_qdisk && view.qdisk_uuid == 0x77;
+    reach(&mut world, "the new disk counts", |world| led_by(world, leader).is_some_and(claimed));
+    world.run_to(world.now() + 2 * S);
+    world.rot_slot(member);
+    world.fail_reads(member, 0);
+    reach(&mut world, "the member has rewritten its slot", |world| world.slot_on_disk(member).is_some());
+    check_recovery(world);
+}
