@@ -114,9 +114,11 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
     let late = |kind| format!("hook[1] (/bin/sh): {kind} killed after the timeout of 3000 ms");
     assert!(at(&late("quorate")) < at(&late("gate-open")));
     for pid in &pids {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
-        assert!(matches!(state, None | Some('Z' | 'X')), "process {pid} lives: {stat}");
+        wait_for("the killed process has exited", || {
+            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+            let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
+            matches!(state, None | Some('Z' | 'X')).then_some(()).ok_or(stat)
+        });
     }
     at("hook[2] (/bin/sh): gate-open done in ");
     at("hook[3] (/bin/sh): quorate failed with exit code 3 after ");
