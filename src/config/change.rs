@@ -1,6 +1,6 @@
 //! Changes that a running cluster can make. All others need new images and reboots.
 
-use super::check::{EXAMPLE_KEY, secret_key};
+use super::check::{EXAMPLE_KEY, secret_key, votes_to_outweigh};
 use super::refusal::{CheckError, refuse};
 use super::{Cluster, Timing};
 use crate::base::NodeId;
@@ -38,6 +38,10 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
         (Some(old), Some(new)) if (&old.device, &old.label) == (&new.device, &new.label) => {
             if old.votes != new.votes {
                 let (old, new) = (old.votes, new.votes);
+                if after.node_votes() <= u32::from(old) {
+                    let each = votes_to_outweigh(after, old);
+                    return refuse!("qdisk.votes"; "the quorum disk was formatted with {old} votes, not {new}"; "write votes = {old} in [qdisk], and votes = {each} in each [[node]]");
+                }
                 return refuse!("qdisk.votes"; "the quorum disk was formatted with {old} votes, not {new}"; "write votes = {old} in [qdisk]");
             }
         }

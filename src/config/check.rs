@@ -225,13 +225,19 @@ fn votes(cluster: &Cluster) -> Result<(), CheckError> {
     if most == 0 {
         return refuse!("qdisk.votes"; "the nodes have only one vote in total, so a quorum disk decides nothing"; "remove [qdisk], or add nodes");
     }
+    let each = votes_to_outweigh(cluster, qdisk.votes);
     if q >= quorum {
-        return refuse!("qdisk.votes"; "{q} votes are a quorum ({quorum}) without any node"; "write at most {most}, one less than the nodes have together, or remove the line for the default");
+        return refuse!("qdisk.votes"; "{q} votes are a quorum ({quorum}) without any node"; "write at most {most}, one less than the nodes have together, or remove the line for the default. If the disk is already in use, keep its votes and write votes = {each} in each [[node]]");
     }
     if sum < quorum {
-        return refuse!("qdisk.votes"; "with {q} votes the quorum is {quorum}, and all nodes together have {sum}: they would stop when the quorum disk fails"; "write at most {most}, or remove the line for the default");
+        return refuse!("qdisk.votes"; "with {q} votes the quorum is {quorum}, and all nodes together have {sum}: they would stop when the quorum disk fails"; "write at most {most}, or remove the line for the default. If the disk is already in use, keep its votes and write votes = {each} in each [[node]]");
     }
     Ok(())
+}
+
+/// The votes that each node needs, so that together they have more than the quorum disk.
+pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
+    usize::from(qdisk_votes) / cluster.nodes.len().max(1) + 1
 }
 
 fn timing(timing: &Timing) -> Result<(), CheckError> {
