@@ -270,7 +270,7 @@ impl Runner {
 }
 
 /// The hook event for an entry of the event log, and the node that it is about if not this one.
-fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
+pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
     let core = match what {
         Happening::Core(trace) => trace,
         Happening::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
@@ -290,7 +290,7 @@ fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Trace::QdiskUp => (Kind::QdiskUp, None),
         Trace::QdiskLost(_) => (Kind::QdiskDown, None),
         Trace::Left(_) => (Kind::NodeLeft, None),
-        Trace::OtherConfig(node, _) | Trace::CloneNode(node) => (Kind::Alarm, Some(*node)),
+        Trace::OtherConfig(node, _) | Trace::CloneNode(node) | Trace::VouchedFor(node, _) => (Kind::Alarm, Some(*node)),
         Trace::QdiskFault(_)
         | Trace::QdiskRepaired(_)
         | Trace::QdiskSlotLost(_)

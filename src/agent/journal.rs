@@ -1,11 +1,16 @@
 //! The agent's event log: the core's events and those of the agent, in a single order.
 
+use super::hooks::kind_of;
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, NodeId};
 use crate::cluster::trace::Trace;
+use crate::config::hook::Kind;
 use crate::heuristics::Note;
 use crate::ui::Happening;
 use crate::ui::request::Request;
+
+/// An alarm that repeats within this time is still the same occurrence: a clone raises one with every frame.
+const SAME_ALARM_MS: u64 = 2_000;
 
 /// The event log as shown on consoles and to clients.
 pub struct Journal {
@@ -14,12 +19,14 @@ pub struct Journal {
     taken: Option<(u64, u32)>,
     /// Number of keys that this node has preempted.
     preempts: u64,
+    /// When an alarm was last raised.
+    alarm_ms: u64,
 }
 
 impl Journal {
     /// An empty log.
     pub const fn new() -> Journal {
-        Journal { ring: Ring::new(), taken: None, preempts: 0 }
+        Journal { ring: Ring::new(), taken: None, preempts: 0, alarm_ms: 0 }
     }
 
     /// Number of keys that this node has preempted.
@@ -30,6 +37,17 @@ impl Journal {
     /// The entries.
     pub fn ring(&self) -> &Ring<Happening> {
         &self.ring
+    }
+
+    /// Logs an event that may be an alarm. Each occurrence of an alarm gets its own entry, because only new entries
+    /// reach the log and the hooks.
+    fn record(&mut self, at_ms: u64, what: Happening) {
+        let is_alarm = matches!(kind_of(&what), Some((Kind::Alarm, _)));
+        if is_alarm && at_ms > core::mem::replace(&mut self.alarm_ms, at_ms) + SAME_ALARM_MS {
+            self.ring.push(at_ms, what);
+        } else {
+            self.ring.record(at_ms, what);
+        }
     }
 
     /// Logs an event of the heuristics.
@@ -54,7 +72,7 @@ impl Journal {
 
     /// Logs that a node uses another cluster key.
     pub fn note_other_key(&mut self, now_ms: u64, node: NodeId) {
-        self.ring.record(now_ms, Happening::OtherKey(node));
+        self.record(now_ms, Happening::OtherKey(node));
     }
 
     /// Logs that fcntl failed with ENOLCK.
@@ -71,10 +89,9 @@ impl Journal {
             if matches!(entry.what, Trace::Preempted { .. }) {
                 self.preempts += u64::from(entry.times - before);
             }
-            // A repetition of the core's newest entry gets the current time. The ring increases its count, unless there was another entry
-            // in between.
+            // A repetition of the core's newest entry gets the current time.
             let at_ms = if before == 0 { entry.at_ms } else { now_ms };
-            (before..entry.times).for_each(|_| self.ring.record(at_ms, Happening::Core(entry.what)));
+            (before..entry.times).for_each(|_| self.record(at_ms, Happening::Core(entry.what)));
             self.taken = Some((entry.number, entry.times));
         }
     }
@@ -89,6 +106,24 @@ impl Default for Journal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_alarm_that_returns_gets_a_new_entry() {
+        let node = NodeId::new(2).unwrap();
+        for (trace, want) in [
+            (Trace::QdiskRepaired(None), &[3, 1][..]),
+            (Trace::CloneNode(node), &[3, 1]),
+            (Trace::VouchedFor(node, crate::base::Incarnation(1)), &[3, 1]),
+            (Trace::QdiskHung, &[4]),
+        ] {
+            let (mut traces, mut journal) = (Ring::new(), Journal::new());
+            for now_ms in [10_000, 11_500, 13_000, 16_000] {
+                traces.record(now_ms, trace);
+                journal.take_over(&traces, now_ms);
+            }
+            assert_eq!(journal.ring().iter().map(|entry| entry.times).collect::<Vec<_>>(), want, "{trace:?}");
+        }
+    }
 
     #[test]
     fn both_event_logs_are_merged_in_order() {

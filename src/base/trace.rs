@@ -40,6 +40,11 @@ impl<T: Copy + PartialEq> Ring<T> {
             last.times = last.times.saturating_add(1);
             return;
         }
+        self.push(at_ms, what);
+    }
+
+    /// Adds an event as a new entry, even if it repeats the newest one.
+    pub fn push(&mut self, at_ms: u64, what: T) {
         if self.entries.is_full() {
             self.entries.pop_front();
         }
