@@ -31,7 +31,7 @@ use quorate::ui::{
 use quorate::wire::Message;
 
 use crate::scene::{self, blocked, cluster, node, released, set, view_id, with};
-use crate::text::{fits, golden};
+use crate::text::{fits, golden, unwrapped};
 
 fn show(name: &str, status: &Status, cluster: &Cluster) {
     with(status, cluster, |snapshot| {
@@ -790,4 +790,34 @@ fn a_leaving_node_permits_no_mount() {
             assert!(gate(Some(leaving)).starts_with("quorate 1 1\nThis node is leaving the cluster"), "{leaving:?}");
         }
     });
+}
+
+/// The first lines of `status` blame the network only if no other cause is known.
+#[test]
+fn status_names_the_known_cause_of_a_silence() {
+    let (mut status, mut all) = (released(), String::new());
+    status.nodes[2].alive = false;
+    let (none, third) = (NodeSet::EMPTY, set(&[3]));
+    for (case, waiting, other_key, leaving, now_ms) in [
+        ("other key, member", Waiting::Nothing, third, None, 95_000),
+        ("other key, running", Waiting::Network(third), third, None, 95_000),
+        ("other key, no quorum", Waiting::Votes { have: 4, need: 5 }, third, None, 95_000),
+        ("removed", Waiting::Removed(status.config), none, None, 95_000),
+        ("copy", Waiting::Copy, none, None, 95_000),
+        ("this node has left", Waiting::Network(third), none, Some(Leaving::Gone), 95_000),
+        ("my-vm3 has just left", Waiting::Nothing, none, None, 34_500),
+    ] {
+        status.waiting_for = waiting;
+        with(&status, &cluster(), |snapshot| {
+            let (facts, mut text) = (AgentFacts { other_key, leaving, now_ms, ..*snapshot.facts }, String::new());
+            render(Noun::Status, Form::Text, &Snapshot { facts: &facts, ..*snapshot }, &mut text).unwrap();
+            write!(all, "# {case}\n{}", text.split("Version:").next().unwrap()).unwrap();
+        });
+    }
+    assert!(!all.contains("network"), "{all}");
+    golden("known-causes.txt", &all);
+    status.waiting_for = Waiting::Copy;
+    status.qdisk = status.qdisk.map(|qdisk| QdiskStatus { usable: false, good_ms_ago: None, ..qdisk });
+    let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
+    assert!(shown.contains("Quorum disk: not used while another machine runs as this node"), "{shown}");
 }

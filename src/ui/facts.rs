@@ -7,7 +7,7 @@ use crate::base::space::{SpaceError, SpaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeId, NodeSet};
 use crate::cluster::plocks::Plocks;
-use crate::cluster::requests::Departure;
+use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::status::{NodeStatus, Status};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
@@ -277,7 +277,14 @@ impl<'a> Snapshot<'a> {
         let timing = &self.facts.cluster.timing;
         let fresh_ms = timing.standstill_ms().max(2 * u64::from(timing.disk_interval_ms));
         let reads = self.status.qdisk.is_some_and(|qdisk| qdisk.usable);
-        reads && !node.alive && node.slot_ms_ago.is_some_and(|age_ms| age_ms <= fresh_ms)
+        // The last write of a node that has left looks fresh for a while.
+        let just_left = self.facts.departures.iter().any(|gone| {
+            gone.node == node.id
+                && gone.reason == DepartureReason::Left
+                && self.facts.now_ms <= gone.since_ms + 2 * fresh_ms
+        });
+        let other_cause = just_left || node.other_config.is_some() || self.facts.other_key.contains(node.id);
+        reads && !node.alive && !other_cause && node.slot_ms_ago.is_some_and(|age_ms| age_ms <= fresh_ms)
     }
 
     /// Members of the committed view.

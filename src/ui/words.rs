@@ -87,6 +87,19 @@ impl Display for WithNames<'_, PrKey> {
     }
 }
 
+/// The nodes that are not heard because they use another cluster key, and the remedy.
+pub struct OtherKeys<'a>(pub &'a Snapshot<'a>);
+
+impl Display for OtherKeys<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let nodes = WithNames(self.0, self.0.facts.other_key);
+        write!(
+            f,
+            "The cluster key of {nodes} differs from this node's: boot the node with the wrong key from a new image"
+        )
+    }
+}
+
 /// A number of things, in the singular or the plural.
 #[derive(Clone, Copy)]
 pub struct Count<'a>(pub usize, pub &'a str);
@@ -178,6 +191,9 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Votes { have, need } => {
                 write!(f, "votes: {have} present, {need} needed. ")?;
                 let (missing, qdisk) = (snapshot.missing(), snapshot.status.qdisk.as_ref());
+                if !snapshot.facts.other_key.is_empty() {
+                    return OtherKeys(snapshot).fmt(f);
+                }
                 if missing.is_empty() {
                     return f.write_str("`votes` shows which do not count");
                 }
@@ -193,6 +209,9 @@ impl Display for WithNames<'_, Waiting> {
                  is to replace the other one, switch the other one off, then `reboot` this one",
                 WithNames(snapshot, snapshot.status.node)
             ),
+            Waiting::Network(nodes) if !nodes.intersection(snapshot.facts.other_key).is_empty() => {
+                write!(f, "heartbeats from {}. {}", WithNames(snapshot, nodes), OtherKeys(snapshot))
+            }
             Waiting::Network(nodes) => write!(
                 f,
                 "heartbeats from {}: the quorum disk shows that they are running. If this persists, repair the \
@@ -424,12 +443,15 @@ impl Display for Plain<HeaderFault> {
 }
 
 /// Why this node does not use the quorum disk; `None` if it does.
-pub fn qdisk_trouble(qdisk: &QdiskStatus) -> Option<impl Display> {
-    struct Trouble(QdiskStatus);
-    impl Display for Trouble {
+pub fn qdisk_trouble<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a> {
+    struct Trouble<'a>(&'a Snapshot<'a>, &'a QdiskStatus);
+    impl Display for Trouble<'_> {
         fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-            let Trouble(qdisk) = self;
+            let Trouble(snapshot, qdisk) = *self;
             match (qdisk.fault, qdisk.error, qdisk.good_ms_ago) {
+                _ if snapshot.status.waiting_for == Waiting::Copy => {
+                    f.write_str("not used while another machine runs as this node")
+                }
                 (Some(fault), ..) => write!(f, "NOT usable: {}", Plain(fault)),
                 _ if qdisk.hung => f.write_str(
                     "NOT usable: it does not answer, an operation is overdue. Check the host's path to the disk",
@@ -457,7 +479,8 @@ pub fn qdisk_trouble(qdisk: &QdiskStatus) -> Option<impl Display> {
             }
         }
     }
-    (!qdisk.usable || !qdisk.adopted).then_some(Trouble(*qdisk))
+    let qdisk = snapshot.status.qdisk.as_ref()?;
+    (!qdisk.usable || !qdisk.adopted).then_some(Trouble(snapshot, qdisk))
 }
 
 /// Why a node resets itself, for its status, its event log and the last line that it writes.

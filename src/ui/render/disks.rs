@@ -146,7 +146,7 @@ pub(super) fn qdisk_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Re
     let counted = if snapshot.status.qdisk_votes.is_some() { "counted" } else { "not counted" };
     writeln!(out, "Votes: {}, {counted}", qdisk.votes)?;
     super::heuristics::score_line(snapshot, out)?;
-    match qdisk_trouble(qdisk) {
+    match qdisk_trouble(snapshot) {
         None => writeln!(out, "State: usable")?,
         Some(trouble) => writeln!(out, "State: {trouble}.")?,
     }

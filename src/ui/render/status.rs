@@ -5,7 +5,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, Disk, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind};
+use super::super::words::{Age, Disk, OtherKeys, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind};
 use super::super::wrap::Wrap;
 use super::{gate, stats};
 use crate::base::NodeSet;
@@ -18,10 +18,13 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let gone = facts.leaving == Some(Leaving::Gone);
     let member = snapshot.members().contains(status.node) && !gone;
     gate::verdict(snapshot, out)?;
-    if status.waiting_for != Waiting::Nothing {
+    if status.waiting_for != Waiting::Nothing && !gone {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }
-    missing(snapshot, out)?;
+    // Other nodes do not answer one that is out of the cluster, so it cannot tell whether they are missing.
+    if !gone && !matches!(status.waiting_for, Waiting::Copy | Waiting::Removed(_)) {
+        missing(snapshot, out)?;
+    }
     writeln!(out, "Version: {}", facts.version)?;
     writeln!(out, "Config Version: {}", status.config.version)?;
     writeln!(out, "Cluster Name: {}", facts.cluster.name)?;
@@ -44,7 +47,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     }
     writeln!(out, "\nIncarnation: {}", status.incarnation)?;
     super::heuristics::score_line(snapshot, out)?;
-    if let Some(trouble) = status.qdisk.as_ref().and_then(qdisk_trouble) {
+    if let Some(trouble) = qdisk_trouble(snapshot) {
         writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
     }
     match &status.view {
@@ -88,6 +91,9 @@ fn missing(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let on_qdisk = status.nodes.iter().filter(|node| snapshot.is_on_qdisk(node)).map(|node| node.id);
     let on_qdisk = on_qdisk.collect::<NodeSet>().intersection(missing);
     write!(out, "Missing: {}", WithNames(snapshot, missing))?;
+    if !snapshot.facts.other_key.is_empty() {
+        write!(out, ". {}", OtherKeys(snapshot))?;
+    }
     match on_qdisk.count() {
         0 => writeln!(out),
         count => {
@@ -130,7 +136,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         json.text("text", WithNames(snapshot, status.waiting_for))
     })?;
     json.list("alarms", |list| alarms(snapshot, |alarm| list.text("", alarm)))?;
-    json.maybe_text("qdisk_trouble", status.qdisk.as_ref().and_then(qdisk_trouble))?;
+    json.maybe_text("qdisk_trouble", qdisk_trouble(snapshot))?;
     json.maybe_text("leaving", facts.leaving)?;
     json.maybe_text("self_fence", status.self_fence.map(|why| WithNames(snapshot, why)))?;
     json.list("residues", |list| residues(snapshot, |residue| list.text("", residue)))?;
