@@ -44,6 +44,7 @@ fn signing_can_begin_while_a_node_is_off() {
         (0..2).any(|copy| signed(&disk, Unit::SMALLEST.slot_offset(node, copy)))
     };
     wait_until("header and slots are signed", || signed(&disk, 0) && (1..=3).all(slot_is_signed));
+    assert!(lab.quorate(1, &["qdisk", "status"]).1.contains("\nSigned: yes, key id "));
 
     // Another host destroys the header.
     disk.write_all_at(&[0xa5; RECORD_BYTES], 0).unwrap();
