@@ -109,7 +109,7 @@ Nothing was done.
     assert_eq!(code, Some(1));
     assert!(out.contains("\ncluster.key: (set) -> another one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
-    // The agent's stamp also reveals a different quorum disk key.
+    // The key id reveals a different quorum disk key.
     let signed =
         |text: &str, key: &str| text.replace("[qdisk]\n", &format!("[qdisk]\nsigning_key = \"{}\"\n", key.repeat(32)));
     let old = text::cluster(&signed(&old, "c1")).unwrap();
@@ -117,10 +117,17 @@ Nothing was done.
     show::toml(&old, &mut running_signed).unwrap();
     let stamp = Settings::from_cluster(&old).stamp();
     let status_signed = format!("quorate 1 0\nConfiguration {stamp} is in force here.\n");
-    let answers: [&'static [u8]; 2] = [running_signed.leak().as_bytes(), status_signed.leak().as_bytes()];
-    for (text, key, signing_differs, key_differs) in
-        [(&new, "c1", false, false), (&new, "c2", true, false), (&other, "c1", false, true), (&other, "c2", true, true)]
-    {
+    let qdisk = format!("quorate 1 0\nSigned: yes, key id {}\n", Settings::from_cluster(&old).qdisk.unwrap().key_check);
+    let answers: [&'static [u8]; 3] = [running_signed, status_signed, qdisk].map(|text| text.leak().as_bytes());
+    let only_key = new.replace(key, &"ab".repeat(32));
+    for (text, key, signing_differs, key_differs) in [
+        (&new, "c1", false, false),
+        (&new, "c2", true, false),
+        (&other, "c1", false, true),
+        (&other, "c2", true, true),
+        (&only_key, "c1", false, true),
+        (&only_key, "c2", true, true),
+    ] {
         write("signed.toml", &signed(text, key));
         let (name, server) = serve_all("apply-signed", answers.to_vec());
         let (_, out, _) = quorate_in(&folder, &["config", "apply", "signed.toml", "--socket", &name]);

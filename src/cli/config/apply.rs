@@ -62,30 +62,37 @@ impl ConfigCommand {
         }
     }
 
-    /// The agent's configuration. The agent does not show its secrets, but the digest covers the keys. So it shows whether the cluster's key
-    /// is that of the new file or the previous one, and whether the quorum disk is signed with that of the new file.
+    /// The agent's configuration. The agent does not show its secrets, but the id of its signing key and the digest
+    /// reveal whether its keys are among those of the new file.
     fn running(&self, next: &Cluster) -> Result<Box<Cluster>, Failure> {
         let shown = self.fetch("config show")?;
         let status = self.fetch("config status")?;
         let in_force = status.lines().next().unwrap_or_default();
-        let signing = next.qdisk.as_ref().and_then(|qdisk| qdisk.signing_key).unwrap_or(ANY);
-        let with = |key, previous: Option<[u8; 32]>, signing| -> Result<(Box<Cluster>, bool), Failure> {
-            let cluster = text::cluster(&filled(&shown, next, key, previous, signing));
-            let cluster = cluster.map_err(|error| (Exit::Config, format!("the agent's configuration: {error}")))?;
-            let stamp = Settings::from_cluster(&cluster).stamp();
-            Ok((Box::new(cluster), in_force.contains(&stamp.to_string())))
-        };
-        let (same, is_same) = with(next.key, next.previous_key, signing)?;
-        if is_same {
-            return Ok(same);
+        let running = text::cluster(&filled(&shown, next));
+        let mut running =
+            Box::new(running.map_err(|error| (Exit::Config, format!("the agent's configuration: {error}")))?);
+        let mut key_check = 0;
+        if let Some(qdisk) = running.qdisk.as_mut().filter(|qdisk| qdisk.signing_key.is_some()) {
+            let shown = self.fetch("qdisk")?;
+            let id = shown.lines().find_map(|line| line.strip_prefix("Signed: yes, key id ")?.parse().ok());
+            key_check = id.ok_or((Exit::Config, "the agent runs another version".to_owned()))?;
+            if Settings::from_cluster(next).qdisk.is_some_and(|next| next.key_check == key_check) {
+                qdisk.signing_key = next.qdisk.as_ref().and_then(|next| next.signing_key);
+            }
         }
-        let before = next.previous_key.filter(|_| !shown.contains("\nprevious_key = "));
-        if let Some(previous) = before
-            && let (before, true) = with(previous, None, signing)?
-        {
-            return Ok(before);
+        for key in [next.key, next.previous_key.unwrap_or(ANY), ANY] {
+            running.key = key;
+            let mut settings = Settings::from_cluster(&running);
+            settings.qdisk.iter_mut().for_each(|qdisk| qdisk.key_check = key_check);
+            if in_force.contains(&settings.stamp().to_string()) {
+                break;
+            }
         }
-        Ok(with(before.unwrap_or(next.key), next.previous_key, ANY)?.0)
+        // Nothing reveals the previous key. It counts as unchanged, unless the key in use replaces it.
+        if running.previous_key.is_some() && next.previous_key.is_some_and(|key| key != running.key) {
+            running.previous_key = next.previous_key;
+        }
+        Ok(running)
     }
 
     fn tell(&self, request: SocketQuery<'_>) -> Result<(), Failure> {
@@ -141,17 +148,16 @@ impl ConfigCommand {
 /// Stands for an unknown secret.
 const ANY: [u8; 32] = [1; 32];
 
-/// Completes the configuration that an agent shows with secrets, which it leaves out. They only serve to compare it with the next one.
-fn filled(shown: &str, next: &Cluster, key: [u8; 32], previous: Option<[u8; 32]>, signing: [u8; 32]) -> String {
-    let hex = |key: [u8; 32]| key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+/// Completes the configuration that an agent shows with stand-ins for its secrets. They only serve to compare it with the next one.
+fn filled(shown: &str, next: &Cluster) -> String {
     let password = next.console.login.as_ref().map(|login| login.password.clone());
     let password = password.unwrap_or(Password { iterations: *ITERATIONS.start(), salt: [0; SALT_BYTES], hash: ANY });
     let mut text = String::new();
     for line in shown.lines() {
         let secret = match line.split_once(" = ").map_or("", |(key, _)| key) {
-            "key" => hex(key),
-            "previous_key" => hex(previous.unwrap_or(ANY)),
-            "signing_key" => hex(signing),
+            "key" => "01".repeat(32),
+            "previous_key" => "02".repeat(32),
+            "signing_key" => "03".repeat(32),
             "password" => password.to_string(),
             _ => String::new(),
         };

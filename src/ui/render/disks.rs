@@ -146,6 +146,7 @@ pub(super) fn qdisk_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Re
     writeln!(out, "UUID: {}{}", Uuid(qdisk.uuid), if qdisk.adopted { ", adopted" } else { ", not adopted yet" })?;
     match Settings::from_cluster(snapshot.facts.cluster).qdisk.map_or(0, |qdisk| qdisk.key_check) {
         0 => writeln!(out, "Signed: no")?,
+        // `config apply` reads this line.
         check => writeln!(out, "Signed: yes, key id {check}")?,
     }
     let counted = if snapshot.status.qdisk_votes.is_some() { "counted" } else { "not counted" };
