@@ -135,6 +135,19 @@ Nothing was done.
         assert_eq!(out.contains("\nqdisk.signing_key: (set) -> another one\n"), signing_differs, "{out}");
         assert_eq!(out.contains("\ncluster.key: (set) -> another one\n"), key_differs, "{out}");
     }
+    // Dropping the previous key is announced before the question.
+    let both = text::cluster(&other).unwrap();
+    let mut shown = String::from("quorate 1 0\n");
+    show::toml(&both, &mut shown).unwrap();
+    let in_force = format!("quorate 1 0\nConfiguration {} is in force here.\n", Settings::from_cluster(&both).stamp());
+    let answers: [&'static [u8]; 2] = [shown, in_force].map(|text| text.leak().as_bytes());
+    for (text, warns) in [(&other, false), (&only_key, true)] {
+        write("drop.toml", text);
+        let (name, server) = serve_all("apply-drop", answers.to_vec());
+        let (_, _, err) = quorate_in(&folder, &["config", "apply", "drop.toml", "--socket", &name]);
+        server.join().unwrap();
+        assert_eq!(err.starts_with("Dropping the previous key locks out"), warns, "{err}");
+    }
     // The request is still sent to an agent of a different version whose output cannot be parsed.
     let (name, server) = serve_all("apply-odd", vec![b"quorate 1 0\n[cluster]\nnew = 1\n", status]);
     let (code, _, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);

@@ -36,6 +36,12 @@ impl ConfigCommand {
             Ok(running) => {
                 tell_differences(&running, cluster);
                 tell_removed(&running, cluster);
+                if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
+                    complain(
+                        "Dropping the previous key locks out every node that boots from an image with that key, \
+                         including nodes that are off now. Give all nodes new images first.",
+                    );
+                }
             }
             Err((Exit::Config, why)) => complain(format_args!("Cannot show the differences: {why}")),
             Err(failure) => return Err(failure),
