@@ -821,3 +821,22 @@ fn status_names_the_known_cause_of_a_silence() {
     let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
     assert!(shown.contains("Quorum disk: not used while another machine runs as this node"), "{shown}");
 }
+
+/// The lost slot is that of this node, which then has no good cycle, or that of another one.
+#[test]
+fn a_lost_slot_is_named_with_the_remedy() {
+    let mut all = String::new();
+    for (id, good_ms_ago) in [(1, None), (3, Some(210))] {
+        let mut status = Status { waiting_for: Waiting::Votes { have: 4, need: 5 }, qdisk_votes: None, ..released() };
+        status.qdisk =
+            status.qdisk.map(|qdisk| QdiskStatus { usable: id != 1, good_ms_ago, lost: set(&[id]), ..qdisk });
+        (status.nodes[2].alive, status.nodes[node(id).index()].ack_refused) = (false, None);
+        (status.gate_open, status.quorate) = (None, false);
+        for line in ["status", "qdisk", &format!("may ack {id}"), &format!("ack {id}")] {
+            writeln!(all, "> {line}").unwrap();
+            with(&status, &cluster(), |snapshot| answer::answer(line, snapshot, &mut all).unwrap());
+        }
+    }
+    fits(&all);
+    golden("lost-slot.txt", &all);
+}

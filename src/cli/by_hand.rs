@@ -37,7 +37,8 @@ pub struct FenceCommand {
 }
 
 /// DANGER: confirm that the machine of a node that is being fenced is off, when no disk can prove it. If it is not off, both
-/// sides write and the file system is destroyed. Exit code 1: refused.
+/// sides write and the file system is destroyed. Also replaces a node's damaged slot on the quorum disk, when `status`
+/// asks for that. Exit code 1: refused.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "ack")]
 pub struct AckCommand {

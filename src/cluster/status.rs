@@ -302,7 +302,7 @@ impl Node {
                 uuid: self.qdisk.uuid,
                 adopted: self.qdisk_adopted(),
                 errors: self.qdisk.errors,
-                lost: if self.slot_is_lost(self.me()) { NodeSet::of(self.me()) } else { self.qdisk.logged_lost },
+                lost: self.settings.nodes.iter().filter(|node| self.slot_is_lost(*node)).collect(),
             }),
             disks,
             gate_open: self.gate,

@@ -5,7 +5,7 @@ use core::fmt::{self, Write};
 use super::exit::Exit;
 use super::facts::{Leaving, Snapshot};
 use super::query::{Goal, Query, SocketQuery};
-use super::refusal::{Consequences, find, refusal};
+use super::refusal::{Consequences, find, refusal, replaces_slot};
 use super::render;
 use super::request::NodeName;
 use super::socket::head;
@@ -25,6 +25,7 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
     match refusal(*request, snapshot) {
         Some(refusal) => writeln!(out, "Nothing was done: {refusal}"),
         None if matches!(query, Query::May(_)) => writeln!(out, "{}", Consequences(*request, snapshot)),
+        None if replaces_slot(request, snapshot) => writeln!(out, "Replacing the slot; `status` shows the result."),
         None => writeln!(out, "{}", request.accepted()),
     }
 }

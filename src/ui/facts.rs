@@ -287,6 +287,11 @@ impl<'a> Snapshot<'a> {
         reads && !node.alive && !other_cause && node.slot_ms_ago.is_some_and(|age_ms| age_ms <= fresh_ms)
     }
 
+    /// Nodes whose slots on the quorum disk are damaged, and not remembered by this node.
+    pub fn lost_slots(&self) -> NodeSet {
+        self.status.qdisk.map_or(NodeSet::EMPTY, |qdisk| qdisk.lost)
+    }
+
     /// Members of the committed view.
     pub fn members(&self) -> NodeSet {
         self.status.view.as_ref().map_or(NodeSet::EMPTY, |(view, _)| view.members)

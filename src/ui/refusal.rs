@@ -73,6 +73,11 @@ fn is_alone(snapshot: &Snapshot<'_>) -> bool {
     snapshot.facts.cluster.nodes.len() == 1 || snapshot.members() == NodeSet::of(snapshot.status.node)
 }
 
+/// Whether the request is an `ack` for a lost slot of the quorum disk, and not for a victim.
+pub fn replaces_slot(request: &Request, snapshot: &Snapshot<'_>) -> bool {
+    matches!(request, Request::Ack(name) if find(name, snapshot).is_some_and(|id| snapshot.lost_slots().contains(id)))
+}
+
 /// The consequences of a request, shown before the operator confirms it.
 pub struct Consequences<'a>(pub Request, pub &'a Snapshot<'a>);
 
@@ -87,6 +92,13 @@ impl Display for Consequences<'_> {
                 f,
                 "The other members evict {} and remove its reservation key from every data disk. If it is running, it resets itself, as \
                  after a power cut.",
+                node(name)
+            ),
+            Request::Ack(name) if replaces_slot(&request, snapshot) => write!(
+                f,
+                "DANGER: the damaged slot of {} on the quorum disk is replaced by an empty one. If a node that this \
+                 one does not hear is still running, two clusters may form and destroy the file system. Make sure \
+                 that all missing nodes are off before you type yes.",
                 node(name)
             ),
             Request::Ack(name) => write!(

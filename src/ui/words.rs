@@ -100,6 +100,22 @@ impl Display for OtherKeys<'_> {
     }
 }
 
+/// The lost slots of the quorum disk, and the remedy.
+pub struct LostSlots<'a>(pub &'a Snapshot<'a>);
+
+impl Display for LostSlots<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let lost = self.0.lost_slots();
+        write!(
+            f,
+            "the slot of {} is damaged. Start the missing nodes, or make sure that they are off and run \
+             `quorate ack {}` on this node",
+            WithNames(self.0, lost),
+            lost.first().map_or("", |node| self.0.name(node))
+        )
+    }
+}
+
 /// A number of things, in the singular or the plural.
 #[derive(Clone, Copy)]
 pub struct Count<'a>(pub usize, pub &'a str);
@@ -193,6 +209,10 @@ impl Display for WithNames<'_, Waiting> {
                 let (missing, qdisk) = (snapshot.missing(), snapshot.status.qdisk.as_ref());
                 if !snapshot.facts.other_key.is_empty() {
                     return OtherKeys(snapshot).fmt(f);
+                }
+                if !snapshot.lost_slots().is_empty() {
+                    let missing = WithNames(snapshot, missing);
+                    return write!(f, "Missing: {missing}. On the quorum disk, {}", LostSlots(snapshot));
                 }
                 if missing.is_empty() {
                     return f.write_str("`votes` shows which do not count");
@@ -462,6 +482,7 @@ pub fn qdisk_trouble<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a
                 (_, Some(DiskError::Conflict), _) => {
                     write!(f, "NOT usable: {}", SlotRefused { shares_lun: qdisk.shares_lun })
                 }
+                _ if !qdisk.lost.is_empty() => write!(f, "NOT counted: {}", LostSlots(snapshot)),
                 (_, Some(error), _) => {
                     write!(f, "NOT usable: {}. Check the disk, and the host's path to it", Plain(error))
                 }
@@ -480,7 +501,7 @@ pub fn qdisk_trouble<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a
         }
     }
     let qdisk = snapshot.status.qdisk.as_ref()?;
-    (!qdisk.usable || !qdisk.adopted).then_some(Trouble(snapshot, qdisk))
+    (!qdisk.usable || !qdisk.adopted || !qdisk.lost.is_empty()).then_some(Trouble(snapshot, qdisk))
 }
 
 /// Why a node resets itself, for its status, its event log and the last line that it writes.

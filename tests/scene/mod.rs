@@ -163,7 +163,6 @@ pub fn blocked() -> Status {
     let qdisk = status.qdisk.as_mut().unwrap();
     *qdisk = QdiskStatus { usable: false, good_ms_ago: Some(62_000), hung: true, adopted: false, errors: 17, ..*qdisk };
     qdisk.fault = Some(HeaderFault::OtherCluster(quorate::base::ClusterId(4711)));
-    qdisk.lost = set(&[4]);
     let disk = &mut status.disks[0];
     disk.keys.push(PrKey(0x1234)).unwrap();
     disk.abort = Some(false);

@@ -5,7 +5,9 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, Disk, OtherKeys, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind};
+use super::super::words::{
+    Age, Disk, LostSlots, OtherKeys, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
+};
 use super::super::wrap::Wrap;
 use super::{gate, stats};
 use crate::base::NodeSet;
@@ -153,12 +155,8 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
             node.kept_out_ms.div_ceil(1000)
         ))?;
     }
-    if let Some(lost) = snapshot.status.qdisk.as_ref().map(|qdisk| qdisk.lost).filter(|lost| !lost.is_empty()) {
-        tell(format_args!(
-            "the quorum disk's votes do not count: the slots of {} are damaged, and no running node knows their content. Start the nodes that are \
-             off. If a machine cannot be started, make sure that it is off, then use `ack NODE`",
-            WithNames(snapshot, lost)
-        ))?;
+    if !snapshot.lost_slots().is_empty() {
+        tell(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot)))?;
     }
     if matches!(snapshot.status.waiting_for, Waiting::ForeignKey { .. }) {
         return Ok(());
