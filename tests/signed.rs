@@ -63,4 +63,6 @@ fn signing_can_begin_while_a_node_is_off() {
     let mut agents = [1, 2].map(|node| lab.start(node));
     agents.iter_mut().for_each(|agent| _ = agent.wait_line("Opened the gate"));
     wait_until("the header is written again", || signed(&disk, 0));
+    let shown = lab.command().args(["qdisk", "show"]).arg(lab.folder.join("qdisk.img")).output().unwrap();
+    assert!(String::from_utf8_lossy(&shown.stdout).contains("Created  unknown\n"), "{shown:?}");
 }

@@ -95,5 +95,6 @@ pub fn uuid(uuid: u128) -> String {
 
 /// Seconds since 1970 as `2026-11-22 15:04:05 UTC`.
 pub fn utc(seconds: u64) -> String {
-    format!("{} UTC", Date::of(seconds))
+    // A restored header has no time, nor has a record from a machine whose clock was not set.
+    if seconds == 0 { "unknown".into() } else { format!("{} UTC", Date::of(seconds)) }
 }
