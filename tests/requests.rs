@@ -41,6 +41,8 @@ fn accepted_requests_are_recorded_and_refused_ones_are_not() {
     assert_eq!(lab.requests(1), ["An operator requested `fence my-vm2`."]);
     let (code, _, why) = lab.quorate(1, &["leave", "--now", "--yes"]);
     assert_eq!(code, Some(0), "{why}");
+    let address = lab.cluster.nodes[0].addresses[0];
+    std::net::UdpSocket::bind((address.ip, address.port)).expect("the agent has freed its port");
     // The agent exits too soon to be asked for its events.
     agents[0].wait_line("An operator requested `leave now`.");
     assert!(agents[0].child.wait().unwrap().success());

@@ -154,7 +154,12 @@ impl LeaveCommand {
         let patience = Patience::new(tool, self.timeout);
         loop {
             match socket::fetch(socket, SocketQuery::Left) {
-                Ok((Exit::Ok, _)) => {
+                Ok((Exit::Ok, exiting)) => {
+                    // The agent holds its ports until it exits. The node has left even if this wait times out.
+                    let runs = || {
+                        matches!(socket::fetch(socket, SocketQuery::Left), Ok((Exit::Ok, _)) | Err((Exit::Timeout, _)))
+                    };
+                    while !exiting.is_empty() && patience.go_on(exiting.trim_end()).is_ok() && runs() {}
                     println!("This node has left the cluster.");
                     return Ok(Exit::Ok);
                 }

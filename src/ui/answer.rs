@@ -202,7 +202,9 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
 /// `Ok` if this node has left, `No` and the progress while it is leaving, `Usage` if it is not.
 fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match snapshot.facts.leaving {
-        Some(Leaving::Gone) => head(Exit::Ok, out),
+        Some(Leaving::Gone) if std::process::id() == 1 => head(Exit::Ok, out),
+        // Any text tells the client to wait for the exit.
+        Some(Leaving::Gone) => head(Exit::Ok, out).and_then(|()| out.write_str("the agent is exiting\n")),
         Some(leaving) => {
             head(Exit::No, out)?;
             writeln!(out, "{leaving}")
