@@ -840,3 +840,11 @@ fn a_lost_slot_is_named_with_the_remedy() {
     fits(&all);
     golden("lost-slot.txt", &all);
 }
+
+#[test]
+fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
+    let mut status = released();
+    status.nodes[2].kept_out_ms = 30_000;
+    let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
+    assert!(shown.contains("`quorate admit my-vm3`"), "{shown}");
+}

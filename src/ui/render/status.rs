@@ -150,7 +150,8 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     for node in snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0) {
         tell(format_args!(
-            "{} failed repeatedly and is kept out. It joins after {} s more of uninterrupted heartbeats, or by `admit`",
+            "{0} failed repeatedly and is kept out. It joins after {1} s more of uninterrupted heartbeats, or by \
+             `quorate admit {0}` on the coordinator",
             snapshot.short_name(node.id).as_str(),
             node.kept_out_ms.div_ceil(1000)
         ))?;
