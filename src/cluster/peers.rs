@@ -256,13 +256,13 @@ impl Peers {
     }
 
     /// Records the silence that a heartbeat has ended. `before` is `echoed_ms` from before that heartbeat. Nothing is
-    /// recorded if the heartbeat echoes nothing newer, or if the peer counted as lost. Returns the length if it is
-    /// worth an event (see `Silences::record`).
+    /// recorded if the heartbeat echoes nothing newer. Returns the length if it is worth an event (see
+    /// `Silences::record`); a lost peer has its own events.
     pub fn record_silence(&mut self, node: NodeId, before: Option<u64>, now_ms: u64, alarm_ms: u64) -> Option<u64> {
         let peer = &mut self.all[node.index()];
-        let before_ms = before.filter(|_| self.alive.contains(node) && peer.echoed_ms > before)?;
+        let before_ms = before.filter(|_| peer.echoed_ms > before)?;
         let silence_ms = now_ms.saturating_sub(before_ms);
-        peer.silences.record(now_ms, silence_ms, alarm_ms).then_some(silence_ms)
+        (peer.silences.record(now_ms, silence_ms, alarm_ms) && self.alive.contains(node)).then_some(silence_ms)
     }
 
     /// This process was stalled for `ms`. That time is not counted as silence of the peers. Hosts pause one virtual
@@ -400,5 +400,18 @@ impl CloneSigns {
     /// Forgets all signs, because this process was stalled.
     pub fn restart(&mut self) {
         *self = CloneSigns { heard_a_peer: self.heard_a_peer, ..CloneSigns::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_silence_of_a_lost_peer_is_recorded() {
+        let (mut peers, node) = (Peers::new(), NodeId::new(2).unwrap());
+        peers.of_mut(node).echoed_ms = Some(10_900);
+        assert_eq!(peers.record_silence(node, Some(1_000), 11_000, 2_100), None);
+        assert_eq!(peers.of(node).silences.longest_ms(11_000), 10_000);
     }
 }
