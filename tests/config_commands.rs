@@ -598,3 +598,17 @@ fn check_compile_show_diff_and_import() {
     assert!(err.lines().all(|line| line.chars().count() <= 80), "{err}");
     assert_eq!(quorate(&["check", &made]).2, "", "the file is complete, and only its owner can read it");
 }
+
+#[test]
+fn check_warns_of_a_quorum_disk_without_heuristics() {
+    let folder = Folder::new("config-no-heuristic");
+    for (network, warns) in [(10, true), (127, false)] {
+        let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));
+        text += "[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\n[[data]]\ndevice = 'lun:0'\n";
+        for id in 1..=2 {
+            text += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddresses = ['{network}.0.0.{id}']\n");
+        }
+        let (code, _, err) = quorate(&["check", &write(&folder, "c.toml", &text, 0o600)]);
+        assert_eq!((code, err.contains("without a heuristic")), (Some(0), warns), "{err}");
+    }
+}

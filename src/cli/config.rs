@@ -154,6 +154,13 @@ impl ConfigCommand {
             }
         }
         let cluster = &loaded.cluster;
+        let on_network = cluster.nodes.iter().flat_map(|node| &node.addresses).any(|address| !address.ip.is_loopback());
+        if on_network && cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.heuristics.is_empty()) {
+            complain(
+                "A quorum disk without a heuristic lets one node evict the others after a long network outage; a \
+                 [[qdisk.heuristic]] that pings the router prevents that.",
+            );
+        }
         let qdisk = cluster.qdisk.as_ref().map_or(String::new(), |qdisk| format!(", quorum disk with {}", qdisk.votes));
         say(format_args!(
             "{}: cluster {} ({}), version {}: {} with {}{qdisk}, quorum {} of {}",
