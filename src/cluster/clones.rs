@@ -122,6 +122,8 @@ mod tests {
     /// 1.
     fn boots(heard_ms_ago: impl Fn(u64) -> Option<u32>, for_ms: u64) -> Node {
         let mut node = Node::of_test(2);
+        // A node that cannot read its slot starts only if its data disks answer.
+        node.disks[0].keys_op = 1;
         let from = NodeId::new(2).unwrap();
         for now_ms in (0..=for_ms).step_by(10) {
             let mut actions = Actions::new();
