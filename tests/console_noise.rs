@@ -80,8 +80,8 @@ fn random_commands_change_nothing_and_are_answered() {
                 console.sent(console.pending().len());
             }
             let said = String::from_utf8_lossy(&said);
-            let asks = said.ends_with("Type yes to do it: ");
-            let answered = asks || said.ends_with("my-vm1> ") || said.contains("Any key ends this.");
+            let asks = said.ends_with("Type yes to confirm: ");
+            let answered = asks || said.ends_with("my-vm1> ") || said.contains("Any key stops it.");
             assert!(answered && said.contains('\n'), "{line:?} produced {said:?}");
             questions += u32::from(asks);
         }

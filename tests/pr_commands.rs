@@ -141,7 +141,7 @@ fn a_disk_of_the_local_agent_is_not_changed() {
     let (name, asked) = agent("owner", format!("quorate 1 0\n/no/such/disk\n{}\n", disk.0.display()));
     let (code, out, err) = disk.pr_beside(&name, "register --key 1");
     assert_eq!((code, out.as_str()), (Some(1), ""), "{err}");
-    assert!(unwrapped(&err).contains("the agent of this machine owns this disk"), "{err}");
+    assert!(unwrapped(&err).contains("the local agent owns this disk"), "{err}");
     assert_eq!(other.pr_beside(&name, "register --key 1").0, Some(0), "other disks are not restricted");
     assert_eq!(disk.pr_beside(&name, "keys").0, Some(0), "read-only commands are always allowed");
     assert_eq!(disk.pr_beside(&name, "register --key 1 --force").0, Some(0));
