@@ -218,6 +218,10 @@ impl World {
         if then.rewound {
             self.checker.rewound(who);
         }
+        if then.marked && !then.gate_open {
+            // The agent was leaving, and its deadline for that is part of the snapshot.
+            self.queue.push(self.now, Due::Leave { node, boot: then.boot, since: self.now });
+        }
         self.machines[node] = then;
         self.start_applications(node);
         self.start_mounts(node);
