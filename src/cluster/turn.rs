@@ -34,16 +34,18 @@ impl Node {
         }
         let since_ms = *self.leaderless_since_ms.get_or_insert(self.now_ms);
         let Some(rank) = self.rank() else { return };
-        // After an outage of the network all nodes count from its end. Otherwise the whole partition would propose at
-        // once.
-        let begun_ms = since_ms.max(self.grace_from_ms.unwrap_or(0));
+        // After an outage the turns begin when the missing nodes have had their grace period. Otherwise the whole
+        // partition would propose at once. So a node has to track the outage even before its turn.
+        let isolated = self.poll_isolation(since_ms);
+        let outage_end_ms = if self.misses_members() { self.grace_until_ms() } else { self.grace_from_ms.unwrap_or(0) };
+        let begun_ms = since_ms.max(outage_end_ms);
         let before = rank + u64::from(self.coordinator_may_regain_quorum(requested_evictions));
         let turn_ms = begun_ms + before * self.suspect_ms();
         if self.now_ms < turn_ms.max(self.backoff_until_ms).max(self.cannot_fence_until_ms) {
             return;
         }
         if self.must_not_propose(since_ms)
-            || self.poll_isolation(since_ms)
+            || isolated
             || self.expects_more_losses(since_ms)
             || self.must_give_head_start(since_ms, step)
         {
@@ -148,12 +150,16 @@ impl Node {
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, since_ms: u64) -> bool {
         let half_ms = self.suspect_ms() / 2;
-        let complete = self.committed.is_some_and(|view| view.members.is_subset(self.hears()));
-        if self.warm() && !complete && self.now_ms < self.grace_until_ms() {
+        if self.misses_members() && self.now_ms < self.grace_until_ms() {
             return true;
         }
         let silent = |node: NodeId| self.peers.of(node).echoed_ms.is_none_or(|at| self.now_ms - at > half_ms);
         self.now_ms < since_ms + self.suspect_ms() && self.peers.alive().iter().any(silent)
+    }
+
+    /// Has this node been a member, and is a member of its view not heard?
+    fn misses_members(&self) -> bool {
+        self.warm() && !self.committed.as_ref().is_some_and(|view| view.members.is_subset(self.hears()))
     }
 
     /// Sets whether this coordinator waits before it evicts members. It does not report QUORATE meanwhile. If frames

@@ -378,5 +378,6 @@ pub(super) fn b8_no_view_by_an_outdated_configuration() {
     all.iter().for_each(|id| world.power_on(id, S));
     world.run_to(world.now() + 30 * S);
     holds(&world);
+    print_trace(&world);
     assert!(!all.iter().any(|id| world.gate_open(id)), "a view was released under the old configuration");
 }

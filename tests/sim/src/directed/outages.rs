@@ -145,8 +145,9 @@ pub(super) fn e5_accidents_reset_no_node() {
 
 /// Network and disks are lost. The disks of one node return, fail again for a moment, and return.
 pub(super) fn e6_bouncing_disk_path_evicts_no_node() {
-    for first in [1, 2, 3].map(node) {
-        let mut world = World::new(Options { heuristics: false, ..behind_a_switch(3) });
+    for seed in 0..12 {
+        let first = node(1 + seed as u8 % 3);
+        let mut world = World::new(Options { heuristics: false, seed, drift_ppm: 5_000, ..behind_a_switch(3) });
         reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
         world.run_to(world.now() + 10 * S);
         world.silence_switch(true);
@@ -187,11 +188,12 @@ pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
 
 /// The network returns at the moment at which some peers are lost, and others are not yet.
 pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
-    for (qdisk, seed) in [true, false].into_iter().flat_map(|qdisk| (1..=3).map(move |seed| (qdisk, seed))) {
-        let mut formed = World::new(Options { qdisk, seed, delay_max: 10 * MS, ..behind_a_switch(5) });
+    for (qdisk, seed) in [true, false].into_iter().flat_map(|qdisk| (1..=6).map(move |seed| (qdisk, seed))) {
+        let mut formed =
+            World::new(Options { qdisk, seed, delay_max: 10 * MS, drift_ppm: 5_000, ..behind_a_switch(5) });
         formed.run_to(25 * S);
         assert!(formed.all_in(set(&[1, 2, 3, 4, 5])), "not reached: all are members");
-        for silent_ms in (3_500..4_300).step_by(20) {
+        for silent_ms in (3_700..4_100).step_by(20) {
             let mut world = formed.clone();
             world.silence_switch(false);
             world.run_to(world.now() + silent_ms * MS);

@@ -278,7 +278,7 @@ pub(super) fn f49_node_paused_during_prepare_stays_member() {
 pub(super) fn f52_own_pause_is_not_silence_of_others() {
     let all = set(&[1, 2, 3]);
     for late in (0..600).step_by(50) {
-        let mut world = World::new(Options { timing: TIMING, ..Options::calm(3, false) });
+        let mut world = World::new(Options { timing: TIMING, trace: true, ..Options::calm(3, false) });
         world.delay_frames(MS);
         reach(&mut world, "all are members", |world| world.all_in(all));
         let begun = world.now() + 5 * S + late * MS;
@@ -289,6 +289,7 @@ pub(super) fn f52_own_pause_is_not_silence_of_others() {
             if stands { world.pause(node(id), id == 1) } else { world.resume(node(id)) }
         }
         world.run_to(world.now() + 8 * S);
+        assert!(!world.story().iter().any(|line| line.contains("PeerLost")), "a node was considered lost");
         assert!(world.all_in(all), "a node was evicted: {:?}", world.counters.self_fences);
         check_recovery(world);
     }
