@@ -122,7 +122,8 @@ pub(super) fn i4_queued_writes_drain_without_abort() {
 /// A target that claims to support PREEMPT AND ABORT, but does not abort the commands of a victim that did not hold the
 /// reservation.
 pub(super) fn i4_queued_writes_drain_if_only_holders_are_aborted() {
-    queued_writes_drain(Options { aborts_holders_only: true, ..Options::calm(2, true) });
+    (1..=20)
+        .for_each(|seed| queued_writes_drain(Options { seed, aborts_holders_only: true, ..Options::calm(2, true) }));
 }
 
 fn queued_writes_drain(target: Options) {
@@ -364,8 +365,8 @@ pub(super) fn b8_removed_node_with_most_votes_stays_out() {
     removed_nodes_stay_out(&mut world, &[1, 2], &[3], &[3]);
 }
 
-/// B8: both nodes boot from old images. Only the one that missed the change can read it on the qdisk, and it must refuse
-/// the other's proposal.
+/// B8: both nodes boot from old images. One of them finds the later configuration on the qdisk after it has promised,
+/// and must refuse the other's proposal.
 pub(super) fn b8_no_view_by_an_outdated_configuration() {
     let (mut world, all) = (world(2, &[1, 2]), set(&[1, 2]));
     reach(&mut world, "both are members", |world| world.all_in(all));
@@ -374,10 +375,18 @@ pub(super) fn b8_no_view_by_an_outdated_configuration() {
     go_over(&mut world, set(&[1]), |_| ());
     world.run_to(world.now() + 2 * S);
     world.power_off(node(1));
-    world.unplug_qdisk(node(1), true);
+    all.iter().for_each(|id| world.unplug_qdisk(id, true));
     all.iter().for_each(|id| world.power_on(id, S));
-    world.run_to(world.now() + 30 * S);
+    for id in all.iter() {
+        world.pause_before(id, |action| matches!(action, Action::Send { message: Message::Accept { .. }, .. }));
+    }
+    reach(&mut world, "a node is about to propose", |world| all.iter().any(|id| world.is_paused(id)));
+    let [proposer, other] = if world.is_paused(node(1)) { [1, 2] } else { [2, 1] }.map(node);
+    world.unplug_qdisk(other, false);
+    reach(&mut world, "the other node has read the view", |world| world.view_of(other).is_some());
+    world.pause_before(other, |action| matches!(action, Action::Send { message: Message::Accepted { .. }, .. }));
+    world.resume(proposer);
+    world.run_to(world.now() + S);
     holds(&world);
-    print_trace(&world);
-    assert!(!all.iter().any(|id| world.gate_open(id)), "a view was released under the old configuration");
+    assert!(!world.is_paused(other), "a view under the old configuration was accepted");
 }
