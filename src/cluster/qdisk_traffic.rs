@@ -237,7 +237,9 @@ impl Node {
                 SlotRead::Valid(slot) if slot.nonce != self.boot.nonce => self.carry_on(slot, step),
                 SlotRead::Valid(_) | SlotRead::Empty => {}
                 SlotRead::Unreadable => {
-                    self.qdisk.own_slot = OwnSlot::Unreadable;
+                    if core::mem::replace(&mut self.qdisk.own_slot, OwnSlot::Unreadable) != OwnSlot::Unreadable {
+                        step.trace(Trace::QdiskSlotLost(self.me()));
+                    }
                     // A write before this read was one to another disk, and proves nothing about this one.
                     return version.is_none();
                 }
