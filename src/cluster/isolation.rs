@@ -67,15 +67,16 @@ impl Node {
         }
     }
 
-    /// Called before a frame is recorded. If it ends a silence of all peers, the grace period begins even though its
-    /// sender was not lost: an outage of about one suspect time ends too late for some peers and not for others.
+    /// Called before a frame is recorded. If it ends a silence of all peers, the grace period begins even though some
+    /// of them were not lost: an outage of about one suspect time ends too late for some peers and not for others.
     pub(super) fn notice_end_of_silence(&mut self, from: NodeId) {
         let silent = |node: NodeId| {
             let no_frames =
                 self.peers.of(node).frame_ms.is_none_or(|at_ms| self.now_ms - at_ms > self.suspect_ms() / 2);
             no_frames && self.doubted_at_ms(node) < self.now_ms
         };
-        if self.warm() && self.peers.is_alive(from) && self.peers.alive().iter().all(silent) {
+        let alive = self.peers.alive();
+        if self.warm() && silent(from) && !alive.is_empty() && alive.iter().all(silent) {
             self.grace_from_ms = Some(self.now_ms);
         }
     }

@@ -5,6 +5,7 @@
 //! and all members work again within a bound (L1).
 
 use quorate::base::{NodeId, NodeSet};
+use quorate::cluster::ISOLATION_MS;
 use quorate::cluster::status::Waiting;
 use quorate::disk::Standing;
 use quorate::scsi::target::Personality;
@@ -47,16 +48,18 @@ impl World {
         self.finish()
     }
 
-    /// O1 to O5. The outage is as long as docs/PROTOCOL.md promises to tolerate in this cluster.
+    /// O1 to O5. The outage is as long as docs/limits.md promises to tolerate in this cluster.
     fn switch_restarts(&mut self, with_disks: bool) {
         let longest = match self.options.nodes {
             _ if self.options.heuristics || !self.options.qdisk => 60 * S,
             2 => self.settings.timing.standstill_ms() * MS,
-            _ => 10 * S,
+            _ => ISOLATION_MS * MS,
         };
         self.silence_switch(with_disks);
-        let length = self.rng.magnitude(S, longest);
-        self.run_to(self.now + length);
+        // The hardest outage ends just as the first peers are lost.
+        let about_suspect = self.settings.timing.suspect_ms() * MS - self.rng.below(500 * MS);
+        let length = if self.rng.below(3) == 0 { about_suspect } else { self.rng.magnitude(S, longest) };
+        self.run_to(self.now + length.min(longest));
         let apart = if with_disks { self.rng.between(0, 2 * S) } else { 0 };
         self.end_silence(apart);
         self.expect_working(self.settings.nodes, QUORUM_WITHIN);
