@@ -7,7 +7,7 @@
 use quorate::base::{NodeId, NodeSet};
 use quorate::cluster::ISOLATION_MS;
 use quorate::cluster::status::Waiting;
-use quorate::disk::Standing;
+use quorate::disk::{SlotRead, Standing};
 use quorate::scsi::target::Personality;
 
 use super::{Recording, World};
@@ -170,6 +170,12 @@ impl World {
         for node in members.iter() {
             let after = self.rng.between(0, S);
             self.power_on(node, after);
+        }
+        // Two forgeries may have hit both copies of an absent node's slot. That wait needs an operator (docs/limits.md).
+        let absent = self.settings.nodes.without(members);
+        if let Some(owner) = absent.iter().find(|node| self.slot_read(*node) == SlotRead::Unreadable) {
+            self.run_to(self.now + 30 * S);
+            members.iter().for_each(|node| self.acknowledge(node, owner));
         }
         self.expect_working(members, NEW_VIEW_WITHIN);
     }
