@@ -31,7 +31,8 @@ impl Node {
     /// Tracks since when this node has been able to use the quorum disk, and to claim its votes.
     pub(super) fn track_qdisk_use(&mut self) {
         let (usable, claimable) = (self.qdisk_usable(), self.may_claim_qdisk() && self.heuristics_passed());
-        self.qdisk.record_use(usable, claimable, self.now_ms, ISOLATION_MS);
+        self.qdisk.record_usable(usable, self.now_ms, ISOLATION_MS);
+        self.qdisk.record_claimable(claimable, self.now_ms, self.suspect_ms() / 2);
     }
 
     /// Nodes that write to the quorum disk but are not heard on the network. After an outage of the disk, nodes regain
@@ -132,8 +133,10 @@ impl Node {
     /// Did this peer go silent in an outage that this node had too, and from which this node recovered less than
     /// `ISOLATION_MS` ago? A switch enables its ports one after the other.
     fn may_still_recover(&self, node: NodeId) -> bool {
-        let recovered_ms = self.qdisk.claimable_since_ms.filter(|at_ms| self.now_ms < at_ms + ISOLATION_MS);
-        self.warm() && recovered_ms.is_some_and(|at_ms| self.doubted_at_ms(node) < at_ms)
+        let Some((began_ms, ended_ms)) = self.qdisk.long_break_ms else { return false };
+        // A heuristic or a disk command needs some time to fail, so the peer may have been doubted first.
+        let same_outage = (began_ms.saturating_sub(self.suspect_ms())..ended_ms).contains(&self.doubted_at_ms(node));
+        self.warm() && same_outage && self.now_ms < ended_ms + ISOLATION_MS
     }
 
     /// Does the quorum disk show a node with an open gate that this starting partition does not hear? Such a node must

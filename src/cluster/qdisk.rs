@@ -92,10 +92,16 @@ pub struct Qdisk {
     pub cycle_took_ms: u64,
     /// Since when this node has been able to claim the disk's votes without a break.
     pub claimable_since_ms: Option<u64>,
+    /// When the current break in claiming the votes began.
+    unclaimable_since_ms: Option<u64>,
+    /// Start and end of the last such break that was more than a single failed command or heuristic.
+    pub long_break_ms: Option<(u64, u64)>,
     /// Since when the disk has been usable without a break.
     pub usable_since_ms: Option<u64>,
     /// When the last good cycle before the latest outage ended.
     pub outage_since_ms: Option<u64>,
+    /// When the disk was first usable again after the latest outage.
+    first_return_ms: Option<u64>,
     /// Identity of the disk; 0 until it was read.
     pub uuid: u128,
     /// The operator who formatted the disk adopted it for this cluster.
@@ -146,6 +152,9 @@ impl Qdisk {
             cycle_began_ms: now_ms,
             cycle_took_ms: 0,
             claimable_since_ms: None,
+            unclaimable_since_ms: None,
+            long_break_ms: None,
+            first_return_ms: None,
             usable_since_ms: None,
             outage_since_ms: None,
             uuid: 0,
@@ -197,18 +206,34 @@ impl Qdisk {
         }
     }
 
-    /// Records whether the disk can be used, and whether its votes can be claimed. If the disk fails within
-    /// `settled_ms` of its return, the previous outage continues.
-    pub fn record_use(&mut self, usable: bool, claimable: bool, now_ms: u64, settled_ms: u64) {
-        match (usable, self.usable_since_ms) {
-            (true, None) => self.usable_since_ms = Some(now_ms),
-            (false, Some(back_ms)) if self.outage_since_ms.is_some() && now_ms < back_ms + settled_ms => {
-                self.usable_since_ms = None
+    /// Records whether the disk can be used. If it fails within `settled_ms` of its first return, the previous outage
+    /// continues.
+    pub fn record_usable(&mut self, usable: bool, now_ms: u64, settled_ms: u64) {
+        if usable {
+            self.usable_since_ms.get_or_insert(now_ms);
+            if self.outage_since_ms.is_some() {
+                self.first_return_ms.get_or_insert(now_ms);
             }
-            (false, Some(_)) => (self.usable_since_ms, self.outage_since_ms) = (None, self.last_good_ms),
-            _ => {}
+        } else if self.usable_since_ms.take().is_some() {
+            let bounces = self.first_return_ms.is_some_and(|back_ms| now_ms < back_ms + settled_ms);
+            if !bounces {
+                (self.outage_since_ms, self.first_return_ms) = (self.last_good_ms, None);
+            }
         }
-        self.claimable_since_ms = self.claimable_since_ms.or(Some(now_ms)).filter(|_| claimable);
+    }
+
+    /// Records whether the disk's votes can be claimed. A break of at least `long_ms` is remembered.
+    pub fn record_claimable(&mut self, claimable: bool, now_ms: u64, long_ms: u64) {
+        if !claimable {
+            if self.claimable_since_ms.take().is_some() {
+                self.unclaimable_since_ms = Some(now_ms);
+            }
+            return;
+        }
+        self.claimable_since_ms.get_or_insert(now_ms);
+        if let Some(began_ms) = self.unclaimable_since_ms.take().filter(|began_ms| now_ms - began_ms >= long_ms) {
+            self.long_break_ms = Some((began_ms, now_ms));
+        }
     }
 
     /// Continues after the slot of an earlier incarnation. The sequence never goes back, since this node's earlier

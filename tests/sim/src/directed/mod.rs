@@ -194,6 +194,7 @@ macro_rules! each_directed_scenario {
             e9_coordinator_acts_first_after_a_wait,
             f55_qdisk_with_a_members_lost_slot_is_dropped,
             b8_no_view_by_an_outdated_configuration,
+            e10_repeated_disk_failures_delay_an_eviction_once,
         }
     };
 }

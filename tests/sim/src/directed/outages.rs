@@ -225,3 +225,23 @@ pub(super) fn e9_coordinator_acts_first_after_a_wait() {
         assert_eq!(world.status_of(nodes[1]).unwrap().promised, term, "a member proposed, seed {seed}");
     }
 }
+
+/// One of two nodes is cut off, and the qdisk of the other fails every 12 s. Only a long failure that began with the
+/// silence may have been common to both.
+pub(super) fn e10_repeated_disk_failures_delay_an_eviction_once() {
+    for (fails_for, evicted_within) in [(S, 12 * S), (3 * S, 24 * S)] {
+        let mut world = World::new(behind_a_switch(2));
+        reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+        world.run_to(world.now() + 10 * S);
+        world.cut_network(0, true);
+        world.fail_heuristics(node(2));
+        for _ in 0..evicted_within / (12 * S) {
+            for (unplugged, length) in [(false, 2 * S), (true, fails_for), (false, 10 * S - fails_for)] {
+                world.unplug_qdisk(node(1), unplugged);
+                world.run_to(world.now() + length);
+            }
+        }
+        holds(&world);
+        assert!(world.all_in(set(&[1])), "no eviction with failures of {} s", fails_for / S);
+    }
+}
