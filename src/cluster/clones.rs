@@ -97,14 +97,16 @@ impl Node {
         self.clone_signs.slot_sequence.is_none() || last_ms - first_ms >= self.fresh_ms() + pause_ms
     }
 
-    /// Is the quorum disk unreadable, while a cluster could form without it? A node that lacks peers or data disks as
-    /// well loses nothing by waiting, and may be a clone whose disks are attached late.
+    /// Is the quorum disk unreadable, while a cluster could form without it? If none could, this node waits: it may be
+    /// a clone whose disks are attached late.
     fn must_start_without_slot(&self) -> bool {
         let unreadable = self.qdisk.read_ms.is_none() || self.now_ms - self.started_ms >= self.io_timeout_ms();
         let peers = self.settings.nodes.without(NodeSet::of(self.me()));
         let has_peers = self.clone_signs.heard_a_peer || votes_of(&self.settings, peers) == 0;
         let has_data_disks = self.disks.iter().all(|disk| disk.keys_op > 0);
-        unreadable && has_peers && has_data_disks
+        // A peer that has started may need this node's vote.
+        let peer_started = peers.iter().any(|peer| self.peers.of(peer).incarnation != Incarnation::NONE);
+        unreadable && ((has_peers && has_data_disks) || peer_started)
     }
 }
 
@@ -122,8 +124,6 @@ mod tests {
     /// 1.
     fn boots(heard_ms_ago: impl Fn(u64) -> Option<u32>, for_ms: u64) -> Node {
         let mut node = Node::of_test(2);
-        // A node that cannot read its slot starts only if its data disks answer.
-        node.disks[0].keys_op = 1;
         let from = NodeId::new(2).unwrap();
         for now_ms in (0..=for_ms).step_by(10) {
             let mut actions = Actions::new();
@@ -142,6 +142,15 @@ mod tests {
     fn a_clone_of_a_running_machine_gets_no_incarnation() {
         let clone = boots(|_| Some(120), 30_000);
         assert!(clone.clone_proven() && clone.incarnation() == Incarnation::NONE);
+    }
+
+    #[test]
+    fn signs_with_a_long_gap_prove_no_clone() {
+        let mut node = Node::of_test(2);
+        for at_ms in [100, 100 + CLONE_PROOF_MS] {
+            node.in_step(|node, step| node.record_clone_sign(at_ms, step));
+        }
+        assert!(!node.clone_proven());
     }
 
     #[test]

@@ -261,3 +261,12 @@ pub(super) fn t3_copied_node_does_not_disturb_original() {
     reach(&mut world, "the copy joins after a reboot", |world| world.all_in(all));
     check_recovery(world);
 }
+
+/// No node reaches the qdisk, so all votes are needed, even that of a node without any disk.
+pub(super) fn t3_node_without_disks_still_votes() {
+    let mut world = world(3, &[1, 2, 3]);
+    (1..=3).for_each(|id| world.unplug_qdisk(node(id), true));
+    world.unplug_disk(node(3), 0, true);
+    reach(&mut world, "the others work", |world| world.gate_open(node(1)) && world.gate_open(node(2)));
+    check_recovery(world);
+}

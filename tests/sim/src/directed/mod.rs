@@ -195,6 +195,7 @@ macro_rules! each_directed_scenario {
             f55_qdisk_with_a_members_lost_slot_is_dropped,
             b8_no_view_by_an_outdated_configuration,
             e10_repeated_disk_failures_delay_an_eviction_once,
+            t3_node_without_disks_still_votes,
         }
     };
 }
