@@ -12,7 +12,7 @@
 //! the table says so: the loss of a safety rule must not show merely as a standstill.
 
 mod play;
-mod table;
+mod results;
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -51,16 +51,15 @@ fn main() -> ExitCode {
         note(format_args!("mutants: table.txt has no mutant `{name}`"));
         return ExitCode::from(2);
     }
-    // Panics are expected here and reported in the table.
-    std::panic::set_hook(Box::new(|_| {}));
+    play::silence_panics();
     if let Err(seed) = play::same_as_the_original(1..=SAME_SEEDS) {
         say(format_args!("without a mutant, seed {seed} differs from the original core: the copy is faulty"));
         return ExitCode::FAILURE;
     }
     let begun = Instant::now();
-    say(format_args!("without a mutant, {SAME_SEEDS} seeds play like the original core\n\n{}", table::HEAD));
+    say(format_args!("without a mutant, {SAME_SEEDS} seeds play like the original core\n\n{}", results::HEAD));
     let mut rows = Vec::new();
-    let mut killers = table::read_killers();
+    let mut killers = results::read_killers();
     for (index, mutant) in mutant::ALL.iter().enumerate() {
         if only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
             continue;
@@ -72,17 +71,17 @@ fn main() -> ExitCode {
         let known = killers.remove(mutant.name);
         let kill = play::first_kill(mutant, known.as_slice()).or_else(|| play::first_kill(mutant, &candidates));
         killers.extend(kill.as_ref().map(|kill| (mutant.name.to_string(), kill.test)));
-        let row = table::Row { mutant, kill };
+        let row = results::Row { mutant, kill };
         say(format_args!("{row}"));
         rows.push(row);
     }
     if std::env::var_os("REWRITE").is_some()
-        && let Err(error) = table::write_killers(&killers)
+        && let Err(error) = results::write_killers(&killers)
     {
-        note(format_args!("mutants: cannot write {}: {error}", table::KILLERS));
+        note(format_args!("mutants: cannot write {}: {error}", results::KILLERS));
         return ExitCode::FAILURE;
     }
-    let survivors = table::print_totals(&rows, begun.elapsed().as_secs_f64());
+    let survivors = results::print_totals(&rows, begun.elapsed().as_secs_f64());
     if survivors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

@@ -1,5 +1,6 @@
 //! Runs seeds and directed scenarios on the mutated core until one of them fails.
 
+use std::cell::Cell;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::panic::catch_unwind;
@@ -20,6 +21,18 @@ const NOT_SAFETY: [&str; 3] = ["L1", "busy", "assert"];
 
 /// Seeds that are tried before the directed scenarios of other rules.
 const FIRST_SEEDS: u64 = 20;
+
+thread_local! {
+    /// The last panic of this thread was raised by a directed scenario, and not by the code that it runs.
+    static SCENARIO_PANICKED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Panics are expected, so they are not printed. Only their origin is recorded.
+pub fn silence_panics() {
+    std::panic::set_hook(Box::new(|panic| {
+        SCENARIO_PANICKED.set(panic.location().is_some_and(|at| at.file().contains("/directed/")));
+    }));
+}
 
 /// A test that may kill a mutant.
 #[derive(Clone, Copy)]
@@ -105,6 +118,9 @@ fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
         }
         Test::Scenario(index) => {
             let text = panic_text(catch_unwind(directed::ALL[index].play).err()?.as_ref());
+            if !SCENARIO_PANICKED.get() {
+                return Some("assert".into());
+            }
             let named = text.split_once(" at ").map(|(checker, _)| checker).filter(|checker| !checker.contains(' '));
             Some(if text.starts_with("not reached") { "L1" } else { named.unwrap_or("-") }.into())
         }
