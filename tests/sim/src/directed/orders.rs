@@ -368,7 +368,8 @@ pub(super) fn b8_removed_node_with_most_votes_stays_out() {
 /// B8: both nodes boot from old images. One of them finds the later configuration on the qdisk after it has promised,
 /// and must refuse the other's proposal.
 pub(super) fn b8_no_view_by_an_outdated_configuration() {
-    let (mut world, all) = (world(2, &[1, 2]), set(&[1, 2]));
+    let mut world = World::new(Options { timing: quorate::config::TIMING, ..Options::calm(2, true) });
+    let all = set(&[1, 2]);
     reach(&mut world, "both are members", |world| world.all_in(all));
     world.power_off(node(2));
     reach(&mut world, "node 1 continues", |world| world.all_in(set(&[1])));
