@@ -425,6 +425,11 @@ impl World {
                     self.checker.started(who, boot);
                 }
                 Trace::Committed(..) | Trace::Released(..) => self.check_claim(node),
+                Trace::QdiskUp => {
+                    if let Some(written) = self.machines[node].unconfirmed_slot.take() {
+                        self.checker.slot_reported(&written);
+                    }
+                }
                 Trace::Preempted { .. } => self.counters.preempts += 1,
                 _ => {}
             }

@@ -429,9 +429,13 @@ impl World {
         if let Some(written) = self.machines[node].unconfirmed_slot.take()
             && slots[node].valid() == Some(&written)
             && read.began >= self.machines[node].slot_lost
-            && !slots.iter().filter_map(SlotRead::valid).any(announces)
         {
-            self.checker.slot_reported(&written);
+            if slots.iter().filter_map(SlotRead::valid).any(announces) {
+                // The announcement may have expired. If the node says so (`QdiskUp`), the write has to last.
+                self.machines[node].unconfirmed_slot = Some(written);
+            } else {
+                self.checker.slot_reported(&written);
+            }
         }
         let who = self.machines[node].incarnation_id();
         // The slots of a foreign disk are not evidence.
@@ -461,6 +465,7 @@ impl World {
         // The slot can no longer reveal that the machine was restored from a snapshot.
         self.machines[node].must_go = false;
         self.machines[node].slot_lost = self.now;
+        self.machines[node].unconfirmed_slot = None;
         for flight in self.qdisk_flights.values_mut().filter(|flight| flight.node == node) {
             if let Work::Write(write) = &mut flight.work {
                 write.damaged = true;
