@@ -29,10 +29,10 @@ impl Node {
         self.answer(from, ProposerRequest::Promise(term), step);
     }
 
-    /// Phase 2: answers the request to accept a view. In a fresh check that is the committed view once more.
+    /// Phase 2: answers the request to accept a view. A fresh check resends the committed view.
     pub(super) fn accept(&mut self, from: NodeId, round: u32, proposal: &Proposal, step: &mut Step<'_>) {
         let id = proposal.view.id;
-        // The configuration of the view determines whose votes count. This node must know it.
+        // This node must have the view's configuration, which determines whose votes count.
         if !self.is_senders_term(from, id.term) || !self.can_accept(&proposal.view) {
             return;
         }
@@ -64,7 +64,7 @@ impl Node {
         term.node == Some(from) && term.incarnation == self.peers.of(from).incarnation
     }
 
-    /// Does this node follow a living coordinator other than `from`? Then it does not help `from` to take over.
+    /// Does this node follow a live coordinator other than `from`? If so, it rejects a takeover by `from`.
     fn follows_another_coordinator(&self, from: NodeId) -> bool {
         self.living_coordinator().is_some_and(|coordinator| coordinator != from)
     }
@@ -86,8 +86,8 @@ impl Node {
         step.progressed = true;
     }
 
-    /// Sends the answers that are on the quorum disk. Without a usable disk they are sent at once: `votes::is_quorum`
-    /// has stricter rules for a quorum without the disk.
+    /// Sends the answers that have been persisted to the quorum disk. Without a usable disk they are sent at once:
+    /// `votes::is_quorum` has stricter rules for a quorum without the disk.
     pub(super) fn flush_answers(&mut self, step: &mut Step<'_>) {
         let written = (!self.answers_at_once()).then_some(self.qdisk.stored_version);
         while let Some(answer) = self.acceptor.next_answer(written) {
@@ -136,7 +136,7 @@ impl Node {
         }
     }
 
-    /// Records that a proposal was withdrawn. It is not accepted any more, and no view follows it.
+    /// Records a withdrawal. The proposal can no longer be accepted or serve as the base of a view.
     pub(super) fn record_withdrawn(&mut self, id: ViewId, step: &mut Step<'_>) {
         if self.acceptor.withdraw(id) {
             step.slot_changed();

@@ -7,8 +7,7 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{NodeId, Phase, Proposal, Term, View, ViewId};
 use crate::disk::Slot;
 
-/// Number of withdrawn proposals that are remembered. If one is forgotten, a later view may follow it although it never
-/// took effect, which is harmless.
+/// Size of the withdrawal history. Overflow is harmless: a later view may be based on one that never took effect.
 const WITHDRAWN_MAX: usize = 8;
 
 /// The promise and the accepted proposal of this node. Its next incarnation reads both from the slot.
@@ -178,8 +177,7 @@ impl Acceptor {
         self.withdrawn.contains(&id)
     }
 
-    /// The view that a later one has to follow because of this proposal: the proposed view, or its base if the proposal
-    /// was withdrawn.
+    /// The base that this proposal imposes on later views: the proposed view or, if it was withdrawn, its own base.
     pub fn effective<'a>(&self, proposal: &'a Proposal, phase: Phase) -> Option<&'a View> {
         let withdrawn = phase == Phase::Withdrawn || self.is_withdrawn(proposal.view.id);
         if withdrawn { proposal.base.as_ref() } else { Some(&proposal.view) }
@@ -197,8 +195,8 @@ impl Acceptor {
         let _ = self.answers.push(answer);
     }
 
-    /// Removes an answer that may be sent now from the queue. `written`: version of this node's slot on the quorum
-    /// disk; `None` if answers need not wait for the disk.
+    /// Dequeues an answer that is ready to send. `written`: version of this node's slot on the quorum disk; `None` if
+    /// answers need not wait for the disk.
     pub fn next_answer(&mut self, written: Option<u64>) -> Option<Answer> {
         let ready = |answer: &Answer| written.is_none_or(|written| answer.version <= written);
         let position = self.answers.iter().position(ready)?;
@@ -211,7 +209,7 @@ impl Acceptor {
         self.answers.clear();
     }
 
-    /// Is no answer queued?
+    /// Is the answer queue empty?
     #[cfg(test)]
     pub fn is_idle(&self) -> bool {
         self.answers.is_empty()

@@ -11,7 +11,7 @@ use crate::base::{Proposal, View};
 use crate::wire::Message;
 
 impl Node {
-    /// Takes the next step of a fresh check. True once it was successful. `which`: selects the check.
+    /// Advances the fresh check selected by `which`. Returns true once it has succeeded.
     pub(super) fn fresh_check(&mut self, which: impl Fn(&mut Leading) -> &mut Check, step: &mut Step<'_>) -> bool {
         let Some(view) = self.led_view() else { return false };
         let Some(check) = self.proposer.leading_mut().map(|leading| *which(leading)) else { return false };
@@ -30,14 +30,13 @@ impl Node {
         next == Check::Done
     }
 
-    /// The committed view as a proposal. Its base is not known any more if the acceptor holds a later proposal, which
-    /// was withdrawn.
+    /// The committed view as a proposal. The base is unknown if the acceptor holds a later, withdrawn proposal.
     fn committed_proposal(&self, view: &View) -> Proposal {
         let held = self.acceptor.accepted().filter(|held| held.view.id == view.id);
         Proposal { view: *view, base: held.and_then(|held| held.base) }
     }
 
-    /// Requests all living nodes to accept the committed view once more.
+    /// Asks all live nodes to accept the committed view again.
     fn ask_round(&mut self, view: &View, step: &mut Step<'_>) -> Check {
         let Some(leading) = self.proposer.leading_mut() else { return Check::Idle };
         leading.round += 1;
@@ -48,8 +47,7 @@ impl Node {
         Check::Round { round, id: view.id, ballot }
     }
 
-    /// Repeats the requests of fresh checks to nodes that have not answered, and the commit to members that have not
-    /// acknowledged it. Called with every heartbeat.
+    /// Retransmits unanswered fresh-check requests and unacknowledged commits. Called with every heartbeat.
     pub(super) fn repeat_checks(&self, step: &mut Step<'_>) {
         let (Some(view), Some(leading)) = (self.led_view(), self.proposer.leading()) else { return };
         let proposal = self.committed_proposal(&view);

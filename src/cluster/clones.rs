@@ -1,9 +1,8 @@
-//! Detects at start that another machine already runs as this node, because one of them is a clone of the other.
+//! Clone detection at startup: is another machine already running with this node's id?
 //!
-//! The machine that runs already stays a member. The one that starts does not choose an incarnation, and writes to no
-//! shared disk. It looks for two signs: peers answer how long ago they heard this node, and the quorum disk shows
-//! whether this node's slot is still being written. Both also occur for a moment after this very machine was reset, so
-//! only signs that go on for `CLONE_PROOF_MS` prove a clone.
+//! The running machine stays a member; the starting one neither chooses an incarnation nor writes to a shared disk.
+//! There are two signs of a clone: peers report recent frames from this node, or its quorum disk slot keeps changing.
+//! Both also occur briefly after a reset of this machine, so they must persist for `CLONE_PROOF_MS` to prove a clone.
 
 use super::node::Node;
 use super::step::Step;
@@ -12,12 +11,12 @@ use super::votes::votes_of;
 use crate::base::{Incarnation, NodeSet};
 use crate::disk::SlotRead;
 
-/// Signs that go on for this long prove that another machine runs. Delayed frames and writes from before a reset have
-/// all arrived by then.
+/// How long the signs must persist to prove a clone. Delayed frames and writes from before a reset have all arrived by
+/// then.
 const CLONE_PROOF_MS: u64 = 15_000;
 
 impl Node {
-    /// Handles a member's answer to the question how long ago it heard this node; `None` if never.
+    /// Handles a member's report of how long ago it last heard this node; `None` if never.
     pub(super) fn check_network_for_clone(&mut self, heard_ms_ago: Option<u32>, step: &mut Step<'_>) {
         let heard_ms = heard_ms_ago.and_then(|ago_ms| self.now_ms.checked_sub(ago_ms.into()));
         match heard_ms.filter(|heard_ms| *heard_ms > self.started_ms) {
@@ -26,7 +25,7 @@ impl Node {
             None => self.clone_signs.peer_hears_none |= self.now_ms - self.started_ms >= self.inquiry_ms(),
         }
         if let Some(ago_ms) = heard_ms_ago {
-            // After its pause the other machine has to be heard, and this one has to ask again.
+            // Allow time for a paused machine to resume and be heard, and for this one to query the peers again.
             let silence_ms = self.settings.timing.standstill_ms() + 2 * self.inquiry_ms();
             self.clone_signs.may_be_paused_until_ms =
                 (self.now_ms + silence_ms).saturating_sub(ago_ms.into()).max(self.clone_signs.may_be_paused_until_ms);
@@ -65,8 +64,8 @@ impl Node {
         u64::from(self.settings.timing.heartbeat_ms) * 2
     }
 
-    /// Is it proven that this machine is a clone? It then stays out until its next boot. Otherwise it would take the
-    /// place of the other machine as soon as that one reboots.
+    /// Is this machine a proven clone? If so, it stays out of the cluster until its next boot. Otherwise it would
+    /// replace the original as soon as that reboots.
     pub(super) fn clone_proven(&self) -> bool {
         self.clone_signs.seen_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= CLONE_PROOF_MS)
     }
@@ -77,8 +76,7 @@ impl Node {
         recent || self.clone_proven()
     }
 
-    /// May this node assume that no other machine runs as it? The best evidence is a peer that hears none, then a slot
-    /// that has stopped changing.
+    /// Can a clone be ruled out? The best evidence is a peer that hears no clone; the next best is an idle slot.
     pub(super) fn clone_ruled_out(&self) -> bool {
         if self.clone_suspected() || self.now_ms < self.clone_signs.may_be_paused_until_ms {
             return false;
@@ -86,7 +84,7 @@ impl Node {
         self.clone_signs.peer_hears_none || self.own_slot_is_idle() || self.must_start_without_slot()
     }
 
-    /// Has this node's slot stayed the same for longer than that of a running machine would? True if there is no slot.
+    /// Has this node's slot been idle for too long to belong to a running machine? True if there is no slot.
     fn own_slot_is_idle(&self) -> bool {
         let Some((first_ms, last_ms)) = self.qdisk.read_ms else {
             return self.settings.qdisk.is_none() || self.qdisk.header_fault.is_some();

@@ -13,8 +13,7 @@ use crate::base::{ClusterId, Incarnation, NodeId, PrKey};
 use crate::config::Fencing;
 use crate::scsi::{Held, Port, PrCommand, PrError, Registrant};
 
-/// Maximum number of foreign registrations that are remembered for a disk. Any further one blocks a release like an
-/// unknown one.
+/// Maximum number of foreign registrations tracked per disk. Any excess counts as unknown and blocks a release.
 pub const FOREIGN_MAX: usize = 8;
 
 /// This node's registration on one disk. An incarnation registers once. It registers again only if the target has lost
@@ -28,24 +27,24 @@ pub enum Registration {
     /// A view orders this node to register again, because the target has lost the key. The next READ KEYS after this
     /// operation shows whether the key is really gone.
     Ordered(Op),
-    /// Registered, but the key and a reservation were not read since this operation.
+    /// Registered, but the key and the reservation have not been read back since this operation.
     Unverified(Op),
     /// Registered. The key was read back, and there is a reservation.
     Verified,
 }
 
-/// Abilities of a target. They are determined before the first REGISTER.
+/// Target capabilities, probed before the first REGISTER.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Probe {
     /// TEST UNIT READY was successful: no unit attention is pending.
     pub ready: bool,
-    /// Does it know PREEMPT AND ABORT?
+    /// Does the target support PREEMPT AND ABORT?
     pub abort: Option<bool>,
-    /// Can it keep registrations over a power loss?
+    /// Can registrations persist through a power loss?
     pub persist: Option<bool>,
-    /// A question about an ability got no usable answer. The next command is READ KEYS, to test the path.
+    /// A capability probe was inconclusive. The next command is READ KEYS, to test the path.
     pub check_path: bool,
-    /// Number of unusable answers to the present question in a row, each followed by a good READ KEYS.
+    /// Consecutive inconclusive attempts at the current probe, each followed by a successful READ KEYS.
     pub unanswered: u8,
 }
 
@@ -58,9 +57,9 @@ pub struct ForeignKeys {
     pub ports: [Option<Port>; NODES_MAX],
     /// The last READ FULL STATUS that returned, successful or not.
     pub op: Op,
-    /// That command showed no foreign registrations except known ones.
+    /// That command listed no unknown foreign registrations.
     pub all_known: bool,
-    /// PRGENERATION when the last READ FULL STATUS was sent. While it does not change, no key is registered.
+    /// PRGENERATION when the last READ FULL STATUS was sent. Any new registration changes it.
     pub generation: Option<u32>,
 }
 
@@ -75,16 +74,15 @@ pub struct DataDisk {
     pub hung: bool,
     /// No command is sent before this time. Set after an error.
     pub not_before_ms: u64,
-    /// Abilities of the target.
+    /// Target capabilities.
     pub probe: Probe,
     /// Why the target may not be used.
     pub refused: Option<TargetRefusal>,
     /// This node's registration.
     pub registration: Registration,
-    /// A REGISTER of this incarnation was carried out. Another one needs the order of a view.
+    /// This incarnation has completed a REGISTER. It may register again only if a view orders it to.
     pub was_registered: bool,
-    /// The highest number of keys of earlier incarnations that were listed beside this node's present one (see
-    /// `earlier_key`).
+    /// Peak number of earlier incarnations' keys listed alongside this node's current key (see `earlier_key`).
     pub earlier_keys: usize,
     /// The keys as last read.
     pub keys: Vec<PrKey, KEYS_MAX>,
@@ -98,7 +96,7 @@ pub struct DataDisk {
     pub reservation_op: Op,
     /// The keys must be read again by an operation with a higher number than this.
     pub keys_wanted_after: Op,
-    /// When the keys are read again in any case.
+    /// When the next periodic READ KEYS is due.
     pub audit_ms: u64,
     /// When the last command succeeded.
     pub good_ms: Option<u64>,
@@ -106,7 +104,7 @@ pub struct DataDisk {
     pub keys_ms: Option<u64>,
     /// The last error; `None` after a successful command.
     pub error: Option<PrError>,
-    /// Until then, commands that a preempted node had queued may still be carried out.
+    /// End of the drain period, during which a preempted node's queued commands may still execute.
     pub drain_until_ms: u64,
     /// When the node has to confirm that its key is registered to this I_T nexus. READ KEYS does not show that. After a
     /// new login the session may be a new nexus, while the registration of the old one is still listed.
@@ -140,7 +138,7 @@ impl Identity {
     }
 }
 
-/// The state of the node on which the meaning of a disk's answer depends.
+/// The node state needed to interpret a disk's response.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts {
     /// This incarnation.
@@ -158,11 +156,11 @@ pub struct Facts {
     pub members_registered_op: Option<Op>,
     /// On some disk, a key of an earlier incarnation of this node holds the reservation.
     pub held_by_earlier_key: bool,
-    /// The configured demands on targets.
+    /// The configured target requirements.
     pub fencing: Fencing,
     /// The disk interval: time between two audits.
     pub interval_ms: u64,
-    /// Pause after an error.
+    /// Retry delay after an error.
     pub pause_ms: u64,
 }
 
@@ -228,7 +226,7 @@ impl DataDisk {
 
     // ---- state -------------------------------------------------------------------------------------------------------
 
-    /// The APTPL bit of REGISTER: the target shall keep registrations over a power loss.
+    /// The APTPL bit of REGISTER: asks the target to persist registrations through a power loss.
     pub fn aptpl(&self) -> bool {
         self.probe.persist == Some(true)
     }
@@ -265,13 +263,13 @@ impl DataDisk {
         self.owners(own.cluster).filter(later).map(|(_, other)| other).max()
     }
 
-    /// Provided that this node is registered, is it certain that the target accepts its writes?
+    /// Is the target certain to accept this node's writes? Assumes that the node is registered.
     pub fn has_access(&self, own: Identity) -> bool {
         self.earlier_keys == 0 || self.reservation.is_some_and(|held| held.key == own.key())
     }
 
-    /// Has this node's registration lost its access, because a key of an earlier incarnation was removed? Not if it
-    /// holds the reservation (see `earlier_key`).
+    /// Did removing an earlier incarnation's key also revoke this registration's access? The reservation holder is
+    /// unaffected (see `earlier_key`).
     pub fn has_lost_access(&self, own: Identity) -> bool {
         let known = self.reservation_op > self.keys_op && self.keys.contains(&own.key());
         let gone = known && self.reservation.is_some() && self.earlier_keys_of(own).count() < self.earlier_keys;

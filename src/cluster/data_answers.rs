@@ -6,7 +6,7 @@
 //! - This node's key is registered to another I_T nexus, or has lost its access: the disk refuses the node's writes.
 //! - A later incarnation of this node has a key.
 //!
-//! After every other error the node goes on and tries again.
+//! All other errors are retried.
 
 use heapless::Vec;
 
@@ -21,8 +21,7 @@ use crate::scsi::{PrCommand, PrError, PrReply, Registrant, TYPE_WERO};
 
 /// Disk intervals between two confirmations of the registration: see `DataDisk::confirm_ms`.
 const CONFIRM_INTERVALS: u64 = 20;
-/// A target that answers READ KEYS, but leaves a question about its abilities without a usable answer this many times
-/// in a row, does not know the command.
+/// After this many consecutive inconclusive probes, a command counts as unsupported, provided that READ KEYS works.
 const UNANSWERED_MAX: u8 = 3;
 
 impl DataDisk {
@@ -40,7 +39,7 @@ impl DataDisk {
         self.in_flight = None;
         step.progressed = true;
         if core::mem::take(&mut self.hung) {
-            // The initiator may have given up the session in the meantime, and sent the command again on a new one.
+            // The initiator may have dropped the session and retried the command on a new one.
             self.confirm_ms = step.now_ms;
         }
         let not_sent = matches!(outcome, Err(PrError::Multipath | PrError::Stale));
@@ -104,7 +103,7 @@ impl DataDisk {
             // The probe for PREEMPT AND ABORT.
             (PrCommand::PreemptAbort { own, victim }, _) if own == victim => self.probe.abort = Some(true),
             (PrCommand::PreemptAbort { victim, .. } | PrCommand::Preempt { victim, .. }, _) => {
-                // This is waited after an abort as well: some targets do not abort all commands that they should.
+                // Drain even after an abort: some targets fail to abort every command.
                 self.drain_until_ms = step.now_ms + u64::from(facts.fencing.drain_ms);
                 return Consequence::Preempted { victim, good: true };
             }
@@ -124,7 +123,7 @@ impl DataDisk {
         let Facts { own, .. } = *facts;
         let new_foreign = |key: &&PrKey| key.owner(own.cluster).is_none() && !self.keys.contains(key);
         if let Some(&key) = keys.iter().find(new_foreign) {
-            // An alarm, because this key may block the next fence.
+            // Raise an alarm: this key may block the next fence.
             step.trace(Trace::ForeignKey { disk: self.index, key });
         }
         (self.keys, self.keys_op, self.keys_ms) = (keys, op, Some(step.now_ms));
@@ -159,7 +158,7 @@ impl DataDisk {
         self.judge_missing_key(op, facts, step)
     }
 
-    /// READ KEYS, with the number `op`, did not return this node's key: was the node fenced?
+    /// READ KEYS `op` did not list this node's key. Decides whether the node was fenced.
     fn judge_missing_key(&mut self, op: Op, facts: &Facts, step: &mut Step<'_>) -> Consequence {
         let expected = match self.registration {
             Registration::Verified => true,
@@ -217,7 +216,8 @@ impl DataDisk {
         Consequence::Nothing
     }
 
-    // ---- abilities of the target -------------------------------------------------------------------------------------
+    // ---- target capabilities
+    // -----------------------------------------------------------------------------------------
 
     fn judge_persistence(&mut self, facts: &Facts, step: &mut Step<'_>) {
         if self.probe.persist == Some(false) && facts.fencing.persist == Demand::Required {
@@ -231,9 +231,9 @@ impl DataDisk {
         }
     }
 
-    /// A question about the target's abilities got no usable answer. Some hosts answer an unknown command with a mere
-    /// "error" (`scsi::target::Personality::Azure`), which looks like a broken path. So READ KEYS is sent in between:
-    /// if that is answered, the path works.
+    /// A capability probe was inconclusive. Some hosts fail unsupported commands with a generic error
+    /// (`scsi::target::Personality::Azure`) that looks like a path failure, so READ KEYS tests the path between
+    /// retries.
     fn question_unanswered(&mut self, command: PrCommand, facts: &Facts, step: &mut Step<'_>) {
         self.not_before_ms = step.now_ms + facts.pause_ms;
         self.probe.check_path = true;
@@ -252,13 +252,12 @@ impl DataDisk {
                 *ability = Some(false);
                 self.probe.unanswered = 0;
             }
-            // The question is repeated all the same. If the path was to blame, a later answer ends the refusal.
+            // Keep probing: if the path was at fault, a later response clears the refusal.
             Demand::Required => self.refuse(why, step),
         }
     }
 
-    /// A question about the target's abilities was answered. Ends the refusal `why`, which may be due to missing
-    /// answers.
+    /// A capability probe completed. Clears refusal `why`, which unanswered probes may have caused.
     fn question_answered(&mut self, why: TargetRefusal) {
         self.probe.unanswered = 0;
         self.refused.take_if(|refusal| *refusal == why);
@@ -291,7 +290,7 @@ impl DataDisk {
             PrCommand::ReportCapabilities => self.capabilities_failed(error, facts, step),
             PrCommand::ReadFullStatus => self.full_status_failed(op, error),
             PrCommand::ReadKeys => {
-                // A disk that has answered READ KEYS before knows the command. Then this is an error like any other.
+                // If READ KEYS has ever succeeded, the disk supports it and this is an ordinary error.
                 if matches!(error, PrError::IllegalRequest { .. }) && self.keys_op == 0 && self.refused.is_none() {
                     self.refuse(TargetRefusal::NoReservations(error), step);
                 }
@@ -330,7 +329,7 @@ impl DataDisk {
     /// Handles the failure of the probe for PREEMPT AND ABORT. `None`: the error is due to the path.
     fn abort_probe_failed(&mut self, error: PrError, facts: &Facts, step: &mut Step<'_>) -> Option<Consequence> {
         match error {
-            // The expected answer, since this node's key is not registered yet: the target knows the command.
+            // The expected answer, since this node's key is not registered yet: the target supports the command.
             PrError::ReservationConflict => {
                 self.probe.abort = Some(true);
                 self.error = None;
@@ -342,7 +341,7 @@ impl DataDisk {
         Some(Consequence::Nothing)
     }
 
-    /// The target does not know PREEMPT AND ABORT.
+    /// Records that the target does not support PREEMPT AND ABORT.
     fn record_missing_abort(&mut self, facts: &Facts, step: &mut Step<'_>) {
         self.probe.abort = Some(false);
         if facts.fencing.abort == Demand::Required {
@@ -382,7 +381,7 @@ impl DataDisk {
 
     /// Handles the failure of a RESERVE. `None`: the error is due to the path.
     ///
-    /// RESERVATION CONFLICT means that another node holds the reservation, which is as good, or that this node's key is
+    /// RESERVATION CONFLICT means that another node holds the reservation, which is fine, or that this node's key is
     /// gone. LIO answers NOT READY if the key is gone, like a disk that is really not ready. Only READ KEYS can tell
     /// these cases apart.
     fn reserve_failed(&mut self, op: Op, error: PrError, facts: &Facts, step: &mut Step<'_>) -> Option<Consequence> {
@@ -414,8 +413,8 @@ impl DataDisk {
 
     /// Handles the failure of READ FULL STATUS. `None`: the command was not carried out.
     ///
-    /// Not every target knows this command, and some answer as if the path had failed. If it has, the next command will
-    /// show it.
+    /// Some targets lack this command and reject it with what looks like a path failure. A real path failure will show
+    /// up on the next command.
     fn full_status_failed(&mut self, op: Op, error: PrError) -> Option<Consequence> {
         if matches!(error, PrError::Stale | PrError::UnitAttention { .. }) {
             return None;
@@ -427,8 +426,8 @@ impl DataDisk {
     /// Handles an error of the path or of the disk, which is not specific to the command.
     fn path_failed(&mut self, error: PrError, facts: &Facts, step: &mut Step<'_>) {
         if error == PrError::Multipath {
-            // The question about its abilities is repeated, since the disk may be taken out of dm-multipath. A
-            // registered node goes on to audit its key.
+            // Keep probing, since the disk may be removed from dm-multipath. A registered node continues to audit its
+            // key.
             if !self.was_registered {
                 self.probe.persist = None;
                 self.probe.check_path = true;
@@ -442,7 +441,7 @@ impl DataDisk {
             self.confirm_ms = step.now_ms;
         }
         if matches!(error, PrError::Stale | PrError::UnitAttention { .. }) {
-            // The command was not carried out, and the disk works: the command is sent again at once.
+            // The command did not execute, but the disk is healthy: retry at once.
             return;
         }
         self.not_before_ms = step.now_ms + facts.pause_ms;

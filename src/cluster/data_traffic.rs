@@ -74,7 +74,7 @@ impl Node {
         proof.or_else(|| self.audit_command(index))
     }
 
-    /// The next question about the abilities of the target.
+    /// The next capability probe.
     fn probe_command(&self, index: usize) -> Option<PrCommand> {
         let probe = &self.disks[index].probe;
         if probe.check_path {
@@ -83,7 +83,7 @@ impl Node {
         if probe.persist.is_none() {
             return Some(PrCommand::ReportCapabilities);
         }
-        // This node's key is not registered yet, so a target that knows the command answers RESERVATION CONFLICT.
+        // This node's key is not registered yet, so a target that supports the command answers RESERVATION CONFLICT.
         let own = self.own_key();
         probe.abort.is_none().then_some(PrCommand::PreemptAbort { own, victim: own })
     }
@@ -132,8 +132,7 @@ impl Node {
             Registration::Unverified(_) if self.now_ms >= disk.confirm_ms && disk.unconfirmed_op.is_none() => {
                 Some(PrCommand::Confirm { key, aptpl: disk.aptpl() })
             }
-            // The reservation has another type. Only its holder or an operator can release it. The audit reads it
-            // again.
+            // Wrong reservation type. Only the holder or an operator can release it; the audit keeps polling it.
             Registration::Unverified(_) if disk.reservation.is_some() => None,
             Registration::Unverified(_) => Some(PrCommand::Reserve { key }),
         }
@@ -170,13 +169,13 @@ impl Node {
         }
     }
 
-    /// Members of the committed view whose present incarnation is the one that it admitted.
+    /// Members of the committed view that still run the incarnation it admitted.
     fn joined_members(&self) -> NodeSet {
         let Some(view) = &self.committed else { return NodeSet::EMPTY };
         view.members.iter().filter(|node| view.has_member(*node, self.incarnation_of(*node))).collect()
     }
 
-    /// Does what an answer requires of the node.
+    /// Applies the consequence of a disk's response.
     fn act_on(&mut self, index: usize, op: Op, verdict: Consequence, step: &mut Step<'_>) {
         match verdict {
             Consequence::Nothing => {}

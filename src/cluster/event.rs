@@ -11,7 +11,7 @@ use crate::disk::{DiskError, Eviction, Image, Slot};
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 use crate::wire::Message;
 
-/// The input of a step. Results name the action that they belong to by its `op`.
+/// The input of a step. A completion carries the `op` of its action.
 #[derive(Debug)]
 pub enum Event<'a> {
     /// The deadline has passed.
@@ -65,7 +65,7 @@ pub enum Event<'a> {
     /// An operator admits this node although it has failed repeatedly.
     Admit(NodeId),
     /// This node has to leave. Nothing on the machine can write to the shared disks any more. It leaves even if the
-    /// others lose quorum; `Node::may_leave` tells that beforehand.
+    /// others lose quorum; `Node::may_leave` checks for that in advance.
     Leave,
     /// The heuristics' score changed.
     Score(Score),
@@ -80,7 +80,7 @@ pub enum Event<'a> {
         /// Its file system has withdrawn and left a dirty journal, which the other nodes must replay.
         failed: bool,
     },
-    /// The kernel has no such lockspace any more, although it was not ordered to leave it.
+    /// The lockspace has vanished from the kernel without a command to leave it.
     SpaceGone(SpaceName),
     /// The result of `Space` or `Disconnect`.
     SpaceDone {
@@ -109,7 +109,7 @@ pub enum Action {
     QdiskWrite {
         /// Number of the operation.
         op: Op,
-        /// If the operation cannot begin by this time, it is not begun, and its result is the error `Stale`.
+        /// Deadline for starting the operation. If it is missed, the operation is dropped and fails with `Stale`.
         not_after_ms: u64,
         /// The slot.
         slot: Slot,
@@ -123,7 +123,7 @@ pub enum Action {
         /// The block.
         eviction: Eviction,
     },
-    /// Write a damaged record again. The result is `QdiskWritten`.
+    /// Rewrite a damaged record. The result is `QdiskWritten`.
     QdiskRepair {
         /// Number of the operation.
         op: Op,
@@ -182,10 +182,10 @@ pub enum Action {
     Left(ViewId),
 }
 
-/// A damaged record of the quorum disk that is written again by another node than its owner.
+/// A damaged quorum disk record, to be rewritten by a node other than its owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Repair {
-    /// The slot of a node that does not write it any more, as it was last read.
+    /// The last known contents of a slot whose owner has stopped writing it.
     Slot(Slot),
     /// The header of the disk with this uuid. All other fields come from the configuration.
     Header(u128),
@@ -243,8 +243,8 @@ pub type Actions = Vec<Action, ACTIONS_MAX>;
 pub struct Score {
     /// Sum of the scores of all heuristics that are up. A heuristic stays up after a single failure.
     pub sum: u16,
-    /// Set if the score is also sufficient when only the last run of each heuristic counts: the earliest time at which
-    /// one of those runs began, by the clock of the steps.
+    /// Earliest start time, on the core's clock, among the heuristics' latest runs. Set only if those runs alone yield
+    /// a sufficient score.
     pub passed_ms: Option<u64>,
 }
 
@@ -279,13 +279,13 @@ pub struct Settings {
     pub votes: [u16; crate::base::limits::NODES_MAX],
     /// The quorum disk; `None` if none is configured.
     pub qdisk: Option<QdiskSettings>,
-    /// Number of data disks with reservations, at most `DATA_DISKS_MAX`; 0 if watchdogs fence.
+    /// Number of data disks with reservations, at most `DATA_DISKS_MAX`; 0 with watchdog fencing.
     pub data_disks: u8,
     /// The quorum disk is on the LUN of the first data disk, so that disk's reservation applies to it (see `same_lun`).
     pub shares_lun: bool,
     /// Timing.
     pub timing: config::Timing,
-    /// Method of fencing, and what it demands of the targets.
+    /// Fencing method and target requirements.
     pub fencing: config::Fencing,
     /// The first view needs all nodes. Only without a quorum disk.
     pub wait_for_all: bool,
@@ -327,7 +327,7 @@ impl Settings {
                 min_score: qdisk.min_score,
                 key_check: qdisk.signing_key.as_ref().map_or(0, |key| key_check(key).max(1)),
             }),
-            // If watchdogs fence, the core sends no commands to the data disks.
+            // With watchdog fencing, the core sends no commands to the data disks.
             data_disks: if cluster.fencing.watchdog.is_none() { cluster.data.len() as u8 } else { 0 },
             shares_lun: cluster.shares_lun() && cluster.fencing.watchdog.is_none(),
             timing: cluster.timing,
@@ -378,8 +378,7 @@ impl Settings {
         numbers.iter().for_each(|number| digest.update(&number.to_le_bytes()));
         timing.each(&mut |number| digest.update(&number.to_le_bytes()));
         fencing.iter().for_each(|number| digest.update(&number.to_le_bytes()));
-        // Only included if the disk is signed. Otherwise earlier releases would compute another digest of the same
-        // configuration.
+        // Included only for a signed disk, to keep the digest compatible with earlier releases.
         if let Some(key_check) = qdisk.map(|qdisk| qdisk.key_check).filter(|key_check| *key_check != 0) {
             digest.update(&key_check.to_le_bytes());
         }

@@ -29,8 +29,8 @@ enum Proof {
 }
 
 impl Node {
-    /// Restarts the proof and all checks. Called after a long stall and after an UNREGISTER of this node, because no
-    /// result from before them counts.
+    /// Restarts the proof and all checks. Called after a long stall and after an UNREGISTER of this node, which both
+    /// invalidate earlier results.
     pub(super) fn forget_checks(&mut self) {
         let now_ms = self.now_ms;
         if let Some(leading) = self.proposer.leading_mut() {
@@ -39,8 +39,8 @@ impl Node {
         }
     }
 
-    /// Takes the next step towards the release of the view that this node leads, or answers joining members if it is
-    /// released. Returns the next command of the proof, with the index of its data disk.
+    /// Drives the view that this node leads towards release; once it is released, answers joining members. Returns the
+    /// next command of the proof, with the index of its data disk.
     pub(super) fn poll_fencing(&mut self, step: &mut Step<'_>) -> Option<(usize, PrCommand)> {
         let view = self.led_view()?;
         if self.committed_phase == Phase::Released {
@@ -126,9 +126,8 @@ impl Node {
 
     /// Checks that the latest reads of every disk prove the victims fenced.
     fn prove(&mut self, view: &View, step: &mut Step<'_>) -> Proof {
-        // The fresh check comes after this node's last REGISTER. Either it finds that a newer term was promised. Or the
-        // newer coordinator reads the keys after this node's key was registered, and removes it before it releases its
-        // view.
+        // The fresh check must follow this node's last REGISTER. Then either the check detects the newer term, or that
+        // term's coordinator sees this node's key and removes it before releasing its view.
         if !self.registered() || !self.fresh_check(|leading| &mut leading.release.before_fencing, step) {
             return Proof::Wait;
         }
@@ -159,9 +158,9 @@ impl Node {
         Proof::Done
     }
 
-    /// May the REGISTER of a victim still be in flight, because a view had ordered that node to register again? Then a
-    /// missing key does not prove it fenced. The victim is fenced once its key was read and preempted on each of these
-    /// disks, once it has rebooted, or if an operator vouches for it.
+    /// Could a victim that was ordered to re-register still have a REGISTER in flight? If so, a missing key does not
+    /// prove it fenced. The victim is fenced once its key was read and preempted on each of the affected disks, once it
+    /// has rebooted, or if an operator vouches for it.
     fn expects_registers(&self, view: &View) -> bool {
         let Some(release) = self.release_progress() else { return true };
         let pending = |node| {
@@ -244,8 +243,8 @@ impl Node {
 
     // ---- reasons for another view ------------------------------------------------------------------------------------
 
-    /// Members that were registered, or had opened their gate, before the keys on this disk were read, and whose key
-    /// was not among them. Members that a view orders to register again do not count, since their keys will come back.
+    /// Members whose key was missing from this disk's last READ KEYS although they had already registered or opened
+    /// their gate. Excludes members ordered to re-register, since their keys will return.
     fn missing_keys(&self, view: &View, disk: &DataDisk) -> NodeSet {
         if disk.lost_state {
             return NodeSet::EMPTY;
@@ -261,7 +260,7 @@ impl Node {
         view.members.without(ordered).iter().filter(missing).collect()
     }
 
-    /// Members that the next view has to evict although they may be heard: their key is missing, or they have not
+    /// Members that the next view has to evict even if they are reachable: their key is missing, or they have not
     /// acknowledged the view in time.
     pub(super) fn unfit_members(&self, view: &View) -> NodeSet {
         let missing = self.disks.iter().map(|disk| self.missing_keys(view, disk));
@@ -272,8 +271,8 @@ impl Node {
         unfit.without(NodeSet::of(self.me()))
     }
 
-    /// Is there a key of an incarnation that this view neither has as a member nor condemns, and that does not join
-    /// with the next one? Then a new view has to condemn it.
+    /// Does a disk hold a key whose incarnation is not a member, not condemned, and not about to join? If so, a new
+    /// view must condemn it.
     pub(super) fn has_unknown_keys(&self, view: &View, next_members: NodeSet) -> bool {
         self.disks.iter().flat_map(|disk| disk.owners(self.settings.cluster)).any(|(node, incarnation)| {
             if !incarnation.is_plausible() && !view.has_member(node, incarnation) {

@@ -1,23 +1,23 @@
-//! Delays the admission of a node that fails again and again, for example because of a loose cable. Each of its
-//! failures stops the whole cluster for about a second.
+//! Delays the admission of a flapping node, such as one with a loose cable. Each of its failures stalls the whole
+//! cluster for about a second.
 //!
-//! The third failure within ten minutes has consequences: the node is admitted only after it has been heard without a
-//! break for 30 s, and each further failure doubles that time.
+//! After its third failure in ten minutes, a node must stay reachable for 30 s before it is admitted. Each further
+//! failure doubles that delay.
 
 use super::node::Node;
 use super::requests::{Departure, DepartureReason};
 use super::step::Step;
 use crate::base::NodeId;
 
-/// Failures older than this are forgotten. Also the longest time for which a node is kept out.
+/// Failures expire after this long. Also the cap on the admission delay.
 const REMEMBERED_MS: u64 = 600_000;
-/// Number of failures without consequences.
+/// Number of failures tolerated without an admission delay.
 const TOLERATED: usize = 2;
-/// Time for which a node must be heard without a break after `TOLERATED` + 1 failures. Doubles with each further one.
+/// How long a node must stay reachable after `TOLERATED` + 1 failures. Doubles with each further failure.
 const HEARD_MS: u64 = 30_000;
 
 impl Node {
-    /// Time until the coordinator admits this node, if it is heard without a break; 0 if it may join now.
+    /// Remaining admission delay for `node`, provided that it stays reachable; 0 if it may join now.
     ///
     /// Every member records the failures itself, so that they outlive a change of the coordinator.
     pub fn kept_out_ms(&self, node: NodeId) -> u64 {
@@ -27,8 +27,7 @@ impl Node {
         (self.peers.of(node).alive_since_ms + wait_ms).saturating_sub(self.now_ms)
     }
 
-    /// Was this node lost in the last ten minutes, and no other one by the same view? If several are lost at once, the
-    /// fault is not theirs.
+    /// Is this a failure of a single node within the last ten minutes? Nodes lost together in one view are not blamed.
     fn failed_alone(&self, gone: &Departure) -> bool {
         let lost_with_it = |other: &Departure| other.view == gone.view && other.node != gone.node;
         gone.reason == DepartureReason::Lost
@@ -51,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_with_each_recent_failure_of_this_node_alone() {
-        // Failures, their age in seconds, nodes lost in each; the wait in seconds.
+        // Columns: number of failures, their age in seconds, nodes lost per failure, expected wait in seconds.
         let table =
             [(2, 1, 1, 0), (3, 1, 1, 30), (4, 1, 1, 60), (8, 1, 1, 600), (3, 599, 1, 30), (3, 600, 1, 0), (3, 1, 2, 0)];
         for row @ (failures, age_s, lost, wait_s) in table {

@@ -16,8 +16,8 @@ impl Node {
         self.disks[index].foreign_key(self.settings.cluster)
     }
 
-    /// Must the initiator ports on this disk be read, because it has a foreign key and a key was registered since the
-    /// last time? They are read only while no node has to be fenced.
+    /// Do this disk's initiator ports need rereading? True if it has a foreign key and PRGENERATION has changed, but
+    /// never while fencing is pending.
     pub(super) fn needs_ports(&self, index: usize) -> bool {
         let disk = &self.disks[index];
         self.works_under_released_view()
@@ -30,10 +30,10 @@ impl Node {
         self.gate.is_some() && self.committed_phase == Phase::Released
     }
 
-    /// Is it certain that no victim of the view can write by a foreign key on this disk? Each foreign key must have
-    /// been there while every victim was still heard, on a port that belongs to no node.
+    /// Is it certain that no victim of the view can write through a foreign key on this disk? Each foreign key must
+    /// have been there while every victim was still heard, on a port that belongs to no node.
     ///
-    /// If all configured nodes are members, it is certain as well: the machine of each victim runs as a member now.
+    /// Also true if all configured nodes are members: every victim's machine has then rejoined.
     pub(super) fn foreign_keys_are_harmless(&self, view: &View, index: usize) -> bool {
         self.settings.nodes.union(view.victims).is_subset(view.members)
             || self.foreign_keys_are_not_of(view.victims, index)

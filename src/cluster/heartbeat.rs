@@ -13,7 +13,7 @@ use crate::disk::Standing;
 use crate::wire::{Heartbeat, Message};
 
 impl Node {
-    /// Sends a heartbeat to every other node if one is due, and repeats all messages that were not answered.
+    /// Sends a heartbeat to every other node if one is due, and retransmits unanswered messages.
     pub(super) fn send_heartbeats(&mut self, step: &mut Step<'_>) {
         if self.now_ms < self.next_heartbeat_ms && !step.heartbeat_now {
             return;
@@ -54,9 +54,9 @@ impl Node {
         self.repeat_spaces(step);
     }
 
-    /// Sends the next heartbeat early if none of this peer has arrived yet: two nodes count as alive to each other only
-    /// after a heartbeat in each direction. Heartbeats stay at least a quarter of the usual interval apart, since many
-    /// nodes may start at the same time.
+    /// Sends the next heartbeat early if none has arrived from this peer yet: two nodes count as alive to each other
+    /// only after a heartbeat in each direction. Heartbeats stay at least a quarter of the usual interval apart, since
+    /// many nodes may start at the same time.
     pub(super) fn beat_soon_for(&mut self, peer: NodeId) {
         if self.peers.of(peer).heartbeat.is_none() && !self.is_starting() {
             let soon_ms = self.peers.last_sent_ms() + u64::from(self.settings.timing.heartbeat_ms) / 4;

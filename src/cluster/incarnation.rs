@@ -1,9 +1,7 @@
-//! Chooses this node's incarnation: one more than the highest that anything remembers, and at least the clock's
-//! seconds.
+//! Chooses this node's incarnation: one above the highest on record, and at least the wall-clock time in seconds.
 //!
-//! Earlier incarnations are remembered by the peers, by the slots on the quorum disk, and by this node's keys on the
-//! data disks. All are asked first. If an incarnation turns out to be used twice or to be outdated, the node resets
-//! itself.
+//! Earlier incarnations are recorded by the peers, in the quorum disk slots, and in this node's keys on the data disks.
+//! All are queried first. If an incarnation turns out to be used twice or to be outdated, the node resets itself.
 
 use super::event::SelfFence;
 use super::node::Node;
@@ -14,7 +12,7 @@ use crate::base::{Incarnation, NodeId};
 use crate::wire::Message;
 
 impl Node {
-    /// Chooses the incarnation, once everything that may remember an earlier one has answered or has had time to.
+    /// Chooses the incarnation once every source of earlier incarnations has responded or timed out.
     pub(super) fn choose_incarnation(&mut self, step: &mut Step<'_>) {
         if self.incarnation != Incarnation::NONE || !self.clone_ruled_out() {
             return;
@@ -23,8 +21,8 @@ impl Node {
         let asked_peers = waited_ms >= self.inquiry_ms();
         let asked_disks = (self.settings.qdisk.is_none() || self.qdisk.was_tried)
             && self.disks.iter().all(|disk| disk.keys_op > 0 || disk.error.is_some());
-        // With a clock, the node waits for a silent disk no longer than a command may take, because the clock alone
-        // makes the incarnation higher than earlier ones.
+        // With a valid clock, wait at most one I/O timeout for an unresponsive disk: the clock alone yields a higher
+        // incarnation.
         let asked_memory = match self.boot.clock_s {
             0 => self.knows_earlier_incarnations(),
             _ => asked_disks || waited_ms >= self.io_timeout_ms(),
@@ -39,10 +37,10 @@ impl Node {
         let slots = self.settings.nodes.iter().filter_map(|node| self.peers.of(node).slot.as_ref()?.accepted.as_ref());
         let in_views = slots.chain(self.acceptor.accepted()).map(|held| held.view.incarnations.of(self.me()).0);
         let known = in_views.fold(known, u32::max);
-        // There is no incarnation after the highest number. A node that is told of it never starts.
+        // If the incarnation would overflow, the node never starts.
         let Some(next) = known.max(on_data_disks).max(self.boot.clock_s).checked_add(1) else { return };
         self.incarnation = Incarnation(next);
-        // Peers can hear this incarnation from now on, so waiting for them begins now.
+        // This incarnation is now visible to peers, so start the wait for them here.
         self.started_ms = self.now_ms;
         step.heartbeat_now = true;
         step.progressed = true;
@@ -66,7 +64,7 @@ impl Node {
     /// A good cycle has shown this incarnation in the slot of this node.
     pub(super) fn confirm_own_slot(&mut self, step: &mut Step<'_>) {
         if self.is_starting() {
-            // Peers can hear this incarnation from now on, so waiting for them begins now.
+            // This incarnation is now visible to peers, so start the wait for them here.
             self.started_ms = self.now_ms;
             step.heartbeat_now = true;
         }
@@ -85,7 +83,7 @@ impl Node {
         Some(greeting).filter(|_| !asks || self.incarnation != Incarnation::NONE)
     }
 
-    /// A peer knows this incarnation of this node. If it is later than the present one, this node resets itself.
+    /// Handles a peer's record of this node's incarnation. Self-fences if it is newer than the current one.
     pub(super) fn check_known_incarnation(&mut self, known: Incarnation, step: &mut Step<'_>) {
         if self.incarnation == Incarnation::NONE {
             self.peers.record_incarnation(self.me(), known);

@@ -1,4 +1,4 @@
-//! Decides whether silent nodes have failed, or this node's network.
+//! Distinguishes a failure of silent peers from a failure of this node's own network.
 //!
 //! A switch that restarts disconnects all nodes at the same moment, and with the quorum disk's votes a single node may
 //! have quorum. So before a node evicts others that still write to the quorum disk, it checks its own network: the
@@ -38,7 +38,7 @@ impl Node {
     /// Nodes that write to the quorum disk but are not heard on the network. After an outage of the disk, nodes regain
     /// access one by one. So nodes that wrote before the outage are included for `ISOLATION_MS` after its end.
     pub(super) fn alive_on_disk_only(&self) -> NodeSet {
-        // A node is not evicted for a stall of this length, so it counts as alive if its slot is no older.
+        // A stall of this length does not cause an eviction, so a slot up to this old counts as alive.
         let alive_ms = self.fresh_ms().max(self.settings.timing.standstill_ms());
         let fresh = self.peers.fresh_slots(self.now_ms, alive_ms);
         let back_ms = self.qdisk.usable_since_ms.filter(|back_ms| self.now_ms < back_ms + ISOLATION_MS);
@@ -91,7 +91,7 @@ impl Node {
         self.settings.qdisk.is_some_and(|qdisk| qdisk.min_score > 0)
     }
 
-    /// When the network to this peer becomes doubtful: after half of the silence that is tolerated.
+    /// When the link to this peer comes into doubt: after half the suspect time without an echo.
     fn doubted_at_ms(&self, node: NodeId) -> u64 {
         self.peers.of(node).echoed_ms.unwrap_or(self.started_ms) + self.suspect_ms() / 2
     }
@@ -105,8 +105,9 @@ impl Node {
         others.map(|node| self.doubted_at_ms(node)).filter(is_recent).max()
     }
 
-    /// May this node's network have failed, and not the silent nodes? If so, they are not evicted yet. `since_ms`: when
-    /// this node began to miss them. While it is outvoted, each call restarts the grace period (`grace_until_ms`).
+    /// Could the fault lie in this node's network rather than in the silent nodes? If so, their eviction is deferred.
+    /// `since_ms`: when they went missing. While this node is outvoted, each call restarts the grace period
+    /// (`grace_until_ms`).
     ///
     /// A fault of the whole network leaves no majority of the nodes connected, so a majority never waits. A smaller
     /// partition waits until its heuristics have passed since the silence began. If the silent nodes have more votes

@@ -1,5 +1,5 @@
-//! Decides which peers are alive: those that have echoed a heartbeat of the last suspect time and run the same
-//! configuration.
+//! Peer liveness. A peer is alive if it runs the same configuration and has echoed a heartbeat sent within the suspect
+//! time.
 
 use super::node::Node;
 use super::step::Step;
@@ -16,7 +16,7 @@ impl Node {
             {
                 step.trace(Trace::OtherConfig(node, config));
             }
-            // A node with another configuration may count other votes, so its votes are not counted here.
+            // A node with a different configuration may count votes differently, so ignore its votes.
             let heard = self.peers.suspect_at_ms(node, &self.settings).is_some_and(|at| self.now_ms <= at);
             let alive = heard && foreign.is_none();
             if alive == self.peers.is_alive(node) {
@@ -24,7 +24,7 @@ impl Node {
             }
             self.peers.set_alive(node, alive, self.now_ms);
             step.progressed = true;
-            // The slot on the quorum disk names the living peers. In a partition the other side learns them only there.
+            // The slot lists the live peers. During a partition it is the other side's only source for that list.
             step.slot_changed();
             if !alive {
                 step.trace(Trace::PeerLost(node));

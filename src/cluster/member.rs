@@ -44,7 +44,7 @@ impl Node {
         self.follow_view(view, phase, step);
     }
 
-    /// Makes a newer view the committed one of this node, which is a member of it or may still join.
+    /// Installs a newer committed view. This node is either a member or still eligible to join.
     fn follow_view(&mut self, view: &View, phase: Phase, step: &mut Step<'_>) {
         self.promise_term(view.id.term, step);
         self.acceptor.learn(view, phase);
@@ -79,7 +79,7 @@ impl Node {
     fn activate_config_of(&mut self, view: &View, step: &mut Step<'_>) {
         self.configs_in_promises = None;
         if self.is_staged(view.config) {
-            // Promises that were given under the old configuration are not counted by the votes of the new one.
+            // Promises made under the old configuration must not be counted with the new vote weights.
             if matches!(self.proposer, Proposer::Preparing(_)) {
                 self.step_down(step);
             }
@@ -147,7 +147,7 @@ impl Node {
     /// Resets this node if it must be considered evicted.
     pub(super) fn poll_membership(&mut self, step: &mut Step<'_>) {
         if self.qdisk.own_slot == OwnSlot::Unreadable && self.joined_view().is_some_and(|view| !view.holds_qdisk) {
-            // This view was committed without the quorum disk, and is above everything that the lost slot promised.
+            // This view was committed without the quorum disk, and supersedes every promise in the lost slot.
             self.qdisk.overwrite_own_slot();
         }
         // If a target has lost all keys, ours may have been preempted before that. A view orders members to register
@@ -155,7 +155,7 @@ impl Node {
         let patience_ms = u64::from(self.settings.timing.fence_timeout_ms);
         let late =
             self.disks.iter().find(|disk| disk.lost_since_ms.is_some_and(|since| self.now_ms - since > patience_ms));
-        // A node that leaves needs no key any more. It ends when a view is without it.
+        // A leaving node no longer needs its key. It stops once a view excludes it.
         if let Some(disk) = late.filter(|_| !self.leaves()) {
             return self.self_fence(SelfFence::KeyGone { disk: disk.index }, step);
         }
@@ -218,28 +218,28 @@ impl Node {
             .max()
     }
 
-    /// Does the slot of the incarnation that proposed this view show another proposal that does not follow it? Then the
-    /// view was withdrawn, even if an acceptor's slot does not show that yet.
+    /// Does the proposing incarnation's slot hold a different proposal that is not based on this view? If so, the view
+    /// was withdrawn, even if an acceptor's slot does not show that yet.
     fn proposer_moved_on(&self, id: ViewId) -> bool {
         let Some(slot) = id.term.node.and_then(|node| self.peers.of(node).slot.as_ref()) else { return false };
         let other = |held: &crate::base::Proposal| held.view.id != id && held.base.is_none_or(|base| base.id != id);
         slot.incarnation == id.term.incarnation && slot.accepted.as_ref().is_some_and(other)
     }
 
-    /// Was the slot of the incarnation that proposed this view read, and does it not refute the view? Without that an
-    /// eviction block does not count.
+    /// Has the proposing incarnation's slot been read, and is it consistent with this view? If not, the eviction block
+    /// is ignored.
     fn proposer_stands_by(&self, id: ViewId) -> bool {
         let slot = id.term.node.and_then(|node| self.peers.of(node).slot.as_ref());
         slot.is_some_and(|slot| slot.incarnation == id.term.incarnation) && !self.proposer_moved_on(id)
     }
 
-    /// Reports to the coordinator that this node is registered on every disk. Called with every heartbeat, and repeated
-    /// until the gate is open or the view does not order to register again.
+    /// Reports to the coordinator that this node is registered on every disk. Resent with every heartbeat while the
+    /// gate is shut or the view orders this node to re-register.
     pub(super) fn repeat_report(&mut self, step: &mut Step<'_>) {
         let Some(view) = self.joined_view() else { return };
         let due = self.gate.is_none() || view.reregister.contains(self.me());
         let Some(coordinator) = view.coordinator().filter(|coordinator| *coordinator != self.me()) else { return };
-        // A target that has lost the key since then does not count.
+        // Do not report if a target has since lost the key.
         if !due || !self.can_write_everywhere() || self.lost_disks() != 0 {
             return;
         }
@@ -282,7 +282,7 @@ impl Node {
         // An incarnation registers a second time only if a view orders it, since its key may have been preempted.
         let allowed = !disk.was_registered || self.ordered_to_register(index);
         // On LIO a registration loses its access when the key of an earlier incarnation is removed. The coordinator
-        // removes these keys, so only the coordinator itself registers beside one (see `earlier_key`).
+        // removes these keys, so only the coordinator itself registers while one is present (see `earlier_key`).
         let clean = leads || disk.earlier_keys_of(self.identity()).next().is_none();
         // After a target has lost all keys, the coordinator registers last. Otherwise a member that does not know of
         // the order yet would find only the coordinator's key, and conclude that it was fenced.

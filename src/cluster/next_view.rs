@@ -76,7 +76,7 @@ impl Node {
             .iter()
             .filter(|node| !view.members.contains(*node) || lost.contains(*node))
             .filter(|node| self.incarnation_of(*node) > view.incarnations.of(*node))
-            // A node that has failed repeatedly has to wait only while the cluster works without interruption.
+            // A flapping node is delayed only while the cluster is otherwise undisturbed.
             .filter(|node| !released || !lost.is_empty() || self.kept_out_ms(*node) == 0)
             .collect();
         // Before the release a node joins only if it has a key on a disk already, which would be condemned otherwise.
@@ -91,7 +91,7 @@ impl Node {
         // node could join.
         let gained = !view.holds_qdisk && self.may_claim_qdisk() && self.qdisk.cycle_took_ms <= self.suspect_ms();
         let adopts = released && self.qdisk_usable() && !self.qdisk_adopted() && self.warm_majority();
-        // The disk does not answer, was replaced, or may not be counted for a low score. Nothing can confirm this view.
+        // The disk is unresponsive or was replaced, or the score is too low to claim it. Nothing can confirm this view.
         let lost = !(self.may_claim_qdisk() && self.qdisk.uuid == view.qdisk_uuid);
         // A member may write its damaged slot again only under a view without the disk's votes.
         let lost_slots = self.qdisk.good_cycle.map_or(NodeSet::EMPTY, |cycle| cycle.lost).intersection(view.members);
@@ -99,7 +99,7 @@ impl Node {
         gained || adopts || (view.holds_qdisk && lost && (!released || unreadable))
     }
 
-    /// Must more members, or members on more disks, register again? Or have all that were ordered to done so?
+    /// Does the re-registration order need to cover more members or disks, or has it been completed?
     fn reregister_order_has_changed(&self, view: &View) -> bool {
         let members = self.lost_state_members(view);
         let more =
@@ -112,7 +112,7 @@ impl Node {
     /// own network may have failed, and to let a stronger partition act first.
     fn may_evict_now(&mut self, step: &mut Step<'_>) -> bool {
         let since_ms = *self.split_since_ms.get_or_insert(self.now_ms);
-        // This call comes first, because it records until when the network was silent. The other waits begin then.
+        // Call this first: it records the end of the network outage, from which the other waits are measured.
         let isolated = self.poll_isolation(since_ms);
         if !isolated && self.expects_more_losses(since_ms) {
             return false;
@@ -135,7 +135,7 @@ impl Node {
         ballot
     }
 
-    /// The view of these members that follows the proposer's base. `None` if the epochs are used up.
+    /// Builds the successor of the proposer's base with these members. `None` on epoch overflow.
     pub(super) fn next_view(&self, leading: &Leading, members: NodeSet, ballot: Ballot) -> Option<View> {
         let (base, joint) = (leading.base, leading.joint);
         let config = if joint { self.staged_config() } else { self.config };
@@ -164,15 +164,15 @@ impl Node {
             config,
             config_before: match base {
                 _ if joint => self.config,
-                // This node has booted with a later configuration than that of the base. The members change to it as
-                // well, by its votes alone.
+                // This node booted with a newer configuration than the base's. The members switch to it too; only the
+                // new configuration's votes count.
                 Some(base) if base.config != config => base.config,
                 Some(_) | None => ConfigStamp::NONE,
             },
         })
     }
 
-    /// The incarnations that the next view admits or condemns, and those that its predecessors did.
+    /// The incarnations admitted or condemned by the next view or its predecessors.
     fn next_incarnations(&self, base: Option<View>, members: NodeSet) -> Incarnations {
         let mut incarnations = base.map_or(Incarnations::NONE, |base| base.incarnations);
         for node in members.iter() {
@@ -196,8 +196,8 @@ impl Node {
                 self.committed_phase == Phase::Released && self.committed.is_some_and(|view| view.id == base.id);
             if fenced { base.members } else { base.members.union(base.victims) }
         });
-        // Members of a view that is not known here may still write. Reservation keys show them. Where watchdogs fence,
-        // there are no keys, so it may be any node.
+        // Members of a view unknown to this node may still be writing. Reservation keys would identify them, but
+        // watchdog fencing has none, so every node is a potential victim.
         if self.settings.watchdog().is_some()
             && (base.is_none() || self.by_either_config(joint, needs_cold_votes_for_view, ballot))
         {
@@ -219,8 +219,7 @@ impl Node {
         open | if ordered { self.lost_disks() } else { 0 }
     }
 
-    /// The epoch of the next view: higher than that of the base and of every proposal in this term. `None` if there is
-    /// no higher number.
+    /// The epoch of the next view: higher than that of the base and of every proposal in this term. `None` on overflow.
     fn next_epoch(&self, leading: &Leading, incarnations: &Incarnations, holds_qdisk: bool) -> Option<u64> {
         let last = leading.base.map_or(0, |base| base.id.epoch).max(leading.epoch);
         let mut epoch = last.checked_add(1)?;

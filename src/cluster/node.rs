@@ -1,7 +1,7 @@
 //! `Node` is the state of the core. `Node::step` takes one event, then polls every part of the core until nothing
 //! changes any more.
 //!
-//! Each part is an `impl Node` in a file of its own. `Node::poll` names them in their order.
+//! Each part is an `impl Node` in a file of its own. `Node::poll` calls them in order.
 
 use heapless::Vec;
 
@@ -21,8 +21,7 @@ use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, Phase, PrKey, View, ViewId};
 use crate::wire::Message;
 
-/// Maximum number of polls in a step. A poll that changes something is followed by another one, so a step that needs
-/// more than these is an endless loop.
+/// Maximum number of polls per step. Polling repeats while it makes progress; exceeding this limit means a livelock.
 const POLLS_MAX: u32 = 64;
 
 /// One node of the cluster.
@@ -44,7 +43,7 @@ pub struct Node {
     pub(super) boot: Boot,
     /// Time of the last step.
     pub(super) now_ms: u64,
-    /// Start of the waits for other nodes: when this node started, announced its incarnation, or took over another
+    /// Start of the waits for other nodes: when this node started, announced its incarnation, or switched to another
     /// configuration.
     pub(super) started_ms: u64,
     pub(super) counters: Counters,
@@ -68,7 +67,7 @@ pub struct Node {
     pub(super) admitted: Option<ViewId>,
     /// This node acts on no view older than this one.
     pub(super) acked_view: ViewId,
-    /// Identifies this node's report that it is registered, and is repeated in the answer; 0 before the first report.
+    /// Nonce of this node's registration report, echoed in the answer; 0 before the first report.
     pub(super) join_nonce: Nonce,
     /// The view under which the gate was opened; `None` while it is shut.
     pub(super) gate: Option<ViewId>,
@@ -83,16 +82,15 @@ pub struct Node {
 
     /// The request of this node's operator.
     pub(super) request: OperatorRequest,
-    /// For each node, the latest incarnation of which an operator has vouched that it has ended. This covers all
-    /// earlier ones.
+    /// Per node, the latest incarnation that an operator has confirmed dead. Covers all earlier ones too.
     pub(super) vouched: Incarnations,
-    /// Members that were evicted lately.
+    /// Recently evicted members.
     pub(super) departures: Vec<Departure, DEPARTURES_MAX>,
 
     pub(super) proposer: Proposer,
     /// Victims whose eviction blocks are still to be written.
     pub(super) eviction_blocks_due: NodeSet,
-    /// After a failed attempt to lead, the next one begins at this time at the earliest.
+    /// End of the back-off after a failed attempt to lead.
     pub(super) backoff_until_ms: u64,
     /// Number of terms that this node has given up since the last committed view.
     pub(super) failed_terms: u8,
@@ -104,7 +102,7 @@ pub struct Node {
     pub(super) split_since_ms: Option<u64>,
     /// This node leads and would evict members, but waits for a stronger partition or for the network.
     pub(super) delays_evictions: bool,
-    /// When this node last had reason to believe that the network failed, and not the silent nodes (see `isolation`).
+    /// When this node last had reason to blame the network rather than the silent nodes (see `isolation`).
     pub(super) grace_from_ms: Option<u64>,
     /// When a heartbeat or a slot last showed a node that has quorum.
     pub(super) quorate_shown_ms: u64,
@@ -201,7 +199,7 @@ impl Node {
         }
         self.counters = step.counters;
         if self.is_over() {
-            // `Step::end_with` has put the last action first. Actions that were added after it do not count.
+            // `Step::end_with` put the terminal action first. Discard any added after it.
             actions.truncate(1);
         }
         self.assert_invariants();
@@ -271,8 +269,8 @@ impl Node {
         deadline.max(self.now_ms + 1)
     }
 
-    /// May this data disk need a command without another event? Not while its answer is awaited, nor while this node
-    /// leaves. While the incarnation is being chosen, the keys are read once.
+    /// Does this data disk need a timer? Not while a command is in flight or this node is leaving. While the
+    /// incarnation is being chosen, the keys are read only once.
     fn needs_disk_deadline(&self, disk: &DataDisk) -> bool {
         disk.in_flight.is_none() && !self.leaves() && !(self.is_starting() && disk.keys_op > 0)
     }
@@ -303,7 +301,7 @@ impl Node {
         self.boot.node
     }
 
-    /// This incarnation once others may hear of it; 0 before.
+    /// This incarnation, once it may be announced to peers; 0 until then.
     pub fn announced_incarnation(&self) -> Incarnation {
         if self.is_starting() { Incarnation::NONE } else { self.incarnation }
     }
@@ -405,7 +403,7 @@ impl Node {
             }
             return self.check_known_incarnation(*known_incarnation, step);
         }
-        // A node without an incarnation sends greetings only, and takes greetings and heartbeats only.
+        // A node without an incarnation sends greetings only, and accepts greetings and heartbeats only.
         if incarnation == Incarnation::NONE {
             return;
         }

@@ -1,7 +1,7 @@
 //! Requests of an operator: evict a member, leave, or confirm that a machine is off.
 //!
-//! A request to evict a member is part of every heartbeat of the node that took it. So it survives lost frames and a
-//! change of the coordinator. It names one incarnation, and cannot evict a later one. A node that leaves requests its
+//! A request to evict a member is part of every heartbeat of the node that received it. So it survives lost frames and
+//! a change of the coordinator. It names one incarnation, and cannot evict a later one. A node that leaves requests its
 //! own eviction. Requests only decide which node proposes the next view, and who is a member of it. That view needs the
 //! same quorum as any other, and its victims are fenced and proven in the same way.
 
@@ -17,7 +17,7 @@ use crate::base::{Incarnation, NodeId, NodeSet, Phase, View, ViewId};
 use crate::disk::Standing;
 use crate::wire::EvictionRequest;
 
-/// A request to evict a node is given up after this long.
+/// Timeout of an eviction request.
 const REQUEST_MS: u64 = 30_000;
 
 impl Node {
@@ -68,9 +68,9 @@ impl Node {
 
     /// May an operator confirm on this node that the machine of `node` is off?
     ///
-    /// Any node accepts that for the owner of a lost slot on the quorum disk. For a victim only the coordinator accepts
-    /// it, and only where no disk can prove the fence: while watchdogs have to fire, or while a REGISTER that a view
-    /// ordered may still be in flight.
+    /// Any node accepts the confirmation for the owner of a lost slot on the quorum disk. For a victim only the
+    /// coordinator accepts it, and only where no disk can prove the fence: while waiting for watchdogs to fire, or
+    /// while a REGISTER that a view ordered may still be in flight.
     ///
     /// # Errors
     /// The reason why not.
@@ -79,7 +79,7 @@ impl Node {
             return Err(RequestRefused::Unknown);
         }
         if self.slot_is_lost(node) {
-            // The slot may be intact but signed with the key of that configuration.
+            // The slot may be intact but signed with the key of the peer's configuration.
             if self.peers.of(node).foreign_config.is_some() {
                 return Err(RequestRefused::Runs);
             }
@@ -139,7 +139,7 @@ impl Node {
         self.request == OperatorRequest::Leave
     }
 
-    /// Drops a request to evict a member once it is done or too old.
+    /// Drops an eviction request once it has completed or expired.
     pub(super) fn poll_requests(&mut self, step: &mut Step<'_>) {
         let OperatorRequest::Fence(request, until_ms) = self.request else { return };
         let done = !self.committed.is_some_and(|view| view.has_member(request.node, request.incarnation));
@@ -164,12 +164,12 @@ impl Node {
         }
     }
 
-    /// Is no command of this node to a data disk in flight?
+    /// True if this node has no data disk command in flight.
     fn disks_are_quiet(&self) -> bool {
         self.disks.iter().all(|disk| disk.in_flight.is_none())
     }
 
-    /// The request that this node, or a living peer, makes at present.
+    /// The current eviction request of this node or of a live peer.
     fn request_of(&self, node: NodeId) -> Option<EvictionRequest> {
         if node == self.me() {
             return self.eviction_request();

@@ -1,7 +1,7 @@
 //! This node's knowledge of each other node: its last heartbeat, when it was heard, and its slot on the quorum disk.
 //!
-//! A *session* is the time for which one agent of a peer runs. It is known by incarnation and nonce. A peer that starts
-//! again begins a new session, and everything that belonged to the earlier one is forgotten.
+//! A *session* is one run of a peer's agent, identified by incarnation and nonce. When the peer restarts, all state of
+//! its previous session is discarded.
 
 use super::event::{Op, Settings};
 use super::silence::Silences;
@@ -10,7 +10,7 @@ use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, ViewId};
 use crate::disk::{Slot, SlotRead, Standing};
 use crate::wire::Heartbeat;
 
-/// Number of heartbeats of this node whose sending time is remembered. An echo of an older one is ignored.
+/// Number of recent heartbeats whose send time is kept. Echoes of older ones are ignored.
 const SENT_RING: usize = 32;
 
 /// One peer.
@@ -26,8 +26,8 @@ pub struct Peer {
     pub heartbeat: Option<Heartbeat>,
     /// When the last frame of this session arrived, whether or not the peer hears this node.
     pub frame_ms: Option<u64>,
-    /// When this node sent the newest heartbeat that the peer has echoed. Stalls of this process since then are added,
-    /// because they are not silence of the peer.
+    /// Send time of the newest heartbeat that the peer has echoed, advanced by any local stalls since then so that they
+    /// do not count against the peer.
     pub echoed_ms: Option<u64>,
     /// Its silences in the last hour.
     pub silences: Silences,
@@ -40,7 +40,7 @@ pub struct Peer {
     pub no_eviction_ms: Option<u64>,
     /// When the peer last became alive.
     pub alive_since_ms: u64,
-    /// The peer's configuration, if it is not the one of this node.
+    /// The peer's configuration, if it differs from this node's.
     pub foreign_config: Option<ConfigStamp>,
     /// The peer acts on no view older than this committed one.
     pub acked_view: ViewId,
@@ -59,7 +59,7 @@ pub struct Peer {
 pub struct Report {
     /// The committed view that it follows.
     pub id: ViewId,
-    /// Identifies the report. The answer repeats it.
+    /// Identifies the report. The answer echoes it.
     pub nonce: Nonce,
     /// The coordinator has answered the report, or found that the key is missing. The report is kept as evidence that
     /// the member has registered again.
@@ -117,7 +117,7 @@ struct Sent {
 pub enum Session {
     /// The latest one, which this frame may have begun.
     Current,
-    /// That of an earlier incarnation.
+    /// The session of an earlier incarnation.
     Earlier,
     /// The latest incarnation with another nonce: two machines run as one node.
     Twin,
@@ -185,7 +185,7 @@ impl Peers {
             return Session::Twin;
         }
         if incarnation > peer.incarnation {
-            // These fields describe the node. All others described the session that has ended.
+            // Keep the per-node fields and reset the per-session ones.
             *peer = Peer {
                 incarnation,
                 nonce,
@@ -222,14 +222,13 @@ impl Peers {
             return None;
         }
         let sent = self.sent[heartbeat.echo as usize % SENT_RING];
-        // If this process was stalled, the echo may have waited for it.
+        // Discount local stalls, during which the echo may have been queued.
         let echoed_ms = sent.at_ms + (self.paused_ms - sent.paused_ms);
         peer.echoed_ms = peer.echoed_ms.max(Some(echoed_ms));
         Some(sent.at_ms)
     }
 
-    /// Records an answer to a message that was sent at `sent_ms`. It proves as much as the echo of a heartbeat sent
-    /// then.
+    /// Records a reply to a message sent at `sent_ms`. For liveness, it is equivalent to a heartbeat echo.
     pub fn record_answer(&mut self, node: NodeId, sent_ms: u64) {
         let peer = self.of_mut(node);
         if let Some(before) = peer.echoed_ms {
@@ -256,7 +255,7 @@ impl Peers {
     }
 
     /// Records the silence that a heartbeat has ended. `before` is `echoed_ms` from before that heartbeat. Nothing is
-    /// recorded if the heartbeat echoes nothing newer. Returns the length if it is worth an event (see
+    /// recorded if the heartbeat echoes nothing newer. Returns the length if it is worth logging (see
     /// `Silences::record`); a lost peer has its own events.
     pub fn record_silence(&mut self, node: NodeId, before: Option<u64>, now_ms: u64, alarm_ms: u64) -> Option<u64> {
         let peer = &mut self.all[node.index()];
@@ -265,8 +264,8 @@ impl Peers {
         (peer.silences.record(now_ms, silence_ms, alarm_ms) && self.alive.contains(node)).then_some(silence_ms)
     }
 
-    /// This process was stalled for `ms`. That time is not counted as silence of the peers. Hosts pause one virtual
-    /// machine after the other, and otherwise this stall would be added to that of the next machine.
+    /// Discounts a local stall of `ms` from the peers' silence. Hosts pause VMs one after another, so this stall and
+    /// the next VM's would otherwise add up.
     pub fn stood_still(&mut self, ms: u64) {
         self.paused_ms += ms;
         for node in self.alive.iter() {
@@ -381,9 +380,9 @@ impl Peers {
 pub struct CloneSigns {
     /// Times of the first and the last sign in an uninterrupted series.
     pub seen_ms: Option<(u64, u64)>,
-    /// A member has answered that it hears no other machine as this node.
+    /// A member has reported that it hears no clone of this node.
     pub peer_hears_none: bool,
-    /// Until then the machine that peers last heard as this node may be paused, and not off.
+    /// Until this time, the machine last heard under this node's id may be merely paused rather than off.
     pub may_be_paused_until_ms: u64,
     /// A frame of another node has arrived, so this machine is not isolated.
     pub heard_a_peer: bool,

@@ -19,7 +19,7 @@ impl Node {
     /// Begins a new term and requests promises from all living nodes.
     pub(super) fn prepare_now(&mut self, step: &mut Step<'_>) {
         let seen = self.acceptor.counter_seen().max(self.acceptor.promised().counter);
-        // A counter overflow is unreachable in practice. This node would propose nothing any more.
+        // A counter overflow is unreachable in practice. This node would stop proposing.
         let Some(next) = seen.checked_add(1) else { return };
         let counter = if self.may_claim_qdisk() { next } else { next.max(self.counter_of_incarnations()) };
         let term = Term { counter, node: Some(self.me()), incarnation: self.incarnation };
@@ -42,8 +42,8 @@ impl Node {
         self.answer(self.me(), ProposerRequest::Promise(term), step);
     }
 
-    /// A counter above those of all terms from before the nodes rebooted. Without a quorum disk no node may remember
-    /// these terms, but incarnations only grow.
+    /// A term counter above any used before the nodes rebooted. Without a quorum disk those terms may all be forgotten,
+    /// but incarnations increase monotonically.
     fn counter_of_incarnations(&self) -> u64 {
         self.hears().iter().map(|node| u64::from(self.incarnation_of(node).0)).max().unwrap_or(0) << 24
     }
@@ -107,14 +107,13 @@ impl Node {
             return self.step_down(step);
         }
         if preparing.base_withdrawn {
-            // Only the highest view of the promises was kept. The next one below it is not known.
+            // Only the highest view in the promises was kept, so there is none to fall back on.
             return self.prepare_now(step);
         }
         let mut ballot = preparing.ballot;
         ballot.qdisk = self.may_claim_qdisk() && self.qdisk.confirms(preparing.version, preparing.term);
         let waited_ms = self.now_ms - preparing.since_ms;
-        // A view without a member's promise evicts that member. A member may be silent for a suspect time, so its
-        // promise is awaited for as long.
+        // A member that does not promise is evicted, so wait for the full suspect time that it may stay silent.
         let patience_ms = self.suspect_ms() + self.slot_lag_ms();
         // The missing nodes may have turned out to be the stronger partition, or the network may have failed since.
         let since_ms = self.leaderless_since_ms.unwrap_or(preparing.since_ms);
@@ -159,7 +158,7 @@ impl Node {
     fn highest_view(&self, preparing: &Preparing) -> Option<View> {
         // This node may have read the slot of its earlier incarnation after its own promise was counted.
         let mut base = higher(preparing.base, self.acceptor.effective_own().copied());
-        // The slots count even if the quorum does not include the disk. To follow a higher view is always safe.
+        // The slots count even if the quorum does not include the disk. Choosing a higher base is always safe.
         for slot in self.settings.nodes.iter().filter_map(|node| self.peers.of(node).slot.as_ref()) {
             let shown =
                 slot.accepted.as_ref().and_then(|proposal| self.acceptor.effective(proposal, slot.phase)).copied();
@@ -174,7 +173,8 @@ impl Node {
         let joint = base.is_some_and(|base| self.changes_to_staged(&base));
         let ahead = base.filter(|base| !joint && base.config.version > self.config.version);
         if ahead.is_some() || (joint && !self.is_quorum_for(self.staged_config(), ballot, false)) {
-            // The base may have been committed by votes that this node does not know yet, or of which it has no quorum.
+            // The base may have been committed under a configuration that this node lacks, or in which it has no
+            // quorum.
             if let Some(base) = ahead {
                 self.configs_in_promises = Some((base.id, NamedConfigs::of(&base, Phase::Accepted)));
                 step.trace(Trace::ConfigMissing(base.config));
@@ -183,7 +183,7 @@ impl Node {
         }
         let requested_evictions = self.committed.map_or(NodeSet::EMPTY, |view| self.requested_evictions(&view));
         if self.leaves() || requested_evictions.contains(self.me()) {
-            // This was requested after the term had begun. Another node will propose.
+            // The request arrived after the term began. Another node will propose.
             return self.step_down(step);
         }
         if let Some(base) = base.filter(|base| !base.may_admit(self.me(), self.incarnation)) {
@@ -201,7 +201,7 @@ impl Node {
     }
 }
 
-/// The higher one of two views.
+/// The higher of two views.
 fn higher(one: Option<View>, other: Option<View>) -> Option<View> {
     match (one, other) {
         (Some(one), Some(other)) => Some(if other.id > one.id { other } else { one }),

@@ -11,7 +11,7 @@ use crate::base::{NodeId, NodeSet, Phase, Proposal, ViewId};
 use crate::disk::Standing;
 use crate::wire::Message;
 
-/// The back-off after a failed term is drawn from a range that doubles with each failure, this many times at most.
+/// Cap on the exponent of the randomized exponential back-off after a failed term.
 const DOUBLINGS_MAX: u8 = 3;
 
 impl Node {
@@ -43,8 +43,7 @@ impl Node {
         self.delay_evictions(false, step);
         if !matches!(before, Proposer::Idle) {
             let suspect_ms = self.suspect_ms();
-            // If winning a term takes longer than the range of the back-off, proposers interrupt each other again and
-            // again. So the range grows.
+            // Widen the back-off window: if it is shorter than an election, proposers keep interrupting each other.
             let spread_ms = suspect_ms << self.failed_terms.min(DOUBLINGS_MAX);
             self.failed_terms = self.failed_terms.saturating_add(1);
             self.backoff_until_ms = self.now_ms + suspect_ms / 2 + step.draw(spread_ms);
@@ -143,7 +142,7 @@ impl Node {
         }
     }
 
-    /// Repeats the requests that were not answered. Called with every heartbeat.
+    /// Retransmits unanswered requests. Called with every heartbeat.
     pub(super) fn repeat_requests(&self, step: &mut Step<'_>) {
         let answered = |ballot: &Ballot| ballot.warm.union(ballot.cold);
         let (to, message) = match &self.proposer {

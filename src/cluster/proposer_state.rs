@@ -8,7 +8,7 @@ use super::votes::Ballot;
 use crate::base::limits::{DATA_DISKS_MAX, NODES_MAX};
 use crate::base::{Incarnation, NodeId, NodeSet, Proposal, Term, View, ViewId};
 
-/// The phase in which this node is as a proposer.
+/// This node's proposer state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Proposer {
     /// It follows a coordinator, or waits until it may propose.
@@ -40,7 +40,7 @@ pub struct Preparing {
     pub since_ms: u64,
     /// The first version of this node's slot that contains the term.
     pub version: u64,
-    /// Only READ KEYS with a higher operation number count for this term.
+    /// Only a READ KEYS issued after this operation counts for this term.
     pub keys_after: Op,
     /// The nodes that promised.
     pub ballot: Ballot,
@@ -119,9 +119,9 @@ pub struct ReleaseProgress {
     pub since_ms: u64,
     /// The fresh check between this node's last REGISTER and the first PREEMPT.
     pub before_fencing: Check,
-    /// That check is done. `keys_after` was set at its end, so that no key read from before it counts.
+    /// That check has completed. `keys_after` was set on completion, to invalidate earlier key reads.
     pub fencing: bool,
-    /// For each data disk: only READ KEYS with a higher operation number prove anything.
+    /// Per data disk: only a READ KEYS issued after this operation counts as proof.
     pub keys_after: [Op; DATA_DISKS_MAX],
     /// For each data disk: nodes whose key was read and then preempted for this view.
     pub preempted: [NodeSet; DATA_DISKS_MAX],
@@ -194,7 +194,7 @@ pub struct JoinRound {
     pub nodes: NodeSet,
     /// The fresh check that follows.
     pub check: Check,
-    /// Only READ KEYS with a higher operation number count.
+    /// Only a READ KEYS issued after this operation counts.
     pub keys_after: Op,
 }
 

@@ -15,7 +15,7 @@ pub enum InFlight {
     Slot(u64),
     /// Writes a victim's eviction block.
     Eviction,
-    /// Writes a damaged record again.
+    /// Rewrites a damaged record.
     Repair,
     /// Reads the whole disk. In a cycle, the version of this node's slot that was written before the read; otherwise
     /// `None`.
@@ -27,7 +27,7 @@ pub enum InFlight {
 pub enum OwnSlot {
     /// No, it was not read yet. A write would destroy the promises of the earlier incarnation.
     Unread,
-    /// Yes. The promises in it were taken over.
+    /// Yes. Its promises have been restored.
     Writable,
     /// No, neither copy can be read. It is written once another node has repaired it, or once a view that was committed
     /// without the disk admits this node.
@@ -43,7 +43,7 @@ pub struct Cycle {
     pub promised: Term,
     /// Other nodes whose slots are damaged.
     pub unreadable: NodeSet,
-    /// Those of them whose slots this node does not remember from an earlier read.
+    /// The subset of `unreadable` for which this node has no cached copy.
     pub lost: NodeSet,
     /// When the read returned.
     pub at_ms: u64,
@@ -62,8 +62,8 @@ pub struct Qdisk {
     pub cycle_requested: bool,
     /// Version of this node's slot when the last cycle began.
     pub cycle_version: u64,
-    /// Version of this node's slot that the disk keeps: that of the last write that succeeded in time. After an outage a
-    /// write counts only at the end of its cycle, because another node may be repairing the slot (see `repair`).
+    /// The durable version of this node's slot: that of the last write that succeeded in time. After an outage a write
+    /// counts only at the end of its cycle, because another node may be repairing the slot (see `repair`).
     pub stored_version: u64,
     /// Whether this node may write its slot.
     pub own_slot: OwnSlot,
@@ -90,13 +90,13 @@ pub struct Qdisk {
     pub cycle_began_ms: u64,
     /// Duration of the last good cycle.
     pub cycle_took_ms: u64,
-    /// Since when this node has been able to claim the disk's votes without a break.
+    /// Since when the disk's votes have been continuously claimable.
     pub claimable_since_ms: Option<u64>,
-    /// When the current break in claiming the votes began.
+    /// When the votes became unclaimable, if they still are.
     unclaimable_since_ms: Option<u64>,
-    /// Start and end of the last such break that was more than a single failed command or heuristic.
+    /// Start and end of the last such interruption that was more than a single failed command or heuristic.
     pub long_break_ms: Option<(u64, u64)>,
-    /// Since when the disk has been usable without a break.
+    /// Since when the disk has been continuously usable.
     pub usable_since_ms: Option<u64>,
     /// When the last good cycle before the latest outage ended.
     pub outage_since_ms: Option<u64>,
@@ -106,7 +106,7 @@ pub struct Qdisk {
     pub uuid: u128,
     /// The operator who formatted the disk adopted it for this cluster.
     pub adopted: bool,
-    /// Why the header is not that of this cluster's quorum disk.
+    /// Why the header does not match this cluster's quorum disk.
     pub header_fault: Option<HeaderFault>,
     /// The last error, until the next good cycle.
     pub error: Option<DiskError>,
@@ -122,7 +122,7 @@ pub struct Qdisk {
     pub damaged: NodeSet,
     /// See `damaged`.
     pub repair_at_ms: u64,
-    /// This node's slot announces that it repairs the slots of others.
+    /// This node's slot announces its intent to repair other slots.
     pub announces_repair: bool,
     /// Since when the header has been damaged.
     pub header_damaged_since_ms: Option<u64>,
@@ -192,7 +192,7 @@ impl Qdisk {
                 .is_some_and(|cycle| cycle.version >= version && cycle.promised <= term && cycle.unreadable.is_empty())
     }
 
-    /// The announcement of a repair for this node's slot.
+    /// The repair-intent flag to publish in this node's slot.
     pub fn announced(&self) -> Standing {
         if self.announces_repair { Standing::REPAIRS_SLOTS } else { Standing::empty() }
     }
@@ -206,8 +206,8 @@ impl Qdisk {
         }
     }
 
-    /// Records whether the disk can be used. If it fails within `settled_ms` of its first return, the previous outage
-    /// continues.
+    /// Records whether the disk can be used. If it fails within `settled_ms` of first recovering, that counts as the
+    /// same outage.
     pub fn record_usable(&mut self, usable: bool, now_ms: u64, settled_ms: u64) {
         if usable {
             self.usable_since_ms.get_or_insert(now_ms);
@@ -222,7 +222,7 @@ impl Qdisk {
         }
     }
 
-    /// Records whether the disk's votes can be claimed. A break of at least `long_ms` is remembered.
+    /// Records whether the disk's votes can be claimed. An interruption of at least `long_ms` is recorded.
     pub fn record_claimable(&mut self, claimable: bool, now_ms: u64, long_ms: u64) {
         if !claimable {
             if self.claimable_since_ms.take().is_some() {
@@ -236,9 +236,9 @@ impl Qdisk {
         }
     }
 
-    /// Continues after the slot of an earlier incarnation. The sequence never goes back, since this node's earlier
-    /// writes would then look like those of a clone. Its parity is chosen such that the next write does not overwrite
-    /// the copy that was read.
+    /// Resumes from the slot of an earlier incarnation. The sequence never decreases, since this node's earlier writes
+    /// would then look like those of a clone. Its parity is chosen such that the next write does not overwrite the copy
+    /// that was read.
     pub fn carry_on(&mut self, slot: &Slot) {
         let highest = self.sequence.max(slot.sequence);
         self.sequence = highest + ((highest ^ slot.sequence) & 1);

@@ -198,10 +198,10 @@ impl Node {
         }
     }
 
-    /// Is this a blank disk to which nodes have written their slots by mistake? Asked if the header of a signed disk is
-    /// damaged, because the slots then have to identify the disk, and a node's path may have changed to a blank one
-    /// without notice. On such a disk a slot is empty that this node remembers, or at least half of all slots are
-    /// empty. Damaged slots prove nothing, since the right disk may have them, too.
+    /// Is this a blank disk to which nodes have written their slots by mistake? If a signed disk's header is damaged,
+    /// only the slots identify it, and the path may have silently switched to a blank disk. The disk counts as blank if
+    /// a previously seen slot is empty, or at least half of all slots are. Damaged slots prove nothing: the right disk
+    /// may have them too.
     fn is_another_disk(&self, image: &Image) -> bool {
         let is_empty = |node: NodeId| matches!(image.slots[node.index()], SlotRead::Empty);
         let nodes = self.settings.nodes;
@@ -210,7 +210,7 @@ impl Node {
             || empty * 2 >= nodes.iter().count()
     }
 
-    /// Records which disk was read. If it is another one than before, all that was read or written until now is void.
+    /// Records the disk's identity. If it has changed, all earlier reads and writes are invalidated.
     fn identify_qdisk(&mut self, header: HeaderFacts, header_damaged: bool, step: &mut Step<'_>) {
         if self.qdisk.uuid != header.uuid {
             if self.qdisk.uuid != 0 {
@@ -240,7 +240,7 @@ impl Node {
                     if core::mem::replace(&mut self.qdisk.own_slot, OwnSlot::Unreadable) != OwnSlot::Unreadable {
                         step.trace(Trace::QdiskSlotLost(self.me()));
                     }
-                    // A write before this read was one to another disk, and proves nothing about this one.
+                    // Discard the cycle: its write went to a different disk.
                     return version.is_none();
                 }
             }
@@ -268,7 +268,7 @@ impl Node {
         other_writer || ahead
     }
 
-    /// Records the slots of the other nodes, and sums them up.
+    /// Records the other nodes' slots and summarizes them as a `Cycle`.
     fn read_slots(&mut self, image: &Image, version: u64, step: &mut Step<'_>) -> Cycle {
         let (mut promised, mut unreadable, mut lost) = (Term::ZERO, NodeSet::EMPTY, NodeSet::EMPTY);
         for node in self.settings.nodes.without(NodeSet::of(self.me())).iter() {
@@ -282,7 +282,7 @@ impl Node {
                 }
             }
             let Some(slot) = read.valid() else { continue };
-            // If the newest copy is damaged, this is an older one, and the promise that this node remembers counts.
+            // If the newest copy is damaged, the read returned an older one, so include the cached promise.
             let remembered = self.peers.of(node).slot.map_or(Term::ZERO, |known| known.promised);
             promised = promised.max(slot.promised).max(remembered);
             self.acceptor.record_counter(slot.promised.counter);
@@ -309,8 +309,8 @@ impl Node {
         };
         let others = self.settings.nodes.without(NodeSet::of(self.me())).without(cycle.unreadable);
         let harmless = others.without(others.iter().filter(evicts_us).collect());
-        // A repeated write has the sequence of the first one, and peers cannot tell them apart. So the time of the
-        // first one counts.
+        // A retried write reuses its sequence, so peers cannot tell it from the original. Use the time of the first
+        // attempt.
         self.renew_by_qdisk(harmless, self.qdisk.sequence_ms);
         self.qdisk.last_good_ms = Some(self.now_ms);
         self.qdisk.cycle_took_ms = self.now_ms - self.qdisk.cycle_began_ms;

@@ -15,14 +15,14 @@ use crate::disk::Standing;
 const FRESH_HALF_INTERVALS: u64 = 5;
 
 impl Node {
-    /// Does the quorum disk work, does it belong to this cluster, and was it read lately?
+    /// Does the quorum disk work, does it belong to this cluster, and was it read recently?
     pub(super) fn qdisk_usable(&self) -> bool {
         self.settings.qdisk.is_some() && self.qdisk.usable(self.now_ms, self.fresh_ms() * 2)
     }
 
     /// The longest time for which an acceptor may have to hold back an answer until its slot is written: the rest of
-    /// the present cycle and the next write. Proposers wait longer by this time, so that the nodes can agree with a
-    /// slow disk.
+    /// the present cycle and the next write. Proposers add this to their timeouts, so that a slow disk does not prevent
+    /// consensus.
     pub(super) fn slot_lag_ms(&self) -> u64 {
         if self.answers_at_once() {
             return 0;
@@ -59,14 +59,14 @@ impl Node {
 
     /// May this node propose a view that needs the quorum disk's votes, or count these votes for the committed one?
     pub(super) fn may_claim_qdisk(&self) -> bool {
-        // A damaged slot that this node remembers is only being written again. The committed view keeps the votes
-        // meanwhile. A new one waits: `Qdisk::confirms`.
+        // A damaged slot with a cached copy is merely awaiting repair. Meanwhile the committed view keeps the disk's
+        // votes, but a new view must wait (see `Qdisk::confirms`).
         let readable = self.qdisk.good_cycle.is_some_and(|cycle| cycle.lost.is_empty());
         self.qdisk_usable() && readable && self.qdisk_adopted() && self.score_ok()
     }
 
-    /// Has a cycle on the quorum disk that wrote this version of this node's slot, or a later one, found no promise
-    /// above the view's term? It must be the disk that the view names: another one does not have the promises.
+    /// Has a cycle that wrote slot `version` or later found no promise above the view's term? Only the disk named in
+    /// the view counts, since no other holds the promises.
     pub(super) fn qdisk_confirms(&self, view: &View, version: u64) -> bool {
         self.score_ok() && self.qdisk.uuid == view.qdisk_uuid && self.qdisk.confirms(version, view.id.term)
     }

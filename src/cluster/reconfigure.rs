@@ -20,7 +20,7 @@ impl Settings {
     /// tied to a device, a reservation key or an earlier promise.
     pub fn may_become(&self, next: &Settings, me: NodeId) -> bool {
         let watchdog = self.fencing.watchdog.is_some();
-        // A watchdog lease depends on every configured node, so these need a reboot.
+        // A watchdog lease depends on every configured node, so changing these needs a reboot.
         let same_voters = (self.nodes, self.votes, self.timing) == (next.nodes, next.votes, next.timing);
         next.config_version > self.config_version
             && next.nodes.contains(me)
@@ -49,9 +49,8 @@ impl Node {
         view.config_before == self.config && self.is_staged(view.config)
     }
 
-    /// May this node accept the view? It must know all configurations by whose votes the view is committed. And the
-    /// view must not be under an older configuration than the one that is known to be active: a quorum of the old votes
-    /// need not overlap with one of the active votes.
+    /// May this node accept the view? It must have every configuration whose votes commit the view. Also, the view's
+    /// configuration must not predate the one known to be active, since their quorums need not intersect.
     pub(super) fn can_accept(&self, view: &View) -> bool {
         let outdated = self.named_configs().is_some_and(|named| view.config.version < named.active.version);
         let known = view.config == self.config
@@ -60,7 +59,7 @@ impl Node {
         known && !outdated
     }
 
-    /// The configurations that are named by the highest view which is committed or may be.
+    /// The configurations named by the highest view that is, or may be, committed.
     fn named_configs(&self) -> Option<NamedConfigs> {
         let committed = self.committed.as_ref().map(|view| (view, Phase::Committed));
         let own = self.acceptor.effective_own().map(|view| (view, self.acceptor.phase()));
@@ -73,23 +72,22 @@ impl Node {
         Some(NamedConfigs::of(view, phase))
     }
 
-    /// The one of these configurations that this node has to fetch next, if it lacks any.
+    /// Which of these configurations to fetch next, if any is missing.
     fn next_missing_config(&self, named: NamedConfigs) -> Option<ConfigStamp> {
         let missing = |config: ConfigStamp| config.version > self.config.version && !self.is_staged(config);
         [named.active, named.pending].into_iter().find(|config| missing(*config))
     }
 
     /// A configuration that a view names and this node lacks. Until it has this configuration it proposes nothing: a
-    /// quorum of the votes that it knows need not overlap with the one that committed that view.
+    /// quorum under its own configuration need not overlap with the one that committed that view.
     pub(super) fn missing_config(&self) -> Option<ConfigStamp> {
         self.named_configs().and_then(|named| self.next_missing_config(named))
     }
 
-    /// The configuration of the peers with which this node could form a cluster, if they have a later one than this
-    /// node.
+    /// A newer configuration run by peers with which this node could form a cluster.
     ///
     /// This is needed when all machines start at once from images of different age, and too few have the same one. It
-    /// is as if this node had booted from the later image. A node that knows of any view goes by that view instead.
+    /// is as if this node had booted from the later image. A node that knows of any view follows that view instead.
     fn founders_config(&self) -> Option<ConfigStamp> {
         let knows_a_view = self.warm() || self.named_configs().is_some() || self.configs_in_promises.is_some();
         let join_wait_ms = u64::from(self.settings.timing.join_wait_ms);
@@ -178,14 +176,14 @@ impl Node {
         }
     }
 
-    /// Is `test` true by the votes of the active configuration or, for a `joint` view, by those of the staged one?
+    /// Does `test` hold under the active configuration or, for a `joint` view, under the staged one?
     pub(super) fn by_either_config(&self, joint: bool, test: fn(&Settings, Ballot) -> bool, ballot: Ballot) -> bool {
         let staged = self.staged.as_ref().filter(|_| joint);
         test(&self.settings, ballot) || staged.is_some_and(|(next, _)| test(next, ballot))
     }
 
-    /// Is this a quorum for a view under this configuration? If that is the staged one, the ballot must be a quorum by
-    /// the active one as well.
+    /// Is this a quorum for a view under this configuration? If that is the staged one, the ballot must be a quorum
+    /// under the active one as well.
     pub(super) fn is_quorum_for(&self, config: ConfigStamp, ballot: Ballot, first: bool) -> bool {
         let next = self.staged.as_ref().filter(|(_, staged)| *staged == config).map(|(next, _)| next);
         let known = config == self.config || next.is_some();
@@ -243,7 +241,7 @@ impl Node {
         self.configs_in_promises = None;
         // Queued answers would be counted by the old votes. Proposers repeat their requests.
         self.acceptor.drop_answers();
-        // No peer is lost merely because the new suspect time is shorter.
+        // Avoid timing out a peer merely because the new suspect time is shorter.
         self.peers.restart_suspect_timers(self.now_ms);
         self.split_since_ms = None;
         step.heartbeat_now = true;

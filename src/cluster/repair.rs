@@ -5,9 +5,9 @@
 //! 2. Otherwise every node that remembers the slot writes back the same contents, signed if the disk has a key.
 //! 3. If no node remembers it, its owner has to start, or an operator confirms that it stays off (`ack`).
 //!
-//! A repair must not replace what the owner writes as it returns, so the two exclude each other as in Dekker's
-//! algorithm. The repairing node announces the repair in its own slot (`qdisk_traffic::begin_cycle`), and then reads
-//! whether the slot is still damaged. The owner writes its slot, and then reads whether a repair is announced
+//! A repair must not overwrite a write by the returning owner, so the two exclude each other as in Dekker's algorithm.
+//! The repairing node announces the repair in its own slot (`qdisk_traffic::begin_cycle`), and then reads whether the
+//! slot is still damaged. The owner writes its slot, and then reads whether a repair is announced
 //! (`peer_may_overwrite_own_slot`). At least one of them sees the other.
 
 use super::event::{Action, Repair};
@@ -39,8 +39,7 @@ impl Node {
         self.peers.of(node).slot.filter(|_| !writes)
     }
 
-    /// Records which slots and whether the header are damaged in this read. `lost`: damaged slots that this node does
-    /// not remember.
+    /// Records the damage to slots and header seen in this read. `lost`: damaged slots with no cached copy.
     pub(super) fn record_damage(&mut self, image: &Image, lost: NodeSet, step: &mut Step<'_>) {
         for node in lost.without(self.qdisk.logged_lost).iter() {
             step.trace(Trace::QdiskSlotLost(node));
@@ -64,15 +63,14 @@ impl Node {
         self.qdisk.damaged = if still_damaged.is_empty() { found } else { still_damaged };
     }
 
-    /// Has the slot of another node been damaged for so long that this node has to repair it? Not after an outage: two
-    /// nodes that announce what they found before it would wait for each other.
+    /// Is another node's slot due for repair? Never right after an outage: two nodes announcing repairs based on stale
+    /// reads would wait for each other.
     pub(super) fn slot_repair_is_due(&self) -> bool {
         self.qdisk.good_cycle.is_some() && !self.qdisk.damaged.is_empty() && self.now_ms >= self.qdisk.repair_at_ms
     }
 
-    /// May another node be repairing this node's slot, because it has not seen yet that this node writes it again? Until
-    /// that has ended nothing that this node wrote is safe. An announcement counts no longer than its node could take
-    /// for the repair.
+    /// Could a peer be repairing this node's slot, unaware that its owner is back? Until the repair ends, any write by
+    /// this node may be overwritten. An announcement expires after the maximum repair time.
     pub(super) fn peer_may_overwrite_own_slot(&self, image: &Image) -> bool {
         let repair_ms = self.slot_write_ms_max();
         let read_lately = self.qdisk.read_ms.is_some_and(|(first_ms, _)| self.now_ms <= first_ms + repair_ms);
@@ -110,7 +108,7 @@ impl Node {
         step.push(Action::QdiskRepair { op, not_after_ms: self.not_after_ms(), what });
     }
 
-    /// Is this slot damaged and not remembered by this node?
+    /// Is this slot damaged, with no cached copy on this node?
     pub(super) fn slot_is_lost(&self, node: NodeId) -> bool {
         if node == self.me() {
             return self.qdisk.own_slot == OwnSlot::Unreadable && self.incarnation != Incarnation::NONE;
@@ -126,8 +124,8 @@ impl Node {
         }
         let peer = self.peers.of(node);
         let blank = Slot::blank(self.settings.cluster, node);
-        // If the owner runs nevertheless, the slot must name an earlier incarnation than its present one. Otherwise the
-        // owner would take the slot for that of a clone.
+        // In case the owner is running after all, use an earlier incarnation than its current one. Otherwise it would
+        // mistake the slot for a clone's.
         let incarnation = Incarnation(peer.known.0 - u32::from(self.peers.is_alive(node)));
         self.peers.presume_slot(node, Slot { incarnation, sequence: 1, ..blank });
         self.qdisk.damaged = NodeSet::of(node);

@@ -3,7 +3,7 @@
 use crate::base::{Incarnation, NodeId, ViewId};
 use crate::wire::EvictionRequest;
 
-/// Departures that are remembered. A new one replaces the oldest.
+/// Size of the departure history. When it is full, the oldest entry is dropped.
 pub const DEPARTURES_MAX: usize = 16;
 
 /// Why a request is refused.
@@ -30,9 +30,9 @@ pub enum RequestRefused {
     Pending(NodeId),
     /// Only the coordinator takes this request. Names the coordinator, if one is known.
     NotCoordinator(Option<NodeId>),
-    /// The cluster does not wait for proof that this node is off.
+    /// The cluster is not waiting for proof that this node is off.
     NotAwaited,
-    /// The node is not being kept out, so there is nothing to forgive.
+    /// The node has no admission delay to lift.
     NotKeptOut,
     /// The node is heard and runs another configuration, so it is not off.
     Runs,
@@ -45,7 +45,7 @@ pub enum DepartureReason {
     Lost,
     /// It left at the request of an operator.
     Left,
-    /// An operator requested its eviction on the named node.
+    /// An operator on the given node requested the eviction.
     Requested(NodeId),
     /// A later incarnation of the same node is a member now.
     Rebooted,
@@ -71,12 +71,12 @@ pub struct Departure {
     pub forgiven: bool,
 }
 
-/// The request of an operator that this node carries out.
+/// The operator request in progress on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum OperatorRequest {
     /// There is none.
     None,
-    /// Evict a member. The request is given up at this time.
+    /// Evict a member. The request expires at the given time.
     Fence(EvictionRequest, u64),
     /// Leave the cluster.
     Leave,

@@ -1,7 +1,7 @@
-//! The order to register again after a target has lost all keys.
+//! Re-registration after a target has lost all keys.
 //!
 //! A missing key normally means that its owner was fenced, and a node never registers twice. So a view has to name the
-//! members that may, and the disks (`View::reregister`, `View::lost_disks`).
+//! members that may re-register, and on which disks (`View::reregister`, `View::lost_disks`).
 
 use super::data::DataDisk;
 use super::node::Node;
@@ -14,9 +14,8 @@ impl Node {
         if !self.disks.iter().any(|disk| disk.lost_state) {
             return NodeSet::EMPTY;
         }
-        // An order applies to all of its disks and nodes alike. A node that was ordered to register again on a disk
-        // which has not lost its key could not tell a fence there from a loss. So an order for other disks is finished
-        // first.
+        // An order covers all of its nodes on all of its disks. If it included a disk that still has a node's key, that
+        // node could mistake a fence there for key loss. So finish any order for other disks first.
         if !view.reregister.is_empty() && view.lost_disks & !self.lost_disks() != 0 {
             return NodeSet::EMPTY;
         }

@@ -27,13 +27,13 @@ impl Node {
         }
     }
 
-    /// Did a reservation refuse the last write of this node's slot? That can happen on a LUN of its own, too.
+    /// Did a reservation refuse the last write of this node's slot? This can also happen on a dedicated LUN.
     pub(super) fn slot_is_refused(&self) -> bool {
         self.qdisk.error == Some(DiskError::Conflict)
     }
 
-    /// Would the next write to the quorum disk be refused? True if the last one was, and since then this node has not
-    /// registered, nor has the reservation been released.
+    /// Would the next write to the quorum disk be refused? True if the last one was, unless this node has since
+    /// registered or the reservation was released.
     pub(super) fn would_be_refused(&self) -> bool {
         if !self.settings.shares_lun || !self.slot_is_refused() {
             return false;
@@ -45,7 +45,7 @@ impl Node {
     }
 
     /// Must this command to a data disk wait until no operation on the quorum disk is in flight? A PREEMPT AND ABORT on
-    /// the shared LUN must: a target may abort commands of other nodes than the victim, and LIO hangs forever if the
+    /// the shared LUN must: a target may abort commands of nodes other than the victim, and LIO hangs forever if the
     /// sender has a command in flight (docs/targets.md).
     pub(super) fn waits_for_qdisk(&self, index: usize, command: PrCommand) -> bool {
         let busy = self.qdisk.in_flight.is_some() && !self.qdisk.hung;
@@ -61,9 +61,9 @@ impl Node {
     }
 
     /// May this node REGISTER on the shared LUN before a view admits it? Only if it needs the quorum disk's votes for
-    /// quorum, and if no quorate node has shown itself for as long as a disk command may take. The coordinator of a
-    /// running cluster would preempt the key, because it does not belong to a member. This node would then reset and
-    /// register again, without end.
+    /// quorum, and if no quorate node has been seen for a full I/O timeout. The coordinator of a running cluster would
+    /// preempt the key, because it does not belong to a member. This node would then reset and register again in an
+    /// endless loop.
     pub(super) fn may_register_early(&self) -> bool {
         // A starting node without a clock has not stored its incarnation yet, so its next boot could take the same one.
         let outside = !self.warm()
@@ -92,8 +92,8 @@ impl Node {
         is_quorum(&self.settings, ballot, false) && !self.could_be_quorate()
     }
 
-    /// Has this node read the quorum disk for longer than a disk command may take, and found no quorate node there or
-    /// on the network? `head_start_ms` is added to that time, so that nodes of a better rank register first.
+    /// Has this node read the quorum disk for longer than the I/O timeout, and found no quorate node there or on the
+    /// network? `head_start_ms` is added to that time, so that better-ranked nodes register first.
     fn no_cluster_runs(&self, head_start_ms: u64) -> bool {
         let Some((first_ms, last_ms)) = self.qdisk.read_ms else { return false };
         let since_ms = first_ms.max(self.started_ms).max(self.quorate_shown_ms);

@@ -1,18 +1,18 @@
 //! The longest silence of each peer in the last hour. It shows an admin how close a node has come to its eviction.
 //!
-//! The hour is divided into parts of ten minutes, and each part keeps its longest silence.
+//! The hour is divided into ten-minute buckets, each holding its longest silence.
 
-/// Parts of the hour, including the present one.
+/// Buckets per hour, including the current one.
 const PARTS: usize = 6;
-/// Length of a part.
+/// Duration of a bucket.
 const PART_MS: u64 = 3_600_000 / PARTS as u64;
 
 /// The longest silences of one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Silences {
-    /// Longest silence of each part. Part n, counted from time 0 of the clock, is at index n modulo `PARTS`.
+    /// Longest silence per bucket. Bucket n, counted from time 0, is at index n modulo `PARTS`.
     longest_ms: [u32; PARTS],
-    /// The latest part that has a silence.
+    /// The bucket of the most recent silence.
     part: u64,
 }
 
@@ -20,8 +20,8 @@ impl Silences {
     /// No silence yet.
     pub const NONE: Silences = Silences { longest_ms: [0; PARTS], part: 0 };
 
-    /// Records a silence that has ended. Returns whether it is worth an event: it is longer than `alarm_ms`, and the
-    /// first such silence in its ten minutes.
+    /// Records a silence that has ended. Returns whether to log it: true for the first in its bucket to exceed
+    /// `alarm_ms`.
     pub fn record(&mut self, now_ms: u64, silence_ms: u64, alarm_ms: u64) -> bool {
         let part = now_ms / PART_MS;
         for over in (self.part + 1..=part).take(PARTS) {

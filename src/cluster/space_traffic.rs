@@ -1,4 +1,4 @@
-//! Connects `lockspaces` with the node: passes on events of the kernel, commands to it, reports and orders.
+//! Glue between `lockspaces` and the node: forwards kernel events, kernel commands, reports and orders.
 
 use super::event::{Action, Op, SelfFence};
 use super::lockspaces::{KernelCommand, NodeState, Orders, SpaceStatus, WaitingFor};
@@ -31,7 +31,7 @@ impl Node {
         }
     }
 
-    /// The kernel has no such lockspace any more.
+    /// The lockspace no longer exists in the kernel.
     pub(super) fn space_gone(&mut self, name: SpaceName, step: &mut Step<'_>) {
         if self.spaces.gone(name) {
             step.trace(Trace::SpaceLeft(name));
@@ -60,8 +60,8 @@ impl Node {
         }
     }
 
-    /// Gives the kernel its next command, and reports changes to the coordinator. On the coordinator, also takes the
-    /// next steps of all changes.
+    /// Gives the kernel its next command, and reports changes to the coordinator. On the coordinator, also advances all
+    /// pending changes.
     pub(super) fn poll_spaces(&mut self, step: &mut Step<'_>) {
         let Some(view) = self.joined_view() else { return };
         let state = self.state(&view);
@@ -105,7 +105,7 @@ impl Node {
         self.send_orders(&orders, state, step);
     }
 
-    /// Sends the orders to their receivers, and carries out those to this node.
+    /// Sends the orders, and executes those addressed to this node.
     fn send_orders(&mut self, orders: &Orders, state: &NodeState<'_>, step: &mut Step<'_>) {
         for (to, change, name, order) in orders {
             if to.contains(self.me()) {
@@ -138,7 +138,7 @@ impl Node {
         step.push(Action::Send { to: NodeSet::of(coordinator), message });
     }
 
-    /// Repeats orders and reports with every heartbeat, because frames may be lost.
+    /// Retransmits orders and reports with every heartbeat, because frames may be lost.
     pub(super) fn repeat_spaces(&mut self, step: &mut Step<'_>) {
         let Some(view) = self.joined_view() else { return };
         let state = self.state(&view);
@@ -192,7 +192,7 @@ impl Node {
         }
     }
 
-    /// The lockspaces of this node. On the coordinator, also the reason why the change of a lockspace waits.
+    /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
     pub fn spaces_status(&self) -> heapless::Vec<(SpaceStatus, Option<WaitingFor>), SPACES_MAX> {
         let view = self.joined_view();
         let waits = |name| {

@@ -45,9 +45,9 @@ pub struct Status {
     pub standing: Standing,
     /// This node's score.
     pub score: u16,
-    /// Age of the watchdog lease (see `watchdog`); `None` if reservations fence.
+    /// Age of the watchdog lease (see `watchdog`); `None` with reservation fencing.
     pub renewed_ms_ago: Option<u64>,
-    /// The first thing that is missing, if the node waits.
+    /// The first condition that the node is waiting for, if any.
     pub waiting_for: Waiting,
     /// Every configured node.
     pub nodes: Vec<NodeStatus, NODES_MAX>,
@@ -74,7 +74,7 @@ pub enum Stage {
     Released,
     /// Member of a view that has lost quorum.
     Blocked,
-    /// A view that may be committed excludes the node. It has to learn whether the view was.
+    /// A view excludes the node, which has yet to learn whether that view was committed.
     Excluded,
     /// Resets its machine.
     Fenced,
@@ -91,8 +91,7 @@ pub enum Waiting {
     Nothing,
     /// The first reads and the first heartbeats.
     Startup,
-    /// The machine's clock is not set, and no quorum disk could be read that remembers this node's earlier
-    /// incarnations.
+    /// The clock is not set, and this node's earlier incarnations could not be read from a quorum disk.
     Clock,
     /// More votes.
     Votes {
@@ -113,7 +112,7 @@ pub enum Waiting {
         node: NodeId,
         /// Its configuration.
         theirs: ConfigStamp,
-        /// Ours.
+        /// This node's configuration.
         ours: ConfigStamp,
     },
     /// The adoption of the quorum disk. All nodes have to start, or the disk is formatted with
@@ -184,7 +183,7 @@ pub struct NodeStatus {
     pub config: ConfigStamp,
     /// The configuration that it has staged; `ConfigStamp::NONE` if none.
     pub staged: ConfigStamp,
-    /// Its configuration, if the node is heard and runs another one than this node.
+    /// Its configuration, if it is reachable and its configuration differs from this node's.
     pub other_config: Option<ConfigStamp>,
     /// Latest incarnation heard.
     pub incarnation: Incarnation,
@@ -205,7 +204,7 @@ pub struct NodeStatus {
     pub fence_refused: Option<RequestRefused>,
     /// Why an operator may not confirm now that it is off.
     pub ack_refused: Option<RequestRefused>,
-    /// Time until it is admitted, because it has failed repeatedly; 0 if it may join now.
+    /// Remaining admission delay after repeated failures; 0 if it may join now.
     pub kept_out_ms: u64,
 }
 
@@ -220,7 +219,7 @@ pub struct QdiskStatus {
     pub good_ms_ago: Option<u64>,
     /// Duration of the last good cycle.
     pub cycle_ms: u64,
-    /// Why the header is not that of this cluster's quorum disk.
+    /// Why the header does not match this cluster's quorum disk.
     pub fault: Option<HeaderFault>,
     /// An operation is overdue and has not returned.
     pub hung: bool,
@@ -234,7 +233,7 @@ pub struct QdiskStatus {
     pub adopted: bool,
     /// Number of operations that failed since the start.
     pub errors: u32,
-    /// Nodes whose slots are damaged, and not remembered by this node.
+    /// Nodes whose slots are damaged, with no cached copy on this node.
     pub lost: NodeSet,
 }
 
@@ -334,7 +333,7 @@ impl Node {
         }
     }
 
-    /// The first thing that is missing, in the order in which an admin would look for it.
+    /// The first unmet condition, in the order in which an admin would check.
     fn waiting_for(&self) -> Waiting {
         if self.incarnation == Incarnation::NONE && self.clone_suspected() {
             return Waiting::Copy;
@@ -363,7 +362,7 @@ impl Node {
             if let Some(why) = data.refused {
                 return Some(Waiting::TargetRefused { disk, why });
             }
-            // A foreign key stops only the release of a view.
+            // A foreign key blocks only the release of a view.
             if let Some(key) = self.foreign_key(index).filter(|_| !released) {
                 return Some(Waiting::ForeignKey { disk, key });
             }
@@ -374,7 +373,7 @@ impl Node {
         None
     }
 
-    /// Has a frame of this node arrived within the suspect time?
+    /// Has a frame from `node` arrived within the suspect time?
     fn is_heard(&self, node: NodeId) -> bool {
         self.peers.of(node).frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms())
     }
@@ -413,19 +412,19 @@ impl Node {
         self.waiting_for_network().unwrap_or(heard.map_or(Waiting::Startup, Waiting::Coordinator))
     }
 
-    /// The network, if the quorum disk shows nodes that are not heard.
+    /// `Waiting::Network`, if the quorum disk shows live nodes that are unreachable.
     fn waiting_for_network(&self) -> Option<Waiting> {
         Some(self.alive_on_disk_only()).filter(|unheard| !unheard.is_empty()).map(Waiting::Network)
     }
 
-    /// More votes than those of the living nodes, and of the quorum disk if this node may claim them.
+    /// `Waiting::Votes`, counting the live nodes and, if this node may claim it, the quorum disk.
     fn waiting_for_votes(&self) -> Waiting {
         let qdisk =
             if self.may_claim_qdisk() { self.settings.qdisk.map_or(0, |qdisk| u32::from(qdisk.votes)) } else { 0 };
         Waiting::Votes { have: votes_of(&self.settings, self.hears()) + qdisk, need: quorum(&self.settings) }
     }
 
-    /// The reason why this member of the view does not work; `Nothing` if it does.
+    /// Why this member of the view is blocked; `Nothing` if it is not.
     fn waiting_in(&self, view: &View) -> Waiting {
         let alone = self.committed_phase < Phase::Released && self.peers.alive().is_empty();
         if let Some(disk) = self.held_by_earlier_key().filter(|_| alone) {

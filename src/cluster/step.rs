@@ -24,7 +24,7 @@ pub(super) struct Step<'a> {
 /// Counters of one incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Counters {
-    /// Number of the last operation, for all disks together. An operation with a higher number began later.
+    /// Number of the last operation, across all disks. An operation with a higher number began later.
     pub op: Op,
     /// Version of the contents of this node's slot; grows with every change. It is not part of the slot on the disk.
     pub slot_version: u64,
@@ -47,7 +47,7 @@ impl<'a> Step<'a> {
         self.push(Action::Send { to, message });
     }
 
-    /// Replaces all actions of this step by the last one of this incarnation.
+    /// Replaces this step's actions with the incarnation's terminal action.
     pub fn end_with(&mut self, last: Action) {
         self.actions.clear();
         self.push(last);

@@ -12,9 +12,9 @@ pub enum Trace {
     Started(Incarnation),
     /// A peer is alive: heartbeats pass in both directions.
     PeerUp(NodeId, Incarnation),
-    /// A peer has echoed no heartbeat of the last suspect time.
+    /// A peer has not echoed any heartbeat sent within the suspect time.
     PeerLost(NodeId),
-    /// A peer is heard again after more than half of the silence that would have evicted it.
+    /// A peer is heard again after being silent for more than half the suspect time.
     Silent {
         /// The peer.
         node: NodeId,
@@ -53,7 +53,7 @@ pub enum Trace {
     },
     /// This node's key is on every data disk.
     Registered,
-    /// The reservation was missing, and this node has made it again.
+    /// The reservation was missing, and this node has re-established it.
     Reserved {
         /// Disk index.
         disk: u8,
@@ -87,14 +87,14 @@ pub enum Trace {
     QdiskLost(DiskError),
     /// The header of the quorum disk is not that of this cluster.
     QdiskFault(HeaderFault),
-    /// The named node's slot on the quorum disk, or the header (`None`), was damaged or not signed, and is written
-    /// again.
+    /// The named node's slot on the quorum disk, or the header (`None`), was damaged or not signed, and is being
+    /// rewritten.
     QdiskRepaired(Option<NodeId>),
-    /// The named node's slot on the quorum disk is damaged, and this node does not remember it.
+    /// The named node's slot on the quorum disk is damaged, and this node has no cached copy.
     QdiskSlotLost(NodeId),
     /// An operation on the quorum disk is overdue.
     QdiskHung,
-    /// A view names another quorum disk than the one before it.
+    /// A view names a different quorum disk from its predecessor's.
     QdiskAdopted,
     /// A command to a data disk has failed.
     DataDiskError {
@@ -166,7 +166,7 @@ pub enum Trace {
     FenceNotDone(NodeId),
     /// An operator has confirmed that this incarnation has ended.
     VouchedFor(NodeId, Incarnation),
-    /// This node has failed repeatedly, so it is admitted only after a while.
+    /// The given node has failed repeatedly, so its admission is delayed.
     AdmissionDelayed(NodeId),
     /// This node was asked to leave.
     Leaving,

@@ -1,4 +1,4 @@
-//! Decides when a node without a coordinator proposes a view itself, and which nodes it gives the first chance.
+//! Decides when a node without a coordinator proposes a view itself, and which nodes it defers to.
 //!
 //! The order of the proposers decides which side of a partition is likely to survive. It never decides whether a view
 //! is safe: for that a quorum has to agree.
@@ -116,7 +116,7 @@ impl Node {
         let silence_ms = (self.fresh_ms() + self.disk_interval_ms()).max(self.suspect_ms());
         let incomplete = !all && waited_ms < u64::from(self.settings.timing.join_wait_ms).max(silence_ms);
         // Nodes with a working quorum disk rank higher. Until all have finished their first cycle on it, several nodes
-        // would find themselves first.
+        // would each rank themselves first.
         let peer_has_qdisk = |node: NodeId| self.peers.of(node).standing().contains(Standing::QDISK_OK);
         let ranked = self.settings.qdisk.is_none()
             || waited_ms >= self.disk_interval_ms()
@@ -124,8 +124,8 @@ impl Node {
         !self.warm() && (incomplete || !ranked)
     }
 
-    /// Does the quorum disk show that the coordinator of the committed view is alive and has quorum? Then a node that
-    /// does not hear it must not take over, if it has just started or is in a weaker partition.
+    /// Does the quorum disk show that the coordinator of the committed view is alive and has quorum? If so, a node that
+    /// has just started or is in a weaker partition must not take over, even if it cannot hear the coordinator.
     pub(super) fn qdisk_shows_coordinator(&self) -> bool {
         let Some(view) = self.committed else { return false };
         let Some(coordinator) = view.coordinator().filter(|coordinator| *coordinator != self.me()) else {
@@ -142,10 +142,10 @@ impl Node {
 
     /// Must an eviction wait, because more peers may be lost soon?
     ///
-    /// A partition cuts off all nodes behind it at one moment, but this node loses them up to two heartbeats apart. If
-    /// it acted on the first loss, it would count the others to its own side, take that side for the stronger one, and
-    /// evict nodes that go on working. So it waits until no living peer has been silent for half a suspect time. That
-    /// can also be due to lost frames, so it waits for one suspect time at most.
+    /// A partition cuts off all remote nodes at once, but their timeouts expire up to two heartbeats apart. If this
+    /// node acted on the first, it would count the rest as its own side, mistake that side for the stronger one, and
+    /// evict working nodes. So it waits while any live peer has been silent for half the suspect time. Packet loss can
+    /// look the same, so the wait is capped at one suspect time.
     ///
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, since_ms: u64) -> bool {
@@ -157,7 +157,7 @@ impl Node {
         self.now_ms < since_ms + self.suspect_ms() && self.peers.alive().iter().any(silent)
     }
 
-    /// Has this node been a member, and is a member of its view not heard?
+    /// Is this node warm, with a member of its view unreachable?
     fn misses_members(&self) -> bool {
         self.warm() && !self.committed.as_ref().is_some_and(|view| view.members.is_subset(self.hears()))
     }
@@ -172,13 +172,13 @@ impl Node {
         }
     }
 
-    /// Must this node still wait for a stronger partition, which the quorum disk shows, to evict it? `since_ms`: start
-    /// of the wait.
+    /// Is a stronger partition, seen on the quorum disk, still within its head start to evict this node? `since_ms`:
+    /// start of the wait.
     pub(super) fn must_give_head_start(&self, since_ms: u64, step: &mut Step<'_>) -> bool {
         if !self.qdisk_usable() {
             return false;
         }
-        // During an outage of the disk no partition could see another one there, nor evict it.
+        // While the disk was down, partitions could neither see nor evict each other.
         let since_ms = since_ms.max(self.grace_until_ms());
         let over = self.now_ms >= since_ms + HEAD_START_INTERVALS * self.disk_interval_ms();
         let stronger = self.stronger_partition().filter(|_| !over);

@@ -71,7 +71,7 @@ pub fn needs_cold_votes_for_view(settings: &Settings, ballot: Ballot) -> bool {
     votes_of(settings, ballot.warm) + qdisk < quorum(settings)
 }
 
-/// Does this quorum need cold votes and do without the quorum disk? Then it may miss a view that evicted a node.
+/// Does this quorum lack the quorum disk and depend on cold votes? If so, it may miss a view that evicted a node.
 pub fn needs_cold_votes_for_eviction(settings: &Settings, ballot: Ballot) -> bool {
     !ballot.qdisk && votes_of(settings, ballot.warm) < quorum(settings)
 }

@@ -1,4 +1,4 @@
-//! Fencing by watchdog: decides when a node may feed its watchdog, and when that of a victim must have fired.
+//! Fencing by watchdog: decides when a node may feed its watchdog, and when a victim's watchdog must have fired.
 //!
 //! **The node** renews a lease whenever it learns that, at some time, no other node had announced a view that evicts
 //! it. The lease counts from that time. Once the gate is open, the node feeds its watchdog only until `renewal_ms`
@@ -34,25 +34,25 @@ use crate::config::{Watchdog, watchdog};
 use crate::disk::Standing;
 
 impl Settings {
-    /// The settings of the watchdogs; `None` if reservations fence.
+    /// The watchdog settings; `None` with reservation fencing.
     pub(super) fn watchdog(&self) -> Option<Watchdog> {
         self.fencing.watchdog
     }
 
-    /// A machine has certainly been reset this long after the time that its last renewal counts from.
+    /// Time from the start of its last lease until a machine is guaranteed to have reset.
     fn lease_ms(&self) -> u64 {
         self.watchdog().map_or(0, |watchdog| watchdog.lease_ms(&self.timing))
     }
 }
 
 impl Node {
-    /// May the watchdog be fed now? Always if reservations fence, or if this incarnation has not opened its gate.
+    /// May the watchdog be fed now? Always with reservation fencing, or if this incarnation has not opened its gate.
     pub fn may_feed_watchdog(&self, now_ms: u64) -> bool {
         self.settings.watchdog().is_none() || self.gate.is_none() || self.is_renewed(now_ms)
     }
 
-    /// The time that the lease counts from: the latest at which no other node had announced a view that evicts this
-    /// one. `None` if there is no evidence about some node yet, or if reservations fence.
+    /// Start of the lease: the latest time at which no other node had announced a view that evicts this one. `None` if
+    /// there is no evidence about some node yet, or with reservation fencing.
     pub fn renewed_ms(&self) -> Option<u64> {
         self.settings.watchdog()?;
         let others = self.settings.nodes.without(NodeSet::of(self.me()));
@@ -71,8 +71,8 @@ impl Node {
         self.settings.watchdog().is_none() || self.is_renewed(self.now_ms)
     }
 
-    /// Does the proposal in a slot contain a view without this node that is later than the committed one? The base of
-    /// the proposal counts, too: it may have been announced in that slot before the proposal replaced it.
+    /// Does the proposal in a slot contain a view that is newer than the committed one and excludes this node? The base
+    /// of the proposal counts, too: it may have been announced in that slot before the proposal replaced it.
     pub(super) fn excludes_us(&self, held: &Proposal, phase: Phase) -> bool {
         let known = self.committed.map_or(ViewId::ZERO, |view| view.id);
         let proposed = Some(held.view).filter(|_| phase > Phase::Withdrawn);
@@ -82,8 +82,8 @@ impl Node {
             .any(|view| view.id > known && !view.has_member(self.me(), self.incarnation))
     }
 
-    /// Renews the lease: a cycle of the quorum disk that began at `began_ms` showed no view without this node in the
-    /// slots of these nodes.
+    /// Renews the lease: in the quorum disk cycle begun at `began_ms`, no slot of `nodes` held a view excluding this
+    /// node.
     pub(super) fn renew_by_qdisk(&mut self, nodes: NodeSet, began_ms: u64) {
         // A coordinator announces its view on the disk that the view names. Other disks prove nothing.
         if self.committed.is_some_and(|view| view.qdisk_uuid == self.qdisk.uuid) {
@@ -96,7 +96,7 @@ impl Node {
     pub(super) fn renew_by_heartbeat(&mut self, from: NodeId, sent_ms: u64) {
         let Some(view) = self.joined_view() else { return };
         let peer = self.peers.of(from);
-        // Another incarnation than the member may not remember a view that the node announced before it rebooted.
+        // A peer that has rebooted since its admission may have forgotten a view that it announced.
         let remembers = view.has_member(from, peer.incarnation);
         let knows_later = peer.heartbeat.is_none_or(|heartbeat| heartbeat.committed > view.id);
         if remembers && !knows_later {
@@ -139,7 +139,7 @@ impl Node {
         Some(victims.iter().map(|node| fired_ms(node).saturating_sub(self.now_ms)).max().unwrap_or(0))
     }
 
-    /// The latest time that this victim's lease may count from.
+    /// The latest possible start of this victim's lease.
     fn last_renewal_ms(&self, victim: NodeId, announced_ms: u64) -> u64 {
         let peer = self.peers.of(victim);
         // If the slot has not changed since the first read, it is unknown when it was written.
