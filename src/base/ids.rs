@@ -75,9 +75,9 @@ impl Incarnation {
     /// No incarnation of this node is known.
     pub const NONE: Incarnation = Incarnation(0);
 
-    /// True if this incarnation is believed when only a key shows it. No incarnation could follow a made-up key such as
-    /// 0xffffffff, so the last half year of clock seconds before 2106 is kept free. A node gets there only by following a
-    /// made-up key just below that range, and then has 16 million boots left.
+    /// True if this incarnation can be trusted on the evidence of a key alone. A bogus value such as 0xffffffff would
+    /// have no successor, so the last half year of clock seconds before 2106 is reserved. A node enters that range only
+    /// after a bogus key just below it, and then has 16 million boots left.
     pub const fn is_plausible(self) -> bool {
         self.0 < 0xff00_0000
     }

@@ -30,7 +30,7 @@ fn distance(a: &str, b: &str) -> Option<usize> {
     Some(row[b.len()])
 }
 
-/// The word that was most likely meant: the first of the nearest, if at most a third of the letters are wrong.
+/// The likeliest intended word: the closest match (the first, on a tie), if at most a third of the letters differ.
 pub fn nearest<'a>(typed: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let close = |word: &'a str| {
         let wrong = distance(typed, word)?;

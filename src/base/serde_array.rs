@@ -1,5 +1,5 @@
-//! Serde support for long arrays. Serde's own ends at 32 entries, and repeats the decoder's code for each of them. The
-//! bytes are the same: a tuple, for which postcard writes no length.
+//! Serde support for long arrays. The built-in support stops at 32 elements and unrolls the decoder for each. The
+//! encoding is the same: a tuple, for which postcard writes no length.
 
 use core::fmt;
 use core::marker::PhantomData;

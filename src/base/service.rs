@@ -1,4 +1,4 @@
-//! Services that fail over: sets of them, and what core and runner tell each other.
+//! Failover services: service sets, and the messages between the core and the runner.
 
 use core::fmt;
 
@@ -18,7 +18,7 @@ impl ServiceSet {
     /// Every service that a configuration can have.
     pub const ALL: ServiceSet = ServiceSet(u16::MAX);
 
-    /// This service alone.
+    /// The set containing only this service.
     pub const fn of(index: usize) -> ServiceSet {
         ServiceSet(1 << index)
     }
@@ -74,7 +74,7 @@ impl fmt::Debug for ServiceSet {
 /// From the core to the runner of this node's services. A service in neither set is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Permissions {
-    /// Increases with every change. The runner's report repeats it.
+    /// Increases with every change. The runner's report echoes it.
     pub number: u32,
     /// These may be started, and restarted after a failure: this node owns them, and no other node can hold them.
     pub run: ServiceSet,
@@ -84,14 +84,15 @@ pub struct Permissions {
     pub restarts: [u8; SERVICES_MAX],
 }
 
-/// From the runner to the core, whenever something in it has changed.
+/// The runner's report to the core, sent on every change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ServiceReport {
     /// Services that may hold a resource on this node: a disk, a mount, an address, a process. Set from before the
     /// first resource is started until all are proven stopped, and from agent start until the runner has checked.
     pub held: ServiceSet,
-    /// This node could run these now: the system is up, their disks are present, and no failure was too recent.
+    /// Services that this node could run now: the system is up, their disks are present, and they have not failed too
+    /// recently.
     pub able: ServiceSet,
-    /// These cannot be stopped in time. Only a reset of the machine ends them.
+    /// Services that cannot be stopped in time, except by resetting the machine.
     pub stuck: ServiceSet,
 }

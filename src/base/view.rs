@@ -32,7 +32,8 @@ impl fmt::Display for Term {
     }
 }
 
-/// Identifies a view. Ordered by term first, so that views which an isolated coordinator made never outrank those of a later term.
+/// Identifies a view. Ordered by term first, so that an isolated coordinator's views never outrank those of a later
+/// term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ViewId {
     /// The ballot under which the view was proposed.
@@ -95,8 +96,8 @@ pub struct View {
     pub reregister: NodeSet,
     /// The data disks on which to register again; bit d is data disk d.
     pub lost_disks: u8,
-    /// Members that were present when a view was committed by votes that may have lost the record of an eviction. These members may have
-    /// been evicted without this view knowing, so a missing key of theirs must not be registered again.
+    /// Members that were present when a view was committed by a quorum that may have lost the record of an eviction.
+    /// These members may have been evicted without this view knowing, so they must not re-register a missing key.
     pub forgotten: NodeSet,
     /// The highest incarnation of each node that was ever admitted or evicted.
     pub incarnations: Incarnations,
@@ -127,7 +128,7 @@ impl View {
         incarnation <= self.incarnations.of(node) && !self.has_member(node, incarnation)
     }
 
-    /// True if a key of this incarnation has to be removed: the view condemns the incarnation, or the key is made up.
+    /// True if a key of this incarnation has to be removed: the view condemns the incarnation, or the key is bogus.
     pub fn condemns_key(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.condemns(node, incarnation) || !(incarnation.is_plausible() || self.has_member(node, incarnation))
     }
