@@ -21,13 +21,13 @@ use crate::base::limits::BLOB_BYTES_MAX;
 pub const MAGIC: [u8; 4] = *b"QRTC";
 /// Incremented when [`Cluster`] changes: postcard is not self-describing.
 pub const VERSION: u16 = 6;
-/// Format with a key that signs the quorum disk. Releases that cannot sign refuse it and read the other one.
+/// Format that includes a quorum disk signing key. Releases without signing support reject it but still read `VERSION`.
 pub const VERSION_SIGNED: u16 = 7;
 
 const HEAD: usize = 12;
 const TAIL: usize = 4;
 
-/// Why bytes are not a configuration.
+/// Why a blob is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BlobError {
     /// It is truncated.

@@ -75,7 +75,7 @@ pub fn secret_keys(before: &Cluster, after: &Cluster) -> Result<(), CheckError> 
     secret_key(after)
 }
 
-/// Applies `next`, except what takes effect at the node's next boot.
+/// Applies `next`, except for settings that take effect at the node's next boot.
 pub fn take_over(running: &mut Cluster, next: &Cluster) {
     let Cluster {
         name,

@@ -1,6 +1,7 @@
-//! Checks that involve more than one key. They run when a text is read or an image is built, and again when an agent starts.
+//! Checks that involve more than one key. They run when a TOML file is parsed or an image is built, and again when an
+//! agent starts.
 //!
-//! A refusal names the place (a key path; lists count from 1, in the order of the file), the reason, and what to write instead.
+//! An error gives the key path (list indices start at 1, in file order), the reason, and a suggested fix.
 
 use core::fmt;
 
@@ -42,10 +43,10 @@ pub fn cluster(cluster: &Cluster) -> Result<(), CheckError> {
     console::check(&cluster.console)
 }
 
-/// Compares every number with the range in the list of keys.
+/// Checks every number against its key's declared range.
 fn ranges(cluster: &Cluster) -> Result<(), CheckError> {
     let mut outcome = Ok(());
-    // Fails only to stop at the first refusal, which is in `outcome`.
+    // The error only ends the traversal early; the actual refusal is in `outcome`.
     let _ = show::visit(cluster, &mut |table, key, _, number| {
         let Some(number) = number else { return Ok(()) };
         outcome = match table.number {
@@ -114,7 +115,7 @@ fn nodes(cluster: &Cluster) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Compares the addresses with those of the first node too: networks are paired by position.
+/// Checks a node's addresses, also against the first node's: networks are paired by position.
 fn node_addresses(at: usize, node: &Node, first: &Node) -> Result<(), CheckError> {
     if node.addresses.is_empty() {
         return refuse!("node[{at}].addresses"; "the node has no address"; "write one for each network, e.g. addresses = [\"10.0.0.{at}\"]");
@@ -150,7 +151,7 @@ fn same_socket(a: &Address, b: &Address) -> bool {
     a.ip == b.ip && a.port == b.port
 }
 
-/// Devices and labels.
+/// Checks devices and labels.
 fn disks(cluster: &Cluster) -> Result<(), CheckError> {
     if cluster.data.is_empty() {
         return refuse!("data"; "there is no [[data]] table, so an evicted node could not be fenced from anything"; "add one with the device of the shared storage, e.g. device = \"lun:0\"");
@@ -210,7 +211,8 @@ fn shared_lun(at: usize, path: &str, qdisk: &str) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Votes: some nodes must be able to win a split, and the quorum disk must decide neither alone nor against all of them.
+/// Checks the votes: some set of nodes must be able to win a partition, and the quorum disk must neither decide alone
+/// nor overrule all nodes.
 fn votes(cluster: &Cluster) -> Result<(), CheckError> {
     let sum = cluster.node_votes();
     if sum == 0 {
@@ -235,7 +237,7 @@ fn votes(cluster: &Cluster) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// The votes that each node needs, so that together they have more than the quorum disk.
+/// Votes per node needed for the nodes together to outvote the quorum disk.
 pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
     usize::from(qdisk_votes) / cluster.nodes.len().max(1) + 1
 }

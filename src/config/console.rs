@@ -12,13 +12,14 @@ use super::refusal::{CheckError, refuse};
 pub const SALT_BYTES: usize = 16;
 /// Bytes of a hash.
 pub const HASH_BYTES: usize = 32;
-/// Iterations of PBKDF2. With fewer, passwords could be guessed fast; with more, a slow machine would take minutes for one login.
+/// Allowed PBKDF2 iteration counts. Fewer would make brute force cheap; more would make a login take minutes on a slow
+/// machine.
 pub const ITERATIONS: RangeInclusive<u32> = 10_000..=2_000_000;
 /// Seconds in a day.
 pub const IDLE_S_MAX: u32 = 86_400;
-/// The kernel shows this id for users and groups of another namespace that have no id in this one.
+/// The kernel's overflow id, reported for users and groups that are unmapped in this namespace.
 const NOBODY: u32 = 65_534;
-/// The function's name in the text of a password.
+/// The scheme identifier in an encoded password hash.
 const SCHEME: &str = "pbkdf2-sha256";
 
 impl Console {

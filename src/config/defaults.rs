@@ -14,16 +14,16 @@ pub const CONSOLE_IDLE_S: u32 = 600;
 pub const WRITER: &str = "writer";
 /// File system of a mount.
 pub const FILE_SYSTEM: &str = "gfs2";
-/// Fencing by watchdog, where it is chosen.
+/// Defaults for watchdog fencing.
 pub const WATCHDOG: Watchdog = Watchdog { timeout_s: 10, margin_ms: 3000 };
 
-/// A string default. It fits: the capacity of a key is above that of its default.
+/// A default string value. Cannot overflow: every key's capacity exceeds the length of its default.
 #[cfg(feature = "agent")]
 pub(super) fn text<const N: usize>(default: &str) -> heapless::String<N> {
     heapless::String::try_from(default).unwrap_or_default()
 }
 
-/// Wait after a PREEMPT for commands that the target still holds. Without ABORT it is the only protection.
+/// Time for commands queued at the target to drain after a PREEMPT. Without ABORT this is the only protection.
 pub const fn drain_ms(abort: Demand) -> u32 {
     match abort {
         Demand::Required => 0,
@@ -41,8 +41,8 @@ pub const fn prefix(ip: IpAddr) -> u8 {
     }
 }
 
-/// The cluster id that cman derived from a cluster's name (`generate_cluster_id`), so that a cluster that moves here keeps
-/// its reservation keys. Two names can easily yield the same id.
+/// The cluster id that cman derived from a cluster's name (`generate_cluster_id`), so that a migrated cluster keeps its
+/// reservation keys. Two names can easily yield the same id.
 pub const fn cluster_id(name: &str) -> u16 {
     let bytes = name.as_bytes();
     let (mut value, mut at) = (0u32, 0);
@@ -53,7 +53,7 @@ pub const fn cluster_id(name: &str) -> u16 {
     value as u16
 }
 
-/// Votes of the quorum disk with which the node with the fewest votes continues alone: the sum of the nodes' votes less the
+/// Quorum disk votes that let the node with the fewest votes survive alone: the sum of the nodes' votes less the
 /// smallest. Nodes without votes are ignored, since they can never be the last man standing.
 pub fn qdisk_votes(node_votes: impl Iterator<Item = u16> + Clone) -> u32 {
     let sum: u32 = node_votes.clone().map(u32::from).sum();

@@ -1,4 +1,4 @@
-//! Names of devices, and what a configuration can tell from them alone: whether they are well formed, and which are on one logical unit.
+//! Checks based on device names alone: whether they are well formed, and which share a logical unit.
 
 use core::fmt::Display;
 
@@ -26,7 +26,7 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
     Ok(())
 }
 
-/// Is it a name that the kernel gives to disks in the order in which it finds them, like `sda`, `vdb1` or `nvme0n1`?
+/// Is this a name that the kernel assigns in probe order, like `sda`, `vdb1` or `nvme0n1`?
 fn is_numbered(name: &str) -> bool {
     let after = |kinds: &[&str]| kinds.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or_default();
     let letters = after(&["sd", "vd", "hd", "xvd"]).trim_end_matches(|c: char| c.is_ascii_digit());
@@ -34,7 +34,7 @@ fn is_numbered(name: &str) -> bool {
         || after(&["nvme", "dm-", "md"]).starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Why a well-formed name may not lead to the intended disk; `None` if there is no reason for doubt.
+/// Why a well-formed name might resolve to the wrong disk; `None` if there is no such concern.
 pub fn doubt(name: &str) -> Option<&'static str> {
     if name.strip_prefix("/dev/").is_some_and(is_numbered) {
         return Some(
@@ -60,7 +60,7 @@ pub fn lun_of(name: &str) -> (&str, bool) {
     if partition { (unit, true) } else { (name, false) }
 }
 
-/// Do two names show that they are on one logical unit? Two devices can be on one unit without their names showing it.
+/// Are two devices on the same logical unit, judging by their names? False negatives are possible.
 pub fn same_lun(one: &str, other: &str) -> bool {
     lun_of(one).0 == lun_of(other).0
 }

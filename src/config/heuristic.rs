@@ -119,7 +119,7 @@ fn target(at: usize, probe: &Probe) -> Result<(), CheckError> {
     }
 }
 
-/// Checks an address that one machine is to answer.
+/// Checks that a probe address identifies a single host.
 fn machine(at: usize, ip: IpAddr) -> Result<(), CheckError> {
     if !is_unicast(ip) {
         return refuse!("qdisk.heuristic[{at}].target"; "{ip} is not a unicast address"; "write the address of a router, or of a machine that is always up");

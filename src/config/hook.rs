@@ -10,9 +10,9 @@ use super::{Cluster, program};
 /// An event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The votes suffice.
+    /// The node has quorum.
     Quorate,
-    /// Votes are missing, and all activity is blocked.
+    /// The node has lost quorum, and all activity is blocked.
     Inquorate,
     /// A view was released.
     Released,
@@ -130,7 +130,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
         if hook.on == Kinds::NONE {
             return refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the line for all events, or write some of {Words}");
         }
-        // Only a blob can contain them.
+        // Unknown event bits can only come from a blob.
         if hook.on.0 & !Kinds::ALL.0 != 0 {
             return refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not know"; "compile it with the version that the nodes run");
         }

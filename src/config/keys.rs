@@ -26,7 +26,7 @@ pub struct Key {
     pub meaning: &'static str,
 }
 
-/// In place of a default, where a key must be given.
+/// Placeholder default that marks a key as required.
 pub const NEEDED: &str = "-";
 /// The range of keys that have no range of their own.
 pub const ANY: (u32, u32) = (0, u32::MAX);
@@ -38,7 +38,7 @@ pub enum Takes {
     Table(&'static [Key]),
     /// `[[name]]`, any number of them, each with these keys.
     Tables(&'static [Key]),
-    /// Several keys of one table that make one value together. The name in the list is not written in the file.
+    /// A composite value made of several keys of one table. Its own name does not appear in the file.
     Parts(&'static [Key]),
     /// A quoted string.
     Text,
@@ -61,7 +61,7 @@ impl Takes {
         }
     }
 
-    /// Values of one table are shown in this order: joint values first, tables last, since TOML has no way back from a table.
+    /// Output order within a table: composite values first, subtables last, since TOML cannot reopen the parent table.
     pub(super) const fn order(self) -> u8 {
         match self {
             Takes::Parts(_) => 0,
@@ -83,13 +83,13 @@ impl Key {
         self
     }
 
-    /// The part of this name.
+    /// Looks up a child key by name.
     pub(super) fn part(&'static self, name: &str) -> &'static Key {
         let (Takes::Parts(keys) | Takes::Table(keys) | Takes::Tables(keys)) = self.takes else { return self };
         keys.iter().find(|key| key.name == name).unwrap_or(self)
     }
 
-    /// The first sentence of its meaning.
+    /// The first sentence of its description.
     #[cfg(feature = "agent")]
     pub(super) fn summary(&self) -> &'static str {
         let meaning = self.meaning.trim();
@@ -137,9 +137,9 @@ impl Display for Key {
 
 /// A type that the configuration can hold.
 pub trait Setting {
-    /// How it is written.
+    /// Its type in the file.
     const TAKES: Takes;
-    /// The default of a key of this type whose row in the list has none.
+    /// The default for keys of this type that do not declare one.
     const DEFAULT: &'static str = NEEDED;
 }
 

@@ -49,7 +49,7 @@ pub struct Address {
     pub prefix: u8,
 }
 
-/// Can one machine have this address?
+/// Is this a unicast address?
 fn is_unicast(ip: IpAddr) -> bool {
     !(ip.is_unspecified() || ip.is_multicast() || matches!(ip, IpAddr::V4(v4) if v4.is_broadcast()))
 }
@@ -80,7 +80,7 @@ impl Qdisk {
     }
 }
 
-/// Heartbeats by which a pause can seem longer than it is; see [`Timing::check`].
+/// How much longer a pause can appear to peers, in heartbeats; see [`Timing::check`].
 const STANDSTILL_HEARTBEATS: u64 = 6;
 
 impl Timing {
@@ -96,7 +96,7 @@ impl Timing {
 }
 
 impl Cluster {
-    /// The configured node of this id.
+    /// The configured node with this id.
     pub fn node(&self, id: NodeId) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
     }
@@ -106,8 +106,8 @@ impl Cluster {
         self.nodes.iter().find(|node| node.mac == Some(mac))
     }
 
-    /// Is the quorum disk on the LUN of the first data disk, judging by their names? Then the reservation also keeps unregistered nodes
-    /// from the quorum disk. False if watchdogs fence, since there is no reservation.
+    /// Is the quorum disk on the LUN of the first data disk, judging by their names? Then the reservation also blocks
+    /// writes by unregistered nodes to the quorum disk. False with watchdog fencing, since there is no reservation.
     pub fn shares_lun(&self) -> bool {
         match (&self.qdisk, self.data.first()) {
             (Some(qdisk), Some(data)) if self.fencing.watchdog.is_none() => {

@@ -68,14 +68,14 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     }
 }
 
-/// Checks the device, as far as its name tells.
+/// Checks the device by its name alone.
 fn disk(at: usize, mount: &Mount, cluster: &Cluster) -> Result<(), CheckError> {
     let name = &mount.device;
     device::check(&format_args!("mount[{at}].device"), name)?;
     if name.starts_with("label:") {
         return refuse!("mount[{at}].device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\"");
     }
-    // A path can contain this character too.
+    // A path may also contain `=`.
     if let Some((tag, value)) = name.split_once('=').filter(|_| !name.starts_with('/')) {
         let folder = match tag {
             "UUID" => "by-uuid",
@@ -88,7 +88,7 @@ fn disk(at: usize, mount: &Mount, cluster: &Cluster) -> Result<(), CheckError> {
     if cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.device == *name) {
         return refuse!("mount[{at}].device"; "{name} is the quorum disk"; "write the device that has the file system");
     }
-    // Names of other kinds can stand for any disk.
+    // Other kinds of name could refer to any disk.
     let data = &cluster.data;
     let known = ["lun:", "/dev/sd"]
         .iter()
@@ -99,7 +99,7 @@ fn disk(at: usize, mount: &Mount, cluster: &Cluster) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Checks a directory: it must be written as the kernel shows it in its list of mounts.
+/// Checks that a mount point is in canonical form, as in the kernel's mount table.
 fn directory(at: usize, path: &str) -> Result<(), CheckError> {
     let plain = |names: &str| !names.split('/').any(|name| matches!(name, "" | "." | ".."));
     if path.bytes().all(|byte| byte.is_ascii_graphic()) && path.strip_prefix('/').is_some_and(plain) {

@@ -1,4 +1,4 @@
-//! Why a configuration is refused: the place, the reason, and what to write instead.
+//! Configuration errors: key path, reason and suggested fix.
 
 use core::fmt::{self, Write};
 
@@ -9,9 +9,9 @@ use heapless::String;
 pub struct CheckError {
     /// The key path, e.g. `node[2].votes`: the `votes` of the second `[[node]]`.
     pub place: String<48>,
-    /// The fault at that place.
+    /// The reason for the error.
     pub reason: String<224>,
-    /// What to write instead.
+    /// The suggested fix.
     pub way_out: String<224>,
 }
 
@@ -30,7 +30,7 @@ fn truncated<const N: usize>(text: fmt::Arguments<'_>) -> String<N> {
         }
     }
     let mut out = Truncate(String::new());
-    // An error only says that the text was longer.
+    // An error only indicates truncation.
     let _ = out.write_fmt(text);
     out.0
 }
@@ -51,7 +51,7 @@ macro_rules! refuse {
 }
 pub(super) use refuse;
 
-/// Why this is not a name of ASCII letters, digits, `-`, `_` and `.`.
+/// Why the name is invalid, if it is. Valid names consist of ASCII letters, digits, `-`, `_` and `.`.
 pub(super) fn bad_name(name: &str) -> Option<&'static str> {
     if name.is_empty() {
         return Some("the name is empty");

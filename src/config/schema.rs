@@ -25,8 +25,7 @@ use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId};
 use text::{Entries, Value};
 
-/// Builds a configuration from entries that [`text`] has checked, fills in the defaults, and compares the keys with
-/// each other.
+/// Builds a configuration from entries that [`text`] has checked, fills in the defaults, and cross-checks the keys.
 fn cluster(entries: &Entries) -> Result<Cluster, CheckError> {
     let at = At { entries, key: &show::ROOT, place: "cluster".into() };
     let Some(mut cluster) = Cluster::read(&at)? else {
@@ -36,7 +35,7 @@ fn cluster(entries: &Entries) -> Result<Cluster, CheckError> {
     if let Some(qdisk) = &mut cluster.qdisk {
         if !entries.has("qdisk.votes") {
             let votes = defaults::qdisk_votes(cluster.nodes.iter().map(|node| node.votes));
-            // Beyond u16 only if the nodes' votes alone are refused.
+            // Overflows u16 only if the nodes' votes are themselves invalid.
             qdisk.votes = votes.try_into().unwrap_or(u16::MAX);
         }
         if !entries.has("qdisk.min_score") {
@@ -44,27 +43,27 @@ fn cluster(entries: &Entries) -> Result<Cluster, CheckError> {
             qdisk.min_score = defaults::min_score(full);
         }
     }
-    // Before the nodes are sorted: refusals count them in the order of the file.
+    // Check before sorting, because errors number the nodes in file order.
     check::cluster(&cluster)?;
     addresses::check(&cluster)?;
     cluster.nodes.sort_unstable_by_key(|node| node.id);
     Ok(cluster)
 }
 
-/// The place of one key in a text. The text need not contain the key.
+/// The path of a key, which may be absent from the file.
 pub struct At<'a> {
     entries: &'a Entries,
     key: &'static Key,
     place: String,
 }
 
-/// A type that can be read from a text.
+/// A type that can be read from the TOML file.
 pub trait Read: Sized {
-    /// Returns `None` if the text does not contain it.
+    /// Returns `None` if the key is absent.
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError>;
 }
 
-/// The keys of a table in a text, one after the other.
+/// A cursor over the keys of a table.
 pub struct Rows<'a> {
     at: &'a At<'a>,
     keys: slice::Iter<'static, Key>,
@@ -79,14 +78,14 @@ impl Rows<'_> {
         T::read(&self.last)
     }
 
-    /// Refuses the configuration because the text does not contain the key that was read last.
+    /// Returns a missing-key error for the key last read.
     pub fn missing<T>(&self) -> Result<T, CheckError> {
         self.last.missing()
     }
 }
 
 impl At<'_> {
-    /// The keys of the table at this place, if it is written.
+    /// The keys of the table at this path, if the file contains it.
     pub fn table(&self) -> Option<Rows<'_>> {
         let keys = self.key.takes.table().filter(|_| self.entries.has(&self.place))?;
         let last = At { entries: self.entries, key: self.key, place: self.place.clone() };
@@ -102,7 +101,7 @@ impl At<'_> {
         refuse!("{place}"; "this key is missing"; "add {line} ({meaning})")
     }
 
-    /// An id that no node of the text has: the one after the highest, since a removed node may have had a lower one.
+    /// An unused node id: the highest plus one, since a gap may belong to a removed node.
     fn free_id(&self) -> i64 {
         let id = |at| match self.entries.value(&format!("node[{at}].id")) {
             Some(Value::Number(id)) => *id,
@@ -119,7 +118,7 @@ impl At<'_> {
         (1..).map(element).take_while(|at| self.entries.has(&at.place))
     }
 
-    /// One of several keys that make a value together.
+    /// One key of a composite value.
     fn part(&self, name: &str) -> At<'_> {
         let table = match self.key.takes {
             Takes::Parts(_) => text::parent(&self.place).0,
@@ -139,7 +138,7 @@ impl At<'_> {
         }
     }
 
-    /// The text of a key that has no default.
+    /// The string value of a required key.
     fn needed(&self) -> Result<&str, CheckError> {
         self.text().map_or_else(|| self.missing(), Ok)
     }
@@ -304,7 +303,7 @@ impl Read for Kinds {
 
 /// Reads a program and its arguments, and puts a NUL between them as in /proc/PID/cmdline.
 fn command(program: &At<'_>, arguments: &At<'_>) -> Result<heapless::String<COMMAND_BYTES_MAX>, CheckError> {
-    // A NUL inside a word would split it; the check refuses a line break too.
+    // An embedded NUL would split the word. Replace it with a newline, which validation rejects.
     let word = |text: &str| text.replace('\0', "\n");
     let mut line = word(program.needed()?);
     for argument in arguments.elements() {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::limits::{COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX};
 use crate::base::{NodeId, ServiceSet};
 
-/// Nodes that a service can list in its order of preference.
+/// Maximum length of a service's list of preferred nodes.
 pub const PREFERRED_MAX: usize = 16;
 
 /// A service.
@@ -18,11 +18,11 @@ pub struct Service {
     pub name: String<NAME_BYTES_MAX>,
     /// The nodes that may run it, the preferred one first; empty: any node.
     pub nodes: Vec<NodeId, PREFERRED_MAX>,
-    /// It moves back to a preferred node when that returns.
+    /// Move back to a preferred node when it rejoins.
     pub failback: bool,
     /// Services that never run on the same node.
     pub apart_from: ServiceSet,
-    /// It has effects outside the cluster that must not happen twice, and that no fence stops.
+    /// The service has external side effects that must not be duplicated and that fencing cannot stop.
     pub outside: bool,
     /// Number of local restarts within `restart_window_ms` before it moves to another node.
     pub restarts: u16,
@@ -37,13 +37,13 @@ pub struct Service {
 pub struct Resource {
     /// The resource itself.
     pub kind: Kind,
-    /// A start that takes longer has failed.
+    /// Start timeout.
     pub start_ms: u32,
-    /// A stop that takes longer has failed.
+    /// Stop timeout.
     pub stop_ms: u32,
     /// Time between two checks.
     pub check_ms: u32,
-    /// A check that takes longer has failed.
+    /// Check timeout.
     pub check_timeout_ms: u32,
 }
 
@@ -69,7 +69,7 @@ pub enum Kind {
         address: IpAddr,
         /// Its prefix length.
         prefix: u8,
-        /// The network card; `None`: the one with an address of the same network.
+        /// The network interface; `None` selects the one with an address in the same subnet.
         interface: Option<String<INTERFACE_BYTES_MAX>>,
     },
     /// A systemd unit.

@@ -1,4 +1,5 @@
-//! A configuration as TOML, with every default filled in, but without its secrets. Allocates nothing: an agent answers with it.
+//! A configuration as TOML, with every default filled in, but without its secrets. Does not allocate, because the agent
+//! uses it in its replies.
 
 use core::fmt::{self, Display, Write};
 
@@ -53,7 +54,7 @@ pub fn lines(cluster: &Cluster, give: &mut dyn FnMut(Table, Line<'_>) -> fmt::Re
     })
 }
 
-/// The whole text.
+/// Writes the whole configuration as TOML.
 pub fn toml(cluster: &Cluster, out: &mut dyn Write) -> fmt::Result {
     let mut first = true;
     lines(cluster, &mut |table, line| match line {
@@ -68,7 +69,8 @@ pub fn toml(cluster: &Cluster, out: &mut dyn Write) -> fmt::Result {
     })
 }
 
-/// Takes a key, its value as TOML writes it, and the value as a number if it is one. Tables of a list are numbered from 1.
+/// Visitor callback. Receives a key, its value in TOML syntax, and the value as a number if it is one. Tables of a list
+/// are numbered from 1.
 pub type Give<'a> = dyn FnMut(Table, &'static Key, &dyn Display, Option<u32>) -> fmt::Result + 'a;
 
 /// Calls `give` for each key that has a value and an effect.
@@ -83,7 +85,7 @@ pub(super) fn visit(cluster: &Cluster, give: &mut Give<'_>) -> fmt::Result {
 }
 
 impl Timing {
-    /// Calls `take` with every value, in the order of the list: the configuration's stamp covers them.
+    /// Calls `take` with every value in declaration order, to compute the configuration stamp.
     pub fn each(&self, take: &mut dyn FnMut(u32)) {
         let mut give = |_, _, _: &dyn Display, number: Option<u32>| {
             number.into_iter().for_each(&mut *take);
@@ -131,7 +133,7 @@ impl Lines<'_> {
         (self.give)(self.table, key, &number, Some(number))
     }
 
-    /// A program and its arguments, which are two keys.
+    /// Writes a program and its arguments as two separate keys.
     fn command(&mut self, key: &'static Key, program: &str, words: &str) -> fmt::Result {
         let (path, arguments) = words.split_once('\0').unwrap_or((words, ""));
         self.line(key.part(program), &Text(path))?;
@@ -142,13 +144,13 @@ impl Lines<'_> {
     }
 }
 
-/// A value that can show itself.
+/// A value that can be written as TOML.
 pub trait Show {
     /// Adds its lines.
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result;
 }
 
-/// Numbers.
+/// Implements `Show` for numeric types.
 macro_rules! show_number {
     ($($type:ty: $number:expr;)*) => { $(
         impl Show for $type {
@@ -166,7 +168,7 @@ show_number! {
     NodeId: |id| u32::from(id.get());
 }
 
-/// Values that are one word or list.
+/// Implements `Show` for types written as a single word or list.
 macro_rules! show_as {
     ($($type:ty: $value:expr;)*) => { $(
         impl Show for $type {
@@ -287,7 +289,7 @@ impl<T: Display> Display for Quoted<T> {
     }
 }
 
-/// The elements of the iterator that the closure makes.
+/// Formats the iterator returned by the closure as a TOML array.
 struct List<F>(F);
 
 impl<F: Fn() -> I, I: Iterator<Item: Display>> Display for List<F> {
@@ -300,7 +302,7 @@ impl<F: Fn() -> I, I: Iterator<Item: Display>> Display for List<F> {
     }
 }
 
-/// An address, with its port unless it is this one.
+/// Formats an address, omitting the port if it equals the given default.
 struct With<'a>(&'a Address, u16);
 
 impl Display for With<'_> {

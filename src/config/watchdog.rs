@@ -36,7 +36,7 @@ use crate::base::limits::WATCHDOG_FEEDS;
 pub struct Watchdog {
     /// Time from the last feeding to the reset, in seconds (the unit that watchdogs use).
     pub timeout_s: u32,
-    /// Time for the reset to take effect, and for clocks that differ.
+    /// Margin for reset latency and clock drift.
     pub margin_ms: u32,
 }
 

@@ -1,4 +1,4 @@
-//! Checks the addresses of the nodes in a text.
+//! Checks the node addresses in a TOML file.
 
 use core::net::IpAddr;
 
@@ -23,7 +23,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// The kind of an IPv4 address that its network reserves. Networks of one or two addresses reserve none (RFC 3021).
+/// Whether an IPv4 address is its subnet's network or broadcast address. /31 and /32 have neither (RFC 3021).
 fn reserved(ip: IpAddr, prefix: u8) -> Option<&'static str> {
     let IpAddr::V4(ip) = ip else { return None };
     let host = u32::MAX.checked_shr(prefix.into()).filter(|_| prefix < 31)?;

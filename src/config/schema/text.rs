@@ -1,6 +1,6 @@
 //! Parses the TOML text of a configuration, and checks it against the list of keys. Errors name the line.
 //!
-//! `toml_parser` handles the syntax. The result is a list of entries, each with its place (`node[2].votes`).
+//! `toml_parser` handles the syntax. The result is a list of entries, each with its key path (`node[2].votes`).
 
 use std::borrow::Cow;
 use std::string::String;
@@ -22,15 +22,15 @@ pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 const TOKENS_MAX: usize = 8192;
 /// Maximum length of a key path in bytes. All valid ones are shorter.
 const PLACE_BYTES_MAX: usize = 64;
-/// Nesting of lists and tables: `node = [{ addresses = [] }]`.
+/// Maximum nesting of lists and tables: `node = [{ addresses = [] }]`.
 const DEPTH_MAX: u32 = 4;
 
-/// Why a text is refused, and where.
+/// An error in the TOML file, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextError {
-    /// Line and column, from 1; `None` if it is about the whole text.
+    /// Line and column, from 1; `None` if the error concerns the whole file.
     pub at: Option<(usize, usize)>,
-    /// Place, reason, and what to write instead.
+    /// Key path, reason and suggested fix.
     pub what: String,
 }
 
@@ -63,7 +63,7 @@ pub fn keys() -> Vec<(String, &'static Key)> {
     all
 }
 
-/// The place of a key in a table. [`Cluster`] contains all other tables, which are beside `[cluster]` in the file.
+/// The path of `key` within `table`. Tables nested in [`Cluster`] are siblings of `[cluster]` in the file.
 pub(super) fn below(table: &str, key: &Key) -> String {
     match key.takes.table() {
         Some(_) if table == ROOT.name => key.name.into(),
@@ -71,7 +71,7 @@ pub(super) fn below(table: &str, key: &Key) -> String {
     }
 }
 
-/// A value as it is written.
+/// A parsed TOML value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value {
     Table,
@@ -83,12 +83,12 @@ pub(super) enum Value {
     Other(&'static str),
 }
 
-/// A value at its place.
+/// A value and its key path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Entry {
     place: String,
     value: Value,
-    /// Its first byte in the text.
+    /// Its byte offset in the file.
     at: usize,
 }
 
@@ -151,7 +151,7 @@ fn syntax_text(error: &ParseError) -> String {
     what
 }
 
-/// Line and column of a byte, both from 1. A column is a character.
+/// Line and column of a byte offset, both from 1. Columns count characters.
 fn line_and_column(text: &str, byte: usize) -> (usize, usize) {
     let before = text.as_bytes().get(..byte).unwrap_or(text.as_bytes());
     let line = before.split(|&b| b == b'\n').next_back().unwrap_or_default();
@@ -163,14 +163,14 @@ fn line_and_column(text: &str, byte: usize) -> (usize, usize) {
 struct Reader<'a> {
     source: Source<'a>,
     entries: Vec<Entry>,
-    /// Place of the last header; `None` while a header is read.
+    /// Path of the last table header; `None` while a header is being parsed.
     table: Option<String>,
-    /// Open lists, with the number of their elements, and open inline tables, from the outermost.
+    /// Stack of open lists (with their element counts) and inline tables, outermost first.
     open: Vec<(String, Option<usize>)>,
     /// Parts of the dotted key that is being read, and the byte where the first one begins.
     key: Vec<String>,
     key_at: usize,
-    /// Lists of tables, with the number of their tables.
+    /// The length of each array of tables.
     counts: Vec<(String, usize)>,
     error: Option<(usize, String)>,
 }
@@ -216,7 +216,7 @@ impl<'a> Reader<'a> {
         self.table = Some(place);
     }
 
-    /// Place of the next value.
+    /// Path of the next value.
     fn place(&mut self) -> String {
         let mut place = match self.open.last_mut() {
             Some((list, Some(elements))) => {
@@ -305,7 +305,7 @@ impl EventReceiver for Reader<'_> {
         if self.key.is_empty() && self.table.is_some() {
             self.key_at = span.start();
         }
-        // A name must not look like two, or like an element of a list.
+        // Sanitize the name so that it cannot pass for a dotted path or a list index.
         let odd = |c: char| !(c.is_alphanumeric() || matches!(c, '_' | '-'));
         self.key.push(part.replace(odd, "?"));
     }
@@ -330,10 +330,10 @@ impl EventReceiver for Reader<'_> {
     }
 }
 
-/// All entries of a text, in its order.
+/// All entries, in file order.
 pub struct Entries(Vec<Entry>);
 
-/// `node[2].votes` is `node.votes`, `node[2].addresses[1]` is `node.addresses[]`.
+/// Strips the indices: `node[2].votes` becomes `node.votes`, `node[2].addresses[1]` becomes `node.addresses[]`.
 fn general(place: &str) -> String {
     let mut name = String::new();
     let mut parts = place.split('[');
@@ -348,13 +348,13 @@ fn general(place: &str) -> String {
     name
 }
 
-/// The table that a place is in, and the rest of it.
+/// Splits a path into its parent table and its last component.
 pub(super) fn parent(place: &str) -> (&str, &str) {
     place.rsplit_once('.').unwrap_or(("", place))
 }
 
 impl Entries {
-    /// Returns the first entry that the list of keys does not allow: its byte, and the refusal.
+    /// Returns the byte offset and error message of the first entry that violates the schema.
     fn judge(&self, text: &str) -> Option<(usize, String)> {
         let keys = keys();
         for (index, Entry { place, value, at }) in self.0.iter().enumerate() {
@@ -375,7 +375,7 @@ impl Entries {
         None
     }
 
-    /// Adds line and column of the place, or of the table that it is missing from.
+    /// Adds the line and column of the offending key or, if it is missing, of its table.
     pub(super) fn locate(&self, text: &str, refused: &CheckError) -> TextError {
         let mut place = refused.place.as_str();
         let at = loop {
@@ -391,7 +391,7 @@ impl Entries {
         TextError { at, what: format!("{refused}") }
     }
 
-    /// The first entry at this place or inside it. A table can be written without a header of its own: `cluster.name = "c"`.
+    /// The first entry at or below this path. A table can be written without a header of its own: `cluster.name = "c"`.
     fn at(&self, place: &str) -> Option<&Entry> {
         let rest = |entry: &Entry| entry.place.strip_prefix(place).map(|rest| rest.chars().next());
         self.0.iter().find(|entry| !place.is_empty() && matches!(rest(entry), Some(None | Some('.' | '['))))
@@ -406,7 +406,7 @@ impl Entries {
     }
 }
 
-/// Refuses a value that the key does not take; `element`: the value is an element of the list that the key takes.
+/// The error message if the value does not match the key's type. `element`: the value is an element of the key's list.
 fn misfit(key: &Key, value: &Value, element: bool) -> Option<String> {
     let found = match value {
         Value::Table if element => "[[...]]",
@@ -442,7 +442,7 @@ fn misfit(key: &Key, value: &Value, element: bool) -> Option<String> {
     Some(format!("expected {expected}, found {found}; write {example}"))
 }
 
-/// How the key is written.
+/// An example of the key's syntax.
 pub(super) fn example(key: &Key) -> String {
     let name = key.name;
     match key.takes {
@@ -456,7 +456,7 @@ pub(super) fn example(key: &Key) -> String {
     }
 }
 
-/// Refuses a name that is not in the list, with the one that was probably meant.
+/// The error message for an unknown key, with a spelling suggestion.
 fn unknown(name: &str, keys: &[(String, &'static Key)]) -> String {
     let (table, key) = parent(name);
     let header = |of: &str| match keys.iter().find(|(name, _)| name == of) {
