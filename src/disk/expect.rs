@@ -1,4 +1,4 @@
-//! The header that the configuration calls for.
+//! The header expected from the configuration.
 
 use heapless::String;
 

@@ -38,7 +38,7 @@ pub struct Rhcs {
 pub struct RhcsNode {
     /// Node id, 1..=16.
     pub node: u8,
-    /// The node's state, in the words of `mkqdisk -d`.
+    /// The node's state, as printed by `mkqdisk -d`.
     pub state: &'static str,
     /// The node's clock at its last write, seconds since 1970.
     pub written_s: u64,
@@ -68,7 +68,7 @@ pub struct SbdSlot {
     pub slot: u8,
     /// The node that owns the slot.
     pub name: String<64>,
-    /// The message in its mailbox, in the words of `sbd list`.
+    /// The message in its mailbox, as printed by `sbd list`.
     pub message: &'static str,
     /// The sender of the message.
     pub from: String<64>,

@@ -17,8 +17,8 @@ const _: () = assert!(RECORD_BYTES <= SECTOR_BYTES_MAX as usize);
 // The area covers the superblocks of GFS2 and btrfs at 64 KiB, so formatting erases them.
 const _: () = assert!(UNITS * RECORD_BYTES > 128 * 1024);
 
-/// The distance between records in bytes: max(1024, logical sector size). Records of different writers never share a sector, so no write
-/// can overwrite another node's record.
+/// The stride between records in bytes: max(1024, logical sector size). Records of different writers never share a
+/// sector, so no write can overwrite another node's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Unit(u32);
 

@@ -46,7 +46,7 @@ pub struct Slot {
     pub node: NodeId,
     /// The owner's incarnation.
     pub incarnation: Incarnation,
-    /// Drawn when the owner's agent started. Another nonce with the same incarnation reveals a copy of the machine.
+    /// Generated when the owner's agent started. A different nonce with the same incarnation reveals a clone.
     pub nonce: Nonce,
     /// Kernel boot id (/proc/sys/kernel/random/boot_id) in this incarnation.
     pub boot_id: u128,
@@ -113,7 +113,7 @@ bitflags::bitflags! {
         const GATE_OPEN = 1 << 6;
         /// Its heuristics reach `min_score`, so it may claim and count the quorum disk.
         const SCORE_OK = 1 << 7;
-        /// Its latest heuristic tries failed, and its score will be too low if that continues.
+        /// Its latest heuristic runs failed, and its score will be too low if that continues.
         const UNANSWERED = 1 << 8;
         /// It is about to rewrite the damaged slots of other nodes. Set on the quorum disk only.
         const REPAIRS_SLOTS = 1 << 9;

@@ -36,7 +36,7 @@ pub enum RecordError {
         /// Node and copy found in the record.
         got: (u8, u8),
     },
-    /// Formatted with another distance between records, in bytes: the disk had another logical sector size.
+    /// Formatted with a different record stride, given in bytes: the logical sector size has changed.
     Unit(u32),
     /// The record belongs to another cluster.
     OtherCluster(ClusterId),

@@ -71,7 +71,7 @@ pub const fn copy_of(sequence: u64) -> u8 {
 /// Encodes a slot; returns the copy to write it to.
 ///
 /// # Panics
-/// If the bytes would not decode to the same slot. That is a bug here, and no write is better than a wrong one.
+/// If the bytes would not decode to the same slot. That is an encoder bug; panicking is safer than writing a bad slot.
 pub fn encode(slot: &Slot, record: &mut Record) -> u8 {
     let copy = copy_of(slot.sequence);
     record.fill(0);
@@ -173,9 +173,9 @@ fn accepted(bytes: &SlotBytes) -> Result<Option<Proposal>, RecordError> {
 
 /// Selects the valid copy with the highest (incarnation, sequence).
 ///
-/// The nonce is ignored. A copy of the machine writes with the same incarnation, and the original notices by a sequence number that it did
-/// not write. So the newest write has to win, whichever machine made it. The two copies never have the same sequence number, because their
-/// parity differs.
+/// The nonce is ignored. A clone writes with the same incarnation, and the original notices by a sequence number that
+/// it did not write. So the newest write has to win, whichever machine made it. The two copies never have the same
+/// sequence number, because their parity differs.
 ///
 /// `signed` contains the disk's key and its uuid, or 0 if the header does not have one. A copy that is not signed with the key, or was
 /// signed for another disk, counts as damaged.
@@ -188,7 +188,7 @@ pub fn resolve(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&
         (Err(_), Err(_)) if is_blank(copy_a) && is_blank(copy_b) => SlotRead::Empty,
         // The very first write goes to copy B. If it was torn and A is blank, no write ever completed.
         (Err(_), Err(RecordError::Magic | RecordError::Crc | RecordError::Tag)) if is_blank(copy_a) => SlotRead::Empty,
-        // Since the first write goes to copy B, the owner did not write a copy A that stands alone.
+        // The first write goes to copy B, so if B is blank, the owner cannot have written A.
         (Err(_), Err(_)) if is_blank(copy_b) && signed.is_some() => SlotRead::Empty,
         (Err(_), Err(_)) => SlotRead::Unreadable,
     }

@@ -22,7 +22,7 @@ pub const MAGIC: [u8; 8] = *b"QRSTAMP1";
 pub const STAMP_BYTES: usize = 36;
 /// Bytes of a node's region.
 pub const REGION_BYTES: u64 = 1024 * 1024;
-/// Offset of the regions; node 0, which cannot exist, would be first.
+/// Base offset of the regions. The first one is unused, since there is no node 0.
 pub const REGIONS_OFFSET: u64 = 8 * 1024 * 1024;
 
 const CRC_AT: usize = STAMP_BYTES - 4;
