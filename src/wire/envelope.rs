@@ -94,7 +94,7 @@ pub fn seal(key: &Key, envelope: &Envelope, message: &Message, frame: &mut [u8; 
     end + TAG_BYTES
 }
 
-/// The sender that a frame names, without any verification. `None` if the datagram has no header of a frame.
+/// The sender claimed by a frame, unverified. `None` if the datagram has no frame header.
 pub fn sender(frame: &[u8]) -> Option<NodeId> {
     let (head, _) = HeadBytes::ref_from_prefix(frame).ok()?;
     NodeId::new(head.from).filter(|_| head.magic == *MAGIC)

@@ -45,7 +45,7 @@ impl Keys {
             let last_key = peer.last_key.and_then(|index| before[usize::from(index)].as_ref());
             peer.last_key =
                 last_key.and_then(|key| self.keys.iter().position(|now| now.as_ref() == Some(key))).map(|at| at as u8);
-            // Its next heartbeat will tell.
+            // Unknown until its next heartbeat.
             peer.has_current = false;
         }
     }

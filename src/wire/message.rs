@@ -41,7 +41,7 @@ pub enum Message {
     },
     /// Paxos phase 2. With a new round it also serves as the fresh check if the quorum has no quorum disk.
     Accept {
-        /// Answers count only for the round in which they were asked for.
+        /// Replies are valid only for the round that requested them.
         round: u32,
         /// The view and its predecessor.
         proposal: Proposal,
@@ -73,7 +73,7 @@ pub enum Message {
     Registered {
         /// The committed view that the sender follows.
         id: ViewId,
-        /// Identifies the report; the answer repeats it.
+        /// Identifies the report; the answer echoes it.
         nonce: Nonce,
     },
     /// Lets the receiver open its gate. Sent after a fresh check and a READ KEYS that both began after its report had arrived.
@@ -131,7 +131,7 @@ pub enum Message {
         /// The batch; empty if already acknowledged.
         #[serde(with = "serde_array")]
         answers: [Option<PlockAnswer>; PLOCK_ITEMS],
-        /// The last batch of the receiver that was processed.
+        /// The last batch processed from the receiver.
         heard: u32,
     },
     /// Requests a piece of a configuration that the receiver has.
@@ -153,8 +153,8 @@ pub enum Message {
         #[serde(with = "serde_array")]
         bytes: [u8; CONFIG_PIECE_BYTES],
     },
-    /// Announces the sender's nonce, without which the receiver's frames do not count. It answers a frame that did not count, and is sent
-    /// by nodes that are choosing their incarnation.
+    /// Announces the sender's nonce, which the receiver must include for its frames to be accepted. Sent in reply to a
+    /// rejected frame, and by nodes that are choosing their incarnation.
     Greeting {
         /// The highest incarnation of the receiver known to the sender. A receiver that is choosing takes a higher one.
         known_incarnation: Incarnation,
@@ -184,7 +184,8 @@ pub struct SpaceReport {
     pub leaving: bool,
     /// The kernel may be granting locks, started by this change with these members.
     pub running: Option<(Change, NodeSet)>,
-    /// The kernel is stopped and will not be started for changes older than this one of the report's view; 0 if none.
+    /// Number of the change, within the report's view, for which the kernel is stopped; 0 if none. No older change will
+    /// restart it.
     pub stopped: u32,
     /// The change of the report's view for which starting the kernel failed; 0 if none.
     pub failed: u32,
@@ -198,7 +199,7 @@ pub enum SpaceOrder {
     /// All members have stopped, and all failed nodes are proven fenced: start with these members. A node that stopped for this change and
     /// is not listed has left the lockspace.
     Start {
-        /// The members, in their incarnations of the view.
+        /// The members, in the incarnations that the view admitted.
         members: NodeSet,
         /// The members' stays.
         stays: Stays,
@@ -234,7 +235,8 @@ pub struct Heartbeat {
     pub staged: ConfigStamp,
     /// Increases with every change of the sender's lockspace state; 0 if it never had a lockspace.
     pub spaces: u32,
-    /// The eviction requested by the sender's operator. It names the sender itself if that leaves the cluster.
+    /// The eviction requested by the sender's operator. It names the sender itself if the sender is leaving the
+    /// cluster.
     pub eviction_request: Option<EvictionRequest>,
 }
 

@@ -3,13 +3,15 @@
 //! No message is decoded before its signature is verified, and no state changes before the last check has passed.
 //!
 //! # Freshness
-//! A frame counts only if it contains the nonce of this incarnation, so frames recorded in earlier boots or from a copy of the cluster do
-//! not count. All other signed frames are answered with a greeting that contains our nonce, so the sender's next frame counts. The greeting
-//! also contains the nonce of the frame that it answers; the sender accepts it only if it just sent that frame. Valid greetings are not
-//! answered. Thus a replayed frame causes at most two greetings, and both are shorter than a heartbeat.
+//! A frame is accepted only if it contains the nonce of this incarnation, so frames recorded in earlier boots or from a
+//! copy of the cluster are rejected. All other signed frames are answered with a greeting that contains our nonce, so
+//! the sender's next frame is accepted. The greeting also contains the nonce of the frame that it answers; the sender
+//! accepts it only if it just sent that frame. Valid greetings are not answered. Thus a replayed frame causes at most
+//! two greetings, and both are shorter than a heartbeat.
 //!
 //! # Floods
-//! Frames with our nonce are always verified. If more frames are refused than accepted, only a few of the others are.
+//! Frames with our nonce are always verified. Verification of other frames is rate-limited while more frames are
+//! refused than accepted.
 //!
 //! # Sessions and replays
 //! A session is a peer's (incarnation, nonce) with a window over its sequence numbers. A node's incarnation only increases, so frames from
@@ -60,7 +62,7 @@ pub struct Unheard {
 
 /// Excess of refused over accepted frames that counts as a flood.
 pub const NOISE_MAX: u16 = 32;
-/// Interval in which one frame from an unexpected address is verified, in ms.
+/// Rate limit for frames from unexpected addresses: one is verified per interval of this many ms.
 pub const FOREIGN_MS: u64 = 100;
 
 /// Why a frame was refused, in the order of the checks.
@@ -223,7 +225,7 @@ impl Verifier {
     /// `peers` are the configured nodes, with or without this one.
     ///
     /// # Panics
-    /// If the nonce is 0, which stands for an unknown nonce. All frames of peers that do not know us would count.
+    /// If the nonce is 0, which stands for an unknown nonce. All frames of peers that do not know us would be accepted.
     pub fn new(cluster: ClusterId, me: NodeId, nonce: Nonce, peers: NodeSet, keys: Keys) -> Verifier {
         assert!(nonce.0 != 0, "nonce 0 means unknown");
         Verifier {
