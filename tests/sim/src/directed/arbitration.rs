@@ -113,7 +113,7 @@ fn formed(all: NodeSet, first: NodeId, votes: &[u16]) -> World {
     reach(&mut world, "the first node is a member", |world| world.all_in(NodeSet::of(first)));
     all.iter().filter(|id| *id != first).for_each(|id| world.power_on(id, 0));
     reach(&mut world, "all are members", |world| world.all_in(all));
-    // From now on a node that resets stays off and is thereby visible.
+    // From now on a node that resets stays off, so that the reset is detectable.
     all.iter().for_each(|id| world.keep_off(id));
     world.run_to(world.now() + SETTLED);
     assert_eq!(world.view_of(first).and_then(|(view, _)| view.coordinator()), Some(first));

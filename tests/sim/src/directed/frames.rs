@@ -1,6 +1,6 @@
-//! T1, T8: only frames addressed to this run of an agent count, and all others are cheap to refuse. Recordings of
-//! earlier boots, of a copy of the cluster and of a dead coordinator are replayed to running and to starting clusters.
-//! Nodes that have not met yet must still hear each other soon.
+//! T1, T8: only frames addressed to this run of an agent are accepted, and all others are cheap to refuse. Recordings
+//! of earlier boots, of a copy of the cluster and of a dead coordinator are replayed to running and to starting
+//! clusters. Nodes that have not met yet must still hear each other soon.
 
 use quorate::cluster::status::{Status, Waiting};
 

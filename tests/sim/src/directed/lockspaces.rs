@@ -7,8 +7,8 @@ use quorate::wire::SpaceOrder;
 
 use super::*;
 
-/// Plays `event => kernel command` lines on node 1 of a released view. `start N S` is the order of change N that lists
-/// stay S of this node; with S = 0 it does not list this node.
+/// Plays `event => kernel command` lines on node 1 of a released view. `start N S` is the start order for change N,
+/// listing this node with stay S, or omitting it if S = 0.
 fn play(script: &str) {
     let mut world = world(2, &[1, 2]);
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
@@ -50,7 +50,7 @@ fn play(script: &str) {
     }
 }
 
-/// A node that has stopped for a change begins no older one.
+/// A node that has stopped for a change ignores a start order for an older one.
 pub(super) fn locks_late_start_of_an_older_change_is_ignored() {
     play(
         "mount
@@ -94,7 +94,7 @@ pub(super) fn locks_orders_for_an_earlier_stay_are_ignored() {
     );
 }
 
-/// Otherwise the mount would hang forever.
+/// A mount whose lockspace cannot start must be refused, or it would hang forever.
 pub(super) fn locks_mount_that_cannot_start_is_refused() {
     play(
         "mount

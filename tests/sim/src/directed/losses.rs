@@ -51,7 +51,7 @@ pub(super) fn f19_old_key_list_is_no_lost_registration() {
     check_recovery(world);
 }
 
-/// F20: one disk lost its registrations, and a member that cannot reach it keeps the order to register again open. A
+/// F20: one disk lost its registrations, and a member that cannot reach it keeps the re-registration order pending. A
 /// node joins, then another disk loses its registrations, and the new node was included in the order for both disks. It
 /// is evicted next. On the first disk its key was never lost, so it must not register there again.
 pub(super) fn f20_open_order_is_not_extended_to_other_disks() {
@@ -156,7 +156,7 @@ pub(super) fn f22_possibly_evicted_node_does_not_register() {
 }
 
 /// A member is ordered to register again, but cannot reach the disk before `until`. The nodes that gave the order
-/// reboot and lose their memory; they will form a view that cannot rule out an earlier eviction of the member. Returns
+/// reboot and lose their state; they will form a view that cannot rule out an earlier eviction of the member. Returns
 /// these nodes, and the member.
 fn ordered_by_the_forgetful(world: &mut World, order: &[NodeId], until: u64) -> (Vec<NodeId>, NodeId) {
     let (others, member) = (order[..2].to_vec(), order[2]);
@@ -165,7 +165,7 @@ fn ordered_by_the_forgetful(world: &mut World, order: &[NodeId], until: u64) -> 
     reach(world, "ordered to register again", |world| is_ordered(world, member, 0));
     others.iter().for_each(|node| world.power_off(*node));
     world.reset_target(0);
-    // Until the member knows that it cannot reach the disk, it would become the coordinator.
+    // Wait until the member notices that its disk is unreachable, or it would become the coordinator.
     world.run_to(world.now() + 6 * S);
     others.iter().for_each(|node| world.power_on(*node, 0));
     (others, member)

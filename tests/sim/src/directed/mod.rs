@@ -274,7 +274,7 @@ fn holds(world: &World) {
     }
 }
 
-/// Plays the first seeds of an accident.
+/// Runs an accident scenario with the first 30 seeds.
 fn check_accident(accident: Accident) {
     for seed in 1..=30 {
         if let Some(violation) = crate::run(Options::draw_for_accident(seed, accident)).violation {
@@ -307,8 +307,8 @@ fn led_by(world: &World, by: NodeId) -> Option<View> {
     world.view_of(by).map(|(view, _)| view)
 }
 
-/// A1: a superseded coordinator answers a joiner's report from memory, and the gate of an evicted node opens. The reply
-/// needs a fresh check that began after the report had arrived.
+/// A1: a superseded coordinator answers a joiner's report from cached state, and the gate of an evicted node opens. The
+/// reply needs a fresh check that began after the report had arrived.
 fn a1_superseded_coordinator_answers_no_joiner() {
     let mut world = world(3, &[1, 3]);
     reach(&mut world, "1 and 3 are members", |world| world.all_in(set(&[1, 3])));

@@ -288,8 +288,8 @@ pub(super) fn f53_paused_node_learns_of_withdrawn_configuration() {
     check_recovery(world);
 }
 
-/// F54: two machines start from images of different age, and nothing else remembers a view. The one with the older image
-/// takes the later configuration, or they would wait for each other for ever.
+/// F54: two machines start from images of different age, and nothing else remembers a view. The one with the older
+/// image must adopt the newer configuration, or they would wait for each other forever.
 pub(super) fn f54_images_of_different_age_form_a_cluster() {
     let mut world = World::new(Options { trace: true, applies: true, ..Options::calm(2, false) });
     let later = world.make_configuration(|_| ());

@@ -6,7 +6,7 @@ use quorate::config::TIMING;
 use super::*;
 
 /// The network is silent, or a node is paused, for slightly less than the tolerated time, starting at any moment. No
-/// node may lose another one. There is no quorum disk, which could hide a wrong suspicion.
+/// node may time out a peer. There is no quorum disk, which could hide a false suspicion.
 pub(super) fn e1_short_silence_loses_no_node() {
     let mut world = World::new(Options { trace: true, timing: TIMING, ..Options::calm(5, false) });
     let all = set(&[1, 2, 3, 4, 5]);
@@ -138,7 +138,7 @@ pub(super) fn e4_node_without_its_disk_is_not_dead() {
     }
 }
 
-/// Each kind of accident, in clusters of many shapes.
+/// Each kind of accident, across many cluster configurations.
 pub(super) fn e5_accidents_reset_no_node() {
     Accident::ALL.into_iter().for_each(check_accident);
 }
@@ -186,7 +186,7 @@ pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
     }
 }
 
-/// The network returns at the moment at which some peers are lost, and others are not yet.
+/// The network recovers when some peers have timed out and others have not yet.
 pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
     for (qdisk, seed) in [true, false].into_iter().flat_map(|qdisk| (1..=6).map(move |seed| (qdisk, seed))) {
         let mut formed =
@@ -227,7 +227,7 @@ pub(super) fn e9_coordinator_acts_first_after_a_wait() {
 }
 
 /// One of two nodes is cut off, and the qdisk of the other fails every 12 s. Only a long failure that began with the
-/// silence may have been common to both.
+/// silence can count as a shared outage.
 pub(super) fn e10_repeated_disk_failures_delay_an_eviction_once() {
     for (fails_for, evicted_within) in [(S, 12 * S), (3 * S, 24 * S)] {
         let mut world = World::new(behind_a_switch(2));

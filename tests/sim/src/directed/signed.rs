@@ -43,7 +43,7 @@ pub(super) fn t2_forged_record_disturbs_no_running_cluster() {
 pub(super) fn t2_forged_record_prevents_no_start() {
     for (owner, record, bits) in forgeries() {
         let mut world = signed(&[1, 2, 3, 4, 5]);
-        // Not during a write, as a torn write would damage the second copy too.
+        // Avoid cutting power during a write: a torn write would damage the second copy too.
         world.run_to(world.now() + S);
         (1..=5).for_each(|id| world.power_off(node(id)));
         world.run_to(world.now() + S);
@@ -87,7 +87,7 @@ pub(super) fn t2_operator_confirms_owner_of_lost_slot_is_off() {
     check_recovery(world);
 }
 
-/// The slots of all nodes that start are lost, so none of them can repair that of another.
+/// Every starting node has lost its slot, so none can repair another's.
 pub(super) fn t2_operator_gives_up_own_lost_slot() {
     let mut world = signed(&[1, 2, 3, 4, 5]);
     (1..=5).for_each(|id| world.power_off(node(id)));

@@ -25,7 +25,8 @@ fn no_resets(world: &World) {
 }
 
 /// An acceptor's slot write fails, but it promises anyway, and the next write tears what is left. After a reboot the
-/// acceptor helps to form another view, together with the disk. The proposer's own slot then serves as the memory.
+/// acceptor helps to form another view, together with the disk. The proposer's own slot then provides the durable
+/// record.
 pub(super) fn q1_promise_not_on_disk_may_be_lost() {
     let mut world = together(3);
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
@@ -87,7 +88,7 @@ pub(super) fn q2_no_command_while_slot_write_is_overdue() {
     reach(&mut world, "the late write was executed", |world| {
         world.slot_on_disk(late).unwrap().sequence == before.sequence + 1
     });
-    // Only one, because a second torn write may happen to complete the first.
+    // Tear only one write, because a second torn write may happen to complete the first.
     world.fail_slot_writes(late, &[Mishap::Torn]);
     reach(&mut world, "the next write is torn", |world| world.counters.mishaps[Mishap::Torn as usize] == 1);
     assert_eq!(world.slot_on_disk(late).map(|slot| slot.sequence), Some(before.sequence + 1), "the late write is lost");
@@ -137,7 +138,7 @@ pub(super) fn q4_unreadable_own_slot_waits_for_view_without_disk() {
 pub(super) fn f56_owner_waits_while_others_repair_its_slot() {
     let mut world = together(2);
     let (other, owner) = (node(1), node(2));
-    // The owner is not in the middle of a write when it loses power.
+    // Make sure that the owner does not lose power in the middle of a write.
     world.run_to(world.now() + 100 * MS);
     world.power_off(owner);
     reach(&mut world, "the other continues", |world| world.all_in(set(&[1])));
@@ -197,8 +198,8 @@ pub(super) fn q6_wiped_disk_resets_no_node_and_is_not_written() {
     check_recovery(world);
 }
 
-/// D4: a formatted disk is a different disk. A node that cannot know it must not count its votes until all nodes are
-/// present and a view adopts it.
+/// D4: a reformatted disk is a different disk. A node that does not recognise it must not count its votes until all
+/// nodes are present and a view adopts it.
 pub(super) fn q7_new_disk_counts_once_adopted() {
     let mut world = together(2);
     world.power_off(node(2));
@@ -315,8 +316,8 @@ pub(super) fn f24_incarnation_without_clock_is_written_first() {
 }
 
 /// F29: a view was released without the qdisk, and all nodes that knew it reboot. The next term begins with access to
-/// the qdisk, which knows no earlier term, and is won without it. The new view's name must not be lower than that of
-/// the lost one.
+/// the qdisk, which knows no earlier term, and is won without it. The new view's id must not be lower than that of the
+/// lost one.
 pub(super) fn f29_term_that_loses_qdisk_starts_again() {
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..Options::calm(2, true) });
     let both = [node(1), node(2)];

@@ -22,7 +22,7 @@ pub(super) fn f1_proposal_of_dead_incarnation_does_not_block() {
     });
     world.power_off(other);
     world.power_on(other, 700 * MS);
-    // Before the new incarnation has finished waiting for its peers.
+    // Heal the partition before the new incarnation has finished waiting for its peers.
     world.run_to(world.now() + 2 * S);
     world.cut(&[leader], &[other], false);
     world.run_to(world.now() + 6 * S);
@@ -125,7 +125,7 @@ pub(super) fn f36_members_count_qdisk_only_with_coordinator() {
 }
 
 /// F39: each qdisk command takes seconds. A promise must be on the slot before it is given, and proposers gave up
-/// before that. Nodes that were all present reached no agreement, although they would have without the disk.
+/// before that. Even with all nodes present there was no consensus, although there would have been without the disk.
 pub(super) fn f39_slow_qdisk_does_not_prevent_agreement() {
     let mut world = world(3, &[1, 2, 3]);
     let all = set(&[1, 2, 3]);
@@ -158,7 +158,7 @@ pub(super) fn f40_returning_nodes_are_not_evicted() {
     world.cut(&few, &many, false);
     world.run_to(away + 4 * S);
     assert!(world.all_in(all), "a node was evicted");
-    // The same with the scores in place of the disk.
+    // Repeat with failing heuristics instead of a failing disk.
     all.iter().for_each(|node| world.fail_heuristics(node));
     world.run_to(world.now() + 3 * S);
     world.cut(&few, &many, true);
@@ -273,8 +273,8 @@ pub(super) fn f49_node_paused_during_prepare_stays_member() {
     check_recovery(world);
 }
 
-/// F52: a node is paused while another one is, and again soon after. The frames that waited in its socket after the
-/// first pause answered messages from before it, so its own pause counted as the silence of the other node.
+/// F52: a node is paused while another one is, and again soon after. The frames queued in its socket during the first
+/// pause were replies to earlier messages, so its own pause counted as the silence of the other node.
 pub(super) fn f52_own_pause_is_not_silence_of_others() {
     let all = set(&[1, 2, 3]);
     for late in (0..600).step_by(50) {
@@ -295,7 +295,7 @@ pub(super) fn f52_own_pause_is_not_silence_of_others() {
     }
 }
 
-/// F55: the view counts a new qdisk already when a member reads it for the first time, and finds its slot damaged.
+/// F55: the view already counts a new qdisk when a member first reads it and finds its own slot damaged.
 pub(super) fn f55_qdisk_with_a_members_lost_slot_is_dropped() {
     let (mut world, leader, member) = (world(2, &[1, 2]), node(1), node(2));
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));

@@ -82,8 +82,7 @@ pub(super) fn o6_forged_key_excludes_no_node() {
     check_recovery(world);
 }
 
-/// O7: the cable of one node is loose. Whenever it has contact the node joins, is lost again, and stops the others for
-/// a moment.
+/// O7: one node has a loose cable. Its link flaps: each rejoin and eviction briefly stalls the others.
 pub(super) fn o7_repeatedly_failing_node_is_kept_out() {
     let (mut world, _, [loose, other]) = three_members();
     let rest: Vec<NodeId> = [1, 2, 3].map(node).into_iter().filter(|id| *id != loose).collect();

@@ -9,7 +9,7 @@ use crate::queue::Micros;
 const LEASE: Micros = 15 * S;
 /// The part of the lease that may have passed when a fault begins: a heartbeat and a disk interval.
 const LAST_SIGN_AGE: Micros = 700 * MS;
-/// The longest delay with which the commands that a machine had passed to its disks are executed in these clusters.
+/// Maximum time for a command that a machine has already submitted to reach the disk, in these clusters.
 const LANDS_WITHIN: Micros = 2_600 * MS;
 
 /// A cluster with watchdogs in which only the nodes in `on` boot.
@@ -47,7 +47,7 @@ fn announced(world: &World) -> usize {
     world.story().iter().filter(|line| line.contains("Announced")).count()
 }
 
-/// Until the victim is off, holds all its writes in flight, to be executed after that.
+/// Delays the victim's writes so that they land after it is off.
 fn until_dead_with_late_writes(world: &mut World, victim: NodeId) {
     let bound = world.now() + 20 * S;
     while world.is_on(victim) && world.now() < bound {
@@ -73,8 +73,8 @@ pub(super) fn w1_node_without_network_reads_its_eviction() {
     check_recovery(world);
 }
 
-/// W2: whenever the watchdog was last fed, and however much the clocks differ, the victim's last write is on the disk
-/// before the others release their view. They wait no longer than a lease.
+/// W2: regardless of clock drift and of when the watchdog was last fed, the victim's last write is on the disk before
+/// the others release their view. They wait no longer than a lease.
 pub(super) fn w2_watchdog_resets_node_without_network_and_qdisk() {
     for phase in 0..6 {
         let (mut world, order) = all_watched(3);
@@ -109,7 +109,7 @@ pub(super) fn w3_watchdog_resets_hanging_agent() {
     check_recovery(world);
 }
 
-/// W4: the next coordinator takes over the victim, and the previous coordinator becomes a second one.
+/// W4: the next coordinator inherits the victim, and the previous coordinator becomes a second victim.
 pub(super) fn w4_next_coordinator_awaits_both_leases() {
     let (mut world, order) = all_watched(3);
     let (leader, heir, victim) = (order[0], order[1], order[2]);
