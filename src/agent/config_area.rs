@@ -86,14 +86,14 @@ pub struct ConfigArea {
     kept: (ConfigStamp, u32),
     /// Earliest time to store it.
     keep_ms: Option<u64>,
-    /// Earliest time to search for a missing one.
+    /// Earliest time to search for a missing configuration.
     search_ms: u64,
     /// The last error that was logged.
     reported: Refusal,
 }
 
 impl ConfigArea {
-    /// Starts the thread and allocates all its memory. The device is opened for each job, since there are few.
+    /// Starts the thread and allocates all its memory. The device is opened for each job, since jobs are rare.
     pub fn start(mut opener: Opener<dyn Area>) -> io::Result<ConfigArea> {
         let mut memory = copy_memory();
         let thread = Worker::start_ordinary("config", move |job| run(job, &mut opener, &mut memory))?;
@@ -165,8 +165,8 @@ impl ConfigArea {
         }
     }
 
-    /// Stores the active configuration if this node coordinates a released view with it. The copy that nodes with older images need comes
-    /// first. At the end, the other place's copy for the previous key is erased.
+    /// Stores the active configuration if this node coordinates a released view that uses it. Writes the previous-key copy first, which
+    /// nodes with older images need, and finishes by erasing the previous-key copy in the alternate location.
     fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
         let config = node.settings().stamp();
         let leads = node.coordinator() == Some(node.id())
@@ -243,7 +243,7 @@ mod tests {
 
     const CONFIG: ConfigStamp = ConfigStamp { version: 2, digest: 9 };
 
-    /// Returns its contents, or fails if there are none.
+    /// A fake area. Reads return its contents, or fail if it is empty.
     struct Fake(Option<&'static [u8]>);
 
     impl Area for Fake {

@@ -69,7 +69,7 @@ fn read(path: &str, into: &mut Blob) -> Result<(), Refusal> {
             Err(error) => return Err(because(error)),
         }
     }
-    // If the file was longer, its checksum does not match.
+    // An oversized file is truncated and then fails its checksum.
     into.truncate(length);
     Ok(())
 }

@@ -35,7 +35,8 @@ pub struct Consoles {
 }
 
 impl Consoles {
-    /// Opens the consoles. Errors are reported on the others. Uses standard error if none can be opened.
+    /// Opens the consoles. Failures are logged to the consoles that did open. Uses standard error if none can be
+    /// opened.
     pub fn open(paths: &[String], name: &str) -> Consoles {
         let mut consoles = Consoles::none();
         consoles.add_all(paths, name);
@@ -69,7 +70,7 @@ impl Consoles {
         }
     }
 
-    /// No consoles. Used while another owner has them.
+    /// An empty set: a placeholder while the consoles are owned elsewhere.
     pub const fn none() -> Consoles {
         Consoles { shells: heapless::Vec::new(), plain: heapless::Vec::new(), kernel_log: None, logins: None }
     }
@@ -104,7 +105,7 @@ impl Consoles {
         self.shells.push(Shell { port: port.into(), serial, console }).is_ok()
     }
 
-    /// Sends the waiting log lines to all consoles.
+    /// Sends the queued log lines to all consoles.
     pub fn put_lines(&mut self) {
         if self.is_empty() {
             lines::to_standard_error();

@@ -163,7 +163,7 @@ pub fn qdisk_opener(cluster: &Cluster, node: NodeId, emulate: Option<&str>) -> O
     }))
 }
 
-/// The configuration area and, in emulation, the LUN that it is on.
+/// The configuration area and, in emulation, its underlying LUN.
 struct KeptOn {
     area: config_area::ConfigArea,
     lun: Option<EmuDisk>,
@@ -289,7 +289,7 @@ pub fn path_of(name: &str) -> io::Result<PathBuf> {
     resolve_device(name)?.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, missing))
 }
 
-/// Logs when a device cannot be opened for a new reason, and when it is available again.
+/// Logs an open failure whenever its cause changes, and logs when the device is available again.
 fn log_once<T>(reported: &mut Option<io::ErrorKind>, what: &str, name: &str, opened: &io::Result<T>) {
     match opened {
         Ok(_) => {

@@ -40,7 +40,7 @@ pub trait Target: Send {
 /// Opens a device of the configuration. Called repeatedly until it succeeds.
 pub type Opener<D> = Box<dyn FnMut() -> io::Result<Box<D>> + Send>;
 
-/// "Medium not present": the result of commands while the device cannot be opened. They are not sent and can be retried.
+/// "Medium not present", returned while the device cannot be opened. The command was not sent and can be retried.
 const NOT_THERE: PrError = PrError::NotReady { asc: 0x3a, ascq: 0 };
 
 /// A job for the quorum disk's thread.
@@ -57,7 +57,7 @@ pub struct QdiskJob {
 
 /// Operations of the quorum disk's thread. There is a single image buffer, which is passed to the thread and back.
 pub enum QdiskWork {
-    /// Write this slot, which may be a repaired one of another node.
+    /// Write this slot: our own, or another node's as a repair.
     WriteSlot(Box<Slot>),
     /// Repair the header of the disk with this uuid.
     WriteHeader(u128),

@@ -18,17 +18,17 @@ use crate::ui::options::AgentCommand;
 use crate::ui::query::{Goal, SocketQuery};
 use crate::ui::socket;
 
-/// Process name of the agent that keeps running.
+/// Process name of the daemonized agent.
 const NAME: &str = "@quorate";
 /// Polling interval while the agent starts.
 const POLL: Duration = Duration::from_millis(50);
-/// After this time it has started, or waits for something that the caller need not wait for. The agent itself waits at most 20 s for each
-/// device.
+/// Start-up timeout. By then the agent is either running or blocked on something the caller need not wait for. The agent itself waits at
+/// most 20 s per device.
 const STARTS_WITHIN: Duration = Duration::from_secs(120);
 /// Interval between checks for the real root.
 const ROOT_POLL: Duration = Duration::from_millis(200);
 
-/// True if this process is the agent that keeps running.
+/// True if this process is the daemonized agent.
 pub fn is_daemon() -> bool {
     std::env::args_os().next().is_some_and(|name| name == NAME)
 }
@@ -42,8 +42,8 @@ pub fn start(options: &AgentCommand) -> Exit {
         }
         return exit;
     }
-    // If the lock is taken, another process is starting the agent. In the initramfs that can take as long as another machine uses its
-    // address.
+    // If the lock is taken, another process is starting the agent. In the initramfs start-up blocks for as long as another machine is
+    // using our address.
     let mut child = None;
     let started = Instant::now();
     while started.elapsed() < STARTS_WITHIN {
@@ -73,16 +73,17 @@ pub fn start(options: &AgentCommand) -> Exit {
     Exit::Timeout
 }
 
-/// A locked file that becomes the agent's standard input until it runs independently. `None` if another agent holds the lock.
+/// Takes the start-up lock. The agent holds the locked file as its standard input until it detaches. `None` if another agent
+/// holds the lock.
 fn lock(name: &str) -> Option<Stdio> {
     let path = socket::path(name).with_added_extension("starting");
     let _ = path.parent().map(fs::create_dir_all);
-    // Start the agent without a lock then. It will report what is wrong with the directory.
+    // If the lock file cannot be created, start the agent anyway. It will report what is wrong with the directory.
     let Ok(file) = File::create(path) else { return Some(Stdio::null()) };
     (!matches!(file.try_lock(), Err(TryLockError::WouldBlock))).then(|| file.into())
 }
 
-/// Asks for an agent on this socket. `None` if there is none.
+/// Probes for an agent on this socket. `None` if there is none.
 fn ask(name: &str) -> Option<Exit> {
     match socket::fetch(Some(name), SocketQuery::Reached(Goal::Member)) {
         Ok(_) => Some(Exit::Ok),
@@ -94,11 +95,11 @@ fn ask(name: &str) -> Option<Exit> {
     }
 }
 
-/// Detaches from the process that started this one. That process keeps standard error until [`is_on_its_own`].
+/// Detaches from the parent process, but keeps the inherited standard error until [`detached`].
 pub fn detach() -> io::Result<()> {
     process::new_session()?;
     if root::is_initramfs()? {
-        // Ends after the switch, which happens once.
+        // The root is switched only once, so the thread exits afterwards.
         std::thread::Builder::new().name("root".into()).spawn(|| {
             loop {
                 match root::follow() {

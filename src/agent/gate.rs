@@ -25,7 +25,7 @@ const KERNEL_USERS: [&str; 2] = ["/sys/kernel/dlm", "/sys/fs/gfs2"];
 /// The shared storage was already accessible in this boot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StaleBoot {
-    /// There is a marker of this boot.
+    /// A marker exists for this boot.
     Marker(PathBuf),
     /// A lockspace or cluster file system is in use.
     InUse(PathBuf),
@@ -57,7 +57,7 @@ fn check_boot_in(markers: &Path, users: &[&Path], boot_id: u128) -> Result<(), S
     if fs::read_to_string(&marker).is_ok_and(|text| text == LEFT) {
         return Err(StaleBoot::Left);
     }
-    // If the marker cannot be checked, it counts as found unless its directory is missing.
+    // If the marker cannot be checked, assume that it exists, unless its directory is missing.
     if marker.try_exists().unwrap_or(true) {
         return Err(StaleBoot::Marker(marker));
     }

@@ -26,7 +26,7 @@ use crate::ui::render::sentence;
 use crate::ui::words::WithNames;
 use crate::ui::{Happening, Snapshot};
 
-/// Text for a program: the event description, or two digits and a space for each member.
+/// Text passed to a hook program: the event description, or two digits and a space for each member.
 type Text = String<HOOK_TEXT_BYTES_MAX>;
 const _: () = assert!(HOOK_TEXT_BYTES_MAX >= 3 * NODES_MAX);
 
@@ -53,7 +53,7 @@ struct Done {
     output: Output,
 }
 
-/// The waiting notifications of a hook.
+/// A hook's pending notifications.
 struct Queue<T> {
     waiting: Deque<T, HOOK_QUEUE_MAX>,
     dropped: u32,
@@ -128,7 +128,7 @@ impl Hooks {
         if let Some((kind, node)) = kind_of(&entry.what) {
             self.notify(snapshot, kind, node.unwrap_or(self.me), format_args!("{}", sentence(snapshot, entry)));
         }
-        // Skip views that have been superseded. Their changes are part of the comparison with the successor.
+        // Skip superseded views. Their changes show up when the next view is compared.
         let in_force = snapshot.status.view.as_ref().map(|(view, _)| view);
         match entry.what {
             Happening::Core(Trace::Committed(id, _)) => {
@@ -269,7 +269,7 @@ impl Runner {
     }
 }
 
-/// The hook event for an entry of the event log, and the node that it is about if not this one.
+/// Maps an event log entry to its hook event and, if it concerns a peer, that peer's id.
 pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
     let core = match what {
         Happening::Core(trace) => trace,
@@ -300,8 +300,8 @@ pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
     })
 }
 
-/// Incarnations that are in the later view but not in the earlier one. Without an earlier view only this node, because the others may have
-/// joined long ago.
+/// Incarnations that are in the later view but not in the earlier one. If there is no earlier view, yields only this node, because the
+/// others may have joined long ago.
 fn came<'a>(before: Option<&'a View>, view: &'a View, me: NodeId) -> impl Iterator<Item = (NodeId, Incarnation)> + 'a {
     let incarnations = view.members.iter().map(|node| (node, view.incarnations.of(node)));
     incarnations

@@ -32,17 +32,17 @@ const DEVICES_POLL: Duration = Duration::from_millis(100);
 const DEVICES_LOG: Duration = Duration::from_secs(2);
 /// How long to wait for a network link to come up.
 const CARRIER_WAIT: Duration = Duration::from_secs(3);
-/// Number of probes per round for an address that another machine may have, and the time to wait for an answer. RFC 5227 (1.1) waits for
-/// seconds, for any kind of network. That would delay every boot, and neighbours answer within a millisecond; NetworkManager uses 200 ms in
-/// total too. Several probes are sent because a switch may drop the first frames from a port.
+/// Number of address conflict probes per round, and the reply timeout. RFC 5227 (1.1) waits for seconds to suit any kind of network. That
+/// would delay every boot, and neighbours reply within a millisecond; NetworkManager also uses 200 ms in total. Several probes are sent
+/// because a switch may drop the first frames from a port.
 const PROBES: u32 = 4;
 const ANSWER_WAIT: Duration = Duration::from_millis(50);
-/// Delay between rounds while another machine has an address.
+/// Delay between probe rounds during an address conflict.
 const PROBE_AGAIN: Duration = Duration::from_secs(1);
 /// Rounds without an answer before the address counts as free, about a minute. A clone must not take the address while the original
 /// reboots.
 const FREE_ROUNDS: u32 = 50;
-/// Interval between log lines about another machine with the address.
+/// Interval between log lines about an address conflict.
 const TAKEN_LOG: Duration = Duration::from_secs(10);
 /// Default watchdog device.
 const WATCHDOG: &str = "/dev/watchdog";
@@ -123,7 +123,7 @@ pub fn agent(options: &AgentCommand) -> Exit {
     error.exit()
 }
 
-/// The first steps of every agent process.
+/// Initialization common to all agent processes.
 fn begin() {
     memory::watch();
     lines::install();
@@ -322,7 +322,7 @@ fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
 fn claim<'a>(places: &[(&'a Interface, &Address)], cards: &[Interface], consoles: &mut Consoles) -> Vec<Claim<'a>> {
     let mut claims = Vec::new();
     for (card, address) in places {
-        // The address already exists, from the process that started this agent or from an earlier attempt.
+        // The address was already added, by our parent process or by an earlier attempt.
         if UdpSocket::bind((address.ip, 0)).is_ok() {
             continue;
         }
@@ -365,7 +365,7 @@ fn claim<'a>(places: &[(&'a Interface, &Address)], cards: &[Interface], consoles
     claims
 }
 
-/// Probes for all addresses at once. Returns the first one that another machine has, with the MAC address of that machine.
+/// Probes all addresses at once. Returns the first one in use by another machine, and that machine's MAC address.
 fn find_owner<'a>(claims: &'a [Claim<'a>], cards: &[Interface]) -> Option<(&'a Claim<'a>, [u8; 6])> {
     (0..PROBES).find_map(|_| {
         claims.iter().for_each(Claim::ask);
@@ -374,7 +374,7 @@ fn find_owner<'a>(claims: &'a [Claim<'a>], cards: &[Interface]) -> Option<(&'a C
     })
 }
 
-/// Waits for a condition with a time limit, and logs that.
+/// Waits up to `limit` for a condition, logging what it is waiting for.
 fn wait_for(what: &str, limit: Duration, consoles: &mut Consoles, there: &mut dyn FnMut() -> bool) {
     let started = Instant::now();
     let mut tell = DEVICES_LOG;

@@ -15,7 +15,7 @@ const SAME_ALARM_MS: u64 = 2_000;
 /// The event log as shown on consoles and to clients.
 pub struct Journal {
     ring: Ring<Happening>,
-    /// The newest of the core's entries copied so far, with its count at that time.
+    /// Number and repeat count of the last entry copied from the core's log.
     taken: Option<(u64, u32)>,
     /// Number of keys that this node has preempted.
     preempts: u64,
@@ -80,8 +80,8 @@ impl Journal {
         self.ring.record(now_ms, Happening::PlockRefused { unlocks });
     }
 
-    /// Copies new entries of the core's log. Call this after every step, so that entries of the agent that follow from the step come after
-    /// it.
+    /// Copies new entries of the core's log. Call this after every step, so that agent events caused by the step are logged after the
+    /// core's.
     pub fn take_over(&mut self, traces: &Ring<Trace>, now_ms: u64) {
         let (from, known) = self.taken.unwrap_or((0, 0));
         for entry in traces.since(from) {
@@ -89,7 +89,7 @@ impl Journal {
             if matches!(entry.what, Trace::Preempted { .. }) {
                 self.preempts += u64::from(entry.times - before);
             }
-            // A repetition of the core's newest entry gets the current time.
+            // Repeats of the core's newest entry are stamped with the current time.
             let at_ms = if before == 0 { entry.at_ms } else { now_ms };
             (before..entry.times).for_each(|_| self.record(at_ms, Happening::Core(entry.what)));
             self.taken = Some((entry.number, entry.times));

@@ -23,7 +23,7 @@ pub enum Leaving {
     Closing {
         /// Start time.
         since_ms: u64,
-        /// Ask the other members to remove this node before it ends.
+        /// Ask the other members to remove this node before it exits.
         asks: bool,
     },
     /// The core has been asked to leave.
@@ -60,8 +60,8 @@ pub enum End {
 }
 
 impl End {
-    /// True if the watchdog may be disarmed. Where watchdogs fence, it must not be. The other nodes consider this node harmless once its
-    /// watchdog must have fired, and no reservation would block a file system that an admin has mounted without the agent.
+    /// True if the watchdog may be disarmed. With watchdog fencing it must stay armed. The other nodes consider this node harmless once
+    /// its watchdog must have fired, and no reservation would block a file system that an admin has mounted without the agent.
     pub fn disarms(self, cluster: &Cluster) -> bool {
         cluster.fencing.watchdog.is_none()
     }
@@ -78,7 +78,8 @@ impl fmt::Display for End {
 }
 
 impl Leaving {
-    /// Starts leaving. With `asks`, the other members are asked to remove this node before it ends. Otherwise they fence it.
+    /// Starts leaving. With `asks`, the other members are asked to remove this node before it exits. Otherwise they fence
+    /// it.
     pub fn begin(&mut self, now_ms: u64, asks: bool) {
         *self = Leaving::Closing { since_ms: now_ms, asks };
     }
@@ -110,7 +111,7 @@ impl Leaving {
         Next::End(end)
     }
 
-    /// The progress for the status.
+    /// Progress, for status output.
     pub fn facts(&self) -> Option<facts::Leaving> {
         match self {
             Leaving::No => None,

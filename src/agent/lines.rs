@@ -9,7 +9,7 @@ use crate::drv::clock;
 
 /// Size of the buffer in bytes.
 const WAITING_BYTES_MAX: usize = 8 * 1024;
-/// Bytes of a line; longer lines are truncated.
+/// Maximum line length in bytes; longer lines are truncated.
 const LINE_BYTES_MAX: usize = 320;
 
 struct Waiting {
@@ -68,7 +68,7 @@ impl<const N: usize> Write for Truncated<'_, N> {
     }
 }
 
-/// Passes the waiting lines to `give` and removes them.
+/// Drains the queued lines into `give`.
 pub fn take(give: &mut dyn FnMut(&[u8])) {
     let mut waiting = WAITING.lock().unwrap_or_else(PoisonError::into_inner);
     if waiting.text.is_empty() && waiting.lost == 0 {
@@ -84,7 +84,7 @@ pub fn take(give: &mut dyn FnMut(&[u8])) {
     waiting.lost = 0;
 }
 
-/// Writes the waiting lines to standard error. For the time before the main loop runs, and if it cannot start.
+/// Writes the queued lines to standard error. Used before the main loop runs, or if it cannot start.
 pub fn to_standard_error() {
     take(&mut |text| {
         let _ = rustix::io::write(rustix::stdio::stderr(), text);

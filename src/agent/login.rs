@@ -48,14 +48,15 @@ impl Logins {
         Some((console, right))
     }
 
-    /// Passes the password typed on this console to the thread. If that is busy, the password waits on the console.
+    /// Passes the password typed on this console to the thread. If the thread is busy, the password stays pending in
+    /// the console.
     pub fn submit(&mut self, number: usize, console: &mut Console) {
         let Some(mut typed) = self.typed.take() else { return };
         if !console.take_password(&mut typed) {
             self.typed = Some(typed);
             return;
         }
-        // Cannot be busy, because it has returned the buffer.
+        // The thread is idle: it has returned the buffer.
         if let Err(Job { typed, .. }) = self.thread.submit(Job { console: number, typed }) {
             self.typed = Some(typed);
         }

@@ -64,9 +64,9 @@ pub struct Machine {
     pub refused: Deque<Refused, REFUSED_MAX>,
     /// The mounts and the payload.
     pub workload: Workload,
-    /// Write the marker by which another agent start in this boot is detected.
+    /// Write the boot marker, which detects a second agent start in this boot.
     pub mark_boot: bool,
-    /// The view of an open gate whose marker could not be written yet. The workload waits for it.
+    /// The view that opened the gate, while the marker could not be written yet. The workload waits for the marker.
     pub unmarked: Option<ViewId>,
     /// The node has left the cluster, and the core has nothing more to do.
     pub has_left: bool,
@@ -75,7 +75,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Executes one action of the step with the time `step_ms`. The configuration names the disk in the reason of a reset.
+    /// Executes one action of the step taken at `step_ms`. `cluster` supplies disk names for the self-fence message.
     pub fn apply(&mut self, step_ms: u64, action: &Action, cluster: &Cluster) {
         match action {
             Action::Send { to, message } => self.peers.send(*to, self.incarnation, message),

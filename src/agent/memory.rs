@@ -16,7 +16,7 @@ const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 5 << 18);
 /// The heap of the process.
 pub static HEAP: Arena<ARENA_CHUNKS> = Arena::new();
 
-/// Reports failed allocations with a message.
+/// Installs the out-of-memory handler.
 pub fn watch() {
     HEAP.on_exhausted(exhausted);
 }

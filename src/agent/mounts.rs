@@ -33,7 +33,7 @@ pub struct Mounts {
     helper: Option<Running>,
     /// The kernel's mount table; `None` if no mounts are configured.
     table: Option<MountTable>,
-    /// Check the mount table even if it has not changed.
+    /// Reread the mount table even if it has not changed.
     look: bool,
 }
 
@@ -54,7 +54,7 @@ impl Known {
 struct Running {
     helper: Helper,
     index: usize,
-    /// It unmounts the file system.
+    /// The helper is unmounting rather than mounting.
     unmounts: bool,
     /// Its final report has arrived.
     over: bool,
@@ -62,7 +62,7 @@ struct Running {
 }
 
 impl Mounts {
-    /// Mounts nothing yet. With `by_hand` it only observes what an admin mounts.
+    /// Mounts nothing yet. With `by_hand`, only tracks manual mounts.
     pub fn new(cluster: &Cluster, emulate: Option<&str>, by_hand: bool, now_ms: u64) -> io::Result<Mounts> {
         let place = |name: &str| match emulate {
             Some(folder) => emulated_path(folder, name).display().to_string(),
@@ -234,12 +234,12 @@ fn pid_of(helper: &Helper) -> Option<Pid> {
 /// Decides what to mount and unmount next. Pure: it gets reports, the contents of the mount table and the time.
 struct Plan {
     facts: heapless::Vec<MountFacts, MOUNTS_MAX>,
-    /// The mount table contains the configured directory. Behind a symbolic link it has another name, and it is unknown then whether the
-    /// file system is still mounted.
+    /// The configured directory appears in the mount table. A path through a symbolic link is listed under another name, so we cannot
+    /// tell whether it is still mounted.
     listed: [bool; MOUNTS_MAX],
     open: bool,
     by_hand: bool,
-    /// The node is leaving, and everything is unmounted.
+    /// The node is leaving: unmount everything.
     closing: bool,
     /// Consecutive failures of the current mount.
     refusals: u32,

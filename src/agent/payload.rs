@@ -69,7 +69,7 @@ impl Disk {
     }
 }
 
-/// Refuses a disk with other contents, because the writer would destroy them. A quorum disk is allowed, since it uses a separate area.
+/// Refuses a disk that holds other data, which the writer would destroy. A quorum disk is allowed, since it uses a separate area.
 fn refuse_content(path: &Path) -> io::Result<()> {
     let mut head = Vec::with_capacity(PROBE_BYTES);
     File::open(path)?.take(PROBE_BYTES as u64).read_to_end(&mut head)?;
@@ -153,7 +153,7 @@ impl Count {
     }
 }
 
-/// Writes a log line to standard error. That was reopened, so that it appends if it is a file shared with the agent.
+/// Writes a log line to standard error, which was reopened in append mode in case it is a file shared with the agent.
 fn say(voice: &mut Option<Serial>, line: &str) {
     let mut text = heapless::String::<256>::new();
     let now_ms = clock::boottime_ms();

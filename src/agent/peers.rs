@@ -10,7 +10,7 @@ use crate::drv::clock;
 use crate::drv::udp::Socket;
 use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Refusal, Sequences, Unheard, Verifier, seal, sender};
 
-/// How long a node is reported to have another cluster key after its last such frame.
+/// How long a key mismatch is reported after the node's last mismatching frame.
 const OTHER_KEY_MS: u64 = 10_000;
 
 /// The sockets of this node, and the state needed to sign and verify frames.
@@ -61,7 +61,7 @@ impl Peers {
         for address in cluster.node(me).into_iter().flat_map(|node| &node.addresses) {
             let socket = Socket::bind(address.ip, address.port)
                 .map_err(|why| CannotBind { address: SocketAddr::new(address.ip, address.port), why })?;
-            // Cannot fail, because a node has at most as many addresses.
+            // Cannot overflow: same capacity as the address list.
             let _ = sockets.push(socket);
         }
         let mut addresses = [const { heapless::Vec::new() }; NODES_MAX];
@@ -168,7 +168,7 @@ impl Peers {
         let claimed = sender(frame);
         let addresses = claimed.map(|node| &self.addresses[node.index()]);
         let is_its_own = addresses.is_some_and(|addresses| addresses.iter().any(|address| address.ip() == ip));
-        // A datagram without our header is refused at no cost, and must not use up the share of removed machines.
+        // Datagrams without our header are cheap to reject and must not consume the rate limit for removed nodes.
         if claimed.is_some() && !is_its_own && !self.verifier.admits_foreign_address(now_ms) {
             return Some(None);
         }

@@ -17,7 +17,7 @@ use crate::heuristics::{Note, Outcome, Output, State, Tracker, Try};
 /// The shell for heuristics with `shell = true`.
 const SHELL: &str = "/bin/sh";
 
-/// The result of a try, with its number.
+/// The result of a heuristic run, with its sequence number.
 struct Done {
     number: u64,
     outcome: Outcome,
@@ -29,12 +29,12 @@ struct Done {
 pub struct Probes {
     tracker: Tracker,
     threads: heapless::Vec<Worker<u64, Done>, HEURISTICS_MAX>,
-    /// Score that counted as sufficient in the previous configuration, until every heuristic of the current one has been tried.
+    /// The previous configuration's sufficient score, carried over until every new heuristic has been tried.
     sufficient: Option<u16>,
 }
 
 impl Probes {
-    /// Starts the threads. The first tries begin with the first turn. `emulate` is the directory of the emulated disks.
+    /// Starts the threads. The first runs begin on the first turn. `emulate` is the directory of the emulated disks.
     pub fn start(qdisk: Option<&Qdisk>, emulate: Option<&str>) -> io::Result<Probes> {
         let mut threads = heapless::Vec::new();
         for (index, heuristic) in qdisk.iter().flat_map(|qdisk| &qdisk.heuristics).enumerate() {
@@ -44,8 +44,8 @@ impl Probes {
         Ok(Probes { tracker: Tracker::new(qdisk, clock::boottime_ms()), threads, sufficient: None })
     }
 
-    /// Switches to other heuristics. All nodes do so at the same time, and none may lose the quorum disk just because there are no results
-    /// yet.
+    /// Switches to a new set of heuristics. All nodes do so at the same time, and none may lose the quorum disk just because there are no
+    /// results yet.
     pub fn follow(&mut self, before: Option<&Qdisk>, now: Option<&Qdisk>, emulate: Option<&str>) {
         if before.map(|qdisk| (&qdisk.heuristics, qdisk.min_score))
             == now.map(|qdisk| (&qdisk.heuristics, qdisk.min_score))
@@ -69,7 +69,7 @@ impl Probes {
         &self.tracker
     }
 
-    /// Processes results and timeouts, and starts the tries that are due. `doubts_since_ms` comes from `Node`.
+    /// Processes results and timeouts, and starts the runs that are due. `doubts_since_ms` comes from `Node`.
     pub fn turn(&mut self, doubts_since_ms: Option<u64>, tell: &mut dyn FnMut(Note)) {
         let now_ms = clock::boottime_ms();
         for (heuristic, thread) in self.threads.iter().enumerate() {
@@ -83,7 +83,7 @@ impl Probes {
         }
         self.tracker.doubt(doubts_since_ms);
         while let Some(Try { heuristic, number }) = self.tracker.due(now_ms) {
-            // Cannot fail, because the tracker starts a try only after the previous result was collected.
+            // Cannot fail, because the tracker starts a run only after the previous result was collected.
             let _ = self.threads[heuristic].submit(number);
         }
     }

@@ -51,7 +51,7 @@ fn is_in(folder: &Path, program: &str) -> bool {
     let name = program.strip_prefix(folder.to_str().unwrap_or_default()).and_then(|rest| rest.strip_prefix('/'));
     name.is_some_and(|name| !name.contains('/'))
         && folder.symlink_metadata().is_ok_and(|folder| folder.is_dir() && is_administrators(&folder))
-        // Links are refused, because they may lead to a place where others can write.
+        // Reject symbolic links: the target may be writable by other users.
         && Path::new(program)
             .symlink_metadata()
             .is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0 && is_administrators(&file))

@@ -11,11 +11,11 @@ use crate::config::{Cluster, blob, change, secrets};
 use crate::wire::message::CONFIG_PIECE_BYTES;
 use crate::wire::{Keys, Message};
 
-/// Delay before a piece is requested again.
+/// Delay before a chunk is requested again.
 const ASK_AGAIN_MS: u64 = 250;
 /// Delay before a refused configuration is examined again. The state of the cluster may have changed by then.
 const REFUSED_MS: u64 = 10_000;
-/// While an operator transfers a configuration, peers are not asked for pieces until this long after the last piece.
+/// Fetching from peers is suspended for this long after each chunk uploaded by an operator.
 const OPERATOR_MS: u64 = 1_000;
 
 pub type Blob = heapless::Vec<u8, BLOB_BYTES_MAX>;
@@ -28,15 +28,15 @@ pub struct Configs {
     next_cluster: Box<Cluster>,
     /// The configuration being received from a peer or an operator.
     incoming: Box<Blob>,
-    /// One of the blobs above for a peer, with its secrets encrypted for a key that the peer has.
+    /// The active or staged blob being sent to a peer, with its secrets encrypted under a key that the peer holds.
     outgoing: Box<Blob>,
     outgoing_is: Option<(ConfigStamp, Key)>,
     /// The peer and configuration being fetched.
     from: Option<(NodeId, ConfigStamp)>,
     ask_ms: u64,
-    /// The configuration refused last, when to try it again, and the reason.
+    /// The last refused configuration, its retry time, and the reason.
     refused: Option<(ConfigStamp, u64, Refusal)>,
-    /// Time of the operator's last piece.
+    /// When the operator last uploaded a chunk.
     operator_ms: u64,
 }
 
@@ -48,7 +48,7 @@ fn encode(cluster: &Cluster, into: &mut Blob) -> Result<(), Refusal> {
 }
 
 impl Configs {
-    /// Allocates all memory that this will ever need.
+    /// Allocates all buffers up front.
     pub fn new(cluster: &Cluster) -> Configs {
         let mut bytes = Box::new(Blob::new());
         // Cannot fail, because the configuration was decoded from a blob.
@@ -67,7 +67,7 @@ impl Configs {
         }
     }
 
-    /// Adds a piece of an operator's blob, written as hex digits. Pieces must arrive in order; offset 0 starts a new blob.
+    /// Appends a hex-encoded chunk of an operator's blob. Chunks must arrive in order; offset 0 starts a new blob.
     pub fn put(&mut self, now_ms: u64, offset: usize, hex: &str) -> Result<(), Refusal> {
         self.from = None;
         self.operator_ms = now_ms;
@@ -220,7 +220,7 @@ impl Configs {
         Some(&self.outgoing)
     }
 
-    /// The next request for a piece, and the peer to send it to, if one is due.
+    /// The next chunk request and its destination, if one is due.
     pub fn turn(&mut self, now_ms: u64, node: &Node) -> Option<(NodeId, Message)> {
         if now_ms < self.operator_ms + OPERATOR_MS {
             return None;
@@ -238,7 +238,8 @@ impl Configs {
         Some((to, Message::ConfigAsk { config, offset: self.incoming.len() as u16 }))
     }
 
-    /// Processes a request or a piece from a peer. Returns the settings for the core if a configuration is complete.
+    /// Processes a chunk or chunk request from a peer. Returns the settings for the core if a configuration is
+    /// complete.
     pub fn frame(
         &mut self,
         now_ms: u64,
@@ -307,7 +308,7 @@ mod tests {
         NodeId::new(node).unwrap()
     }
 
-    /// A configuration with enough nodes for more than one piece.
+    /// A configuration with enough nodes to span several chunks.
     fn cluster(version: u32, nodes: u8) -> Cluster {
         let plan = Loopback { name: "a", id: 1, nodes, first_port: 9000, key: [7; 32], data: "d", qdisk: None };
         Cluster { version, ..plan.cluster().unwrap() }
@@ -335,7 +336,7 @@ mod tests {
         running: Cluster,
         configs: Configs,
         keys: Keys,
-        /// The heartbeats that it has received.
+        /// Number of heartbeats received.
         heard: u32,
     }
 
@@ -347,7 +348,7 @@ mod tests {
             Host { node: booted(number, settings), configs: Configs::new(&running), running, keys, heard: 0 }
         }
 
-        /// Transfers a configuration like an operator through the local socket.
+        /// Uploads a configuration as an operator would through the local socket.
         fn operator(&mut self, next: &Cluster) -> Result<ConfigStamp, Refusal> {
             let mut blob = Blob::new();
             encode(next, &mut blob)?;
@@ -360,7 +361,7 @@ mod tests {
             Ok(self.node.staged_config())
         }
 
-        /// The peer with this number announces its active and its staged configuration.
+        /// Delivers a heartbeat in which peer `from` announces its active and staged configurations.
         fn hears(&mut self, now_ms: u64, from: u8, config: ConfigStamp, staged: ConfigStamp) {
             self.heard += 1;
             let message = Message::Heartbeat(Heartbeat {
@@ -393,7 +394,7 @@ mod tests {
             (taken, answer)
         }
 
-        /// All pieces that it has for this peer.
+        /// All chunks that this host serves to peer `to`.
         fn gives(&mut self, to: u8, config: ConfigStamp) -> Vec<Message> {
             let (mut pieces, mut offset) = (Vec::new(), 0);
             while let (_, Some(piece)) = self.frame(0, to, &Message::ConfigAsk { config, offset }) {
@@ -439,7 +440,7 @@ mod tests {
         let taken = loop {
             let (to, config, offset) = behind.asks(now_ms).unwrap();
             assert_eq!((to, config, usize::from(offset)), (2, staged, pieces.len() * CONFIG_PIECE_BYTES));
-            // The first request for each piece is lost.
+            // The first request for each chunk is lost.
             assert_eq!(behind.asks(now_ms + ASK_AGAIN_MS - 1), None);
             now_ms += ASK_AGAIN_MS;
             assert_eq!(behind.asks(now_ms), Some((to, config, offset)));
@@ -447,7 +448,7 @@ mod tests {
             assert!(none.is_none());
             let piece = piece.unwrap();
             pieces.push(piece);
-            // Pieces count only from the requested peer, for the requested configuration, and once.
+            // A chunk is accepted only once, from the peer we asked, for the configuration we requested.
             assert!(behind.frame(now_ms, 3, &piece).0.is_none());
             let Message::ConfigPiece { total, bytes, .. } = piece else { panic!("{piece:?} is not a piece") };
             let other = ConfigStamp { digest: !config.digest, ..config };
@@ -542,12 +543,12 @@ mod tests {
         assert!(behind.finds(other, &covered(&second, [7; 32], other)).is_none());
         assert!(!behind.configs.may_try(0, other) && behind.configs.may_try(0, named));
         assert!(behind.finds(named, &covered(&second, [7; 32], named)).is_some());
-        // There, version 2 of another operator is already being agreed on.
+        // That node is already negotiating another operator's version 2.
         assert!(ahead.finds(named, &covered(&second, [7; 32], named)).is_none());
         assert_eq!(ahead.configs.next(), Some(&next()));
     }
 
-    /// A different blob under this name is refused, and not requested again immediately.
+    /// A blob that does not match its stamp is refused, and not requested again immediately.
     #[test]
     fn a_configuration_with_a_wrong_stamp_is_refused_for_a_while() {
         let (mut behind, mut ahead, staged) = behind_and_ahead();
@@ -568,7 +569,7 @@ mod tests {
         assert_eq!(behind.asks(now_ms + REFUSED_MS), Some((2, staged, 0)));
     }
 
-    /// A peer that sends endless pieces is not asked forever.
+    /// A peer that sends chunks endlessly is not asked forever.
     #[test]
     fn an_endless_transfer_is_refused_for_a_while() {
         let (mut behind, _, staged) = behind_and_ahead();
@@ -612,7 +613,7 @@ mod tests {
         let whole = "00".repeat(BLOB_BYTES_MAX - 3);
         behind.configs.put(now_ms, 3, &whole).unwrap();
         assert!(behind.configs.put(now_ms, BLOB_BYTES_MAX, "00").unwrap_err().contains("too large"));
-        // A transfer from a peer starts again.
+        // The transfer from the peer restarts.
         assert_eq!(behind.asks(now_ms + OPERATOR_MS), Some((2, staged, 0)));
     }
 

@@ -54,8 +54,8 @@ const GATE_LINE_MS: u64 = 5_000;
 const REAP_MS: u64 = 1_000;
 /// If a turn takes longer, the watchdog is not fed after it, because the loop was unresponsive.
 const HEALTHY_TURN_MS_MAX: u64 = 2_000;
-/// Longest time between the check whether the watchdog may be fed and the feeding, where watchdogs fence. The minimum of
-/// `watchdog_margin_ms` is twice that.
+/// With watchdog fencing, the maximum delay between checking the lease and feeding the watchdog. `watchdog_margin_ms` is
+/// at least twice this.
 const FEEDING_MS_MAX: u64 = 500;
 
 /// Interval between reads of the sockets during a flood of invalid frames. Each turn has a cost, and the sockets buffer what arrives in
@@ -84,7 +84,7 @@ pub struct Agent {
     actions: Box<Actions>,
     log: Box<Ring<Trace>>,
     plocks: Box<Plocks>,
-    /// Ids of the lockspaces that the kernel was in at the last check.
+    /// Ids of the lockspaces that the kernel had joined at the last check.
     joined: heapless::Vec<u32, SPACES_MAX>,
     machine: Box<Machine>,
     probes: Box<Probes>,
@@ -101,7 +101,7 @@ pub struct Agent {
     consoles: Consoles,
     server: Option<Server>,
     leaving: Leaving,
-    /// Nodes that the event log has reported to use another key.
+    /// Nodes whose key mismatch has been logged.
     other_key: NodeSet,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
@@ -244,7 +244,7 @@ impl Agent {
         })
     }
 
-    /// Feeds the watchdog if allowed. Where watchdogs fence, other nodes may rely on it not being fed.
+    /// Feeds the watchdog if allowed. With watchdog fencing, other nodes may rely on it not being fed.
     fn feed_watchdog(&self, now_ms: u64) {
         if !self.node.may_feed_watchdog(now_ms) {
             return;
@@ -451,8 +451,8 @@ impl Agent {
             }
             match done.image {
                 Some(image) => {
-                    // The core evaluates the image, and could request the next read meanwhile. That would be refused as stale and repeated.
-                    // It does not happen, because the core waits for each result.
+                    // A read requested during this step would find no buffer, be refused as stale and be retried. That does not happen,
+                    // because the core waits for each result.
                     self.step(Event::QdiskRead { op: done.op, result: done.result.map(|()| &*image) });
                     self.machine.image = Some(image);
                 }
@@ -473,7 +473,8 @@ impl Agent {
         }
     }
 
-    /// Reports operations that were not started to the core. Only those waiting now, because each report may cause another one.
+    /// Tells the core about operations that were not started. Handles only those already queued, because each report may queue
+    /// another.
     fn take_refused(&mut self) {
         for _ in 0..self.machine.refused.len() {
             match self.machine.refused.pop_front() {

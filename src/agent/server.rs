@@ -1,8 +1,8 @@
 //! The agent's local socket (`ui::socket`). Each connection is one request line and a text answer.
 //!
-//! A client that has sent its request is answered at once. One that has not is set aside, and if there are too many, the oldest is dropped, so
-//! that silent clients delay nobody. All have a time limit. The socket's file mode admits root, the agent's own user and one group. The
-//! kernel identifies the client, and members of the group may only read. They never displace the others.
+//! A client is answered as soon as its request arrives. Until then it sits in an idle list, which drops its oldest entry when full, so idle
+//! clients delay nobody. Every client has a timeout. The socket's file mode admits root, the agent's own user and one group. Clients are
+//! identified by peer credentials. Group members are read-only and never displace privileged clients.
 
 use core::fmt;
 use core::task::Context;
@@ -22,7 +22,7 @@ use crate::ui::answer;
 use crate::ui::query::SocketQuery;
 use crate::ui::socket;
 
-/// Time limit for a client. Shorter than the time that another client waits (`socket::DEADLINE`).
+/// Per-client timeout. Shorter than the timeout of a client queued behind it (`socket::DEADLINE`).
 pub const CLIENT_MS_MAX: u64 = 1_000;
 const _: () = assert!(2 * CLIENT_MS_MAX <= socket::DEADLINE.as_millis() as u64);
 /// Clients served per turn of the main loop, so that busy clients cannot delay heartbeats.
@@ -112,8 +112,8 @@ impl Server {
         }
     }
 
-    /// Keeps a client until it sends its request. If there is no room, the oldest read-only one is dropped, or else the oldest of all; but a
-    /// read-only client displaces only others of its kind.
+    /// Parks a client until it sends its request. If the list is full, drops the oldest read-only client, or failing that the oldest client.
+    /// A read-only client never displaces a privileged one.
     fn set_aside(&mut self, client: Client) {
         if self.idle.is_full() {
             let oldest = self.idle.iter().position(|idle| idle.access == Access::Read);
@@ -277,7 +277,7 @@ impl fmt::Write for Out<'_> {
 mod tests {
     use super::*;
 
-    /// A path for one test only.
+    /// A path unique to one test.
     fn path(name: &str) -> std::path::PathBuf {
         std::env::temp_dir().join(format!("quorate-server-{name}-{}", std::process::id()))
     }

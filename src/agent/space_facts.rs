@@ -43,8 +43,8 @@ fn state(activity: Activity, recovering: bool) -> SpaceState {
     }
 }
 
-/// The reason why a lockspace waits. Only the coordinator knows for which nodes; the others know their own kernel and
-/// the coordinator.
+/// What a lockspace is waiting for. Only the coordinator knows which nodes are outstanding; other nodes can only report
+/// their own kernel or the coordinator.
 fn waits_for(node: &Node, space: &SpaceStatus, waits: Option<WaitingFor>) -> Option<SpaceWait> {
     match waits {
         Some(WaitingFor::Reports(nodes)) => return Some(SpaceWait::Report(nodes)),

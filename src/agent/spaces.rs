@@ -27,14 +27,15 @@ use crate::drv::{clock, process};
 
 pub mod table;
 
-/// Interval between scans, which do not depend on uevents.
+/// Interval between periodic scans, which run regardless of uevents.
 const SCAN_MS: u64 = 1_000;
-/// Delay after waking up without an event, so that a descriptor that is always readable cannot use up the CPU.
+/// Sleep after a spurious wakeup, so that a permanently readable descriptor cannot cause a busy loop.
 const REST: Duration = Duration::from_millis(10);
-/// Joining lockspaces recorded between two scans. Further ones are found by the next scan.
+/// Maximum joining lockspaces recorded between scans. The next scan finds any others.
 const ENTERING_MAX: usize = ENTRIES_MAX;
 
-/// POSIX lock requests between the listener and the main loop. More wait in the kernel.
+/// Capacity of the POSIX lock request queue from the listener to the main loop. Further requests stay queued in the
+/// kernel.
 const REQUESTS_MAX: usize = 32;
 
 /// A job for the command thread.
@@ -158,7 +159,7 @@ impl Spaces {
         Ok(())
     }
 
-    /// Submits the removal of connections to all nodes except these incarnations. EBUSY while another command is in progress.
+    /// Submits a command to disconnect from all nodes except these incarnations. EBUSY while another command is in progress.
     pub fn disconnect(&mut self, op: u64, cluster: NodeSet, incarnations: Incarnations) -> Result<(), SpaceError> {
         let submitted = self.commands.submit(Job { op, asked: Asked::Disconnect(cluster, incarnations) });
         submitted.map_err(|_| SpaceError::Errno(Errno::BUSY.raw_os_error()))
@@ -263,8 +264,8 @@ struct Listener {
 
 impl Listener {
     fn run(&mut self) {
-        // Use the main loop's priority, because the loop may have to wait while this thread holds the lock. The main thread has reported a
-        // refusal.
+        // Use the main loop's priority, because the loop may have to wait while this thread holds the lock. If this fails, the main thread
+        // has already logged the same error.
         let _ = process::raise_priority();
         let mut scan_ms = 0;
         while !self.shared.closed.load(Ordering::SeqCst) {
@@ -322,7 +323,7 @@ impl Listener {
     fn wait(&self, wait_ms: u64) {
         let time = Timespec { tv_sec: (wait_ms / 1_000) as i64, tv_nsec: (wait_ms % 1_000 * 1_000_000) as i64 };
         let uevents = PollFd::new(&self.uevents, PollFlags::IN);
-        // The caller checks the files in any case.
+        // Ignore the result: the caller checks the files anyway.
         let _ = match &self.plocks {
             Some(plocks) => poll(&mut [uevents, PollFd::new(&**plocks, PollFlags::IN)], Some(&time)),
             None => poll(&mut [uevents], Some(&time)),
@@ -364,8 +365,8 @@ fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceN
             let _ = leaving.push(*name);
         }
     });
-    // A withdrawn GFS2 is checked after the log, which does not say how a lockspace leaves, because the GFS2 withdraws first. Do not wait
-    // for the lockspace to leave: the kernel may get stuck while it holds locks that all other nodes need.
+    // Check for a withdrawn GFS2 after reading the log: the log does not say why a lockspace is leaving, and the withdrawal precedes the
+    // log line. Do not wait for the lockspace to leave: the kernel may hang while holding locks that all other nodes need.
     dlm::journals_left(files, &mut |name| shared.heard().table.leaves(name, true));
     let mut no_room = heapless::Vec::<SpaceName, SEEN_MAX>::new();
     let mut heard = shared.heard();
@@ -497,7 +498,7 @@ mod tests {
         (shared, kernel)
     }
 
-    /// Whether the next event says that the lockspace is leaving, and if so, whether it leaves a journal.
+    /// `Some` if the next event reports the lockspace as leaving; true if it leaves a dirty journal behind.
     fn leaves(shared: &Shared) -> Option<bool> {
         match shared.heard().table.tell(None)?.event() {
             Event::SpaceOffline { failed, .. } => Some(failed),

@@ -25,7 +25,7 @@ pub fn arm(path: &str) {
     }
 }
 
-/// The watchdog of a process that represents a machine.
+/// Starts an emulated watchdog for an emulated machine.
 pub fn emulate(timeout_s: u32) -> io::Result<()> {
     let fire = move || reset::self_fence(format_args!("the emulated watchdog was not fed for {timeout_s} s"));
     let watchdog = Watchdog::emulated(timeout_s, clock::boottime_ms(), fire)?;
@@ -33,13 +33,13 @@ pub fn emulate(timeout_s: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The watchdog timeout where reservations fence, in seconds. A stall that the other nodes tolerate must not cause a reset. The watchdog
+/// The watchdog timeout with reservation fencing, in seconds. A stall that the other nodes tolerate must not cause a reset. The watchdog
 /// may keep counting while the machine is paused, and may last have been fed a quarter of its timeout earlier.
 fn patient_timeout_s(timing: &Timing) -> u32 {
     WATCHDOG_S.max((2 * timing.suspect_ms()).div_ceil(1000) as u32)
 }
 
-/// Sets this watchdog timeout. Also called when the running configuration changes.
+/// Sets the watchdog timeout to `patient_timeout_s`. Also called when the running configuration changes.
 pub fn outlast_suspicion(timing: &Timing) {
     let timeout_s = patient_timeout_s(timing);
     if let Err(error) = reset::set_watchdog_timeout(timeout_s, clock::boottime_ms())

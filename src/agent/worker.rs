@@ -8,9 +8,9 @@ use std::task::{Context, Poll, Waker};
 
 use crate::drv::process;
 
-/// Stack size in bytes. Decoding needs little; a list of 256 keys needs some copies of 2 KiB.
+/// Stack size in bytes. Decoding needs little; a list of 256 keys needs a few 2 KiB copies.
 pub const WORKER_STACK_BYTES: usize = 128 * 1024;
-/// The part of the stack that a worker uses.
+/// Bytes of a worker's stack to prefault.
 const TOUCHED_BYTES: usize = 32 * 1024;
 
 /// The main loop's interface to the thread.
@@ -60,7 +60,7 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
         std::thread::Builder::new().name(name.into()).stack_size(WORKER_STACK_BYTES).spawn(move || {
             process::touch_stack::<TOUCHED_BYTES>();
             if urgent {
-                // The main thread has reported a refusal.
+                // If this fails, the main thread has already logged the same error.
                 let _ = process::raise_priority();
             }
             while let Some(job) = next_job(&theirs) {

@@ -18,11 +18,11 @@ use crate::ui::MountFacts;
 const RETRY_MS: u64 = 1_000;
 /// How long a payload may take to exit before it is killed.
 const KILL_MS: u64 = 20_000;
-/// Bytes of an output line; longer lines are split.
+/// Maximum output line length in bytes; longer lines are split.
 const LINE_BYTES_MAX: usize = 200;
-/// Output reads per turn of the main loop, so that a payload cannot block it.
+/// Maximum output reads per turn of the main loop, so that a payload cannot block it.
 const PIECES_MAX: usize = 4;
-/// Output reads after the payload has ended.
+/// Maximum output reads after the payload has exited.
 const LAST_PIECES_MAX: usize = 16;
 /// Bytes per read.
 const PIECE_BYTES: usize = 512;
@@ -32,7 +32,7 @@ pub struct Workload {
     mounts: Mounts,
     /// `None` if no payload is configured.
     payload: Option<Payload>,
-    /// The gate has opened. Without that nothing may be mounted or started.
+    /// The gate has opened. Until then nothing may be mounted or started.
     gate_open: bool,
     /// The node is leaving the cluster.
     closing: bool,
@@ -106,7 +106,7 @@ impl Workload {
         }
     }
 
-    /// Restarts the workload if the gate is open, because the node does not leave after all.
+    /// Cancels a leave: restarts the workload if the gate is open.
     pub fn reopen(&mut self, now_ms: u64) {
         self.closing = false;
         self.mounts.reopen(now_ms);
@@ -187,7 +187,7 @@ impl Payload {
         self.kill_ms = Some(now_ms + KILL_MS);
         if let Some(pid) = self.child {
             log::info!("sending SIGTERM to payload");
-            // A program leads its own process group, all of which has to end.
+            // A program leads its own process group; signal the whole group.
             let _ = match self.kind {
                 PayloadKind::Program(_) => rustix::process::kill_process_group(pid, Signal::TERM),
                 PayloadKind::Writer { .. } => rustix::process::kill_process(pid, Signal::TERM),
@@ -245,11 +245,11 @@ impl Output {
         Output { pipe, line: heapless::String::new() }
     }
 
-    /// Reads up to this many pieces of output.
+    /// Reads up to `pieces` chunks of output.
     fn take(&mut self, pieces: usize) {
         let mut piece = [0; PIECE_BYTES];
         for _ in 0..pieces {
-            // There is no output now, or no process can write any more.
+            // No output is pending, or all writers have closed the pipe.
             let Some(count) = self.pipe.read(&mut piece).ok().filter(|count| *count > 0) else { return };
             piece[..count].iter().for_each(|byte| self.push(*byte));
         }
@@ -288,7 +288,7 @@ mod tests {
         let plan = Loopback { name: "a", id: 1, nodes: 1, first_port: 1, key: [7; 32], data: "d", qdisk: None };
         let mut workload = Workload::new(&plan.cluster().unwrap(), None, true, 0).unwrap();
         workload.close(10);
-        // The node does not leave after all, but its gate is still shut.
+        // The leave is cancelled, but the gate is still shut.
         workload.reopen(15);
         assert_eq!(starts(&workload), None);
         workload.close(16);

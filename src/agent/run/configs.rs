@@ -1,4 +1,4 @@
-//! Switches the agent to the active configuration, and exchanges configurations with others.
+//! Switches the agent to the active configuration, and exchanges configurations with peers.
 
 use super::{Agent, signing_key};
 use crate::agent::leaving::Leaving;
@@ -10,11 +10,11 @@ use crate::config::change;
 use crate::drv::clock;
 use crate::wire::Message;
 
-/// Delay after a signing key was added to the configuration before reads of the quorum disk require it.
+/// Grace period after a signing key is configured before quorum disk reads require signatures.
 const SIGNED_AFTER_MS: u64 = 10_000;
 
 impl Agent {
-    /// Switches everything that depends on the configuration when the core does, before the core's actions are executed.
+    /// Follows a configuration switch by the core. Runs before the core's actions are executed.
     pub(super) fn follow_config(&mut self) {
         if self.node.settings().config_version == self.cluster.version {
             return;
@@ -39,10 +39,9 @@ impl Agent {
         }
     }
 
-    /// Requests a configuration that this node should have.
+    /// Fetches a configuration that this node is missing.
     pub(super) fn take_configs(&mut self) {
         let now_ms = clock::boottime_ms();
-        // A leaving node requests nothing.
         let stays = self.leaving == Leaving::No;
         if stays && let Some((to, message)) = self.configs.turn(now_ms, &self.node) {
             self.machine.peers.send(NodeSet::of(to), self.machine.incarnation, &message);

@@ -52,7 +52,7 @@ impl Agent {
             // If this fails, the marker of the open gate remains, and the next start resets the machine, which is safe too.
             let _ = gate::mark_left(self.machine.boot_id);
         }
-        // A single node has no others to ask, and none that would fence it.
+        // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
         log::info!("{end}; reboot the machine to rejoin");
         if std::process::id() != 1 {

@@ -9,9 +9,9 @@ use crate::base::{SpaceError, SpaceName};
 use crate::cluster::Event;
 use crate::drv::dlm::{Progress, Seen};
 
-/// The lockspaces in use, and as many that are disappearing.
+/// Room for all active lockspaces, plus as many being torn down.
 pub const ENTRIES_MAX: usize = 2 * SPACES_MAX;
-/// A new lockspace without a uevent after this time will never get one.
+/// A new lockspace's uevent is considered lost after this time.
 const EVENT_LOST_MS: u64 = 1_000;
 
 /// State of a lockspace in the kernel.
@@ -28,10 +28,10 @@ pub enum Stage {
     In,
     /// The kernel is waiting to leave.
     Leaves {
-        /// As if the node had failed: see `drv::uevent::Uevent::Offline`.
+        /// Treat it as a node failure: see `drv::uevent::Uevent::Offline`.
         failed: bool,
     },
-    /// Leaving was completed or joining refused. The directory disappears when everything has been released.
+    /// The leave was completed or the join refused. The directory disappears when everything has been released.
     Releasing,
     /// The directory disappeared without a request to leave.
     Vanished,
@@ -192,7 +192,7 @@ impl Table {
         owed
     }
 
-    /// Call this before leaving is completed or joining refused, because the directory may disappear immediately after
+    /// Call this before completing a leave or refusing a join, because the directory may disappear immediately after
     /// that.
     pub fn begin_release(&mut self, name: SpaceName) {
         if let Some(entry) = self.present(name) {
