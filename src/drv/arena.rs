@@ -18,7 +18,7 @@ pub struct Usage {
     pub bytes_total: usize,
     /// Bytes allocated now.
     pub bytes_used: usize,
-    /// Most bytes ever allocated at the same time.
+    /// Peak bytes allocated.
     pub bytes_used_max: usize,
     /// Bytes allocated when the arena was sealed; 0 before that.
     pub bytes_at_seal: usize,
@@ -128,7 +128,7 @@ impl<const CHUNKS: usize> Book<CHUNKS> {
             let here = (64 - bit).min(first + count - at);
             let mask = (u64::MAX >> (64 - here)) << bit;
             let word = &mut self.taken[at / 64];
-            // A bug here or a double free. To continue would give one block to two owners.
+            // A bug here or a double free. Continuing would give one block to two owners.
             assert!(
                 *word & mask == if taken { 0 } else { mask },
                 "heap corruption: double free or overlapping allocation"

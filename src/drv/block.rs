@@ -1,4 +1,4 @@
-//! Reads and writes a disk, or a file in its place, without the page cache.
+//! Reads and writes a disk, or a disk image file, without the page cache.
 //!
 //! `O_DIRECT` is needed because data from other nodes must be read from the disk, and `O_DSYNC` because a completed write must be on it.
 //! Both require aligned memory, offsets and lengths; [`AlignedBuf`] provides the memory.
@@ -167,7 +167,7 @@ impl fmt::Display for BlockError {
 
 impl std::error::Error for BlockError {}
 
-/// The distinctions that the core needs.
+/// Reduces the error to the cases that the core distinguishes.
 impl From<BlockError> for DiskError {
     fn from(error: BlockError) -> DiskError {
         match error.errno() {
@@ -254,7 +254,8 @@ impl BlockFile {
         Ok(unit)
     }
 
-    /// Fills `into` from byte offset `at`. Needs memory of an [`AlignedBuf`], and offset and length in whole sectors.
+    /// Fills `into` from byte offset `at`. The buffer must come from an [`AlignedBuf`]; offset and length must be
+    /// sector-aligned.
     pub fn read_at(&self, into: &mut [u8], at: u64) -> Result<(), BlockError> {
         self.file.read_exact_at(into, at).map_err(|error| BlockError::os(Doing::Read, at, &error))
     }

@@ -16,7 +16,7 @@ pub enum AreaError {
     Header(HeaderFault),
     /// The disk has no room for the configuration area.
     Small {
-        /// Bytes of a disk with a configuration area.
+        /// Minimum disk size in bytes, including the configuration area.
         need: u64,
     },
 }

@@ -13,7 +13,7 @@
 //! The target behaves like the platform named in its state (`scsi::target::Personality`), or like SPC-4 if none is.
 //!
 //! Differences from a real disk: a process that is stopped (SIGSTOP) while it holds the lock stops the target for all, and others get BUSY
-//! after `LOCK_WAIT_MS_MAX`. Nothing is synced, so the state survives the end of a process but not of the machine.
+//! after `LOCK_WAIT_MS_MAX`. Nothing is synced, so the state survives a process exit but not a machine crash.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -37,7 +37,7 @@ const LOCK_POLL_MS: u64 = 1;
 /// An emulated disk as seen by one I_T nexus.
 #[derive(Debug)]
 pub struct EmuDisk {
-    /// An flock belongs to the open file, not to a thread, so the mutex separates the threads of this process.
+    /// An flock belongs to the open file, not to a thread, so the mutex serializes the threads of this process.
     file: Mutex<File>,
     state: PathBuf,
     nexus: u32,
@@ -143,7 +143,7 @@ impl EmuDisk {
         Ok(locked)
     }
 
-    /// Call only with the lock held, because all processes use the same name for the new file.
+    /// Call only with the lock held, because all processes use the same name for the temporary file.
     fn store(&self, target: &Target) -> io::Result<()> {
         let mut new = self.state.as_os_str().to_owned();
         new.push(".new");

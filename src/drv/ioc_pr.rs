@@ -117,7 +117,8 @@ impl MadeOf {
 }
 
 impl PrDevice {
-    /// Opens the device for reading: see `drv::sg` for the reason. CAP_SYS_ADMIN allows the ioctls then.
+    /// Opens the device for reading: see `drv::sg` for the reason. With CAP_SYS_ADMIN the ioctls work on a read-only
+    /// descriptor.
     pub fn open(path: &Path) -> io::Result<PrDevice> {
         let flags = (OFlags::NONBLOCK | OFlags::CLOEXEC).bits() as i32;
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
@@ -148,7 +149,7 @@ impl PrDevice {
         let (result, generation, count) = sys::block_pr_keys(self.file.as_fd(), &mut room)?;
         status(result)?;
         let all = room.get(..count as usize).ok_or(Refused::Disk(PrError::Overflow))?;
-        // Fits, because there are at most as many as in `room`.
+        // Cannot overflow: bounded by the size of `room`.
         Ok(PrReply::Keys { generation, keys: all.iter().copied().map(PrKey).collect() })
     }
 }
@@ -164,7 +165,8 @@ pub fn status(result: i32) -> Result<(), Refused> {
     }
 }
 
-/// Encodes a request for linux/pr.h: each structure has one or two keys and a word of two halves, the first one low.
+/// Encodes a request for linux/pr.h: each structure has one or two keys and two 32-bit fields packed into one word, the
+/// first in the low half.
 pub fn encode(request: &Request) -> Option<(BlockPr, [u64; 3])> {
     let kind = |kind: u8| TYPES.iter().position(|&known| known == kind).map(|at| at as u64 + 1);
     let both = |low: u64, high: u32| low | u64::from(high) << 32;

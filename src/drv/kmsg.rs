@@ -61,7 +61,8 @@ impl Lines {
         Ok(Lines { device })
     }
 
-    /// Writes a line without its time stamp, since the kernel adds its own. The kernel drops lines that come too fast.
+    /// Writes a line without its time stamp, since the kernel adds its own. The kernel rate-limits lines and drops the
+    /// excess.
     pub fn put(&self, line: &str) {
         let mut record = heapless::String::<LINE_BYTES_MAX>::new();
         let _ = record.push_str(PRIORITY).and_then(|()| record.push_str(without_time(line)));

@@ -23,7 +23,7 @@ use super::boot::resolve_device;
 const LIST: &str = "/proc/self/mountinfo";
 /// Interval between checks for a missing device.
 const DEVICE_POLL: Duration = Duration::from_millis(200);
-/// Bytes examined of each line. Only options of the file system follow after that.
+/// Maximum bytes parsed per line. Anything beyond that is file system options.
 const LINE_BYTES_MAX: usize = 4096;
 
 /// A mount request.
@@ -74,7 +74,7 @@ pub enum Fault {
     Lost,
 }
 
-/// Bytes of a report. This is less than PIPE_BUF, so reports are written atomically.
+/// Report size in bytes. This is less than PIPE_BUF, so reports are written atomically.
 pub const REPORT_BYTES: usize = 8;
 
 impl Report {
@@ -100,7 +100,7 @@ impl Report {
         [kind, more, 0, 0, a, b, c, d]
     }
 
-    /// `None` for bytes that no helper writes.
+    /// `None` for an invalid encoding.
     pub fn decode(bytes: [u8; REPORT_BYTES]) -> Option<Report> {
         let [kind, more, _, _, a, b, c, d] = bytes;
         let number = u32::from_le_bytes([a, b, c, d]);
@@ -188,7 +188,8 @@ fn errno_of(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
 }
 
-/// Parses options like mount(8): generic ones become flags, those for tools are ignored, and the rest is passed to the file system.
+/// Parses options like mount(8): generic ones become flags, userspace-only ones are ignored, and the rest is passed to the file
+/// system.
 fn split(kind: &str, options: &str) -> (MountFlags, Option<CString>) {
     let (mut flags, mut data) = (MountFlags::empty(), String::new());
     // Without this, a GFS2 formatted with lock_nolock would be mounted by each node without locking, and destroyed.
@@ -227,7 +228,7 @@ const FLAGS: [(&str, &str, MountFlags); 13] = [
     ("silent", "loud", MountFlags::SILENT),
 ];
 
-/// Options that only tools evaluate.
+/// Userspace-only mount options.
 const FOR_TOOLS: [&str; 5] = ["defaults", "auto", "noauto", "nofail", "_netdev"];
 
 /// The type of the file system mounted on a directory. If there are several, the topmost one.

@@ -1,9 +1,10 @@
 //! Limits a disk's queue to one command at a time while a PREEMPT AND ABORT is in progress.
 //!
 //! According to SPC-4 5.13.11.3 a target aborts the commands of every nexus that loses its registration. If the victim holds the
-//! reservation, LIO aborts the commands of all nexuses. For the sender's own commands it then waits in the sender's connection, which would
-//! have to acknowledge their end. The connection hangs until the initiator gives up the session; the sender loses its registration with it
-//! and resets itself (docs/targets.md). So this machine must have no other command at the target when the PREEMPT AND ABORT arrives.
+//! reservation, LIO aborts the commands of all nexuses. It then blocks the sender's connection waiting for the sender's own commands, whose
+//! completion must be acknowledged on that same connection. The deadlock lasts until the initiator drops the session; the sender then loses
+//! its registration and resets itself (docs/targets.md). So this machine must have no other command at the target when the PREEMPT AND
+//! ABORT arrives.
 //!
 //! The kernel can ensure that. With a queue depth of 1 (`device/queue_depth`, `sdev_store_queue_depth`) it sends a command only when no
 //! other is outstanding (`scsi_dev_queue_ready`), including passed-through ones. `inflight` counts the commands sent earlier that have not
@@ -31,7 +32,7 @@ pub struct Narrow {
 
 impl Narrow {
     /// Limits the queue of a disk, and waits for commands that were sent earlier. `None` if that is not possible: not a SCSI disk
-    /// (dm-multipath has no queue of its own), or a driver with a fixed queue depth. The command is sent anyway then.
+    /// (dm-multipath has no queue of its own), or a driver with a fixed queue depth. In that case the command is sent anyway.
     pub fn new(disk: impl AsFd) -> Option<Narrow> {
         let stat = rustix::fs::fstat(disk).ok()?;
         if !rustix::fs::FileType::from_raw_mode(stat.st_mode).is_block_device() {

@@ -19,9 +19,9 @@ const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 const EVERYBODY: [u8; 6] = [0xff; 6];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-/// Longer frames are truncated. All fields used here come before this.
+/// Longer frames are truncated. All fields used here lie within this length.
 const FRAME_BYTES_MAX: usize = 96;
-/// Frames read per call. More than a socket buffers, but a flood cannot block the thread.
+/// Maximum frames read per call: more than a socket buffers, but bounded so that a flood cannot stall the thread.
 const FRAMES_PER_LOOK: usize = 1000;
 /// Azure's virtual network answers with this MAC address for every IP address, because there is no Ethernet below it:
 /// <https://www.untangled.eu/2017/07/networking-in-microsoft-azure-part-1/>. It is not documented whether that includes the sender's own
@@ -35,7 +35,7 @@ pub struct Claim<'a> {
     pub card: &'a Interface,
     /// The address.
     pub ip: IpAddr,
-    /// A switch that answers on behalf of machines (RFC 9161 recommends it) remembers this one from before a reboot.
+    /// A switch doing proxy ARP/ND (recommended by RFC 9161) still has this machine's entry from before a reboot.
     remembered: Cell<bool>,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Claim<'a> {
         }
     }
 
-    /// Announces the address to all machines that may know it elsewhere (RFC 5227, 2.3; RFC 4861, 7.2.6).
+    /// Announces the address to update stale neighbour caches (RFC 5227, 2.3; RFC 4861, 7.2.6).
     pub fn announce(&self) {
         self.send(&match self.ip {
             IpAddr::V4(ip) => arp(self.card.mac, self.card.mac, ip, ip),
@@ -85,7 +85,7 @@ impl<'a> Claim<'a> {
         twin.filter(|_| !self.remembered.get())
     }
 
-    /// Errors are ignored; they are like a lost frame.
+    /// Send errors are treated as frame loss.
     fn send(&self, frame: &[u8]) {
         let _ = rustix::net::send(&self.socket, frame, SendFlags::empty());
     }

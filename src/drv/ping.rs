@@ -23,7 +23,8 @@ const ECHO_BYTES: usize = HEADER_BYTES + 8;
 /// An IPv4 header with all options, and an echo. Longer packets are truncated and cannot be ours.
 const PACKET_BYTES_MAX: usize = 60 + ECHO_BYTES;
 
-/// Interval between requests, as in ping(8). A single lost packet must not decide, nor a reply that found the socket full of other replies.
+/// Interval between requests, as in ping(8). A single lost packet must not fail the check, nor must a reply dropped because other replies
+/// filled the socket buffer.
 const ECHO_AGAIN: Duration = Duration::from_secs(1);
 
 /// The packet format of a socket.

@@ -115,7 +115,7 @@ impl Info {
             PlockResult::Busy => Info { rv: -Errno::AGAIN.raw_os_error(), ..info },
             PlockResult::NoRoom => Info { rv: -Errno::NOLCK.raw_os_error(), ..info },
             PlockResult::Free => Info { rv: -Errno::NOENT.raw_os_error(), ..info },
-            // File and owner stay those of the request, because the kernel uses them to find it.
+            // Keep the request's file and owner: the kernel uses them to match the answer to the request.
             PlockResult::Conflict { node, lock } => Info {
                 rv: 1,
                 nodeid: i32::from(node.get()),

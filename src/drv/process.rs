@@ -1,4 +1,5 @@
-//! Settings that keep this process running on an overloaded machine. Each may be forbidden, and then reports the consequence.
+//! Settings that keep this process running on an overloaded machine. Each may be denied, in which case the error describes
+//! the consequence.
 
 use std::fmt;
 use std::fs;
@@ -35,7 +36,7 @@ impl fmt::Display for Refused {
     }
 }
 
-/// Limit for all mappings of an agent. A lock on future mappings counts each of them in full, even if unused.
+/// Upper bound on an agent's total mappings. With MCL_FUTURE each mapping is charged in full, even if untouched.
 const MAPPED_BYTES_MAX: u64 = 256 << 20;
 
 /// Locks pages into memory when they are first used. Unused pages of .bss and stacks cost nothing, and used ones are never swapped out.
@@ -47,7 +48,7 @@ pub fn lock_memory() -> Result<(), Refused> {
     };
     let limit = getrlimit(Resource::Memlock).current;
     let unlimited = capabilities(None).is_ok_and(|ours| ours.effective.contains(CapabilitySet::IPC_LOCK));
-    // The kernel would accept the lock, but then refuse the stack of the next thread.
+    // mlockall would succeed, but mapping the next thread's stack would then fail.
     if !unlimited && limit.is_some_and(|bytes| bytes < MAPPED_BYTES_MAX) {
         return Err(refused(Errno::PERM));
     }
@@ -58,7 +59,7 @@ pub fn lock_memory() -> Result<(), Refused> {
 /// without KVM: if a SETcc is the first write to a page, it stores the wrong value, which can turn an absent `Option` into a present one
 /// (docs/targets.md).
 ///
-/// Does nothing if the stack limit is less than four times as much.
+/// Does nothing if the stack limit is less than four times `BYTES`.
 pub fn touch_stack<const BYTES: usize>() {
     #[inline(never)]
     fn touch<const BYTES: usize>() {
@@ -84,7 +85,7 @@ pub fn raise_priority() -> Result<(), Refused> {
 /// creator. Call this before any other use of smol.
 pub fn start_reactor() -> std::io::Result<()> {
     let starter = std::thread::Builder::new().spawn(|| {
-        // `raise_priority` reports the refusal.
+        // `raise_priority` reports the failure.
         let _ = sys::sched_round_robin(ROUND_ROBIN_PRIORITY, true);
         smol::block_on(std::future::ready(()));
     })?;
@@ -149,10 +150,11 @@ pub fn silence() -> std::io::Result<()> {
     Ok(dup2_stderr(&null)?)
 }
 
-/// Ties this process to its parent. False if that is not `parent`, which may have ended already.
+/// Arranges for this process to die with its parent. False if the parent is not `parent`, which may have exited
+/// already.
 pub fn is_child_of(parent: u32) -> bool {
     die_with_parent();
-    // The parent may have ended before the kernel was told to watch it.
+    // The parent may have exited before the parent-death signal was set.
     std::os::unix::process::parent_id() == parent
 }
 

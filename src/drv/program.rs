@@ -1,6 +1,6 @@
 //! Runs programs, each in its own process group and with a deadline. No process of the group survives the run.
 //!
-//! The calling thread blocks. If the kernel cannot end a killed process, for example because of a hanging disk, it waits for that as well.
+//! The calling thread blocks. If a killed process cannot exit, for example because it is stuck on a hung disk, the thread keeps waiting.
 
 use std::io::{self, PipeReader, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -19,7 +19,7 @@ use crate::heuristics::{Outcome, Output, lines};
 
 /// Bytes of output that are kept.
 const OUTPUT_BYTES_MAX: usize = 1024;
-/// Reads after the program has ended. A process that it left behind could write forever.
+/// Maximum reads after the program has exited. A leftover child could write forever.
 const READS_AFTER_END_MAX: usize = 64;
 
 /// Programs that may run at the same time: one per heuristic, followed by one per hook.
@@ -27,7 +27,7 @@ const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX;
 /// PATH of programs with a minimal environment.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Process ids of running programs by place: 0 if none, `STARTING` if not known yet. PID 1 also reaps orphans, and must leave these
+/// Process ids of running programs by slot: 0 if none, `STARTING` if not known yet. PID 1 also reaps orphans, and must leave these
 /// children to the threads that wait for them.
 static AWAITED: [AtomicU32; PLACES] = [const { AtomicU32::new(0) }; PLACES];
 const STARTING: u32 = u32::MAX;
@@ -38,14 +38,14 @@ fn is_awaited(child: Pid) -> bool {
     AWAITED.iter().map(|place| place.load(Ordering::SeqCst)).any(|awaited| awaited == child || awaited == STARTING)
 }
 
-/// Reaps one ended child of this process, including adopted orphans. True if there may be more. False also if the first one found
-/// belongs to a thread that waits for it, or if `kept` returns true for it: try again later then.
+/// Reaps one exited child, including adopted orphans. True if there may be more. Returns false without reaping if another thread
+/// is waiting for the first child found, or `kept` returns true for it; retry later in that case.
 pub fn reap_one(kept: impl FnOnce(Pid) -> bool) -> bool {
     let pid = sys::ended_child().and_then(|pid| Pid::from_raw(pid as i32));
     pid.is_some_and(|pid| !is_awaited(pid) && !kept(pid) && process::reap(pid).is_some())
 }
 
-/// Occupies a place in `AWAITED` until dropped.
+/// Occupies a slot in `AWAITED` until dropped.
 struct Place(&'static AtomicU32);
 
 impl Drop for Place {
@@ -54,8 +54,8 @@ impl Drop for Place {
     }
 }
 
-/// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `place` is a number below
-/// `HEURISTICS_MAX` that no other thread uses.
+/// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `place` is a slot index
+/// below `HEURISTICS_MAX` that no other thread uses.
 pub fn run<'a>(place: usize, words: impl Iterator<Item = &'a str>, timeout: Duration) -> (Outcome, Output) {
     run_command(place, command(words), timeout)
 }
@@ -89,7 +89,6 @@ fn run_command(place: usize, command: Command, timeout: Duration) -> (Outcome, O
     // Must happen before `wait`. Until then the ids of the process and its group cannot be reused.
     kill_group(&child);
     let status = child.wait();
-    // Read the remaining output, with a limit.
     _ = (0..READS_AFTER_END_MAX).all(|_| take(&mut pipe, &mut said) == Taken::Piece);
     let outcome = match status {
         _ if !in_time => Outcome::Late,
@@ -163,7 +162,7 @@ enum Taken {
     End,
 }
 
-/// Reads one piece of output and keeps what fits.
+/// Reads one chunk of output and keeps what fits.
 fn take(pipe: &mut PipeReader, said: &mut heapless::Vec<u8, OUTPUT_BYTES_MAX>) -> Taken {
     let mut piece = [0; 512];
     match pipe.read(&mut piece) {

@@ -11,7 +11,7 @@ use crate::disk::{Eviction, Expect, Header, Image, Slot, Unit, decode_image, evi
 
 /// With more unreadable records than this, the path is considered broken. Each further read could take the full command timeout.
 const BAD_RECORDS_MAX: u32 = 3;
-/// Replaces the data of an unreadable sector: neither a valid nor a blank record.
+/// Fill byte for an unreadable sector. Decodes as neither a valid nor a blank record.
 const UNREADABLE: u8 = 0xff;
 
 /// An open quorum disk.
@@ -82,13 +82,13 @@ impl Qdisk {
         self.file.write_at(&self.record, self.unit.eviction_offset(eviction.victim) as u64)
     }
 
-    /// Rewrites the header of the disk with this uuid. Preserves date and host of the format if they are still readable.
+    /// Rewrites the header of the disk with this uuid. Preserves the creation date and host if they are still readable.
     pub fn write_header(&mut self, uuid: u128) -> Result<(), BlockError> {
         let read = self.file.read_at(&mut self.record, 0);
         let before = read.ok().and_then(|()| header::decode(record_mut(&mut self.record), self.unit).ok());
         let (created_s, host) = before.map(|header| (header.created_s, header.host)).unwrap_or_default();
         let Expect { cluster, cluster_name, label, votes, disk_interval_ms, .. } = self.expect.clone();
-        // A view names this disk already, so the statement that the operator made when formatting it is no longer needed.
+        // A view already names this disk, so the operator's `--adopt` assertion is no longer needed.
         let adopted = false;
         let header = Header { cluster, cluster_name, label, uuid, votes, disk_interval_ms, created_s, host, adopted };
         self.record.fill(0);

@@ -25,7 +25,7 @@ pub enum Way {
     Exit(i32),
 }
 
-/// Bytes of the reason in the kernel log.
+/// Maximum length in bytes of the reason in the kernel log.
 const REASON_BYTES_MAX: usize = 240;
 /// After this time the helper thread assumes that the calling thread is stuck.
 const HELPER_PATIENCE: Duration = Duration::from_millis(500);
@@ -106,7 +106,7 @@ pub fn self_fence(reason: fmt::Arguments<'_>) -> ! {
     end(None, reason)
 }
 
-/// Like `self_fence`, with another exit code if only the process ends.
+/// Like `self_fence`, but uses exit code `code` if configured to exit instead of resetting.
 pub fn self_fence_with(code: i32, reason: fmt::Arguments<'_>) -> ! {
     end(Some(code), reason)
 }
@@ -146,7 +146,7 @@ fn end(other_code: Option<i32>, reason: fmt::Arguments<'_>) -> ! {
         let _ = sysrq.write_all(b"b");
     }
     let _ = reboot(RebootCommand::Restart);
-    // Not permitted or not possible. The watchdog is not fed any more, and the process must not continue.
+    // The reset was denied or failed. The watchdog is not fed any more, and the process must not continue.
     std::process::abort();
 }
 

@@ -42,7 +42,7 @@ fn has_holders(block: &Path, name: &str) -> bool {
     fs::read_dir(block.join(name.replace('/', "!")).join("holders")).is_ok_and(|mut holders| holders.next().is_some())
 }
 
-/// A disk with the label searched for.
+/// A disk with a matching label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Carrier {
     /// The device.
@@ -131,7 +131,7 @@ pub fn same_unit(a: &Path, b: &Path) -> bool {
     same_disk(a, b) || one.iter().any(|unit| other.contains(unit))
 }
 
-/// The dm-multipath map that a disk is, is on, or is a path of.
+/// The dm-multipath map associated with a device: the device may be the map itself, stacked on it, or one of its paths.
 pub fn multipath_map(path: &Path) -> Option<String> {
     map_among(&units(path))
 }
@@ -149,7 +149,7 @@ fn map_among(units: &[PathBuf]) -> Option<String> {
 /// Maximum nesting of mapped devices.
 const DEPTH_MAX: usize = 4;
 
-/// The directories in /sys of the disks that a device is or is on.
+/// The sysfs directories of a device's whole disk and of every disk that it is stacked on.
 pub(super) fn units(path: &Path) -> Vec<PathBuf> {
     let Ok(meta) = fs::metadata(path) else { return Vec::new() };
     if !meta.file_type().is_block_device() {
@@ -173,8 +173,8 @@ fn below(device: &Path, depth: usize, found: &mut Vec<PathBuf>) {
     found.push(whole);
 }
 
-/// The identifier that the target gives the disk, with the partition number. Identifiers that a vendor derives from model and serial number
-/// (t10) are ignored, because disks without a serial number share them.
+/// The disk's WWID, with the partition number. Identifiers that a vendor derives from model and serial number (t10) are ignored, because
+/// disks without a serial number share them.
 fn wwid(path: &Path) -> Option<String> {
     let own = Path::new(BLOCK).join(path.strip_prefix("/dev").ok()?.to_str()?.replace('/', "!"));
     let read = |path: PathBuf| fs::read_to_string(path).ok().map(|text| text.trim().to_owned());

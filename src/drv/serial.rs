@@ -108,7 +108,8 @@ impl Serial {
         false
     }
 
-    /// Writes as much as the device accepts now and returns the number of bytes. A device that is gone accepts everything.
+    /// Writes as much as the device accepts now and returns the number of bytes. If the device is gone, all bytes are
+    /// reported as written.
     pub fn write_some(&mut self, bytes: &[u8]) -> usize {
         if !self.writable {
             return 0;

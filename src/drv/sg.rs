@@ -65,7 +65,7 @@ impl SgDisk {
         self.send(&Cdb::new(command), command, timeout_ms)
     }
 
-    /// Sends an operator request. Data are returned only for commands that the product uses too.
+    /// Sends an operator request. Data are returned only for commands that the agent also uses.
     pub fn ask(&self, request: &Request, timeout_ms: u32) -> PrOutcome {
         let read_as = if let Request::Pr(command) = request { command } else { &PrCommand::TestUnitReady };
         self.send(&Cdb::of(request), read_as, timeout_ms)

@@ -228,7 +228,7 @@ unsafe impl<const CHUNKS: usize> GlobalAlloc for Arena<CHUNKS> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let taken = self.book().take(layout.size(), layout.align());
         match taken {
-            // SAFETY: `take` returned an offset with `layout.size()` bytes behind it inside `blocks`.
+            // SAFETY: `take` returned an offset such that the next `layout.size()` bytes lie inside `blocks`.
             Some(offset) => unsafe { self.blocks.get().cast::<u8>().add(offset) },
             None => {
                 let tell = *self.exhausted.lock().unwrap_or_else(PoisonError::into_inner);

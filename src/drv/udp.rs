@@ -14,7 +14,8 @@ pub struct Socket {
     family_v4: bool,
     /// Source of the last datagram.
     from: Option<SocketAddr>,
-    /// Datagrams that the kernel refused, for example because of a full queue or a missing route. The protocol repeats all messages.
+    /// Datagrams that the kernel refused, for example because of a full queue or a missing route. The protocol retransmits all
+    /// messages.
     pub send_errors: u64,
 }
 

@@ -48,7 +48,8 @@ impl Uevents {
     pub fn open() -> io::Result<Uevents> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = socket_with(AddressFamily::NETLINK, SocketType::DGRAM, flags, Some(KOBJECT_UEVENT))?;
-        // Exceeding the general limit requires CAP_NET_ADMIN. A smaller buffer only loses more events, which is detected.
+        // Exceeding the system-wide limit requires CAP_NET_ADMIN. A smaller buffer only loses more events, which is
+        // detected.
         if set_socket_recv_buffer_size_force(&socket, RECEIVE_BYTES).is_err() {
             let _ = set_socket_recv_buffer_size(&socket, RECEIVE_BYTES);
         }

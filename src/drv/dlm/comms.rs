@@ -1,7 +1,7 @@
 //! The nodes that the kernel's DLM may connect to: configfs `comms/<node>`.
 //!
 //! Each entry is a connection. The kernel numbers entries when they are created. It distinguishes a failed member from one that left by
-//! whether the entry is still the one from when the member joined (fs/dlm/member.c dlm_lsop_recover_slot).
+//! checking whether its entry has been removed or recreated since it joined (fs/dlm/member.c dlm_lsop_recover_slot).
 
 use core::fmt::Write;
 use core::net::IpAddr;
@@ -50,8 +50,7 @@ impl Comms {
         }
     }
 
-    /// Removes the entries of all nodes that are not in the cluster in the incarnation for which they were created. Returns the remaining
-    /// ones.
+    /// Removes every entry whose incarnation is no longer a cluster member. Returns the remaining nodes.
     pub fn keep(
         &mut self,
         files: &mut impl Files,

@@ -153,7 +153,8 @@ pub fn rmdir(files: &mut impl Files, path: &str) -> Result<(), FileError> {
     }
 }
 
-/// Reads a short text without its line end. Returns an empty string if the text is too long or not UTF-8.
+/// Reads a short text file and strips the trailing newline. Returns an empty string if the text is too long or not
+/// UTF-8.
 pub fn read<'a>(files: &mut impl Files, path: &str, buffer: &'a mut [u8]) -> Result<&'a str, FileError> {
     let length = files.read(path, buffer).map_err(|errno| FileError::errno("read", path, errno))?;
     Ok(core::str::from_utf8(buffer.get(..length).unwrap_or_default()).unwrap_or_default().trim_end())

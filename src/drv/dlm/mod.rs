@@ -124,7 +124,7 @@ impl<F: Files> Dlm<F> {
         let file = |name: &str| path(&[CLUSTER, "/", name]);
         // With callbacks the kernel itself tells GFS2 which journals to replay, and gfs_controld is not needed.
         write(&mut files, &file("recover_callbacks"), "1")?;
-        // No line end, because the kernel would make it part of the name.
+        // No trailing newline, because the kernel would make it part of the name.
         let name = file("cluster_name");
         write(&mut files, &name, setup.cluster)?;
         if read(&mut files, &name, &mut [0; 80])? != setup.cluster {
@@ -269,7 +269,7 @@ impl Progress {
     }
 }
 
-/// Lockspaces examined per scan. Others are found when some of these have been left.
+/// Maximum lockspaces examined per scan. Any others are found once some of these are gone.
 pub const SEEN_MAX: usize = 4 * SPACES_MAX;
 
 /// Makes a mount that is waiting to join a lockspace fail with this error. Other nodes are not involved.
@@ -287,7 +287,7 @@ pub fn scan(files: &mut impl Files, each: &mut dyn FnMut(Seen)) -> Result<(), Fi
     });
     listed.map_err(|errno| FileError::errno("list", SPACES, errno))?;
     for (name, inode) in found {
-        // A lockspace that is just disappearing has no status.
+        // A lockspace being torn down has no status.
         each(Seen { name, inode, progress: space::progress(files, name).unwrap_or_default() });
     }
     Ok(())

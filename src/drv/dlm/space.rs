@@ -19,7 +19,7 @@ const START_POLL: Duration = Duration::from_millis(10);
 /// The members of a lockspace as set in the kernel.
 pub struct Members {
     name: SpaceName,
-    /// The incarnation and stay of the node for which the entry was created.
+    /// Per node, the incarnation and `Stay` for which its entry was created.
     made: [Option<(Incarnation, Stay)>; NODES_MAX],
 }
 
@@ -60,7 +60,7 @@ impl Members {
     }
 
     /// Makes the entries match the roster. An entry for another incarnation or stay is replaced, because the kernel treats a member with a
-    /// new entry as one that was away (fs/dlm/member.c dlm_recover_members).
+    /// new entry as having left and rejoined (fs/dlm/member.c dlm_recover_members).
     pub fn set(&mut self, files: &mut impl Files, roster: &Roster) -> Result<(), FileError> {
         mkdir(files, &self.folder())?;
         let nodes = self.nodes();
@@ -81,7 +81,7 @@ impl Members {
             // Writing the id also links the member to its connection, so `comms` must be set first. Newer kernels take the id from the
             // directory name.
             if let Err(error) = write(files, &path(&[&folder, "/nodeid"]), &number(node)) {
-                // An entry without an id would be a member without an id.
+                // Remove the entry, or the kernel would see a member without an id.
                 let _ = rmdir(files, &folder);
                 return Err(error);
             }
@@ -121,8 +121,8 @@ pub fn event_done(files: &mut impl Files, name: SpaceName, result: i32) -> Resul
     write(files, &file(name, "event_done"), &number(result))
 }
 
-/// Checks that the lockspace is stopped, which its status 0 shows: a new lockspace has it, and others after they were stopped
-/// (fs/dlm/member.c dlm_ls_stop). Otherwise the kernel would ignore a start.
+/// Checks that the lockspace is stopped; otherwise the kernel would ignore a start. The status is 0 for both a new and a
+/// stopped lockspace (fs/dlm/member.c dlm_ls_stop).
 pub fn must_be_stopped(files: &mut impl Files, name: SpaceName) -> Result<(), FileError> {
     match progress(files, name)?.status {
         0 => Ok(()),
@@ -147,7 +147,8 @@ pub fn start(files: &mut impl Files, name: SpaceName) -> Result<(), FileError> {
             None => files.pause(START_POLL),
         }
     }
-    // Without a log, the contacted node is the only evidence. The other requirements of a start have been checked.
+    // Without the kernel log, `recover_nodeid` is the only sign that recovery began. The other preconditions have been
+    // checked.
     if said.is_none() && progress(files, name)?.asked != 0 {
         return Ok(());
     }

@@ -379,7 +379,7 @@ fn a_new_incarnation_needs_a_connection_and_a_new_stay_a_membership() {
     ];
     assert_eq!(dlm.done(), anew);
     dlm.stop(name()).unwrap();
-    // Node 2 left and returned without a start of this node in between.
+    // Node 2 left and rejoined with no lockspace start on this node in between.
     dlm.start(name(), &roster(&[(1, 7, 1), (2, 6, 2)]), nodes(&[1, 2, 3]), &all, false).unwrap();
     let back = [
         "write K/storage/control <- 0",

@@ -45,7 +45,7 @@ impl Withdrawals {
 
 /// Lists the lockspaces of all file systems that are withdrawing and leave a dirty journal for other nodes to replay.
 ///
-/// GFS2 does that since Linux 6.19, which also introduced the timeout for the acknowledgement and its file (fs/gfs2/sys.c). Earlier
+/// GFS2 has done this since Linux 6.19, which also added the acknowledgement timeout and its sysfs file (fs/gfs2/sys.c). Earlier
 /// versions made the other nodes replay the journal themselves.
 pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(SpaceName)) {
     for (table, _) in withdrawn(files) {
@@ -61,7 +61,7 @@ pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(SpaceName)) {
 /// Names and inode numbers of all clustered file systems that have begun to withdraw.
 fn withdrawn(files: &mut impl Files) -> heapless::Vec<(heapless::String<128>, u64), ANSWERED_MAX> {
     let mut found = heapless::Vec::<(heapless::String<128>, u64), ANSWERED_MAX>::new();
-    // Fails if GFS2 is not loaded. Then there are none.
+    // Fails if GFS2 is not loaded, in which case the list is empty.
     let _ = files.folders(FOLDER, &mut |name, inode| {
         if let Some(name) = core::str::from_utf8(name).ok().and_then(|name| name.try_into().ok()) {
             let _ = found.push((name, inode));

@@ -8,7 +8,7 @@ use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::ffi::c_void;
 use std::ptr::{copy_nonoverlapping, null_mut};
 
-/// Bytes in front of each block: as many as C's alignment, so that the block after them stays aligned.
+/// Block header size in bytes. Equal to malloc's alignment, so that the block stays aligned.
 const HEADER_BYTES: usize = 16;
 
 fn layout(bytes: usize) -> Option<Layout> {
@@ -59,7 +59,7 @@ unsafe extern "C" fn free(block: *mut c_void) {
     if block.is_null() {
         return;
     }
-    // SAFETY: the block has its header, and the layout made of it is the one that it was allocated with.
+    // SAFETY: the block has a header, from which its original layout is reconstructed.
     unsafe {
         if let Some(layout) = layout(size(block)) {
             dealloc(block.cast::<u8>().sub(HEADER_BYTES), layout);
