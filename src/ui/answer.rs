@@ -17,8 +17,7 @@ use crate::base::{ConfigStamp, NodeSet};
 use crate::cluster::status::{NodeStatus, Stage};
 use crate::disk::Standing;
 
-/// Writes the text that answers a query, the same on a console and through the socket. For a line that is not understood it writes nothing:
-/// the caller reports the mistake.
+/// Writes the answer to a query, for both consoles and socket clients. Writes nothing for an invalid line: the caller reports the error.
 pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let (Query::Do(request) | Query::May(request)) = query else { return render::query(query, snapshot, out) };
     let mut out = Wrap::new(out, 0);
@@ -99,7 +98,7 @@ pub fn done(done: Result<(), &str>, out: &mut dyn Write) {
     };
 }
 
-/// Answers a client that may only read and asked for a change.
+/// Rejects a modifying request from a read-only client.
 pub fn refuse_change(out: &mut dyn Write) -> fmt::Result {
     head(Exit::Permission, out)?;
     out.write_str("only root and the agent's user may do that; [console] read_group may only read\n")
@@ -216,7 +215,7 @@ fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     }
 }
 
-/// The number to continue from, then one event per line.
+/// Writes the next event number, then one event per line.
 fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     head(Exit::Ok, out)?;
     writeln!(out, "{}", snapshot.traces.next_number())?;

@@ -21,8 +21,7 @@ pub(super) const SERVICE: &str = "There are no services here: the machine's own 
 const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven fenced. \
                     `status` shows what it is waiting for; `leave` shuts it.";
 
-/// The reason why one of quorate's words does not take an argument that other cluster managers accept there, like `votes 3`. `None` for any
-/// other line.
+/// Explains why a command rejects an argument that other cluster managers accept, as in `votes 3`. `None` for any other line.
 pub(super) fn sentence<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<&'static str> {
     match (first, rest.next()) {
         ("votes", Some(number)) if number.parse::<u32>().is_ok() => Some(VOTES),

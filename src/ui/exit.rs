@@ -49,7 +49,7 @@ impl Exit {
         self as u8
     }
 
-    /// The code of this number.
+    /// The variant for a numeric exit code.
     pub fn from_code(code: u8) -> Option<Exit> {
         Exit::ALL.into_iter().find(|exit| exit.code() == code)
     }

@@ -1,4 +1,4 @@
-//! The data that answers are made of: the status of the core, and what the agent adds to it.
+//! Input to the renderers: the core's status plus the agent's own state.
 
 use core::fmt::{self, Display, Formatter};
 
@@ -98,9 +98,9 @@ pub struct Memory {
 /// Timing of the run loop since the agent started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pace {
-    /// Durations of its turns without the waiting between them.
+    /// Duration of each turn, excluding idle time.
     pub turns: Durations,
-    /// Delays between the deadline that the loop waits for and the turn after it. Heartbeats are late by as much.
+    /// Wakeup latency: the delay from a deadline to the turn that handles it. Heartbeats are late by the same amount.
     pub lateness: Durations,
 }
 
@@ -145,7 +145,7 @@ pub enum MountState {
 pub enum MountWait {
     /// The gate must open.
     Gate,
-    /// The mount before it must be done.
+    /// The previous mount must complete.
     Turn,
     /// Its device must appear.
     Device,
@@ -200,11 +200,11 @@ pub enum SpaceWait {
     Quorum,
     /// The release of the view, whose victims are not all proven fenced.
     Release,
-    /// These nodes to stop it.
+    /// These nodes must stop the lockspace.
     ToStop(NodeSet),
-    /// These nodes to start it.
+    /// These nodes must start the lockspace.
     ToStart(NodeSet),
-    /// These nodes to report whether they are in it.
+    /// These nodes must report whether they have joined the lockspace.
     Report(NodeSet),
     /// This node's kernel.
     Kernel,
@@ -234,7 +234,7 @@ pub enum Happening {
     Requested(Request),
     /// An operator's configuration was accepted.
     Applied(ConfigStamp),
-    /// This node uses another cluster key.
+    /// The given node uses a different cluster key.
     OtherKey(NodeId),
     /// This cluster uses the key of the example files, which is public.
     ExampleKey,
@@ -251,7 +251,7 @@ impl<'a> Snapshot<'a> {
         self.facts.cluster.node(node).map_or("", |node| node.name.as_str())
     }
 
-    /// A node's name as a word of a request; `?` if the configuration does not know it.
+    /// A node's name as a request argument; `?` if the configuration does not know it.
     pub fn short_name(&self, node: NodeId) -> NodeName {
         NodeName::of(self.name(node)).unwrap_or(NodeName::UNKNOWN)
     }
@@ -266,13 +266,13 @@ impl<'a> Snapshot<'a> {
         self.facts.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
     }
 
-    /// Configured nodes that this one does not hear.
+    /// Configured peers that we are not hearing from.
     pub fn missing(&self) -> NodeSet {
         let heard = |node: &&NodeStatus| node.alive || node.id == self.status.node;
         self.status.nodes.iter().filter(|node| !heard(node)).map(|node| node.id).collect()
     }
 
-    /// Whether a node that this one does not hear still writes to the quorum disk, so that only the network to it can be broken.
+    /// Whether a silent peer is still writing to the quorum disk, which means that only its network connection can have failed.
     pub fn is_on_qdisk(&self, node: &NodeStatus) -> bool {
         let timing = &self.facts.cluster.timing;
         let fresh_ms = timing.standstill_ms().max(2 * u64::from(timing.disk_interval_ms));
@@ -287,7 +287,7 @@ impl<'a> Snapshot<'a> {
         reads && !node.alive && !other_cause && node.slot_ms_ago.is_some_and(|age_ms| age_ms <= fresh_ms)
     }
 
-    /// Nodes whose slots on the quorum disk are damaged, and not remembered by this node.
+    /// Nodes whose quorum disk slots are damaged and of which this node has no cached copy.
     pub fn lost_slots(&self) -> NodeSet {
         self.status.qdisk.map_or(NodeSet::EMPTY, |qdisk| qdisk.lost)
     }

@@ -1,4 +1,4 @@
-//! A parser for options with the rules of getopt(3), without a heap: `-af`, `-n NODE`, `-nNODE`, before and after other words.
+//! A heap-free option parser following getopt(3): `-af`, `-n NODE`, `-nNODE`, before or after positional arguments.
 
 /// A part of a command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum Part<'a> {
 
 /// An iterator over the parts of a command line.
 pub struct Parts<'a, I> {
-    /// The letters of the options. A colon after a letter requires a value; two colons allow one in the same word.
+    /// The optstring. A colon after a letter means a required value; two colons mean an optional, attached value.
     known: &'static str,
     words: I,
     /// The remaining letters of the current word.

@@ -1,6 +1,6 @@
-//! The nouns that an agent can be asked for.
+//! Nouns: the parts of an agent's state that can be queried.
 
-/// A part of the state. Each has a text for people and a JSON object for programs.
+/// A part of the state. Each has a human-readable and a JSON form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Noun {
     /// Votes, quorum, gate, and what the node is waiting for.
@@ -92,7 +92,7 @@ impl Noun {
         }
     }
 
-    /// The noun with this word.
+    /// Looks up a noun by its keyword.
     pub fn from_word(word: &str) -> Option<Noun> {
         Noun::ALL.into_iter().find(|noun| noun.word() == word)
     }

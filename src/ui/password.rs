@@ -7,9 +7,9 @@ use sha2::Sha256;
 
 use crate::config::console::{HASH_BYTES, Password, SALT_BYTES};
 
-/// Bytes of the longest password.
+/// Maximum password length in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 128;
-/// Characters of the shortest one.
+/// Minimum password length.
 pub const PASSWORD_BYTES_MIN: usize = 8;
 /// Iterations of a new hash: 0.2 s on a processor with instructions for SHA-256, about a second on others.
 pub const NEW_ITERATIONS: u32 = 600_000;
@@ -18,7 +18,7 @@ pub const NEW_ITERATIONS: u32 = 600_000;
 pub struct Secret {
     bytes: [u8; PASSWORD_BYTES_MAX],
     length: usize,
-    /// Whether more was typed than there is room for.
+    /// The input overflowed the buffer.
     overlong: bool,
 }
 
@@ -46,7 +46,7 @@ impl Secret {
         }
     }
 
-    /// Removes the last character. A password that was too long stays so.
+    /// Removes the last character. Does not clear the overflow flag.
     pub fn pop(&mut self) {
         if let Some(last) = self.length.checked_sub(1) {
             (self.bytes[last], self.length) = (0, last);
@@ -88,7 +88,7 @@ pub fn hash(typed: &[u8], salt: [u8; SALT_BYTES], iterations: u32) -> Password {
 pub fn is_right(typed: &Secret, password: &Password) -> bool {
     let Some(bytes) = typed.bytes() else { return false };
     let found = hash(bytes, password.salt, password.iterations).hash;
-    // All bytes are compared, so that the time does not depend on the first difference.
+    // Compare in constant time.
     black_box(found.iter().zip(&password.hash).fold(0, |differs, (one, other)| differs | (one ^ other))) == 0
 }
 

@@ -9,7 +9,7 @@ use super::words::{Count, WithNames};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 
-/// The node of the configuration that the operator means. Names come first, since a name may be a number.
+/// Resolves a node name or id. Names take precedence, since a name may be numeric.
 pub fn find(name: &NodeName, snapshot: &Snapshot<'_>) -> Option<NodeId> {
     let nodes = &snapshot.facts.cluster.nodes;
     let by_name = nodes.iter().find(|node| node.name == name.as_str()).map(|node| node.id);
@@ -47,7 +47,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             Some(id) if id != status.node && row(id)?.kept_out_ms == 0 => {
                 Some(Refusal::Core(RequestRefused::NotKeptOut))
             }
-            // Every member counts the failures by itself, and the coordinator's count decides.
+            // Each member keeps its own failure count; the coordinator's is authoritative.
             Some(id) => {
                 let coordinator = status.view.and_then(|(view, _)| view.coordinator());
                 match coordinator.filter(|coordinator| *coordinator != status.node) {
@@ -60,7 +60,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             Some(Refusal::Core(RequestRefused::Leaving))
         }
         Request::Leave => core(status.node).map(if is_alone(snapshot) { |_| Refusal::Alone } else { Refusal::Stays }),
-        // The agent ends when it has left, and a pending eviction that it requested would end with it.
+        // The agent exits after leaving, which would drop any pending eviction that it requested.
         Request::LeaveNow => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
@@ -84,7 +84,7 @@ pub struct Consequences<'a>(pub Request, pub &'a Snapshot<'a>);
 impl Display for Consequences<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Consequences(request, snapshot) = *self;
-        // A request that is accepted names a node of the configuration.
+        // An accepted request always names a configured node.
         let node = |name: &NodeName| WithNames(snapshot, find(name, snapshot).unwrap_or(snapshot.status.node));
         let alone = is_alone(snapshot);
         match &request {
@@ -150,7 +150,7 @@ pub enum Refusal {
     Alone,
     /// Another request is in progress. This one has to be checked against the state after it.
     Busy,
-    /// Only this node, the coordinator, can do it.
+    /// The request must be made on the named node, the coordinator.
     AskAt(NodeName),
 }
 

@@ -1,10 +1,10 @@
-//! The requests of an operator: everything that can be typed on a console, or sent through the socket, and changes something.
+//! Operator requests: all state-changing commands, from a console or the socket.
 
 use core::fmt::{self, Display, Formatter};
 
 use crate::base::limits::NAME_BYTES_MAX;
 
-/// A word of a request, of N bytes at most.
+/// A request argument of at most N bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Word<const N: usize>([u8; N]);
 
@@ -14,7 +14,7 @@ pub type NodeName = Word<NAME_BYTES_MAX>;
 pub type FilePath = Word<115>;
 
 impl<const N: usize> Word<N> {
-    /// Stands for a name that the configuration does not have.
+    /// Placeholder for a name that is not in the configuration.
     pub const UNKNOWN: Word<N> = Word([0; N]);
 
     /// `None` if the word is longer than N bytes.
@@ -36,13 +36,13 @@ impl<const N: usize> Word<N> {
 pub enum Request {
     /// Evict this member.
     Fence(NodeName),
-    /// Take the operator's word that the machine of this victim is off.
+    /// The operator confirms that this victim's machine is powered off.
     Ack(NodeName),
     /// Let this node join at once although it failed repeatedly.
     Admit(NodeName),
     /// Leave the cluster if the other members keep quorum.
     Leave,
-    /// Leave the cluster even if they do not.
+    /// Leave the cluster even if the other members lose quorum.
     LeaveNow,
     /// Switch the cluster to the configuration in this file.
     Apply(FilePath),
@@ -78,7 +78,7 @@ impl Request {
     }
 }
 
-/// The line that makes the request.
+/// Formats the request as a command line.
 impl Display for Request {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {

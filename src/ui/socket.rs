@@ -25,7 +25,7 @@ use super::exit::Exit;
 pub const NAME: &str = "quorate";
 /// Directory of the sockets that are given by name.
 pub const DIRECTORY: &str = "/run/quorate";
-/// Bytes of a request with its newline. The longest is a piece of a configuration.
+/// Maximum request length in bytes, including the newline. The longest request is a configuration chunk.
 pub const REQUEST_BYTES_MAX: usize = 256;
 /// Bytes of the longest answer: 64 nodes with long names, four disks with 256 keys each, a full event log. A unix socket accepts more
 /// than that at once (net.core.wmem_default, 208 KiB), so one write is enough.

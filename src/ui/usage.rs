@@ -8,11 +8,11 @@ use crate::base::nearest::nearest;
 /// The effect of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It shows something. Some of these change something with a second word, like `config apply`.
+    /// Displays state. Some have a subcommand that modifies it, like `config apply`.
     Show,
     /// It changes something.
     Change,
-    /// It controls the console itself; the socket does not know it.
+    /// Controls the console itself; not available through the socket.
     Console,
 }
 
@@ -121,7 +121,7 @@ pub fn of(word: &str) -> Option<&'static Usage> {
     WORDS.iter().find(|usage| usage.word == word)
 }
 
-/// The command that an unknown one was most likely meant to be. `shell`: the line was typed on a console.
+/// The closest match for a mistyped command. `shell`: the line was typed on a console.
 pub fn meant(line: &str, shell: bool) -> Option<&'static str> {
     let first = line.split_ascii_whitespace().next()?;
     let words = WORDS.iter().filter(|usage| shell || usage.kind != Kind::Console).map(|usage| usage.word);
@@ -135,7 +135,7 @@ pub fn help(shell: bool, out: &mut dyn Write) -> fmt::Result {
     words.into_iter().try_for_each(|usage| writeln!(out, "  {:<12} {}", usage.word, usage.does))
 }
 
-/// The answer to a known command with wrong arguments, and the line.
+/// The usage error for a known command with bad arguments. Holds the command and the input line.
 pub struct Misuse<'a>(pub &'static Usage, pub &'a str);
 
 impl Display for Misuse<'_> {

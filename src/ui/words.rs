@@ -87,7 +87,7 @@ impl Display for WithNames<'_, PrKey> {
     }
 }
 
-/// The nodes that are not heard because they use another cluster key, and the remedy.
+/// Message listing the nodes that are unreachable because of a cluster key mismatch, with the remedy.
 pub struct OtherKeys<'a>(pub &'a Snapshot<'a>);
 
 impl Display for OtherKeys<'_> {

@@ -61,7 +61,7 @@ impl Write for Wrap<'_> {
                 c => {
                     if self.word.push(c).is_err() {
                         self.end_word()?;
-                        // There is room: the word was just emptied.
+                        // Cannot overflow: the word buffer was just flushed.
                         let _ = self.word.push(c);
                     }
                 }

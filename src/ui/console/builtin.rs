@@ -1,4 +1,4 @@
-//! The commands of the shell itself, and the completion of all commands.
+//! Shell builtins, and tab completion for all commands.
 
 use heapless::Vec;
 
@@ -65,7 +65,7 @@ pub(super) fn parse(line: &str) -> Input {
     }
 }
 
-/// `None` if the line does more than show something.
+/// `None` unless the line is a read-only query.
 fn watch(line: &str, every_ms: u64) -> Option<Builtin> {
     match Query::parse(line) {
         query if query.shows() => Some(Builtin::Watch(query, every_ms)),
@@ -86,7 +86,7 @@ fn last_word(text: &str) -> (&str, &str) {
     text.rsplit_once(' ').unwrap_or(("", text))
 }
 
-/// Second words that make a command that cannot be watched.
+/// Subcommands that `watch` does not accept.
 const UNWATCHED: [&str; 4] = ["follow", "apply", "kill", "leave"];
 
 /// The command after `watch`, once its first word is complete.
@@ -114,7 +114,7 @@ impl<'a> Choices<'a> {
         Choices { typed: begun.len(), words }
     }
 
-    /// Completes the last word of the text with a word of the table of commands.
+    /// Completes the last word from the command table.
     pub(super) fn after(text: &str) -> Choices<'static> {
         let text = if text.contains(' ') { without_name(text) } else { text };
         if let Some(line) = watched(text) {

@@ -2,7 +2,7 @@
 
 use heapless::{Deque, Vec};
 
-/// Bytes of a typed line. The longest path of `config apply` fits.
+/// Maximum input line length in bytes. The longest path of `config apply` fits.
 pub const LINE_BYTES_MAX: usize = 128;
 /// Lines that the history keeps.
 pub const HISTORY_LINES: usize = 16;

@@ -51,7 +51,7 @@ impl Keys {
         Keys { escape: Escape::Outside, after_cr: false }
     }
 
-    /// Decodes a byte. Returns the key that it completes.
+    /// Decodes a byte. Returns a key once its sequence is complete.
     pub(super) fn take(&mut self, byte: u8) -> Option<Key> {
         match self.escape {
             Escape::Begun => {

@@ -21,7 +21,7 @@ pub(super) enum State {
     Entered,
     /// The agent is checking it. Keys are ignored.
     Checking,
-    /// It was wrong. Keys are ignored until then.
+    /// The password was wrong. Input is ignored until `until_ms`.
     Delayed { until_ms: u64 },
 }
 
@@ -174,7 +174,7 @@ impl Console {
         }
     }
 
-    /// Clears the previous user's state: a repeated query, a question, the typed line, the history, a page.
+    /// Clears the previous user's state: any `watch` or confirmation prompt, the input line, the history and the pager.
     pub(super) fn log_out(&mut self, why: fmt::Arguments<'_>) {
         if let Some(login) = &mut self.login {
             login.reset();

@@ -1,12 +1,12 @@
 //! The shell of a serial console, or of the terminal of `quorate console`. It does no I/O: bytes and the time go in, and bytes go out
-//! into a fixed ring. It never blocks: output that does not fit because nobody reads it is dropped, and a mark says how much.
+//! into a fixed ring. It never blocks: output that does not fit because nobody reads it is dropped, and a marker reports how much.
 //!
 //! ```text
 //! port -> feed() -> keys -> editor -> Query -> answer() -> ring, pager -> pending()/sent() -> port
 //! ```
 //!
-//! For a request that changes something the caller is first asked whether it would be accepted ([`Query::May`]), and gets the request
-//! itself only after `yes` was typed. Before a login, a console with a password passes on only the typed password.
+//! A modifying request is first passed to the caller as a dry run ([`Query::May`]); the request itself follows only after the user
+//! types `yes`. Until login, a password-protected console passes on nothing but the password.
 
 mod builtin;
 mod editor;
@@ -41,7 +41,7 @@ pub use history::{HISTORY_LINES, LINE_BYTES_MAX};
 pub use login::{Hidden, Typed, WRONG_MS_MAX};
 pub use output::OUTPUT_BYTES;
 
-/// Lines of a terminal whose size is unknown.
+/// Default terminal height in lines.
 const TERMINAL_LINES: u16 = 24;
 /// The pager discards an answer after this time without a keypress, so that new events appear again.
 pub const PAGER_MS_MAX: u64 = 60_000;
@@ -74,7 +74,7 @@ enum Mode {
     Command,
     /// Editing the reply to a confirmation prompt.
     Confirm(Request),
-    /// Any key ends the repeated query.
+    /// Running `watch`. Any key stops it.
     Watch {
         query: Query,
         every_ms: u64,
@@ -82,7 +82,7 @@ enum Mode {
         /// Number of log lines that were not shown, to keep the screen intact.
         missed: u32,
     },
-    /// Any key ends the display of new events.
+    /// Following new events. Any key stops it.
     Follow,
 }
 
@@ -149,7 +149,7 @@ impl Console {
         match &mut self.mode {
             Mode::Watch { query, every_ms, next_ms, .. } if now_ms >= *next_ms => {
                 *next_ms = now_ms + *every_ms;
-                // A slow line must finish sending one screen before the next is drawn.
+                // A slow serial line must finish sending one screen before the next is drawn.
                 self.output.is_empty().then(|| query.clone())
             }
             _ => None,
@@ -165,8 +165,8 @@ impl Console {
         shell_ms.into_iter().chain(self.login.as_ref().and_then(Login::deadline_ms)).min()
     }
 
-    /// Processes typed bytes up to the end of a line. Returns their number and the query parsed from the line. The rest must be fed
-    /// after the answer.
+    /// Processes typed bytes up to the end of a line. Returns the number of bytes consumed and the query parsed from the line. The
+    /// rest must be fed after the answer.
     pub fn feed(&mut self, bytes: &[u8]) -> (usize, Option<Query>) {
         for (position, &byte) in bytes.iter().enumerate() {
             if let Some(request) = self.keys.take(byte).and_then(|key| self.key(key)) {
@@ -324,7 +324,7 @@ impl Console {
         self.show(&Query::May(request), &mut |out| out.write_str(consequences));
     }
 
-    /// Writes an answer that the caller has, and the next prompt.
+    /// Writes an already rendered answer, then the next prompt.
     pub fn reply(&mut self, query: &Query, text: &str) {
         if *query == Query::Names {
             return self.complete_name(text.lines());
@@ -373,7 +373,7 @@ impl Console {
         }
     }
 
-    /// Writes why shared storage must not be mounted yet, if so. To be called every few seconds.
+    /// Writes the reason, if any, why shared storage must not be mounted yet. Call this every few seconds.
     pub fn note_gate(&mut self, snapshot: &Snapshot<'_>) {
         if let Some(line) = gate_line(snapshot) {
             self.note(format_args!("{line}"));
@@ -413,7 +413,7 @@ impl Console {
             answer(self, request);
         }
         let mut bytes = [0; 64];
-        // One read for each call, so that a line that never stops sending does not block the caller.
+        // Read only once per call, so that continuous input cannot stall the caller.
         if port.read_ready()? {
             let count = port.read(&mut bytes)?;
             let mut rest = &bytes[..count];

@@ -131,8 +131,8 @@ impl Output {
         }
     }
 
-    /// Discards the rest of the answer, but not the output after it. `read`: the user asked for this. Only while the pager
-    /// waits.
+    /// Discards the rest of the answer, but not the output after it. `read`: the user asked for this. Call only while the
+    /// pager is waiting for a key.
     pub(super) fn give_up(&mut self, read: bool) {
         if let Some(page) = self.page.take() {
             self.skip(page.left);
@@ -140,7 +140,7 @@ impl Output {
         }
     }
 
-    /// Ends the pager. An answer that is being sent is sent to its end.
+    /// Turns off paging. An answer still being transmitted is sent in full.
     pub(super) fn end_page(&mut self) {
         if self.waits_for_key() {
             self.give_up(false);

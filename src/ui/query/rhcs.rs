@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use heapless::{String, Vec};
 
-/// Columns of `cman_tool nodes -F`.
+/// Maximum number of columns for `cman_tool nodes -F`.
 pub const FIELDS_MAX: usize = 10;
 
 /// The name of a node as it was typed; no configured name is longer.
@@ -85,13 +85,13 @@ impl Field {
         }
     }
 
-    /// The column with this word.
+    /// Looks up a column by name.
     pub fn of(word: &str) -> Option<Field> {
         Field::ALL.into_iter().find(|field| field.word() == word)
     }
 }
 
-/// The line that asks for it.
+/// Formats the query as a command line.
 impl Display for RhcsQuery {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -21,7 +21,7 @@ pub enum SocketQuery<'a> {
     Forced(&'a str),
     /// Has this node reached this state?
     Reached(Goal),
-    /// Was this node evicted at most this many milliseconds ago, and is it proven fenced?
+    /// Was the named node evicted at most this many milliseconds ago, and is it proven fenced?
     Fenced(NodeName, u64),
     /// Has this node left the cluster?
     Left,
@@ -65,7 +65,8 @@ impl Display for Goal {
 }
 
 impl<'a> SocketQuery<'a> {
-    /// A malformed line of a command is treated like a typed one. Its answer then explains the correct usage.
+    /// Parses a line. A malformed socket-only query is parsed as a console command instead, so that the answer shows
+    /// the correct usage.
     pub fn parse(line: &'a str) -> SocketQuery<'a> {
         Self::of_command(line).unwrap_or_else(|| SocketQuery::Typed(Query::parse(line)))
     }
@@ -105,7 +106,7 @@ impl<'a> SocketQuery<'a> {
         })
     }
 
-    /// Whether it changes something, which a client that may only read must not do.
+    /// Whether the query modifies state and is therefore denied to read-only clients.
     pub fn changes(&self) -> bool {
         match self {
             SocketQuery::Typed(Query::Do(_) | Query::May(_)) => true,
@@ -168,7 +169,7 @@ mod tests {
         "wait for-me",
         "logout",
     ];
-    /// The lines that change something, besides the requests of an operator.
+    /// Modifying queries other than operator requests.
     const CHANGE: [&str; 4] = ["config apply", "config put 0 00", "forced register /dev/sda", "may leave"];
 
     #[test]

@@ -26,11 +26,11 @@ pub enum Query {
     Config,
     /// The versions of the configuration: in force, staged, refused.
     ConfigStatus(Form),
-    /// A text of `clustat` or `cman_tool`.
+    /// A `clustat` or `cman_tool` query.
     Rhcs(RhcsQuery),
     /// A request that changes something.
     Do(Request),
-    /// Whether that request would be accepted, and with which consequences. A person is asked to confirm it only after that.
+    /// A dry run: whether the request would be accepted, and its consequences. Precedes the confirmation prompt.
     May(Request),
     /// The nodes' names, each on a line, to complete a word with Tab.
     Names,
@@ -69,7 +69,7 @@ impl Query {
     }
 }
 
-/// The line that asks for it; empty where an agent is not asked.
+/// Formats the query as a command line; empty for queries that are never sent to an agent.
 impl Display for Query {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
@@ -88,7 +88,7 @@ impl Display for Query {
     }
 }
 
-/// `None` if the command does not take these words.
+/// `None` if the command does not take these arguments.
 fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) -> Option<Query> {
     if let Some(request) = Request::parse(first, words.clone()) {
         return Some(Query::Do(request));
@@ -119,7 +119,7 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
     })
 }
 
-/// The options of the old tools, in the notation of getopt(3).
+/// The getopt(3) optstrings of the RHCS tools.
 const CLUSTAT: &str = "fIls:m:i:xvQ";
 const CMAN_TOOL: &str = "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazXD:Sdr";
 
@@ -183,7 +183,7 @@ fn cman_tool<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
             Part::Option('F', columns) => nodes.fields = Some(fields(columns)?),
             Part::Option('e' | 'v', _) => set_votes = true,
             Part::Option('r', _) => reread = true,
-            // Each command accepted the options of all others.
+            // In RHCS, every subcommand accepted the options of all the others.
             Part::Option(..) => {}
             Part::Word(_) | Part::Unknown(_) | Part::Lacks(_) => return None,
         }

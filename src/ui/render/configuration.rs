@@ -30,7 +30,7 @@ fn ready_and_missing(snapshot: &Snapshot<'_>, staged: ConfigStamp) -> (NodeSet, 
     (ready, missing)
 }
 
-/// Writes the text for people.
+/// Writes the human-readable form.
 pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
     writeln!(out, "Configuration {} is in force here.", status.config)?;
@@ -56,7 +56,7 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     Ok(())
 }
 
-/// Writes the object for programs.
+/// Writes the JSON form.
 pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let stamp = |json: &mut Json<'_>, stamp: ConfigStamp| {
         json.number("version", stamp.version)?;

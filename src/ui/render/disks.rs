@@ -1,4 +1,4 @@
-//! `keys` and `reservation`, in the words of sg_persist, and `qdisk`.
+//! `keys` and `reservation`, in sg_persist's format, and `qdisk`.
 
 use core::fmt::{self, Write};
 

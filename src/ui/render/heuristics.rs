@@ -27,7 +27,7 @@ fn score(snapshot: &Snapshot<'_>, see: &str, out: &mut Wrap<'_>) -> fmt::Result 
     }
 }
 
-/// The quorum disk of a configuration with heuristics.
+/// The quorum disk configuration, if it has heuristics.
 fn configured<'a>(snapshot: &Snapshot<'a>) -> Option<&'a Qdisk> {
     snapshot.facts.cluster.qdisk.as_ref().filter(|qdisk| !qdisk.heuristics.is_empty())
 }

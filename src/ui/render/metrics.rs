@@ -62,7 +62,7 @@ fn head(out: &mut dyn Write, name: &str, help: &str) -> fmt::Result {
     writeln!(out, "# HELP quorate_{name} {help}\n# TYPE quorate_{name} {kind}")
 }
 
-/// Writes a histogram: for each bucket's end, the number of durations up to it.
+/// Writes a cumulative histogram: the number of durations up to each bucket's upper bound.
 fn histogram(out: &mut dyn Write, name: &str, help: &str, durations: &Durations) -> fmt::Result {
     writeln!(out, "# HELP quorate_{name} {help}\n# TYPE quorate_{name} histogram")?;
     let mut count = 0;

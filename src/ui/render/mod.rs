@@ -32,7 +32,7 @@ use super::wrap::Wrap;
 use crate::base::NodeSet;
 use crate::config::show;
 
-/// Whether the answer is "no". The exit code of a command shows that.
+/// Whether the answer is negative, which sets the command's exit code.
 pub fn says_no(query: &Query, snapshot: &Snapshot<'_>) -> bool {
     match query {
         Query::Show(Noun::Status, _) => !snapshot.status.quorate,
@@ -102,7 +102,7 @@ pub fn render(noun: Noun, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     }
 }
 
-/// An object with the members that all answers of an agent begin with.
+/// Writes a JSON object, starting with the fields common to all answers.
 fn document(
     kind: &str,
     snapshot: &Snapshot<'_>,

@@ -1,4 +1,4 @@
-//! `nodes`: every node, in the words of `clustat`. The quorum disk is node 0, as in RHCS.
+//! `nodes`: every node, in `clustat`'s terminology. The quorum disk is node 0, as in RHCS.
 
 use core::fmt::{self, Write};
 
@@ -42,7 +42,7 @@ fn lack(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
     }
 }
 
-/// The sentence about a node that uses another cluster key.
+/// The message for a node with a mismatched cluster key.
 pub(super) struct OtherKey<'a>(pub &'a Snapshot<'a>, pub NodeId);
 
 impl fmt::Display for OtherKey<'_> {
@@ -74,7 +74,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     for node in &status.nodes {
         let own = node.id == status.node;
         write!(out, "{:>3} {:<width$} {:>5} {:>11} ", node.id, snapshot.name(node.id), node.votes, node.incarnation)?;
-        // A node does not hear itself. The age of its own slot is that of its last write.
+        // The local node has no last-heard time. Its slot age is the time since its last write.
         if own {
             write!(out, "{:>10}", "-")?
         } else {
@@ -103,7 +103,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// The silence after which a node is evicted.
+/// How long a node may be silent before it is evicted.
 fn suspect_ms(snapshot: &Snapshot<'_>) -> u64 {
     snapshot.facts.cluster.timing.suspect_ms()
 }

@@ -117,7 +117,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
             list.object("", |json| {
                 let Row { node, lock, waits } = row;
                 json.text("lockspace", Space(snapshot, lock.space))?;
-                // These are text, since they can be above 2^53.
+                // Written as strings, since they can exceed 2^53.
                 json.text("inode", lock.inode)?;
                 json.text("start", lock.start)?;
                 json.text("end", End(lock.end))?;

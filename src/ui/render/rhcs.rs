@@ -14,10 +14,10 @@ use crate::cluster::status::{NodeStatus, Stage};
 const NAME_COLUMNS: usize = 40;
 /// Version of the XML of clustat 3.
 const CLUSTAT_XML: &str = "4.1.1";
-/// An incarnation is the time of the node's start in seconds since 1970, except for lower ones: the clock of those was not set.
+/// Incarnations from this value up are start times in seconds since 1970. Lower ones come from nodes whose clock was not set.
 const JOINED_S_MIN: u32 = 1_000_000_000;
 
-/// Whether the answer is "no". The exit code of a command shows that.
+/// Whether the answer is negative, which sets the command's exit code.
 pub(super) fn says_no(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
     match query {
         RhcsQuery::ClustatMember(name) => !rows(snapshot).any(|row| row.name == name.as_str() && row.online),
@@ -29,7 +29,7 @@ pub(super) fn says_no(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
     }
 }
 
-/// Writes the answer of the old tool.
+/// Writes the answer in the RHCS tool's format.
 pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
     match query {
@@ -55,7 +55,7 @@ pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     }
 }
 
-/// Writes that no node has this name.
+/// Reports an unknown node name.
 fn no_node(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let names = snapshot.facts.cluster.nodes.iter().map(|node| node.name.as_str());
     writeln!(out, "There is no node `{name}`{}", Meant(nearest(name, names)))

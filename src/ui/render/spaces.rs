@@ -40,7 +40,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.text("name", space.name)?;
                 row.number("id", space.id)?;
                 row.list("members", |list| ids(space.members, list))?;
-                // The epoch is text, since it can be above 2^53.
+                // Written as a string, since the epoch can exceed 2^53.
                 row.text("epoch", epoch)?;
                 row.number("change", number)?;
                 row.text("state", word(space.state))?;

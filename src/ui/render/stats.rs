@@ -95,7 +95,7 @@ fn kib(bytes: u64) -> u64 {
     bytes.div_ceil(1024)
 }
 
-/// A part and its whole, written in percent with two decimals.
+/// A ratio (part, total), written as a percentage with two decimals.
 struct Share(u64, u64);
 
 impl fmt::Display for Share {

@@ -23,7 +23,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if status.waiting_for != Waiting::Nothing && !gone {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }
-    // Other nodes do not answer one that is out of the cluster, so it cannot tell whether they are missing.
+    // Peers do not reply to a node outside the cluster, so it cannot tell whether they are missing.
     if !gone && !matches!(status.waiting_for, Waiting::Copy | Waiting::Removed(_)) {
         missing(snapshot, out)?;
     }
@@ -79,7 +79,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     stats::dropped(snapshot, out)
 }
 
-/// The nodes that are not heard, unless a line above names them.
+/// Lists silent nodes, unless an earlier output line already names them.
 fn missing(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (status, missing) = (snapshot.status, snapshot.missing());
     let named = match status.waiting_for {

@@ -103,7 +103,7 @@ pub(super) fn votes_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::R
     })
 }
 
-/// A UUID in the usual groups; `none` for 0.
+/// A UUID in 8-4-4-4-12 form; `none` for 0.
 pub(super) struct Uuid(pub u128);
 
 impl fmt::Display for Uuid {
