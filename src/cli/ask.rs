@@ -10,7 +10,7 @@ pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
     ask_as("quorate", socket, request, quiet)
 }
 
-/// The same, under a different command name.
+/// Like `ask`, but prefixes errors with `tool`.
 pub(super) fn ask_as(tool: &str, socket: Option<&str>, request: &str, quiet: bool) -> Exit {
     match ask_for(socket, request, quiet) {
         Ok(exit) => exit,

@@ -109,7 +109,7 @@ impl FenceCommand {
         self.run_as("quorate fence")
     }
 
-    /// The same, under a different command name.
+    /// Like `run`, but prefixes messages with `tool`.
     pub(super) fn run_as(&self, tool: &'static str) -> Exit {
         let socket = self.socket.as_deref();
         let fenced = name(&self.node).and_then(|node| {
@@ -122,14 +122,14 @@ impl FenceCommand {
     fn wait(&self, node: NodeName, socket: Option<&str>, tool: &'static str) -> Result<Exit, Failure> {
         let (patience, requested) = (Patience::new(tool, self.timeout), Instant::now());
         loop {
-            // The request itself may have taken until its deadline.
+            // Allow for the request itself having taken the full socket timeout.
             let since_ms = requested.elapsed().as_millis() + socket::DEADLINE.as_millis();
             match socket::fetch(socket, SocketQuery::Fenced(node, since_ms as u64)) {
                 Ok((Exit::Ok, text)) => {
                     print!("{text}");
                     return Ok(Exit::Ok);
                 }
-                // The agent may be short of CPU time for a moment.
+                // The agent may be briefly starved of CPU.
                 Ok((_, text)) | Err((Exit::Timeout, text)) => patience.go_on(text.trim_end())?,
                 Err(failure) => return Err(failure),
             }
@@ -143,7 +143,7 @@ impl LeaveCommand {
         self.run_as("quorate leave")
     }
 
-    /// The same, under a different command name.
+    /// Like `run`, but prefixes messages with `tool`.
     pub(super) fn run_as(&self, tool: &'static str) -> Exit {
         let socket = self.socket.as_deref();
         let request = if self.now { Request::LeaveNow } else { Request::Leave };
@@ -163,12 +163,12 @@ impl LeaveCommand {
                     println!("This node has left the cluster.");
                     return Ok(Exit::Ok);
                 }
-                // An agent that has left stays for a while to say so.
+                // After a successful leave the agent lingers to report it, so this exit is unexpected.
                 Err((Exit::NoAgent, why)) => {
                     let way_out = "it exited before confirming that this node left; see `fences` on another node";
                     return Err((Exit::NoAgent, format!("{why}; {way_out}")));
                 }
-                // The agent has given up leaving.
+                // The agent aborted the leave.
                 Ok((Exit::Usage, text)) => return Err((Exit::No, text.trim_end().to_owned())),
                 Ok((_, text)) => patience.go_on(text.trim_end())?,
                 // An agent that is about to exit does not answer.

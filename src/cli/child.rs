@@ -30,7 +30,7 @@ impl ChildCommand {
         // The agent is exempt from the out-of-memory killer. Its children must not be.
         let _ = process::oom_score(0);
         let mut out = io::stdout();
-        // The task is finished even if the process that started it has ended.
+        // Finish the task even if the parent has exited.
         let mut tell = |report: Report| _ = out.write_all(&report.encode()).and_then(|()| out.flush());
         let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         let last = match *words {

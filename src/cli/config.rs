@@ -31,7 +31,7 @@ pub use import::{Given, Imported, import};
 /// The commands of `quorate config`.
 pub const WORDS: [&str; 8] = ["check", "compile", "show", "diff", "import", "apply", "status", "password"];
 
-/// The configuration of an image.
+/// Path of the configuration in an image.
 const INSTALLED: &str = "/etc/quorate/config";
 
 /// Check a configuration, compile it to the blob that an agent reads, show one, compare two, import an RHCS cluster.conf, or
@@ -95,7 +95,7 @@ pub struct ConfigCommand {
 }
 
 impl ConfigCommand {
-    /// Runs it on the standard streams.
+    /// Runs the command on the standard streams.
     pub fn run(self) -> Exit {
         let done = match self.what.as_str() {
             "check" => self.check(),
@@ -260,7 +260,7 @@ pub(super) fn load_and_warn(path: &Path) -> Result<Loaded, Failure> {
     Ok(loaded)
 }
 
-/// Reads a configuration for use by a cluster, and refuses the public key of the example files.
+/// Reads a configuration for use by a cluster, and refuses the publicly known key from the example files.
 fn load_for_use(path: &Path) -> Result<Loaded, Failure> {
     let loaded = load_and_warn(path)?;
     secret_key(&loaded.cluster).map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
@@ -268,7 +268,7 @@ fn load_for_use(path: &Path) -> Result<Loaded, Failure> {
     Ok(loaded)
 }
 
-/// Warns of names that may not lead to the intended disk.
+/// Warns about device names that may resolve to the wrong disk.
 fn warn_of_names(path: &Path, cluster: &Cluster) {
     // The closure never fails.
     let _ = show::lines(cluster, &mut |table, line| {
@@ -287,7 +287,7 @@ fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
-/// The text with line breaks, and a newline.
+/// Word-wraps the text and appends a newline.
 fn wrapped(what: impl Display) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.

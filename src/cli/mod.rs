@@ -1,6 +1,6 @@
 //! L5: the commands. Most of them ask an agent through its socket.
 
-/// std's macros panic when the reader of a pipe has gone. These continue without the output.
+/// std's macros panic on a broken pipe. These discard the output instead.
 macro_rules! print {
     ($($text:tt)*) => {{ let _ = std::io::Write::write_fmt(&mut std::io::stdout(), format_args!($($text)*)); }};
 }
@@ -47,7 +47,7 @@ pub fn main(
         return Exit::Usage.into();
     };
     let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
-    // The binary may be called by a link with the name of an old tool.
+    // The binary may be invoked through a link named after an RHCS tool.
     let called = words.first().and_then(|path| path.rsplit('/').next());
     match called.filter(|name| rhcs::TOOLS.contains(name)) {
         Some(tool) => words[0] = tool,
@@ -60,12 +60,12 @@ pub fn main(
         eprintln!("quorate: {unknown}");
         return Exit::Usage.into();
     }
-    // The words after `child` are another program's.
+    // Arguments after `child` belong to another program.
     if words.first() != Some(&"child") {
         if words.iter().any(|word| ["-V", "--version"].contains(word)) {
             words = vec!["version"];
         }
-        // argh knows only the long options, and a console takes `status json`.
+        // argh supports only the long options. Also accept the console syntax `status json`.
         let shows = words.first().is_some_and(|word| Noun::from_word(word).is_some());
         for word in &mut words {
             match *word {

@@ -1,7 +1,7 @@
 //! `quorate mount`, which waits for the gate, and `quorate umount`.
 //!
-//! They end with the codes of `ui::Exit`: 1 not done; 2 options; 3 no agent; 4 not root; 6 the device, or what is on it; 7 the
-//! gate, the device or the kernel took longer than `--timeout`.
+//! Exit codes (`ui::Exit`): 1 not done; 2 bad options; 3 no agent; 4 not root; 6 bad device or contents; 7 the gate, the
+//! device or the kernel took longer than `--timeout`.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -138,7 +138,7 @@ impl MountCommand {
         loop {
             let text = match socket::fetch(self.socket.as_deref(), SocketQuery::MayMount) {
                 Ok((Exit::Ok, _)) => return Ok(()),
-                // The agent may be short of CPU time for a moment.
+                // The agent may be briefly starved of CPU.
                 Ok((Exit::No, text)) | Err((Exit::Timeout, text)) => text,
                 Ok((other, text)) => return Err((other, text.trim_end().to_owned())),
                 Err(failure) => return Err(failure),
@@ -200,7 +200,7 @@ fn busy(directory: &str) -> String {
     format!("{directory} is in use by {}{more}", users.join(", "))
 }
 
-/// `DEVICE:DIRECTORY` or `DEVICE:DIRECTORY:OPTIONS`; a directory begins with a slash, a LUN's name has a colon of its own.
+/// Parses `DEVICE:DIRECTORY[:OPTIONS]`. Splits at the directory's leading slash, because a LUN name contains a colon too.
 fn parse(what: &str) -> Option<Spec> {
     let (device, rest) = what.split_once(":/").filter(|(device, _)| !device.is_empty())?;
     let (name, options) = rest.split_once(':').unwrap_or((rest, ""));
@@ -209,7 +209,7 @@ fn parse(what: &str) -> Option<Spec> {
     Some(Spec { device: device.to_owned(), directory, kind: None, options: options.to_owned() })
 }
 
-/// An absolute path without trailing slashes; `None` also for the root, which is neither mounted nor unmounted here.
+/// Strips trailing slashes. `None` for a relative path, and for `/`, which these commands never mount or unmount.
 fn directory(text: &str) -> Option<&str> {
     let text = text.trim_end_matches('/');
     text.starts_with('/').then_some(text)

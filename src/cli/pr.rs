@@ -1,8 +1,8 @@
 //! `quorate pr`: reads and changes persistent reservations, like sg_persist. It works without an agent, and does not change a disk that an
 //! agent uses.
 //!
-//! Exit codes: 1 a reservation conflict, or a cluster uses the disk; 2 options; 4 not root; 6 the device or its answer; 7 an agent that may
-//! own the device does not answer.
+//! Exit codes: 1 a reservation conflict, or a cluster uses the disk; 2 bad options; 4 not root; 6 device error or bad reply; 7 an agent
+//! that may own the device does not answer.
 
 use std::fmt::{self, Write as _};
 use std::fs;
@@ -128,7 +128,8 @@ enum Disk {
 }
 
 impl Disk {
-    /// A command is sent from the I_T nexus whose key it names, as if it came from that machine.
+    /// Opens an emulated disk as the I_T nexus that registered `key`, so that commands appear to come from that
+    /// machine.
     fn emulated(path: &Path, key: Option<PrKey>) -> io::Result<EmuDisk> {
         let disk = EmuDisk::open(path, NEXUS)?;
         let owner = disk.change(|target| target.registrations().find(|(_, known)| Some(*known) == key))?;
@@ -186,7 +187,7 @@ impl Disk {
 }
 
 impl PrCommandLine {
-    /// Runs it on the standard streams.
+    /// Runs the command on the standard streams.
     pub fn run(self) -> Exit {
         match self.act() {
             Ok(text) => {
@@ -328,7 +329,7 @@ fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
     }
 }
 
-/// The owner of a key, by its form: cluster and node in the low half, like the keys of fence_scsi, and the incarnation in the high half.
+/// The owner encoded in a key: cluster and node in the low half, like the keys of fence_scsi, and the incarnation in the high half.
 struct Owner {
     cluster: u16,
     node: u16,

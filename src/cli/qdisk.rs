@@ -1,7 +1,7 @@
 //! `quorate qdisk format`, `list` and `show`, which need no agent.
 //!
-//! Exit codes: 1 the operator declined, or there is no quorum disk to show; 2 options; 5 the configuration; 6 the disk cannot be read or
-//! written, is too small or not empty, or two disks have the name; 7 the disk does not answer.
+//! Exit codes: 1 the operator declined, or there is no quorum disk to show; 2 bad options; 5 bad configuration; 6 the disk cannot be
+//! read or written, is too small or not empty, or two disks have the name; 7 the disk does not answer.
 
 mod area;
 mod find;
@@ -35,7 +35,7 @@ pub use reader::{Extent, ReadError, read_here, read_one, read_within};
 pub use show::{Shown, SlotAge, Watch, render_shown, render_shown_json, show};
 pub use survey::{Kind, utc};
 
-/// The names of the commands in their messages, unless `mkqdisk` runs them.
+/// Message prefixes of the commands, unless invoked as `mkqdisk`.
 const FORMAT: &str = "quorate qdisk format";
 const LIST: &str = "quorate qdisk list";
 const SHOW: &str = "quorate qdisk show";
@@ -59,7 +59,7 @@ enum What {
 }
 
 impl QdiskCommand {
-    /// Runs it on the standard streams.
+    /// Runs the command on the standard streams.
     pub fn run(self) -> Exit {
         match self.what {
             What::Format(command) => command.run_as(FORMAT, ask),
@@ -127,7 +127,7 @@ impl ListCommand {
         let listing = list(devices.into_iter().zip(answers));
         print(if self.json { render_json(&listing) } else { render(&listing.found) });
         same_label(&listing.found).iter().for_each(|two| complain(LIST, two));
-        // Without names all disks were read, and most of them are not quorum disks.
+        // If no device was named, all disks were scanned, and most are not quorum disks.
         if named {
             tell(LIST, &listing.others);
         } else {
@@ -181,7 +181,7 @@ impl ReadAreaCommand {
         let extent = if self.head { Extent::Head } else { Extent::Whole };
         match reader::serve(&self.device, extent, &mut io::stdout().lock()) {
             Ok(()) => Exit::Ok,
-            // The process that started this one has ended.
+            // The parent process has exited.
             Err(_) => Exit::No,
         }
     }
@@ -200,7 +200,7 @@ pub(super) fn look(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> 
     Ok(listing.found)
 }
 
-/// The words that may follow `qdisk`.
+/// The subcommands of `qdisk`.
 pub(super) fn words() -> impl Iterator<Item = &'static str> {
     <What as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
 }
@@ -210,7 +210,7 @@ fn print(text: String) {
     let _ = io::stdout().write_all(text.as_bytes());
 }
 
-/// The text with line breaks, and a newline.
+/// Word-wraps the text and appends a newline.
 fn wrapped(what: impl Display) -> String {
     let mut text = String::new();
     // Writing to a String cannot fail.
@@ -258,7 +258,7 @@ pub(super) fn ask_anybody(question: &str) -> bool {
     put(question);
     let yes = is_yes();
     if !io::stdin().is_terminal() {
-        // The line was not terminated by Enter.
+        // Piped input is not echoed, so end the prompt line here.
         eprint!("\n");
     }
     yes

@@ -17,7 +17,7 @@ use crate::ui::socket;
 
 pub use cman_tool::WORDS as CMAN_WORDS;
 
-/// The names of the old tools.
+/// The names of the RHCS tools.
 pub const TOOLS: [&str; 3] = ["clustat", "cman_tool", "mkqdisk"];
 
 /// Runs the tool that `words` begins with; `None` if it begins with none of them.

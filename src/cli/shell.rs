@@ -1,7 +1,7 @@
 //! `quorate console`: the console's shell on a terminal, for an agent reached through its socket.
 //!
-//! The shell runs in this process, and each command is one query to the agent. A shell in the agent would need memory there, and a place
-//! among its clients, for as long as the terminal is open. If the agent hangs, the shell stays usable.
+//! The shell runs in this process, and each command is one query to the agent. A shell in the agent would need memory there, and a
+//! client slot, for as long as the terminal is open. If the agent hangs, the shell stays usable.
 
 use argh::{ArgsInfo, FromArgs};
 
@@ -73,7 +73,7 @@ impl ConsoleCommand {
                 Heard::Nothing => 0,
                 Heard::End => break,
             };
-            // The wait may have been long, and the keys were pressed just now.
+            // Update the clock before handling the keys, since the wait may have been long.
             if let Some(request) = console.tick(boottime_ms()) {
                 self.ask(&mut console, request, &mut follow);
             }
@@ -101,7 +101,7 @@ impl ConsoleCommand {
             _ => return console.reply(&request, ""),
         };
         match socket::fetch(self.socket.as_deref(), &line) {
-            // Tab completes nothing then. The command itself will report the error.
+            // On error, offer no completions. The command itself will report it.
             Ok((Exit::No | Exit::Usage | Exit::Permission, _)) | Err(_) if request == Query::Names => {
                 console.reply(&request, "")
             }

@@ -48,12 +48,12 @@ impl WaitCommand {
     }
 }
 
-/// Asks until the answer is yes. A missing agent is waited for too, since it may be about to start.
+/// Polls until the goal is reached. Also waits if no agent is running, since one may be about to start.
 pub(super) fn wait(socket: Option<&str>, goal: Goal, timeout_s: Option<u64>, tool: &str) -> Exit {
     wait_telling(socket, goal, timeout_s, None, tool)
 }
 
-/// The same with repeated reports of what it waits for.
+/// Like `wait`, with periodic progress messages.
 fn wait_telling(
     socket: Option<&str>,
     goal: Goal,

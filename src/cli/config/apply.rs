@@ -18,7 +18,7 @@ use crate::ui::query::SocketQuery;
 use crate::ui::socket::{self, Failure};
 use crate::ui::words::Count;
 
-/// Bytes of a piece, which must fit a request as hex digits.
+/// Chunk size in bytes. A hex-encoded chunk must fit in one request.
 const PIECE_BYTES: usize = 100;
 const EVERY: Duration = Duration::from_millis(250);
 const TIMEOUT_S: u64 = 60;
@@ -94,7 +94,8 @@ impl ConfigCommand {
                 break;
             }
         }
-        // Nothing reveals the previous key. It counts as unchanged, unless the key in use replaces it.
+        // The previous key cannot be inferred. Assume it is unchanged, unless the new file rotates the current key into
+        // its place.
         if running.previous_key.is_some() && next.previous_key.is_some_and(|key| key != running.key) {
             running.previous_key = next.previous_key;
         }
@@ -124,7 +125,7 @@ impl ConfigCommand {
         let mut told = String::new();
         loop {
             let (exit, text) = match socket::fetch(self.socket.as_deref(), SocketQuery::InForce(config)) {
-                // The agent may be short of CPU time for a moment.
+                // The agent may be briefly starved of CPU.
                 Err((Exit::Timeout, why)) => (Exit::No, format!("{why}\n")),
                 answer => answer?,
             };
@@ -151,10 +152,10 @@ impl ConfigCommand {
     }
 }
 
-/// Stands for an unknown secret.
+/// Placeholder for an unknown secret.
 const ANY: [u8; 32] = [1; 32];
 
-/// Completes the configuration that an agent shows with stand-ins for its secrets. They only serve to compare it with the next one.
+/// Fills in placeholders for the secrets that the agent omits, only so that its configuration can be compared with `next`.
 fn filled(shown: &str, next: &Cluster) -> String {
     let password = next.console.login.as_ref().map(|login| login.password.clone());
     let password = password.unwrap_or(Password { iterations: *ITERATIONS.start(), salt: [0; SALT_BYTES], hash: ANY });

@@ -26,7 +26,7 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
     let mut found = Vec::new();
     let password = |cluster: &Cluster| cluster.console.login.as_ref().map(|login| login.password.clone());
     let signing = |cluster: &Cluster| cluster.qdisk.as_ref().and_then(|qdisk| qdisk.signing_key);
-    // A secret that only one configuration has is among the keys.
+    // A secret present in only one configuration is reported by the key-by-key comparison.
     let secrets = [
         ("cluster.key", before.key != after.key),
         ("cluster.previous_key", before.previous_key.zip(after.previous_key).is_some_and(|(old, new)| old != new)),

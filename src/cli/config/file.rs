@@ -86,7 +86,7 @@ fn open_to_others(mode: u32) -> bool {
     mode & 0o077 != 0
 }
 
-/// Reads at most one byte more than the largest configuration has.
+/// Reads at most the maximum configuration size plus one byte.
 fn read(path: &Path) -> io::Result<(Vec<u8>, u32)> {
     let file = File::open(path)?;
     let mode = file.metadata()?.mode();

@@ -59,8 +59,8 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
     Ok(Imported { toml, notes, refused })
 }
 
-/// Limits the memory for elements that are not converted, since a cluster.conf may have hundreds of KiB of services: keeps the first of each
-/// name with a count, and only cluster file systems of its contents.
+/// Bounds the memory used by unconverted elements, since a cluster.conf may hold hundreds of KiB of services. Keeps only the first element
+/// of each name, with a count, and drops all children except cluster file systems.
 fn keep(found: &mut Vec<Element>, element: Element) -> usize {
     if element.name != "clusterfs" {
         if let Some(parent) = element.parent.filter(|&parent| found.get(parent).and_then(left_whole).is_some()) {
@@ -78,7 +78,7 @@ fn keep(found: &mut Vec<Element>, element: Element) -> usize {
     found.len() - 1
 }
 
-/// Why an element with its contents is not converted; `None` if it is.
+/// Why an element and its children are skipped; `None` if it is converted.
 fn left_whole(element: &Element) -> Option<&'static str> {
     match fate(&element.name, "") {
         Some(Fate::Left(reason)) => Some(reason),
@@ -90,7 +90,7 @@ fn left_whole(element: &Element) -> Option<&'static str> {
     }
 }
 
-/// The fence agent whose work the quorate agent does itself.
+/// The fence agent that quorate replaces.
 const SCSI_AGENT: &str = "fence_scsi";
 
 struct Import<'a> {
@@ -116,8 +116,8 @@ impl Node<'_> {
     }
 }
 
-/// The votes of the quorum disk, and whether cluster.conf has others. The manual of qdiskd advised as many as there are nodes, and a disk that
-/// only kept the score had none. `config::check` refuses both.
+/// The quorum disk's votes, and whether they differ from cluster.conf. The qdiskd manual recommended one vote per node, and a disk used only
+/// for scoring had none. `config::check` rejects both.
 fn qdisk_votes(disk: &Element, nodes: &[Node<'_>]) -> (i64, bool) {
     let all: i64 = nodes.iter().map(|node| i64::from(node.votes())).sum();
     let votes = disk.get("votes").and_then(|votes| votes.parse().ok());
@@ -217,7 +217,7 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// Elements of this name inside another one, at any depth.
+    /// All descendants of `outer` with this name.
     fn inside(&self, outer: &'a Element, name: &'static str) -> impl Iterator<Item = &'a Element> + use<'a> {
         let elements = self.elements;
         let parent = move |element: &&'a Element| element.parent.and_then(|index| elements.get(index));
@@ -374,7 +374,7 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The disks of fence_scsi, which are named once for all nodes, or for each node, as `ccs --addfenceinst` does.
+    /// The fence_scsi disks, listed either once for all nodes or per node (as `ccs --addfenceinst` does).
     fn fenced_disks(&mut self) -> Vec<&'a str> {
         let disks = |element: &'a Element| {
             let devices = element.get("devices").unwrap_or_default();
@@ -443,7 +443,7 @@ impl<'a> Import<'a> {
         }
     }
 
-    /// The time after which a silent node counts as lost.
+    /// Converts the totem token timeout, after which a silent node is considered lost.
     fn token(&mut self) {
         let Some(totem) = self.first("totem") else { return };
         let Some(token) = self.number(totem, "token") else { return };
@@ -468,7 +468,7 @@ impl<'a> Import<'a> {
         ));
     }
 
-    /// Names everything that was not converted.
+    /// Reports everything that was not converted.
     fn rest(&mut self) {
         let mut told: Vec<(&str, &str)> = Vec::new();
         // Elements with the same reason share a line.
@@ -487,7 +487,7 @@ impl<'a> Import<'a> {
             }
             for (attribute, _) in &element.attributes {
                 let fate = fate(&element.name, attribute);
-                // An attribute of many nodes is named once.
+                // Report an attribute only once, even if many nodes have it.
                 if fate == Some(Fate::Carried) || told.contains(&(&element.name, attribute)) {
                     continue;
                 }
@@ -505,7 +505,7 @@ impl<'a> Import<'a> {
     }
 }
 
-/// An element or an attribute with its line.
+/// Formats an element or attribute with its line number.
 fn place(element: &Element, attribute: &str) -> String {
     let value = element.get(attribute).map(|value| format!("={}", Text(value))).unwrap_or_default();
     let gap = if attribute.is_empty() { "" } else { " " };
@@ -518,7 +518,7 @@ fn is_address(word: &str) -> bool {
     word.parse::<IpAddr>().is_ok()
 }
 
-/// The address, if the command line does nothing but ping one.
+/// The target address, if the command line is a plain ping.
 fn ping(program: &str) -> Option<IpAddr> {
     let mut words = program.split_ascii_whitespace();
     let name = words.next()?.rsplit('/').next()?;

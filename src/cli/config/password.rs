@@ -43,7 +43,7 @@ fn ask(terminal: &Terminal, what: &str) -> Result<Secret, Failure> {
     let (mut line, mut hidden) = (Secret::new(), Hidden::new());
     eprint!("{what}");
     loop {
-        // Reads one key at a time, since later keys belong to the next question.
+        // Reads one key at a time, since later keys belong to the next prompt.
         let mut key = [0; 1];
         let heard = terminal.wait(WAIT_MS, &mut key).map_err(|error| (Exit::No, error.to_string()))?;
         let done = match heard {

@@ -8,24 +8,24 @@ use crate::disk::record::first_record;
 use crate::disk::{Unit, foreign, header, slot};
 use crate::drv::block::{AlignedBuf, BlockError, BlockFile};
 
-/// Bytes at the start of a disk that show its kind.
+/// Number of leading bytes needed to identify a disk's format.
 pub const HEAD_BYTES: usize = 4096;
-/// Bytes of one read: a multiple of every unit.
+/// Read size in bytes: a multiple of every `Unit`.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// In RHCS every block has a page.
+/// RHCS uses one page per block.
 const RHCS_UNIT_BYTES: usize = 4096;
 
-/// The contents at one time.
+/// A snapshot of the disk's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Area {
-    /// Bytes of a logical sector.
+    /// Logical sector size in bytes.
     pub sector_bytes: u32,
-    /// Bytes of the disk.
+    /// Disk size in bytes.
     pub disk_bytes: u64,
     /// The first [`HEAD_BYTES`].
     pub head: Vec<u8>,
-    /// For a quorum disk of quorate, with or without a header: [`UNITS`] records of [`RECORD_BYTES`], then the heads of the stored
-    /// configurations, if the disk has room for those. For other kinds the first bytes of their blocks. Empty if only the head was read.
+    /// For a quorate disk, with or without a header: [`UNITS`] records of [`RECORD_BYTES`], then the headers of the stored
+    /// configurations if the disk has room for them. For other formats: the first bytes of each block. Empty if only the head was read.
     pub records: Vec<u8>,
 }
 
@@ -41,14 +41,14 @@ impl Area {
         Ok(Area { sector_bytes, disk_bytes, head: head.to_vec(), records: Vec::new() })
     }
 
-    /// Reads the head and the records of quorate, whatever the disk is.
+    /// Reads the head and the records assuming quorate's layout, whatever the disk's actual format.
     pub fn read_ours(file: &BlockFile) -> Result<Area, BlockError> {
         let mut area = Area::read_head(file)?;
         area.records = first_bytes(file, 0, file.unit()?.bytes(), UNITS, RECORD_BYTES)?;
         Ok(area)
     }
 
-    /// Reads the head, and the records of that kind of disk.
+    /// Reads the head, then the records for the detected format.
     pub fn read(file: &BlockFile) -> Result<Area, BlockError> {
         let mut area = Area::read_head(file)?;
         let sector = file.sector_bytes() as usize;
@@ -88,7 +88,7 @@ impl Area {
         Unit::of_sector(self.sector_bytes)
     }
 
-    /// Whether this is a quorum disk of quorate. It is recognised by its slots even if the header was wiped.
+    /// Whether the disk is in quorate's format. It is recognised by its slots even if the header was wiped.
     pub fn is_ours(&self) -> bool {
         let ours = |node: NodeId| (0..2).any(|copy| self.slot(node, copy).starts_with(slot::MAGIC));
         self.head.starts_with(header::MAGIC) || self.holds_units() && NodeSet(u64::MAX).iter().any(ours)

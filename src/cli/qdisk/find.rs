@@ -10,12 +10,12 @@ use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::scan::{self, Carrier};
 use crate::ui::Exit;
 
-/// Why no single disk was found.
+/// Why a name did not resolve to exactly one disk.
 #[derive(Debug)]
 pub enum FindError {
     /// No disk, or more than one, has this name.
     Absent(String, String),
-    /// A disk did not answer, and may have the name.
+    /// A disk that might match did not respond.
     Unread(String, PathBuf, ReadError),
 }
 

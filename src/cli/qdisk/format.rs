@@ -28,15 +28,15 @@ const INTERVALS_WATCHED: u32 = 3;
 const INTERVAL_MS_MAX: u32 = 20_000;
 /// Default interval, in milliseconds.
 const INTERVAL_MS_DEFAULT: u32 = 500;
-/// Bytes of one write of zeros: a multiple of every unit.
+/// Size of each zeroing write in bytes: a multiple of every `Unit`.
 const ZEROS_BYTES: usize = 64 * 1024;
 
-/// The quorum disk to make.
+/// Parameters of the quorum disk to create.
 #[derive(Debug, Clone)]
 pub struct Wanted {
     /// Block device or file.
     pub device: PathBuf,
-    /// Bytes of a logical sector if the device is a regular file.
+    /// Logical sector size to assume for a regular file, in bytes.
     pub file_sector: u32,
     /// The new header.
     pub header: Header,
@@ -46,7 +46,7 @@ pub struct Wanted {
     pub force: bool,
 }
 
-/// The report of a new quorum disk.
+/// The result of a successful format.
 #[derive(Debug)]
 pub struct Formatted {
     wanted: Wanted,
@@ -67,7 +67,7 @@ impl fmt::Display for Formatted {
     }
 }
 
-/// Why no quorum disk was made.
+/// Why formatting failed.
 #[derive(Debug)]
 pub enum FormatError {
     /// An option is missing or wrong.
@@ -88,7 +88,7 @@ pub enum FormatError {
     Occupied(PathBuf, Vec<Signature>),
     /// It is a quorum disk that these nodes are using.
     Living(PathBuf, Vec<String>),
-    /// `--adopt` means that no node is running, but these are.
+    /// `--adopt` asserts that no node is running, but these nodes are.
     LivingAdopt(PathBuf, Vec<String>),
     /// The operator declined.
     Declined,
@@ -160,7 +160,7 @@ impl fmt::Display for FormatError {
 impl std::error::Error for FormatError {}
 
 impl Wanted {
-    /// Combines the options with those of the configuration, which fill in missing ones.
+    /// Takes the command-line options and fills in missing ones from the configuration.
     pub fn from_command(command: &FormatCommand) -> Result<Wanted, FormatError> {
         let config = command.config.as_deref().map(load).transpose()?;
         let qdisk = config.as_ref().and_then(|config| config.qdisk.as_ref());
@@ -206,7 +206,7 @@ impl Wanted {
     }
 }
 
-/// Makes the quorum disk. `ask` gets a description of the consequences, and returns whether to continue.
+/// Formats the quorum disk. `ask` gets a description of the consequences, and returns whether to continue.
 pub fn format(wanted: &Wanted, ask: impl FnOnce(&str) -> bool) -> Result<Formatted, FormatError> {
     let disk = |error| FormatError::Disk(wanted.device.clone(), error);
     let file =
@@ -236,7 +236,7 @@ pub fn format(wanted: &Wanted, ask: impl FnOnce(&str) -> bool) -> Result<Formatt
     Ok(Formatted { wanted: wanted.clone(), overwritten: found })
 }
 
-/// The known data on the disk, and whether some of it is at the end, which formatting does not overwrite otherwise.
+/// The signatures found on the disk, and whether any is at its end, which formatting would otherwise leave intact.
 fn signatures(file: &BlockFile) -> Result<(Vec<Signature>, bool), BlockError> {
     let mut probe = AlignedBuf::zeroed(PROBE_BYTES);
     // The disk is large enough, since `unit()` succeeded.
@@ -264,7 +264,7 @@ fn watch(file: &BlockFile, unit: Unit, before: &Area) -> Result<NodeSet, BlockEr
     Ok(alive)
 }
 
-/// Describes running nodes by their slots.
+/// Describes running nodes from their slots.
 fn describe(nodes: NodeSet, area: &Area, unit: Unit) -> Vec<String> {
     let header = header::decode(first_record(&area.head), unit).ok();
     let image = header.as_ref().map(|header| image(area, header));
@@ -279,7 +279,7 @@ fn describe(nodes: NodeSet, area: &Area, unit: Unit) -> Vec<String> {
     nodes.iter().map(describe).collect()
 }
 
-/// Refuses a label that another of these disks has for the same cluster.
+/// Refuses the label if another disk of the same cluster already uses it.
 pub fn refuse_taken_label(wanted: &Wanted, others: &[Found]) -> Result<(), FormatError> {
     let taken = |other: &&Found| {
         matches!(&other.kind, Kind::Quorate(theirs)
@@ -295,7 +295,7 @@ pub fn refuse_taken_label(wanted: &Wanted, others: &[Found]) -> Result<(), Forma
 }
 
 fn refuse(wanted: &Wanted, found: &[Signature], living: &[String]) -> Result<(), FormatError> {
-    // Force does not help here: booting nodes would count the disk while running ones have quorum without it.
+    // `--force` cannot override this: booting nodes would count the disk while running ones have quorum without it.
     if wanted.header.adopted && !living.is_empty() {
         return Err(FormatError::LivingAdopt(wanted.device.clone(), living.to_vec()));
     }
@@ -405,7 +405,7 @@ fn new_uuid() -> Result<u128, FormatError> {
     Ok(u128::from_le_bytes(bytes).max(1))
 }
 
-/// The printable part of the host name, cut to its field.
+/// The printable part of the host name, truncated to fit the header field.
 fn this_host() -> heapless::String<{ header::HOST_BYTES_MAX }> {
     let name = rustix::system::uname();
     let mut host = heapless::String::new();

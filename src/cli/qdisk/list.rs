@@ -23,9 +23,9 @@ pub struct Found {
     pub path: PathBuf,
     /// Its kind, with its header.
     pub kind: Kind,
-    /// Bytes of the disk.
+    /// Disk size in bytes.
     pub disk_bytes: u64,
-    /// Bytes of a logical sector.
+    /// Logical sector size in bytes.
     pub sector_bytes: u32,
 }
 
@@ -46,7 +46,7 @@ pub struct Listing {
     pub others: Vec<(PathBuf, ReadError)>,
 }
 
-/// Sorts the disks that were read.
+/// Separates quorum disks from all other disks.
 pub fn list(answers: impl IntoIterator<Item = (PathBuf, Result<Area, ReadError>)>) -> Listing {
     let mut listing = Listing::default();
     for (path, answer) in answers {
@@ -58,7 +58,7 @@ pub fn list(answers: impl IntoIterator<Item = (PathBuf, Result<Area, ReadError>)
     listing
 }
 
-/// Labels that several disks have for one cluster. No node finds its disk by them.
+/// Labels used by several disks of one cluster. Nodes cannot find their disk by such a label.
 pub fn same_label(found: &[Found]) -> Vec<TwoDisks> {
     let mut groups: BTreeMap<(u16, &str), Vec<Carrier>> = BTreeMap::new();
     for disk in found {
@@ -140,7 +140,7 @@ pub fn render_json(listing: &Listing) -> String {
     out
 }
 
-/// Writes the members that all disks have, and those of this kind.
+/// Writes the common JSON fields, then the format-specific ones.
 pub(super) fn head_json(disk: &Found, json: &mut Json<'_>) -> fmt::Result {
     json.text("device", disk.path.display())?;
     match &disk.kind {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
-/// Default time that a disk may take to answer, in seconds.
+/// Default disk timeout in seconds.
 const PATIENCE_S: u64 = 10;
 
 /// Create a quorum disk. Everything on the device is lost. Missing options are taken from the configuration.
@@ -137,7 +137,7 @@ fn number(text: &str) -> Result<u16, String> {
 }
 
 impl FormatCommand {
-    /// The time that a disk may take to answer.
+    /// The disk timeout.
     pub fn patience(&self) -> Duration {
         patience(self.timeout)
     }

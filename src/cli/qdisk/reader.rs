@@ -18,15 +18,15 @@ use crate::ui::Exit;
 const TELL_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent reader processes.
 const READERS_MAX: usize = 16;
-/// First word of the output of the reading process.
+/// First word of the reader process's output.
 const GREETING: &str = "quorate-area";
 
 /// Why a disk was not read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReadError {
-    /// The reason, in words.
+    /// The error message.
     Failed(String),
-    /// It did not answer in this time.
+    /// The read timed out after this long.
     Timeout(Duration),
 }
 
@@ -79,7 +79,7 @@ pub fn read_here(path: &Path, extent: Extent) -> Result<Area, ReadError> {
     })
 }
 
-/// The reading process: writes the contents, or an error, as bytes.
+/// Body of the reader process: writes the raw contents, or an error, to `out`.
 pub fn serve(path: &Path, extent: Extent, out: &mut dyn Write) -> io::Result<()> {
     match read_here(path, extent) {
         Ok(area) => {
@@ -108,7 +108,7 @@ pub fn read_one(path: &Path, extent: Extent, patience: Duration) -> Result<Area,
 }
 
 fn reader(path: &Path, extent: Extent) -> Command {
-    // The file with this binary's name may be a newer version by now.
+    // The binary on disk may have been upgraded since we started.
     let mut command = Command::new("/proc/self/exe");
     command.args(["qdisk", "read-area"]).arg(path);
     if extent == Extent::Head {
@@ -157,7 +157,7 @@ fn read_batch(
             // The process has closed its output and is about to end.
             let _ = child.wait();
         } else {
-            // The process ends when its read returns, which may be never. This one does not wait for it.
+            // The child cannot exit until its read returns, which may be never, so do not wait for it.
             let _ = child.kill();
         }
     }

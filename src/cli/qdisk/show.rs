@@ -18,7 +18,7 @@ use crate::ui::wrap::Wrap;
 
 /// Number of reads in one disk interval. More reads make the ages more precise.
 const LOOKS_PER_INTERVAL: u32 = 4;
-/// Number of reads: they take one and a half intervals, in which every running node writes.
+/// Total number of reads. They span 1.5 intervals, enough for every running node to write.
 const LOOKS: u32 = LOOKS_PER_INTERVAL * 3 / 2;
 /// Limits of the time between two reads, in milliseconds.
 const LOOK_MS: std::ops::RangeInclusive<u32> = 10..=5_000;
@@ -27,7 +27,7 @@ const TELL_AFTER_MS: u32 = 2_000;
 /// Indentation of continued lines.
 const INDENT: usize = 5;
 
-/// The age of a slot at the last read. Slots contain no time, so the age is a range between two reads.
+/// The age of a slot at the last read. Slots have no timestamp, so the age is a range between two reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlotAge {
     /// Lower limit.
@@ -50,7 +50,8 @@ pub struct Watch {
     /// Start and end of the first and of the last read, in milliseconds.
     first: (u64, u64),
     last: (u64, u64),
-    /// For each node the start of the last read before its change, and the end of the first read after it.
+    /// Per node, bounds on when its slot changed: the start of the last read before, and the end of the first read
+    /// after.
     changed: [Option<(u64, u64)>; NODES_MAX],
 }
 
@@ -225,8 +226,8 @@ fn render_slot(slot: &Slot, age: SlotAge, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "     promised {}  accepted {accepted}  hears {}", slot.promised, slot.hears)
 }
 
-/// The JSON output, which docs/status-json.md describes. Numbers that may be above 2^53 are strings, since many readers lose their last
-/// digits.
+/// The JSON output, which docs/status-json.md describes. Numbers that may be above 2^53 are strings, since many parsers would lose
+/// precision.
 pub fn render_shown_json(shown: &[Shown]) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.

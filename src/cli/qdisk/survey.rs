@@ -65,7 +65,7 @@ impl Kind {
     }
 }
 
-/// The slots and evictions of a quorate disk, decoded by its own header.
+/// The slots and evictions of a quorate disk, decoded using its own header.
 pub fn image(area: &Area, header: &Header) -> Box<Image> {
     let mut image = Box::new(Image::empty());
     let expect = Expect {
@@ -87,7 +87,7 @@ pub fn used(image: &Image) -> impl Iterator<Item = NodeId> + '_ {
     NodeSet(u64::MAX).iter().filter(|node| image.slots[node.index()] != SlotRead::Empty)
 }
 
-/// A uuid in the usual groups.
+/// Formats a uuid in 8-4-4-4-12 form.
 pub fn uuid(uuid: u128) -> String {
     let hex = format!("{uuid:032x}");
     format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
@@ -95,6 +95,6 @@ pub fn uuid(uuid: u128) -> String {
 
 /// Seconds since 1970 as `2026-11-22 15:04:05 UTC`.
 pub fn utc(seconds: u64) -> String {
-    // A restored header has no time, nor has a record from a machine whose clock was not set.
+    // The timestamp is 0 in a restored header, and in records from a machine whose clock was not set.
     if seconds == 0 { "unknown".into() } else { format!("{} UTC", Date::of(seconds)) }
 }

@@ -91,7 +91,7 @@ fn ask(socket: Option<&str>, request: &str) -> ExitCode {
     code(ask::ask_as(TOOL, socket, request, false))
 }
 
-/// The query for the agent with the same options.
+/// Builds the agent query, passing the options through.
 fn nodes_request(options: &Options<'_>) -> String {
     let mut request = "cman_tool nodes".to_string();
     for (letter, value) in options.given.iter().filter(|(letter, _)| "afnF".contains(*letter)) {
@@ -144,7 +144,7 @@ fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The names of these nodes, each once, if the configuration has all of them and none is this one.
+/// Resolves the arguments to unique node names. Fails if any is not configured or is the local node.
 fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> {
     let answer = |request: &str| match socket::fetch(socket, request) {
         Ok((Exit::Ok, text)) => Ok(text),
@@ -176,7 +176,8 @@ fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> 
     Ok(victims)
 }
 
-/// `remove` is `leave`, with a note about what it does not do. Both words may be given, as in RHCS.
+/// `leave remove` acts like plain `leave` and prints a note on the difference. `remove` and `force` may be combined, as
+/// in RHCS.
 fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     let words = &options.words[1..];
     if let Some(other) = words.iter().find(|word| !["remove", "force"].contains(word)) {

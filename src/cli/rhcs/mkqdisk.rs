@@ -1,4 +1,4 @@
-//! `mkqdisk`, which is `quorate qdisk` with other options.
+//! `mkqdisk`: an RHCS-compatible front end to `quorate qdisk`.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
@@ -22,7 +22,7 @@ usage: mkqdisk -L | -f <label> | -c <device> -l <label> [-d]
   -d                   show every node's slot as well
   -h                   this text
 ";
-/// The configuration of a node.
+/// Path of the configuration on a node.
 const CONFIG: &str = "/etc/quorate/config";
 
 pub(super) fn run(mut words: &[&str]) -> ExitCode {
@@ -94,7 +94,7 @@ pub fn render(found: &[Found]) -> String {
 fn one(disk: &Found, out: &mut String) -> fmt::Result {
     let (magic, label, created_s, host, recorded_bytes) = match &disk.kind {
         Kind::Quorate(ours) => {
-            // A header that records another unit is refused.
+            // Derive the unit from the sector size: a header with any other unit is rejected.
             let unit_bytes = Unit::of_sector(disk.sector_bytes).map(|unit| unit.bytes() as u32);
             ("quorate", ours.label.as_str(), ours.created_s, ours.host.as_str(), unit_bytes)
         }

@@ -9,7 +9,7 @@ use crate::ui::getopt::{Part, Parts};
 /// Exit code when the `-t` timeout expires.
 const TIMED_OUT: u8 = 2;
 
-/// The options with their values, and the other words.
+/// Parsed options with their values, and positional arguments.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Options<'a> {
     pub given: Vec<(char, &'a str)>,
@@ -47,7 +47,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The exit code of the old tools: 0, or 1 for any error.
+/// The exit code of the RHCS tools: 0, or 1 for any error.
 pub fn code(exit: Exit) -> ExitCode {
     if exit == Exit::Ok { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -1,4 +1,4 @@
-//! The conversion of every part of a cluster.conf, by the schema of RHCS 3 (cluster.rng). The table is in reasons.txt:
+//! How each part of a cluster.conf is imported, following the RHCS 3 schema (cluster.rng). The table is in reasons.txt:
 //!
 //! | line | meaning |
 //! |---|---|
@@ -8,7 +8,7 @@
 
 const TABLE: &str = include_str!("reasons.txt");
 
-/// The fate of an element or an attribute.
+/// How the import treats an element or attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// It is converted, or not needed.
@@ -17,7 +17,7 @@ pub enum Fate {
     Left(&'static str),
 }
 
-/// The fate of an attribute, or of the element if the attribute is empty; `None` if it is unknown.
+/// Looks up an attribute, or the element itself if `attribute` is empty; `None` if unknown.
 pub fn fate(element: &str, attribute: &str) -> Option<Fate> {
     let has =
         |words: &str, word: &str| words.split(' ').any(|known| known == word || (known == "*" && !word.is_empty()));

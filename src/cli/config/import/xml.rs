@@ -6,15 +6,16 @@ use quick_xml::errors::IllFormedError;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Error, Reader};
 
-/// Bytes of memory for the elements: 64 nodes with two fence devices each need 300 KiB, and the process has 1280.
+/// Memory budget for elements, in bytes. 64 nodes with two fence devices each need 300 KiB of the 1280 KiB heap.
 const KEPT_BYTES_MAX: usize = 512 * 1024;
-/// Bytes of memory for each element and each attribute, in addition to the text.
+/// Overhead per element and attribute in bytes, excluding its text.
 const BOOKS_BYTES: usize = 128;
-/// Bytes of one tag, comment or text. The reader keeps it in memory, and twice while it grows.
+/// Maximum size of one token (tag, comment or text) in bytes. The reader buffers it, and holds two copies while the
+/// buffer grows.
 const PIECE_BYTES_MAX: usize = 128 * 1024;
 /// Maximum attributes per element.
 const ATTRIBUTES_MAX: usize = 100;
-/// Bytes of the value of one attribute. Converted ones have at most 240.
+/// Maximum attribute value length in bytes. Values that we convert need at most 240.
 const VALUE_BYTES_MAX: usize = 4096;
 const DEPTH_MAX: usize = 16;
 
@@ -41,11 +42,11 @@ impl Element {
     }
 }
 
-/// A reader that counts lines, and fails in a piece that is too long.
+/// A reader that counts lines and fails on an oversized token.
 struct Lines<'a> {
     source: &'a mut dyn BufRead,
     line: usize,
-    /// Bytes left for the current piece.
+    /// Bytes left for the current token.
     room: usize,
 }
 
@@ -71,13 +72,13 @@ impl BufRead for Lines<'_> {
     }
 }
 
-/// Reads a text of any length. `keep` adds each element to the list or leaves it out, and returns the index of the element that is the parent
-/// of its contents. Text between elements is ignored. Errors have the line and the reason.
+/// Parses a document of any length. `keep` appends or skips each element, and returns the index to use as the parent of its children. Text
+/// between elements is ignored. Errors carry the line number and the reason.
 pub fn elements(
     source: &mut dyn BufRead,
     keep: fn(&mut Vec<Element>, Element) -> usize,
 ) -> Result<Vec<Element>, (usize, String)> {
-    // A guess for texts that claim to be in UTF-8 and are not.
+    // Guess the real encoding, in case the document wrongly claims to be UTF-8.
     let is_utf16 =
         source.fill_buf().is_ok_and(|head| head.starts_with(&[0xff, 0xfe]) || head.starts_with(&[0xfe, 0xff]));
     let mut encoding = String::from(if is_utf16 { "UTF-16" } else { "ISO-8859-1" });
@@ -140,7 +141,7 @@ pub fn elements(
     }
 }
 
-/// The error without quotes from the text, which may contain passwords of fence devices.
+/// Describes the error without quoting the input, which may contain fence device passwords.
 fn words(error: &Error, encoding: &str) -> String {
     let words = match error {
         Error::Io(error) if error.kind() == io::ErrorKind::FileTooLarge => {
