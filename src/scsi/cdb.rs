@@ -42,28 +42,28 @@ pub mod service_out {
     pub const REGISTER_AND_IGNORE: u8 = 6;
 }
 
-/// Bytes of PRGENERATION and ADDITIONAL LENGTH, the header of the answers to READ KEYS and READ RESERVATION.
+/// Length of PRGENERATION and ADDITIONAL LENGTH, the header of the answers to READ KEYS and READ RESERVATION.
 pub const REPLY_HEADER_BYTES: usize = 8;
-/// Bytes of a key in READ KEYS.
+/// Length of a key in READ KEYS.
 pub const KEY_BYTES: usize = 8;
 /// Buffer size for READ KEYS: `KEYS_MAX` keys. If there are more, the target truncates the list and reports its full length.
 pub const KEYS_BYTES_MAX: usize = REPLY_HEADER_BYTES + KEYS_MAX * KEY_BYTES;
-/// Bytes of the answer to READ RESERVATION if there is a reservation (SPC-4 6.15.3.2).
+/// Length of the answer to READ RESERVATION if there is a reservation (SPC-4 6.15.3.2).
 pub const RESERVATION_BYTES: usize = REPLY_HEADER_BYTES + 16;
-/// Bytes of the answer to REPORT CAPABILITIES (SPC-4 6.15.4).
+/// Length of the answer to REPORT CAPABILITIES (SPC-4 6.15.4).
 pub const CAPABILITIES_BYTES: usize = 8;
-/// Bytes of a descriptor of READ FULL STATUS before its TransportID (SPC-4 6.15.5).
+/// Length of a descriptor of READ FULL STATUS before its TransportID (SPC-4 6.15.5).
 pub const REGISTRANT_BYTES: usize = 24;
 /// Buffer size for READ FULL STATUS: `REGISTRANTS_MAX` descriptors with iSCSI names of usual length.
 pub const FULL_STATUS_BYTES_MAX: usize = 16 * 1024;
 /// Buffer size for any answer.
 pub const ANSWER_BYTES_MAX: usize = FULL_STATUS_BYTES_MAX;
-/// Bytes of the basic parameter list of PERSISTENT RESERVE OUT (SPC-4 6.16.3), which is fixed without SPEC_I_PT.
+/// Length of the basic parameter list of PERSISTENT RESERVE OUT (SPC-4 6.16.3), which is fixed without SPEC_I_PT.
 pub const LIST_BYTES: usize = 24;
 
-/// Bytes of the longest CDB used here.
+/// Length of the longest CDB used here.
 const CDB_BYTES_MAX: usize = 10;
-/// Bytes of TEST UNIT READY's CDB.
+/// Length of TEST UNIT READY's CDB.
 const CDB_BYTES_SHORT: usize = 6;
 
 // The ALLOCATION LENGTH field has 16 bits.

@@ -39,7 +39,7 @@ pub enum PrCommand {
         /// Ask the target to preserve it through power loss (APTPL).
         aptpl: bool,
     },
-    /// PR OUT, REGISTER with the same key as old and new one. It changes nothing if this I_T nexus holds the key, and is a RESERVATION
+    /// PR OUT, REGISTER with identical old and new keys. It changes nothing if this I_T nexus holds the key, and is a RESERVATION
     /// CONFLICT otherwise, even if another nexus holds it. Unlike `Register` it never creates a registration, so it is safe to repeat or
     /// delay.
     Confirm {
@@ -196,7 +196,8 @@ pub enum PrError {
 }
 
 impl PrError {
-    /// True if the command may have been executed despite the error. The result of a REGISTER is unknown then.
+    /// True if the command may have been executed despite the error. For a REGISTER, the registration state is then
+    /// unknown.
     pub const fn outcome_unknown(self) -> bool {
         matches!(self, PrError::Transport | PrError::Other { .. } | PrError::Malformed)
     }
@@ -213,7 +214,7 @@ impl PrError {
 /// The result of one command.
 pub type PrOutcome = Result<PrReply, PrError>;
 
-/// The command that finds out whether the target supports PREEMPT AND ABORT. Sent before anything is registered.
+/// Probes whether the target supports PREEMPT AND ABORT. Sent before anything is registered.
 ///
 /// It is a PREEMPT AND ABORT in which both keys are the one that this incarnation *will* register. No nexus has that key yet. A target that
 /// supports the service action must answer RESERVATION CONFLICT, because the sender is not registered with the key (SPC-4 5.13.11.2.6);

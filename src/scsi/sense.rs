@@ -75,10 +75,10 @@ impl Sense {
 /// The result of a command, from everything that Linux's SG_IO returns: SCSI status, host and driver byte, the received sense bytes and the
 /// received data.
 ///
-/// **A status other than GOOD counts, whatever the host byte is** (`DID_*` in include/scsi/scsi_status.h). The target sent that status, and
-/// some drivers set a host error in addition. hv_storvsc reports a RESERVATION CONFLICT with DID_ERROR; lpfc, qla2xxx and libiscsi do so
-/// with any status if the data have an unexpected length; kernels before 6.1 repeat a conflict as DID_NEXUS_FAILURE. (Some drivers generate
-/// a CHECK CONDITION themselves, but only for protected reads and writes.)
+/// **A status other than GOOD takes precedence over the host byte** (`DID_*` in include/scsi/scsi_status.h). The target sent that status,
+/// and some drivers set a host error in addition. hv_storvsc reports a RESERVATION CONFLICT with DID_ERROR; lpfc, qla2xxx and libiscsi do
+/// so with any status if the data have an unexpected length; kernels before 6.1 repeat a conflict as DID_NEXUS_FAILURE. (Some drivers
+/// generate a CHECK CONDITION themselves, but only for protected reads and writes.)
 ///
 /// The status byte is also GOOD if no status was received. With a host error it therefore means that the path failed, and the command may
 /// have been executed. That includes errors like DID_NO_CONNECT, after which the kernel probably never sent the command, because "probably"

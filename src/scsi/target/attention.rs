@@ -54,7 +54,7 @@ impl Attention {
 }
 
 impl Target {
-    /// Establishes a unit attention for this nexus. The end of its session is one such condition; its registration survives that.
+    /// Establishes a unit attention for this nexus. Session loss is one such condition; the registration survives it.
     pub fn raise(&mut self, nexus: u32, attention: Attention) {
         if let Some(known) = self.entry(nexus) {
             known.attentions |= attention.bit();
@@ -64,11 +64,11 @@ impl Target {
     /// Removes the first pending unit attention of a nexus and returns it as the error.
     pub(super) fn take_attention(&mut self, nexus: u32) -> Result<(), PrError> {
         let reports_one = self.personality == Personality::Lio;
-        // An unknown nexus is recorded here, so that it is informed of a later power loss. If the list is full, it is not.
+        // Track an unknown nexus, if there is room, so that it is notified of a later power loss.
         let Some(known) = self.entry(nexus) else { return Ok(()) };
         for attention in Attention::ALL {
             if known.attentions & attention.bit() != 0 {
-                // LIO drops all others.
+                // LIO discards all other pending unit attentions.
                 known.attentions = if reports_one { 0 } else { known.attentions & !attention.bit() };
                 let (asc, ascq) = attention.code();
                 return Err(PrError::UnitAttention { asc, ascq });

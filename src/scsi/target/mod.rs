@@ -51,7 +51,7 @@ struct Nexus {
     key: Option<PrKey>,
     /// Bit mask of `Attention::bit`.
     attentions: u8,
-    /// LIO only: the nexus registered after the last time that a registration of its initiator was removed.
+    /// LIO only: none of this initiator's registrations has been removed since this nexus registered.
     has_access: bool,
 }
 
@@ -64,7 +64,7 @@ struct Reservation {
 
 /// The persistent reservations of a logical unit.
 ///
-/// Targets that will answer alike compare equal, because nexuses are sorted by number.
+/// Targets with equivalent state compare equal, because nexuses are sorted by number.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Target {
     nexuses: Vec<Nexus, KEYS_MAX>,
@@ -156,8 +156,8 @@ impl Target {
     }
 
     /// Simulates a power cycle. With `keep` the target honours APTPL: registrations and reservation survive if the last registration asked
-    /// for that (SPC-4 5.13.5). Otherwise they are lost, as on a target that does not. PRGENERATION restarts at 0 in both cases (6.15.2.2),
-    /// and every nexus gets 29h/00h.
+    /// for that (SPC-4 5.13.5). Otherwise they are lost, as on a target that ignores APTPL. PRGENERATION restarts at 0 in both cases
+    /// (6.15.2.2), and every nexus gets 29h/00h.
     pub fn power_cycle(&mut self, keep: bool) {
         if !(keep && self.aptpl) {
             self.reservation = None;
@@ -257,7 +257,7 @@ impl Target {
             Some(present) if present == wanted => {}
             Some(_) => return Err(PrError::ReservationConflict),
         }
-        // PRGENERATION stays: RESERVE and RELEASE do not count (6.15.2.2).
+        // RESERVE and RELEASE do not increment PRGENERATION (6.15.2.2).
         Ok(PrReply::Good)
     }
 
@@ -294,7 +294,7 @@ impl Target {
         if has_access && self.key_of(nexus) == Some(key) { Ok(()) } else { Err(PrError::ReservationConflict) }
     }
 
-    /// The same check for RESERVE, RELEASE and CLEAR, for which LIO has another answer if the sender is not registered.
+    /// Like `check_key`, for RESERVE, RELEASE and CLEAR, where LIO returns a different error to an unregistered sender.
     fn check_registrant(&self, nexus: u32, key: PrKey) -> Result<(), PrError> {
         if self.personality == Personality::Lio && !self.is_registered(nexus) {
             let (asc, ascq) = code::COMMUNICATION_FAILURE;

@@ -15,7 +15,7 @@ use crate::scsi::{Capabilities, PrCommand, PrError, PrOutcome};
 
 /// `DID_ERROR` of include/scsi/scsi_status.h.
 const DID_ERROR: u16 = 0x07;
-/// Bytes of sense data in descriptor format without descriptors (SPC-4 4.5.2).
+/// Length of sense data in descriptor format without descriptors (SPC-4 4.5.2).
 const SENSE_BYTES: usize = 8;
 
 /// The platform of a target.
@@ -26,7 +26,8 @@ pub enum Personality {
     Spc4,
     /// The Linux kernel's target (Linux 6.1, measured).
     Lio,
-    /// A shared VHDX or VHD Set with hv_storvsc. The driver part follows its source; the target was never measured.
+    /// A shared VHDX or VHD Set with hv_storvsc. The driver model is based on the driver's source; the target was never
+    /// measured.
     Hyperv,
     /// An Azure shared disk with hv_storvsc. Azure documents only PREEMPT, so this one supports neither PREEMPT AND ABORT nor REPORT
     /// CAPABILITIES, and its host refuses both without sense data. Never measured.

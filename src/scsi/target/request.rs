@@ -3,10 +3,10 @@
 use crate::base::PrKey;
 use crate::scsi::PrCommand;
 
-/// A command: one of the product, or one that only tests and operator tools issue.
+/// A command issued by the agent, or only by tests and operator tools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Request {
-    /// A command of the product.
+    /// A command that the agent issues.
     Pr(PrCommand),
     /// REGISTER: compares the existing key (0 for none) and replaces it with `new` (0 to unregister).
     Register {

@@ -67,7 +67,7 @@ impl fmt::Display for Target {
             }
             writeln!(f)?;
         }
-        // Without this line, a text truncated after a complete line would be a target with fewer registrations.
+        // The end marker keeps a file truncated at a line boundary from parsing as a target with fewer registrations.
         writeln!(f, "end")
     }
 }
