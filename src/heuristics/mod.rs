@@ -9,7 +9,7 @@ use heapless::Vec;
 
 use crate::base::limits::{OUTPUT_LINE_BYTES_MAX, OUTPUT_LINES_MAX};
 
-/// Result of one try.
+/// Result of one heuristic run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     /// Success.
@@ -44,22 +44,22 @@ pub enum Note {
     Down {
         /// Index of the heuristic.
         heuristic: u8,
-        /// Result of its last try.
+        /// Result of its last run.
         outcome: Outcome,
         /// Failures in a row.
         failures: u32,
     },
-    /// A try has not returned long after its timeout. The next one starts only when it has.
+    /// A run is still blocked long after its timeout. The next run starts only when it returns.
     Hung {
         /// Index of the heuristic.
         heuristic: u8,
     },
-    /// The try that hung has returned.
+    /// The hung run has returned.
     Returned {
         /// Index of the heuristic.
         heuristic: u8,
     },
-    /// Output of a program whose try ended differently from the one before.
+    /// Output of a program whose result differs from its previous run.
     Output {
         /// Index of the heuristic.
         heuristic: u8,

@@ -5,8 +5,8 @@
 //! untried --failure--> down
 //! ```
 //!
-//! This is qdiskd's rule, except for a try that does not return: qdiskd waited for a program for interval * (tko - 1) seconds and then took
-//! the heuristic down at once. Here the timeout counts as one failure, and each interval until the try returns as one more. Its late result
+//! This is qdiskd's rule, except for a run that does not return: qdiskd waited for a program for interval * (tko - 1) seconds and then took
+//! the heuristic down at once. Here the timeout counts as one failure, and each interval until the run returns as one more. Its late result
 //! is ignored, and other heuristics are not delayed.
 
 use heapless::Vec;
@@ -15,13 +15,13 @@ use super::{Line, Note, Outcome};
 use crate::base::limits::HEURISTICS_MAX;
 use crate::config::Qdisk;
 
-/// Interval for the first `tko` tries of a heuristic that has never succeeded: at boot the network comes up shortly after the agent, and a
+/// Interval for the first `tko` runs of a heuristic that has never succeeded: at boot the network comes up shortly after the agent, and a
 /// node must not wait a whole interval for it.
 const FIRST_INTERVAL_MS: u64 = 500;
-/// Interval while a peer is silent and the heuristic has not succeeded since.
+/// Retry interval while a peer is silent, until the heuristic succeeds again.
 const DOUBT_INTERVAL_MS: u64 = 100;
-/// A try hangs if it has not returned this long after its timeout. A driver that honours its timeout needs a moment to report
-/// it.
+/// A run is considered hung if it has not returned this long after its timeout. A driver that honours its timeout needs a
+/// moment to report it.
 const HUNG_AFTER_MS: u64 = 500;
 
 /// State of a heuristic. Its score counts only if it is up.
@@ -40,18 +40,18 @@ pub enum State {
 pub struct Last {
     /// The result.
     pub outcome: Outcome,
-    /// Duration of the try.
+    /// Duration of the run.
     pub took_ms: u64,
     /// Time at which the result was known.
     pub at_ms: u64,
 }
 
-/// A try to start. Its result must be returned with the same number.
+/// A run to start. Its result must be returned with the same number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Try {
     /// Index of the heuristic.
     pub heuristic: usize,
-    /// Increases by one with every try of this heuristic.
+    /// Per-heuristic sequence number of the run.
     pub number: u64,
 }
 
@@ -71,14 +71,14 @@ pub struct Row {
     /// Successes or failures in a row.
     pub streak: u32,
     tries: u64,
-    /// Start of the last try.
+    /// Start of the last run.
     began_ms: u64,
-    /// Start of the next regular try.
+    /// Start of the next regular run.
     next_ms: u64,
     running: Option<Running>,
     /// The last result differs from the one before.
     changed: bool,
-    /// Start of the last try if it succeeded.
+    /// Start of the last run if it succeeded.
     good_ms: Option<u64>,
     /// A peer is silent: try again as soon as possible.
     doubted: bool,
@@ -90,12 +90,12 @@ struct Running {
     /// Time at which its timeout was counted as a failure.
     late_ms: Option<u64>,
     hung: bool,
-    /// An additional try because a peer is silent. Its failure does not count, or a short network outage would cost a view its votes.
+    /// An extra run triggered by a silent peer. Its failure does not count, or a short network outage would cost a view its votes.
     extra: bool,
 }
 
 impl Row {
-    /// Is a try hanging?
+    /// True if a run is hung.
     pub fn is_hung(&self) -> bool {
         self.running.is_some_and(|running| running.hung)
     }
@@ -119,13 +119,13 @@ impl Row {
         if self.doubted { self.next_ms.min(self.began_ms + DOUBT_INTERVAL_MS) } else { self.next_ms }
     }
 
-    /// Time at which a try that has not returned counts as one more failure. After a pause of the whole machine its driver still gets
+    /// Time at which an outstanding run counts as one more failure. After a pause of the whole machine its driver still gets
     /// `HUNG_AFTER_MS` to report.
     fn overdue_ms(&self, late_ms: u64) -> u64 {
         self.next_ms.max(late_ms + HUNG_AFTER_MS)
     }
 
-    /// Starts a try. The next one follows after an interval, or sooner if the heuristic has never succeeded.
+    /// Starts a run. The next one follows after an interval, or sooner if the heuristic has never succeeded.
     fn begin(&mut self, now_ms: u64) {
         let extra = now_ms < self.next_ms;
         if !extra {
@@ -220,7 +220,7 @@ impl Tracker {
 
     /// Sum of the scores of all heuristics that are up.
     pub fn score(&self) -> u16 {
-        // The configuration's check keeps the sum of all within a u16.
+        // Cannot overflow: configuration validation limits the total to a u16.
         self.rows.iter().filter(|row| row.up()).map(|row| row.score).sum()
     }
 
@@ -235,12 +235,12 @@ impl Tracker {
         self.reboot && self.was_sufficient && self.sufficient == Some(false)
     }
 
-    /// Time at which to call `pass` and `due` again if no try returns before; `u64::MAX` without heuristics.
+    /// Time at which to call `pass` and `due` again if no run finishes first; `u64::MAX` without heuristics.
     pub fn deadline_ms(&self) -> u64 {
         self.rows.iter().map(Row::deadline_ms).min().unwrap_or(u64::MAX)
     }
 
-    /// Counts tries that have not returned in time as failures. Call `finished` for those that have returned first.
+    /// Counts overdue runs as failures. Call `finished` for completed runs before calling this.
     pub fn pass(&mut self, now_ms: u64, tell: &mut dyn FnMut(Note)) {
         for (row, heuristic) in self.rows.iter_mut().zip(0..) {
             let Some(mut running) = row.running else { continue };
@@ -271,7 +271,7 @@ impl Tracker {
         }
     }
 
-    /// If the last tries alone yield a sufficient score, the time since which they do: the start of the oldest one that is needed.
+    /// If the latest runs alone give a sufficient score, the start time of the oldest run needed to reach it.
     pub fn passed_ms(&self) -> Option<u64> {
         let mut good: Vec<(u64, u16), HEURISTICS_MAX> =
             self.rows.iter().filter_map(|row| Some((row.good_ms?, row.score))).collect();
@@ -285,7 +285,7 @@ impl Tracker {
         enough.next().map(|(good_ms, _)| *good_ms)
     }
 
-    /// Returns a try to start now. Call it until it returns `None`.
+    /// Returns a run to start now. Call it until it returns `None`.
     pub fn due(&mut self, now_ms: u64) -> Option<Try> {
         let mut rows = self.rows.iter_mut().enumerate();
         let (heuristic, row) = rows.find(|(_, row)| row.running.is_none() && now_ms >= row.next_try_ms())?;
@@ -293,7 +293,7 @@ impl Tracker {
         Some(Try { heuristic, number: row.tries })
     }
 
-    /// Handles the result of a try that returned after `took_ms`. A late result, or one with an old number, is ignored.
+    /// Handles the result of a run that returned after `took_ms`. A late result, or one with an old number, is ignored.
     pub fn finished(
         &mut self,
         which: Try,
