@@ -57,7 +57,7 @@ pub struct ForeignKeys {
     pub ports: [Option<Port>; NODES_MAX],
     /// The last READ FULL STATUS that returned, successful or not.
     pub op: Op,
-    /// That command listed no unknown foreign registrations.
+    /// That command showed the keys of the last READ KEYS, and no foreign registrations except known ones.
     pub all_known: bool,
     /// PRGENERATION when the last READ FULL STATUS was sent. Any new registration changes it.
     pub generation: Option<u32>,

@@ -197,7 +197,11 @@ impl DataDisk {
             };
             self.foreign.known = foreign().take(FOREIGN_MAX).map(|one| (*one, since_ms(one))).collect();
         }
-        self.foreign.all_known = foreign().all(|one| self.foreign.known.iter().any(|(known, _)| known == one));
+        // The proof rests on the last READ KEYS. An answer with other keys says nothing about the ports of those.
+        let same_keys = all.iter().all(|one| self.keys.contains(&one.key))
+            && self.keys.iter().all(|key| all.iter().any(|one| one.key == *key));
+        self.foreign.all_known =
+            same_keys && foreign().all(|one| self.foreign.known.iter().any(|(known, _)| known == one));
         self.foreign.op = op;
     }
 
@@ -216,8 +220,7 @@ impl DataDisk {
         Consequence::Nothing
     }
 
-    // ---- target capabilities
-    // -----------------------------------------------------------------------------------------
+    // ---- target capabilities -----------------------------------------------------------------------------------------
 
     fn judge_persistence(&mut self, facts: &Facts, step: &mut Step<'_>) {
         if self.probe.persist == Some(false) && facts.fencing.persist == Demand::Required {

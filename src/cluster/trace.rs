@@ -58,7 +58,7 @@ pub enum Trace {
         /// Disk index.
         disk: u8,
     },
-    /// Alarm: the reservation is gone, although this node's key is still there.
+    /// Alarm: the reservation is gone, alone or together with all keys.
     ReservationLost {
         /// Disk index.
         disk: u8,

@@ -196,6 +196,7 @@ macro_rules! each_directed_scenario {
             b8_no_view_by_an_outdated_configuration,
             e10_repeated_disk_failures_delay_an_eviction_once,
             t3_node_without_disks_still_votes,
+            o6_keys_that_change_during_the_proof_are_read_again,
         }
     };
 }

@@ -127,3 +127,18 @@ pub(super) fn o6_highest_plausible_key_excludes_no_node() {
     assert!(world.counters.self_fences.is_empty(), "a node was reset");
     check_recovery(world);
 }
+
+/// O6: a member's key disappears between READ KEYS and READ FULL STATUS.
+pub(super) fn o6_keys_that_change_during_the_proof_are_read_again() {
+    let (mut world, leader, [victim, other]) = three_members();
+    world.set_foreign_initiator(0, true);
+    world.run_to(world.now() + 10 * S);
+    world.power_off(victim);
+    reach(&mut world, "the victim's key is removed", |world| world.keys(0).len() == 3);
+    world.hold(leader, |command| *command == PrCommand::ReadFullStatus);
+    reach(&mut world, "the ports are being read", |world| world.holds_some(leader));
+    world.remove_key(other, 0);
+    world.release_held(leader);
+    reach(&mut world, "the coordinator continues alone", |world| world.all_in(NodeSet::of(leader)));
+    check_recovery(world);
+}
