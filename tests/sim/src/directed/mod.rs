@@ -197,6 +197,7 @@ macro_rules! each_directed_scenario {
             e10_repeated_disk_failures_delay_an_eviction_once,
             t3_node_without_disks_still_votes,
             o6_keys_that_change_during_the_proof_are_read_again,
+            a6_register_with_unknown_result_is_not_repeated,
         }
     };
 }

@@ -44,3 +44,13 @@ pub(super) fn f35_coordinator_without_data_disk_delegates_fence() {
     assert!(world.now() - died < FENCE_TIMEOUT, "the coordinator waited for its own disk");
     check_recovery(world);
 }
+
+/// A6: the answer to a REGISTER is lost. A second one could undo a fence that came in between.
+pub(super) fn a6_register_with_unknown_result_is_not_repeated() {
+    let mut world = world(2, &[1, 2]);
+    world.lose_answer(node(2), register);
+    world.run_to(5 * S);
+    holds(&world);
+    assert_eq!(world.counters.self_fences.get("register unknown"), Some(&1));
+    check_recovery(world);
+}
