@@ -127,10 +127,10 @@ impl Node {
             }
             (InFlight::Eviction | InFlight::Repair, Ok(())) => {}
             (_, Err(error)) => {
-                self.qdisk_failed(error, step);
                 if error == DiskError::Conflict {
-                    self.write_was_refused(op);
+                    self.write_was_refused(op, step);
                 }
+                self.qdisk_failed(error, step);
             }
             // The write is too late to count, but it is on the disk. The next write goes to the other copy.
             (_, Ok(())) => {

@@ -213,3 +213,31 @@ pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
     world.release_held(late);
     check_recovery(world);
 }
+
+/// On LIO, the node that removed its own earlier key can write only while it holds the reservation. An operator releases
+/// it, and another node takes it.
+pub(super) fn u10_member_whose_writes_are_refused_resets() {
+    let mut lost = 0;
+    for seed in 1..=12 {
+        let lio = Options {
+            seed,
+            shares_lun: true,
+            stale_keys: true,
+            personality: Personality::Lio,
+            ..Options::calm(3, true)
+        };
+        let (mut world, all) = (World::new(lio), set(&[1, 2, 3]));
+        reach(&mut world, "all are members", |world| world.all_in(all));
+        world.run_to(world.now() + 2 * S);
+        let holder = all.iter().find(|id| Some(world.key_of(*id)) == world.holder(0)).unwrap();
+        world.hang_disk(holder, 0, world.now() + S);
+        world.release_reservation(0);
+        world.run_to(world.now() + 5 * S);
+        reach(&mut world, "all can write", |world| {
+            all.iter().all(|id| world.status_of(id).is_some_and(|status| status.qdisk.unwrap().usable))
+        });
+        lost += world.counters.self_fences.get("nexus lost").unwrap_or(&0);
+        check_recovery(world);
+    }
+    assert!(lost > 0, "not reached: a node loses its access");
+}
