@@ -309,6 +309,13 @@ impl DataDisk {
         self.confirm_ms = now_ms;
     }
 
+    /// The command in flight may have been sent this much later than recorded.
+    pub fn sent_later(&mut self, by_ms: u64) {
+        if let Some((_, _, sent_ms)) = &mut self.in_flight {
+            *sent_ms += by_ms;
+        }
+    }
+
     /// Records a command that is sent now.
     pub fn sent(&mut self, op: Op, command: PrCommand, now_ms: u64) {
         self.in_flight = Some((op, command, now_ms));

@@ -178,7 +178,9 @@ impl Node {
         let mut step = Step::new(self.now_ms, self.counters, actions, log);
         // `deadline_ms` is never later than the next heartbeat. If more time than that has passed, this process was
         // stalled.
-        self.peers.stood_still(off_cpu_ms.saturating_sub(self.settings.timing.heartbeat_ms.into()));
+        let paused_ms = off_cpu_ms.saturating_sub(self.settings.timing.heartbeat_ms.into());
+        self.peers.stood_still(paused_ms);
+        self.extend_wait_for_abort(paused_ms);
         if off_cpu_ms > self.stall_ms() {
             self.stalled(off_cpu_ms, &mut step);
         }

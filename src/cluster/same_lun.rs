@@ -73,6 +73,13 @@ impl Node {
         sent.filter(|(_, command, _)| aborts(*command)).map_or(0, |(_, _, sent_ms)| sent_ms + self.disk_interval_ms())
     }
 
+    /// A stall of this process does not count towards that wait: the PREEMPT AND ABORT may have been sent only after it.
+    pub(super) fn extend_wait_for_abort(&mut self, paused_ms: u64) {
+        if self.abort_in_flight_until_ms() > 0 {
+            self.disks[SHARED_DISK].sent_later(paused_ms);
+        }
+    }
+
     /// May this node REGISTER on the shared LUN before a view admits it? Only if it needs the quorum disk's votes for
     /// quorum, and if no quorate node has been seen for a full I/O timeout. The coordinator of a running cluster would
     /// preempt the key, because it does not belong to a member. This node would then reset and register again in an

@@ -241,3 +241,17 @@ pub(super) fn u10_member_whose_writes_are_refused_resets() {
     }
     assert!(lost > 0, "not reached: a node loses its access");
 }
+
+/// The coordinator is paused for almost a disk interval just before it sends a PREEMPT AND ABORT, which is slow.
+pub(super) fn u11_pause_does_not_shorten_the_wait_for_an_abort() {
+    let mut world = World::new(Options { shares_lun: true, ..Options::calm(2, true) });
+    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+    world.power_off(node(2));
+    world.pause_before(node(1), preempts);
+    reach(&mut world, "about to preempt", |world| world.is_paused(node(1)));
+    world.jump_clock(node(1), 450 * MS);
+    world.hang_disk(node(1), 0, world.now() + S);
+    world.resume(node(1));
+    reach(&mut world, "node 1 continues", |world| world.all_in(set(&[1])));
+    check_recovery(world);
+}

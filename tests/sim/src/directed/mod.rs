@@ -199,6 +199,7 @@ macro_rules! each_directed_scenario {
             o6_keys_that_change_during_the_proof_are_read_again,
             a6_register_with_unknown_result_is_not_repeated,
             u10_member_whose_writes_are_refused_resets,
+            u11_pause_does_not_shorten_the_wait_for_an_abort,
         }
     };
 }

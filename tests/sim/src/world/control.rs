@@ -82,6 +82,11 @@ impl World {
         self.change_rates(node.index(), own_ppm, watchdog_ppm);
     }
 
+    /// Moves the node's clock forward, as a pause of this length would.
+    pub fn jump_clock(&mut self, node: NodeId, by: Micros) {
+        self.machines[node.index()].clock.jump(by);
+    }
+
     /// Whether the node is paused.
     pub fn is_paused(&self, node: NodeId) -> bool {
         matches!(self.machines[node.index()].power, Power::Paused { .. })
