@@ -189,8 +189,12 @@ impl Node {
             Consequence::Registered => {}
             Consequence::Unregistered => {
                 // The node will register again, and a fresh check has to come after its last REGISTER.
-                debug_assert!(self.led_view().is_none() || self.committed_phase < Phase::Released);
                 self.forget_checks();
+                self.forget_report();
+                // After the release no check precedes the coordinator's own gate, so it needs a new view.
+                if self.proposer.leading().is_some() && self.committed_phase == Phase::Released {
+                    self.step_down(step);
+                }
             }
             Consequence::Preempted { victim, good } => self.preempt_done(index, op, victim, good, step),
         }
@@ -200,5 +204,19 @@ impl Node {
     pub(super) fn has_later_key(&self, node: NodeId) -> bool {
         let present = Identity { node, incarnation: self.incarnation_of(node), ..self.identity() };
         self.disks.iter().any(|disk| disk.later_incarnation(present).is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Nonce;
+
+    #[test]
+    fn an_answer_from_before_a_new_registration_no_longer_matches() {
+        let mut node = Node::of_test(2);
+        node.join_nonce = Nonce(7);
+        node.in_step(|node, step| node.act_on(0, 1, Consequence::Unregistered, step));
+        assert_ne!(node.join_nonce, Nonce(7));
     }
 }

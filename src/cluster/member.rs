@@ -249,6 +249,11 @@ impl Node {
         step.send(NodeSet::of(coordinator), Message::Registered { id: view.id, nonce: self.join_nonce });
     }
 
+    /// Invalidates answers to earlier reports: they vouch for a registration that this node has given up.
+    pub(super) fn forget_report(&mut self) {
+        self.join_nonce = Nonce(0);
+    }
+
     /// Handles the coordinator's answer to this node's report that it is registered. After that report had arrived, the
     /// coordinator made a fresh check and read this node's key on every disk, so the gate may open.
     pub(super) fn join_answer(&mut self, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {

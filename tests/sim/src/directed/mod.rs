@@ -200,6 +200,7 @@ macro_rules! each_directed_scenario {
             a6_register_with_unknown_result_is_not_repeated,
             u10_member_whose_writes_are_refused_resets,
             u11_pause_does_not_shorten_the_wait_for_an_abort,
+            f65_coordinator_that_registers_again_needs_a_new_view,
         }
     };
 }
