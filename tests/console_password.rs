@@ -164,7 +164,7 @@ fn a_logout_ends_the_pager() {
         session.screen.look();
         session.wait("30 s", PAGER_MS_MAX / 2);
         let seen = session.told.split("30 s\n").last().unwrap();
-        assert!(seen.contains("[rest not shown: no key]") && seen.contains("Logged out: idle for 30 s."), "{seen}");
+        assert!(seen.contains("[rest not shown: timeout]") && seen.contains("Logged out: idle for 30 s."), "{seen}");
         assert!(seen.ends_with("    Password: |\n"), "{seen}");
         log_in(session, "the next keys are a password", b"swordfish\r");
         assert!(!session.console.is_locked());

@@ -380,7 +380,7 @@ impl Peers {
 pub struct CloneSigns {
     /// Times of the first and the last sign in an uninterrupted series.
     pub seen_ms: Option<(u64, u64)>,
-    /// A member has reported that it hears no clone of this node.
+    /// A member has reported that it gets no heartbeats from another machine with this node's id.
     pub peer_hears_none: bool,
     /// Until this time, the machine last heard under this node's id may be merely paused rather than off.
     pub may_be_paused_until_ms: u64,

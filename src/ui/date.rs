@@ -20,7 +20,7 @@ pub struct Date {
 }
 
 impl Date {
-    /// The date this many seconds after the beginning of 1970.
+    /// Converts a Unix timestamp to a date.
     pub fn of(seconds: u64) -> Date {
         // Days to civil date: H. Hinnant, "chrono-compatible low-level date algorithms". Years begin on the first of March.
         let since_1970 = (seconds / 86_400).min(u64::from(u32::MAX));

@@ -100,7 +100,7 @@ pub struct Memory {
 pub struct Pace {
     /// Duration of each turn, excluding idle time.
     pub turns: Durations,
-    /// Wakeup latency: the delay from a deadline to the turn that handles it. Heartbeats are late by the same amount.
+    /// Wakeup latency: the delay from a deadline to the loop iteration that handles it. Heartbeats are late by the same amount.
     pub lateness: Durations,
 }
 

@@ -8,7 +8,7 @@ use heapless::Vec;
 
 use crate::base::{NodeId, Plock};
 
-/// A lock with the node of its owner.
+/// A lock and its owner's node id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// The owner's node.

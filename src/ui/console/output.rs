@@ -16,7 +16,7 @@ const MORE: &[u8] = b"-- more -- (space, enter, q)";
 /// Erases the prompt on any terminal.
 const NO_MORE: &[u8] = b"\r                            \r";
 /// Replaces the prompt when nobody has pressed a key in time.
-const UNREAD: &[u8] = b"\r[rest not shown: no key]    \r\n";
+const UNREAD: &[u8] = b"\r[rest not shown: timeout]   \r\n";
 
 /// The ring of bytes to send.
 pub(super) struct Output {

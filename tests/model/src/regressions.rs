@@ -128,7 +128,7 @@ pub fn all() -> Vec<Regression> {
         ),
         entry(
             "A2",
-            "a paused, evicted node registers on a stale order",
+            "a paused, evicted node acts on a stale request to register",
             Without(Rule::OrderedIsDoubtful),
             Is::NoWayBack,
             forgets(Faults { target_reset: true, others: 1, views: 4, ..ill }),

@@ -103,7 +103,7 @@ struct Relay {
     socket: UdpSocket,
     to: u8,
     agent: SocketAddr,
-    /// The senders by their ports.
+    /// Maps source port to node id.
     senders: BTreeMap<u16, u8>,
     cuts: Arc<Cuts>,
     stop: Arc<AtomicBool>,
