@@ -13,6 +13,12 @@ impl Node {
     /// Records a member's report that it is registered on every disk.
     pub(super) fn report(&mut self, from: NodeId, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {
         let ordered = self.committed.is_some_and(|view| view.reregister.contains(from));
+        // A new nonce stands for a new registration, which a check that has already begun does not cover.
+        if self.peers.of(from).report.is_some_and(|last| last.nonce != nonce)
+            && let Some(leading) = self.proposer.leading_mut()
+        {
+            leading.joining.nodes.remove(from);
+        }
         self.peers.record_report(from, id, nonce, ordered, step.counters.op);
         step.progressed = true;
     }
@@ -53,5 +59,24 @@ impl Node {
                 step.send(NodeSet::of(node), Message::JoinAnswer { id: view.id, nonce: report.nonce });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::proposer_state::{Leading, Proposer};
+
+    #[test]
+    fn a_report_with_a_new_nonce_waits_for_the_next_round() {
+        let (mut node, member) = (Node::of_test(2), NodeId::new(2).unwrap());
+        let mut leading = Leading::of_test(ViewId::ZERO, 0);
+        leading.joining.nodes.insert(member);
+        node.proposer = Proposer::Leading(leading);
+        let in_round = [7, 7, 8].map(|nonce| {
+            node.in_step(|node, step| node.report(member, ViewId::ZERO, Nonce(nonce), step));
+            node.proposer.leading().unwrap().joining.nodes.contains(member)
+        });
+        assert_eq!(in_round, [true, true, false]);
     }
 }

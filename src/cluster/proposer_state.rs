@@ -215,3 +215,22 @@ pub enum Announcement {
         at_ms: u64,
     },
 }
+
+#[cfg(test)]
+impl Leading {
+    /// The coordinator of this committed view.
+    pub fn of_test(id: ViewId, now_ms: u64) -> Leading {
+        Leading {
+            term: id.term,
+            incarnations: [Incarnation::NONE; NODES_MAX],
+            base: None,
+            joint: false,
+            epoch: id.epoch,
+            round: 0,
+            outstanding: None,
+            failures: 0,
+            release: ReleaseProgress::new(id, now_ms),
+            joining: JoinRound::default(),
+        }
+    }
+}

@@ -173,11 +173,10 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::limits::NODES_MAX;
     use crate::base::view::Incarnations;
     use crate::base::{ConfigStamp, Nonce, Term};
     use crate::cluster::event::Boot;
-    use crate::cluster::proposer_state::{JoinRound, Leading, Proposer, ReleaseProgress};
+    use crate::cluster::proposer_state::{Leading, Proposer};
     use crate::cluster::qdisk::{Cycle, InFlight, OwnSlot};
     use crate::config::build::Loopback;
     use crate::config::defaults::WATCHDOG;
@@ -342,18 +341,7 @@ mod tests {
         let mut evicting = view(5, &[1, 2]);
         evicting.victims = NodeSet::of(id(3));
         let mut node = member();
-        node.proposer = Proposer::Leading(Leading {
-            term: evicting.id.term,
-            incarnations: [Incarnation::NONE; NODES_MAX],
-            base: None,
-            joint: false,
-            epoch: evicting.id.epoch,
-            round: 0,
-            outstanding: None,
-            failures: 0,
-            release: ReleaseProgress::new(evicting.id, 10_000),
-            joining: JoinRound::default(),
-        });
+        node.proposer = Proposer::Leading(Leading::of_test(evicting.id, 10_000));
         assert!(!node.in_step(|node, step| node.watchdogs_have_fired(&evicting, step)));
         let version = node.counters.slot_version;
         let cycle = |version, promised| {
