@@ -178,15 +178,15 @@ impl Cluster {
         self.agents[usize::from(id) - 1].socket.status()?.with_context(|| format!("node {id} does not respond"))
     }
 
-    /// The permanently allocated bytes of a node's arena: the minimum of several samples, each of which may include
-    /// temporary allocations of its threads.
-    pub fn memory_kept(&self, id: u8) -> Result<u64> {
+    /// The least and the most bytes in use of a node's arena, over several samples. The use of an idle agent varies in
+    /// both directions, because threads and timers allocate and free, so it has grown only if two ranges do not overlap.
+    pub fn memory_used(&self, id: u8) -> Result<(u64, u64)> {
         let look = |_| {
             std::thread::sleep(MEMORY_LOOK_EVERY);
             Ok(self.status(id)?.memory.used)
         };
         let looks = (0..MEMORY_LOOKS).map(look).collect::<Result<Vec<_>>>()?;
-        looks.into_iter().min().context("no samples were taken")
+        looks.iter().copied().min().zip(looks.iter().copied().max()).context("no samples were taken")
     }
 
     /// The committed view of a node.

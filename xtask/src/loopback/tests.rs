@@ -48,13 +48,16 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.self_fenced(holder)?;
     assert_eq!(cluster.data[0].writes(holder)?, at_release, "the evicted incarnation wrote after the release");
 
-    let used = memory_kept(cluster, &survivors)?;
+    let used = memory_used(cluster, &survivors)?;
     cluster.agent(holder).start()?;
     cluster.released(&ALL)?;
     assert!(cluster.status(holder)?.incarnation > incarnation, "the node rejoined with the same incarnation");
     // The eviction and return of a node must not leave permanent allocations on the others.
-    let later = memory_kept(cluster, &survivors)?;
-    assert!(later.iter().zip(&used).all(|(later, used)| later <= used), "a survivor's arena grew: {used:?}, {later:?}");
+    let later = memory_used(cluster, &survivors)?;
+    assert!(
+        later.iter().zip(&used).all(|((least, _), (_, most))| least <= most),
+        "a survivor's arena grew: {used:?}, {later:?}"
+    );
     Ok(())
 }
 
@@ -242,6 +245,6 @@ fn shares_one_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn memory_kept(cluster: &Cluster, ids: &[u8]) -> anyhow::Result<Vec<u64>> {
-    ids.iter().map(|&id| cluster.memory_kept(id)).collect()
+fn memory_used(cluster: &Cluster, ids: &[u8]) -> anyhow::Result<Vec<(u64, u64)>> {
+    ids.iter().map(|&id| cluster.memory_used(id)).collect()
 }

@@ -34,7 +34,7 @@ pub fn idle(cluster: &mut Cluster, time: Duration) -> Result<Idle> {
     for &id in &ids {
         cluster.status(id)?;
     }
-    let kept = ids.iter().map(|&id| cluster.memory_kept(id)).collect::<Result<Vec<_>>>()?;
+    let used = ids.iter().map(|&id| cluster.memory_used(id)).collect::<Result<Vec<_>>>()?;
     let before = ids.iter().map(|&id| cluster.status(id)).collect::<Result<Vec<_>>>()?;
     std::thread::sleep(time);
     let after = ids.iter().map(|&id| cluster.status(id)).collect::<Result<Vec<_>>>()?;
@@ -49,8 +49,9 @@ pub fn idle(cluster: &mut Cluster, time: Duration) -> Result<Idle> {
         let (used_ms, idled_ms) = (after.cpu_ms - before.cpu_ms, after.uptime_ms - before.uptime_ms);
         seen.cpu_percent = seen.cpu_percent.max(used_ms as f64 * 100.0 / idled_ms as f64);
     }
-    for (&id, kept) in ids.iter().zip(kept) {
-        seen.used_growth = seen.used_growth.max(cluster.memory_kept(id)?.saturating_sub(kept));
+    for (&id, (_, most)) in ids.iter().zip(used) {
+        let (least, _) = cluster.memory_used(id)?;
+        seen.used_growth = seen.used_growth.max(least.saturating_sub(most));
     }
     Ok(seen)
 }
