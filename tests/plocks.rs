@@ -127,6 +127,7 @@ impl World {
                 qdisk_uuid: 0,
                 config: quorate::base::ConfigStamp { version: 1, digest: 0 },
                 config_before: quorate::base::ConfigStamp::NONE,
+                directives: quorate::base::Directives::NONE,
             },
             released: false,
             granted: 0,

@@ -295,6 +295,7 @@ mod tests {
             qdisk_uuid: 0,
             config: CONFIG,
             config_before: ConfigStamp::NONE,
+            directives: crate::base::Directives::NONE,
         };
         let message = Message::Commit { view, phase: Phase::Released };
         let event = Event::Frame { from: peer, incarnation, nonce: Nonce(2), message: &message };

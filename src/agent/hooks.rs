@@ -368,6 +368,7 @@ mod tests {
             qdisk_uuid: 0,
             config: crate::base::ConfigStamp { version: 1, digest: 0 },
             config_before: crate::base::ConfigStamp::NONE,
+            directives: crate::base::Directives::NONE,
         };
         for &(id, incarnation) in members {
             let node = NodeId::new(id).unwrap();

@@ -30,6 +30,8 @@ pub const MOUNTS_MAX: usize = 4;
 pub const SERVICES_MAX: usize = 16;
 /// Resources of one service.
 pub const RESOURCES_MAX: usize = 8;
+/// Bytes of all services in a compiled configuration.
+pub const SERVICES_BYTES_MAX: usize = 12 * 1024;
 /// Bytes kept of each line that a heuristic's program prints.
 pub const OUTPUT_LINE_BYTES_MAX: usize = 96;
 /// Lines kept of the output of one program run.
@@ -48,8 +50,9 @@ pub const SPACE_NAME_BYTES_MAX: usize = 64;
 pub const BLOB_BYTES_MAX: usize = 16 * 1024;
 /// Events kept in the event log.
 pub const TRACE_RING: usize = 128;
-/// Actions that one step of the core may emit: a heartbeat and a reply for every peer, commands for every lockspace, and some spare.
-pub const ACTIONS_MAX: usize = 2 * NODES_MAX + 3 * SPACES_MAX + 32;
+/// Actions that one step of the core may emit: a heartbeat and a reply for every peer, commands for every lockspace, an
+/// operation for every service, and some spare.
+pub const ACTIONS_MAX: usize = 2 * NODES_MAX + 3 * SPACES_MAX + SERVICES_MAX + 32;
 /// How many times the watchdog is fed within its timeout.
 pub const WATCHDOG_FEEDS: u64 = 4;
 /// POSIX locks of the whole cluster. A request beyond that fails with ENOLCK.

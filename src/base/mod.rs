@@ -1,6 +1,7 @@
 //! L0: types that all other modules share. No I/O, no clock, no heap.
 
 pub mod crc32c;
+pub mod directives;
 pub mod durations;
 pub mod ids;
 pub mod key;
@@ -15,11 +16,12 @@ pub mod trace;
 pub mod view;
 
 pub use crc32c::CRC32C;
+pub use directives::Directives;
 pub use durations::Durations;
 pub use ids::{ClusterId, ConfigStamp, Incarnation, NodeId, Nonce, PrKey};
 pub use key::Key;
 pub use nodeset::NodeSet;
 pub use plock::{PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult};
-pub use service::{Permissions, ServiceReport, ServiceSet};
+pub use service::{ServiceId, ServiceSet};
 pub use space::{Change, Roster, SpaceCommand, SpaceError, SpaceName, Stay, Stays};
 pub use view::{Incarnations, Phase, Proposal, Term, View, ViewId};

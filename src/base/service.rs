@@ -1,10 +1,25 @@
-//! Failover services: service sets, and the messages between the core and the runner.
+//! Services that fail over: their ids, the operations on their resources, and their state on one node.
 
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::limits::SERVICES_MAX;
+use super::{CRC32C, NodeId};
+
+/// Identifies a service in every configuration: 16 bits of the CRC-32C of its name. A view has no room for names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct ServiceId(pub u16);
+
+impl ServiceId {
+    /// No service.
+    pub const NONE: ServiceId = ServiceId(0);
+
+    /// The id of the service with this name. A configuration in which two names have one id is refused.
+    pub fn of(name: &str) -> ServiceId {
+        ServiceId((CRC32C.checksum(name.as_bytes()) as u16).max(1))
+    }
+}
 
 /// Services by their index in the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -15,8 +30,6 @@ const _: () = assert!(SERVICES_MAX <= u16::BITS as usize);
 impl ServiceSet {
     /// No service.
     pub const EMPTY: ServiceSet = ServiceSet(0);
-    /// Every service that a configuration can have.
-    pub const ALL: ServiceSet = ServiceSet(u16::MAX);
 
     /// The set containing only this service.
     pub const fn of(index: usize) -> ServiceSet {
@@ -43,16 +56,6 @@ impl ServiceSet {
         ServiceSet(self.0 | other.0)
     }
 
-    /// The services in both sets.
-    pub const fn intersection(self, other: ServiceSet) -> ServiceSet {
-        ServiceSet(self.0 & other.0)
-    }
-
-    /// The services in this set and not in the other.
-    pub const fn without(self, other: ServiceSet) -> ServiceSet {
-        ServiceSet(self.0 & !other.0)
-    }
-
     /// The indices, ascending.
     pub fn iter(self) -> impl Iterator<Item = usize> {
         (0..SERVICES_MAX).filter(move |index| self.contains(*index))
@@ -71,28 +74,175 @@ impl fmt::Debug for ServiceSet {
     }
 }
 
-/// From the core to the runner of this node's services. A service in neither set is stopped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct Permissions {
-    /// Increases with every change. The runner's report echoes it.
-    pub number: u32,
-    /// These may be started, and restarted after a failure: this node owns them, and no other node can hold them.
-    pub run: ServiceSet,
-    /// These may keep running as they are, and are neither checked, started nor stopped. Contains no service of `run`.
-    pub keep: ServiceSet,
-    /// Incremented to restart a service.
-    pub restarts: [u8; SERVICES_MAX],
+/// An operation on a resource. Each may be repeated: starting what runs and stopping what is stopped succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Operation {
+    /// On a node that does not own the service: is the resource active all the same, and could it be started?
+    Probe,
+    /// Start it.
+    Start,
+    /// On the owner: does it work?
+    Check,
+    /// Stop it. Success proves that it is not active, and that no earlier start can still take effect.
+    Stop,
 }
 
-/// The runner's report to the core, sent on every change.
+impl Operation {
+    /// True if the operation changes nothing, so that it can be abandoned at any time.
+    pub const fn only_reads(self) -> bool {
+        matches!(self, Operation::Probe | Operation::Check)
+    }
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Outcome {
+    /// Success. For a probe: the resource is not active, and nothing is known to prevent its start.
+    Done,
+    /// Only for a probe: the resource is active.
+    Found,
+    /// Failure. For a probe: the resource could not be started.
+    Failed(Fault),
+}
+
+/// Why an operation failed, in a form that fits into a frame. The node's own event log has the details.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Fault {
+    /// It did not end in time.
+    TimedOut,
+    /// A program ended with this exit code; 128 and above stand for signals, as in a shell.
+    Exit(u8),
+    /// A system call failed with this errno.
+    Errno(u8),
+    /// The resource is not active.
+    NotRunning,
+    /// The unit, the resource agent, the program or a necessary tool is not installed.
+    NotInstalled,
+    /// The resource cannot work as it is configured.
+    Misconfigured,
+    /// The device or the volume group does not exist on this node.
+    NoDevice,
+    /// The device is not entirely on `[[data]]` disks, so fencing would not protect it.
+    NotFenced,
+    /// The file system needs a repair by hand.
+    Damaged,
+    /// Something else uses the device, the directory or the port.
+    Busy,
+    /// No network interface with a carrier is on the address's network. A restart would not help.
+    NoLink,
+}
+
+/// A failed operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Failure {
+    /// Index of the resource in its service.
+    pub resource: u8,
+    /// The operation.
+    pub operation: Operation,
+    /// The reason.
+    pub fault: Fault,
+}
+
+/// The state of a service on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum State {
+    /// The node is probing the resources, or still stops those of an earlier configuration. It may hold some.
+    #[default]
+    Unknown,
+    /// No resource is active.
+    Stopped,
+    /// A resource is active that this agent has not started.
+    Found,
+    /// The resources are being started.
+    Starting,
+    /// All resources were started.
+    Running,
+    /// The resources are being stopped.
+    Stopping,
+    /// A resource could not be stopped. The node keeps trying.
+    Stuck,
+}
+
+impl State {
+    /// True if the node holds resources of the service, or is about to.
+    pub const fn holds(self) -> bool {
+        !matches!(self, State::Unknown | State::Stopped)
+    }
+}
+
+/// Why a node cannot run a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The service's `nodes` does not list it.
+    NotListed,
+    /// It is not a member.
+    NotMember,
+    /// An operator has drained it.
+    Drained,
+    /// It runs this service, from which the service must stay apart.
+    Apart(ServiceId),
+    /// Its gate is shut, or its system has not finished booting.
+    Booting,
+    /// Its system is shutting down, or it is leaving the cluster.
+    ShuttingDown,
+    /// It is still stopping a service that a new configuration has changed or removed.
+    OldConfig,
+    /// An operator stopped the service on this node while it had no quorum.
+    StoppedHere,
+    /// A data disk does not answer.
+    NoDisk,
+    /// A probe has failed, the link is down, or the node pauses after the service has failed there.
+    Failed(Failure),
+}
+
+/// Whether a node is reset if it cannot stop a service (rule V3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum OnStuck {
+    /// Yes, if another node can take over, and no node was reset for this service yet.
+    #[default]
+    ResetOnce,
+    /// No: an operator has caused the stop, and decides.
+    Ask,
+    /// Yes: an operator has said so with `--force`.
+    Reset,
+}
+
+/// A node's report on one service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ServiceReport {
-    /// Services that may hold a resource on this node: a disk, a mount, an address, a process. Set from before the
-    /// first resource is started until all are proven stopped, and from agent start until the runner has checked.
-    pub held: ServiceSet,
-    /// Services that this node could run now: the system is up, their disks are present, and they have not failed too
-    /// recently.
-    pub able: ServiceSet,
-    /// Services that cannot be stopped in time, except by resetting the machine.
-    pub stuck: ServiceSet,
+    /// Its state.
+    pub state: State,
+    /// A start or a stop is in flight.
+    pub busy: bool,
+    /// Why the node could not start it now. The owner reports this too, and keeps the service until it is moved.
+    pub obstacle: Option<Obstacle>,
+    /// The last failed start, check or stop, until the service has run for `restart_window_ms` or an operator starts it.
+    pub failure: Option<Failure>,
+    /// How often the node has given the service up since then.
+    pub give_ups: u8,
+    /// What may be done about `State::Stuck`.
+    pub on_stuck: OnStuck,
+    /// The service ran here until a new configuration changed its resources.
+    pub was_here: bool,
+}
+
+/// The coordinator's order for one service, to all members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum Order {
+    /// Start nothing. Active resources stay active.
+    #[default]
+    Keep,
+    /// Stop it.
+    Stop,
+    /// This node is the owner: it starts the service, and restarts it after a failure.
+    Run(NodeId),
+}
+
+/// The orders for all services. A plan is valid only under the view in which it was made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Plan {
+    /// Counts the plans of a view. Every view begins with plan 0, in which all orders are `Keep`.
+    pub number: u32,
+    /// The orders, by the services' indices in the view's configuration.
+    pub orders: [Order; SERVICES_MAX],
 }

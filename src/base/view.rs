@@ -4,7 +4,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::limits::NODES_MAX;
-use super::{ConfigStamp, Incarnation, NodeId, NodeSet, serde_array};
+use super::{ConfigStamp, Directives, Incarnation, NodeId, NodeSet, serde_array};
 
 /// A proposer's ballot, ordered by counter, node, incarnation. The incarnation is included because a proposer that lost its counter in a
 /// reboot must not reuse a term.
@@ -110,6 +110,10 @@ pub struct View {
     /// The previous configuration while this view changes from it to `config`; a quorum of both is needed then. `NONE` if `config` is
     /// already active.
     pub config_before: ConfigStamp,
+    /// Decisions about services that outlive a coordinator. A frame carries them behind its message, and only if there
+    /// are any (`wire::envelope`).
+    #[serde(skip)]
+    pub directives: Directives,
 }
 
 impl View {

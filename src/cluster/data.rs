@@ -102,6 +102,10 @@ pub struct DataDisk {
     pub good_ms: Option<u64>,
     /// When the keys were last read; `None` after an error.
     pub keys_ms: Option<u64>,
+    /// When the last READ KEYS that listed this node's key was issued. The node had not been fenced by then.
+    pub own_key_ms: Option<u64>,
+    /// When the last command was issued. Unlike the time in `in_flight`, a stall does not move it.
+    pub issued_ms: u64,
     /// The last error; `None` after a successful command.
     pub error: Option<PrError>,
     /// End of the drain period, during which a preempted node's queued commands may still execute.
@@ -208,6 +212,8 @@ impl DataDisk {
             audit_ms: now_ms,
             good_ms: None,
             keys_ms: None,
+            own_key_ms: None,
+            issued_ms: now_ms,
             error: None,
             drain_until_ms: 0,
             confirm_ms: now_ms,
@@ -319,6 +325,7 @@ impl DataDisk {
     /// Records a command that is sent now.
     pub fn sent(&mut self, op: Op, command: PrCommand, now_ms: u64) {
         self.in_flight = Some((op, command, now_ms));
+        self.issued_ms = now_ms;
         match command {
             PrCommand::Register { .. } | PrCommand::Unregister { .. } => self.registration = Registration::InFlight,
             PrCommand::ReadFullStatus => self.foreign.generation = Some(self.generation),

@@ -134,6 +134,9 @@ impl DataDisk {
             return Consequence::SelfFence(SelfFence::Overtaken(later));
         }
         let listed = self.keys.contains(&own.key());
+        if listed {
+            self.own_key_ms = Some(self.issued_ms);
+        }
         if matches!(self.registration, Registration::Ordered(after) if after < op) {
             // If the key is still there, there is no need to register again.
             self.registration = if listed { Registration::Unverified(op) } else { Registration::Absent };

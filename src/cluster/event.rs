@@ -2,9 +2,13 @@
 
 use heapless::Vec;
 
-use crate::base::limits::{ACTIONS_MAX, DATA_DISKS_MAX};
+use super::services::spec::ServiceSpec;
+use crate::base::directives::ServiceRequest;
+use crate::base::limits::{ACTIONS_MAX, DATA_DISKS_MAX, SERVICES_MAX};
+use crate::base::service::{Operation, Outcome};
 use crate::base::{
-    CRC32C, ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, SpaceCommand, SpaceError, SpaceName, ViewId,
+    CRC32C, ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, ServiceId, SpaceCommand, SpaceError,
+    SpaceName, ViewId,
 };
 use crate::config;
 use crate::disk::{DiskError, Eviction, Image, Slot};
@@ -89,6 +93,28 @@ pub enum Event<'a> {
         /// The result.
         result: Result<(), SpaceError>,
     },
+    /// The operating system has finished booting, or is about to go down.
+    System(System),
+    /// An operator's request about services. Ignored if `Node::may_request` refuses it.
+    ServiceRequest(ServiceRequest),
+    /// The result of `Resource`.
+    ResourceDone {
+        /// The number of that action.
+        op: Op,
+        /// The result.
+        outcome: Outcome,
+    },
+}
+
+/// Whether the operating system can run services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum System {
+    /// Not yet: a mount made in an initramfs would be lost with it.
+    Booting,
+    /// Yes.
+    Up,
+    /// Not any more: it shuts down, or the node leaves. All services are stopped, also frozen ones.
+    ShuttingDown,
 }
 
 /// Number of an operation, never reused within an incarnation.
@@ -171,6 +197,20 @@ pub enum Action {
         /// Their incarnations.
         incarnations: Incarnations,
     },
+    /// Carry out an operation on a resource. The result is `ResourceDone`, at the latest after the timeout. A service
+    /// has one operation in flight: a new one replaces a probe or a check, whose result is then ignored.
+    Resource {
+        /// Number of the operation.
+        op: Op,
+        /// The service, as the configuration `Node::supervised_version` defines it.
+        service: ServiceId,
+        /// Index of the resource in the service.
+        resource: u8,
+        /// The operation.
+        operation: Operation,
+        /// Time limit of the operation.
+        timeout_ms: u32,
+    },
     /// Let the OS mount the shared storage. Emitted at most once in an incarnation.
     OpenGate {
         /// The released view.
@@ -220,6 +260,8 @@ pub enum SelfFence {
     /// The file system of this lockspace has withdrawn and left a dirty journal. The other nodes replay only the
     /// journals of fenced nodes.
     JournalLeft(SpaceName),
+    /// This service cannot be stopped, and a view orders the reset so that another node can run it.
+    ServiceStuck(ServiceId),
 }
 
 /// Why the target of a data disk is not used.
@@ -289,6 +331,8 @@ pub struct Settings {
     pub fencing: config::Fencing,
     /// The first view needs all nodes. Only without a quorum disk.
     pub wait_for_all: bool,
+    /// The services.
+    pub services: Vec<ServiceSpec, SERVICES_MAX>,
 }
 
 /// The part of the quorum disk's configuration that the core needs.
@@ -333,6 +377,7 @@ impl Settings {
             timing: cluster.timing,
             fencing: cluster.fencing,
             wait_for_all: cluster.wait_for_all,
+            services: cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect(),
         }
     }
 
@@ -351,6 +396,7 @@ impl Settings {
             timing,
             fencing,
             wait_for_all,
+            services,
         } = self;
         let (qdisk_votes, min_score) = qdisk.map_or((0, 0), |qdisk| (qdisk.votes, qdisk.min_score));
         let demand = |demand: config::Demand| u32::from(demand == config::Demand::Required);
@@ -382,6 +428,7 @@ impl Settings {
         if let Some(key_check) = qdisk.map(|qdisk| qdisk.key_check).filter(|key_check| *key_check != 0) {
             digest.update(&key_check.to_le_bytes());
         }
+        services.iter().for_each(|service| digest.update(&service.digest.to_le_bytes()));
         ConfigStamp { version: *config_version, digest: digest.finalize() }
     }
 }

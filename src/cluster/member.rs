@@ -272,6 +272,7 @@ impl Node {
     pub(super) fn open_gate(&mut self, id: ViewId, step: &mut Step<'_>) {
         debug_assert!(self.committed_phase == Phase::Released && self.can_write_everywhere());
         self.gate = Some(id);
+        self.gate_opened_ms = self.now_ms;
         self.spaces.gate_opened();
         step.slot_changed();
         step.trace(Trace::GateOpened(id));

@@ -58,6 +58,8 @@ mod repair;
 pub mod requests;
 mod reregister;
 mod same_lun;
+mod service_traffic;
+pub mod services;
 mod silence;
 mod space_traffic;
 pub mod status;

@@ -31,7 +31,8 @@ impl Node {
             || !joining.is_empty()
             || self.has_unknown_keys(&view, joining.union(staying))
             || self.qdisk_has_changed(&view)
-            || self.reregister_order_has_changed(&view);
+            || self.reregister_order_has_changed(&view)
+            || self.services.amended(view.id).is_some();
         if !outdated {
             self.split_since_ms = None;
             self.delay_evictions(false, step);
@@ -169,6 +170,7 @@ impl Node {
                 Some(base) if base.config != config => base.config,
                 Some(_) | None => ConfigStamp::NONE,
             },
+            directives: self.next_directives(base.as_ref()),
         })
     }
 

@@ -14,6 +14,7 @@ use super::peers::{CloneSigns, Peers, Session};
 use super::proposer_state::Proposer;
 use super::qdisk::Qdisk;
 use super::requests::{DEPARTURES_MAX, Departure, OperatorRequest};
+use super::services::Services;
 use super::step::{Counters, Step};
 use super::trace::Trace;
 use crate::base::limits::DATA_DISKS_MAX;
@@ -71,6 +72,7 @@ pub struct Node {
     pub(super) join_nonce: Nonce,
     /// The view under which the gate was opened; `None` while it is shut.
     pub(super) gate: Option<ViewId>,
+    pub(super) gate_opened_ms: u64,
     /// A view that excludes this node and may be committed.
     pub(super) pending_exclusion: Option<PendingExclusion>,
     /// Why this node resets its machine. No step follows.
@@ -113,6 +115,8 @@ pub struct Node {
     pub(super) spaces_reported: (ViewId, u32),
     /// The coordinator's part of changes to lockspaces.
     pub(super) space_coordinator: SpaceCoordinator,
+
+    pub(super) services: Services,
 }
 
 impl Node {
@@ -144,6 +148,7 @@ impl Node {
             acked_view: ViewId::ZERO,
             join_nonce: Nonce(0),
             gate: None,
+            gate_opened_ms: 0,
             pending_exclusion: None,
             self_fenced: None,
             left: None,
@@ -164,6 +169,7 @@ impl Node {
             spaces: Spaces::new(),
             spaces_reported: (ViewId::ZERO, 0),
             space_coordinator: SpaceCoordinator::new(),
+            services: Services::new(),
         }
     }
 
@@ -197,6 +203,7 @@ impl Node {
         }
         if !self.is_over() {
             // At most once in a step: `ACTIONS_MAX` depends on it.
+            self.drive_services(&mut step);
             self.send_heartbeats(&mut step);
         }
         self.counters = step.counters;
@@ -225,6 +232,9 @@ impl Node {
             Event::SpaceOffline { name, failed } => self.space_offline(name, failed, step),
             Event::SpaceGone(name) => self.space_gone(name, step),
             Event::SpaceDone { op, result } => self.space_done(op, result, step),
+            Event::System(system) => self.services.system = system,
+            Event::ServiceRequest(request) => self.request_service(request),
+            Event::ResourceDone { op, outcome } => self.services.done(op, outcome),
         }
     }
 
@@ -241,6 +251,7 @@ impl Node {
             self.poll_proposer(step);
             proof = self.poll_fencing(step);
             self.poll_spaces(step);
+            self.poll_services(step);
         }
         self.drive_data_disks(proof, step);
         self.drive_qdisk(step);
@@ -259,7 +270,11 @@ impl Node {
         if self.settings.qdisk.is_some() && self.qdisk.in_flight.is_none() {
             deadline = deadline.min(self.qdisk.next_ms.max(self.abort_in_flight_until_ms()));
         }
-        let retries = [self.spaces.retry_ms(self.now_ms), self.space_coordinator.retry_ms(self.now_ms)];
+        let retries = [
+            self.spaces.retry_ms(self.now_ms),
+            self.space_coordinator.retry_ms(self.now_ms),
+            self.services_deadline_ms(),
+        ];
         deadline = retries.into_iter().flatten().fold(deadline, u64::min);
         for disk in self.disks.iter().filter(|disk| self.needs_disk_deadline(disk)) {
             deadline = deadline.min(disk.audit_ms.max(disk.not_before_ms));
@@ -437,6 +452,7 @@ impl Node {
             Message::Withdrawn { id } => self.withdrawn_by(from, id, step),
             Message::Spaces { view, version, spaces } => self.spaces_reported(from, view, version, &spaces, step),
             Message::SpaceOrder { change, name, order } => self.space_order(from, change, name, &order, step),
+            Message::Services(report) => self.services_reported(from, &report, step),
             Message::Removed { config } => self.learn_removal(config, step),
             // Handled by the agent, which gives the first two to `cluster::plocks`.
             Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {}

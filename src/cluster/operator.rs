@@ -197,7 +197,7 @@ impl Node {
 
     /// The votes that are present without the `evicted` members. Those of the quorum disk count if one of the remaining
     /// members may claim them.
-    fn votes_without(&self, view: &View, evicted: NodeSet) -> u32 {
+    pub(super) fn votes_without(&self, view: &View, evicted: NodeSet) -> u32 {
         let remaining = view.members.intersection(self.hears()).without(evicted);
         let claimed_here = !evicted.contains(self.me()) && self.may_claim_qdisk();
         let may_claim = |node: NodeId| self.peers.of(node).standing().contains(Standing::QDISK_OK | Standing::SCORE_OK);

@@ -1,7 +1,11 @@
 //! The events that the core writes to its log. `ui::words::events` has the text of each.
 
 use super::event::{SelfFence, TargetRefusal};
-use crate::base::{Change, ConfigStamp, Incarnation, NodeId, NodeSet, PrKey, SpaceError, SpaceName, Term, ViewId};
+use crate::base::directives::{Amendment, ServiceRequest};
+use crate::base::service::{Failure, State};
+use crate::base::{
+    Change, ConfigStamp, Incarnation, NodeId, NodeSet, PrKey, ServiceId, SpaceError, SpaceName, Term, ViewId,
+};
 use crate::disk::{DiskError, HeaderFault};
 use crate::scsi::PrError;
 
@@ -160,6 +164,8 @@ pub enum Trace {
         /// The error.
         error: SpaceError,
     },
+    /// Something happened to a service.
+    Service(ServiceEvent),
     /// An operator requests the eviction of this incarnation.
     FenceRequested(NodeId, Incarnation),
     /// That request was not carried out in time.
@@ -176,4 +182,23 @@ pub enum Trace {
     Excluded(ViewId),
     /// This node resets its machine.
     SelfFence(SelfFence),
+}
+
+/// An entry of the event log about services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ServiceEvent {
+    /// A service has a new state on this or another member.
+    State(ServiceId, NodeId, State),
+    /// An operation has failed on this or another member.
+    Failed(ServiceId, NodeId, Failure),
+    /// This node gives a service up, and does not try it again for this many milliseconds.
+    GaveUp(ServiceId, u32),
+    /// A view has carried out a request.
+    Amended(Amendment),
+    /// No view has carried out this request in time. It is not repeated any more.
+    NotDone(ServiceRequest),
+    /// This node has no quorum and cannot read its key, so it withdraws the addresses and ports of its services.
+    LeaseLost,
+    /// The addresses and ports are back.
+    LeaseRenewed,
 }

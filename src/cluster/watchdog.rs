@@ -205,6 +205,7 @@ mod tests {
             qdisk_uuid: DISK,
             config: ConfigStamp { version: 1, digest: 0 },
             config_before: ConfigStamp::NONE,
+            directives: crate::base::Directives::NONE,
         }
     }
 

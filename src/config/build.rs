@@ -5,6 +5,7 @@ use core::net::{IpAddr, Ipv4Addr};
 use heapless::{String, Vec};
 
 use super::refusal::{CheckError, refuse};
+use super::service::Services;
 use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Payload, Qdisk, TIMING, Timing, check, defaults};
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, NodeId};
@@ -83,6 +84,7 @@ impl Loopback<'_> {
             payload: Payload::Writer,
             hooks: Vec::new(),
             console: Console::OPEN,
+            services: Services::NONE,
         };
         check::cluster(&cluster)?;
         Ok(cluster)

@@ -94,6 +94,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
         payload: _,
         hooks: _,
         console: _,
+        services,
     } = next;
     running.name.clone_from(name);
     (running.id, running.version, running.port) = (*id, *version, *port);
@@ -101,6 +102,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
     running.nodes.clone_from(nodes);
     running.qdisk.clone_from(qdisk);
     running.data.clone_from(data);
+    running.services.clone_from(services);
     (running.timing, running.fencing, running.wait_for_all) = (*timing, *fencing, *wait_for_all);
 }
 

@@ -5,11 +5,73 @@ use core::net::IpAddr;
 use heapless::{String, Vec};
 use serde::{Deserialize, Serialize};
 
-use crate::base::limits::{COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX};
-use crate::base::{NodeId, ServiceSet};
+use crate::base::limits::{
+    COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX, SERVICES_BYTES_MAX,
+    SERVICES_MAX,
+};
+use crate::base::{CRC32C, NodeId, ServiceId, ServiceSet};
 
 /// Maximum length of a service's list of preferred nodes.
 pub const PREFERRED_MAX: usize = 16;
+
+/// The services of a configuration, packed: unpacked they would take 60 KiB in each copy of it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Services(Vec<u8, SERVICES_BYTES_MAX>);
+
+impl Services {
+    /// No services.
+    pub const NONE: Services = Services(Vec::new());
+
+    /// Appends a service. False if there is no room for it.
+    pub fn push(&mut self, service: &Service) -> bool {
+        let mut bytes = [0; size_of::<Service>()];
+        let packed = postcard::to_slice(service, &mut bytes);
+        self.iter().count() < SERVICES_MAX && packed.is_ok_and(|packed| self.0.extend_from_slice(packed).is_ok())
+    }
+
+    /// True if there is no service.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The services, in the order of the file.
+    pub fn iter(&self) -> impl Iterator<Item = Service> {
+        let mut rest = &self.0[..];
+        core::iter::from_fn(move || {
+            let (service, behind) = postcard::take_from_bytes(rest).ok()?;
+            rest = behind;
+            Some(service)
+        })
+    }
+
+    /// The service with this id.
+    pub fn get(&self, id: ServiceId) -> Option<Service> {
+        self.iter().find(|service| service.id() == id)
+    }
+}
+
+impl Service {
+    /// Its id.
+    pub fn id(&self) -> ServiceId {
+        ServiceId::of(&self.name)
+    }
+
+    /// CRC-32C of the whole definition.
+    pub fn digest(&self) -> u32 {
+        digest(self)
+    }
+
+    /// CRC-32C of the resources without their timeouts. A service is restarted when this changes.
+    pub fn resources_digest(&self) -> u32 {
+        digest(&self.resources.iter().map(|resource| &resource.kind).collect::<Vec<_, RESOURCES_MAX>>())
+    }
+}
+
+/// CRC-32C of a service or of a part of one.
+fn digest(part: &impl Serialize) -> u32 {
+    let mut bytes = [0; size_of::<Service>()];
+    CRC32C.checksum(postcard::to_slice(part, &mut bytes).expect("packing makes a service smaller"))
+}
 
 /// A service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,10 +120,12 @@ pub enum Kind {
         device: String<PATH_BYTES_MAX>,
         /// The mount point.
         directory: String<PATH_BYTES_MAX>,
-        /// Its type.
+        /// Its type; empty: it is detected.
         file_system: String<NAME_BYTES_MAX>,
         /// Options as for mount(8).
         options: String<PATH_BYTES_MAX>,
+        /// Files that are deleted after mounting, relative to the mount point, separated by NULs.
+        remove: String<PATH_BYTES_MAX>,
     },
     /// An address that moves with the service.
     Address {
@@ -86,4 +150,28 @@ pub enum Kind {
     Program(String<COMMAND_BYTES_MAX>),
     /// A TCP port that accepts connections while the service runs, for a load balancer's probe.
     Port(u16),
+}
+
+impl Kind {
+    /// True for resources through which clients find the service. Fencing does not stop them.
+    pub fn is_endpoint(&self) -> bool {
+        matches!(self, Kind::Address { .. } | Kind::Port(_))
+    }
+}
+
+impl super::keys::Setting for Services {
+    const TAKES: super::keys::Takes = super::keys::Takes::Parts(&[]);
+}
+
+impl super::show::Show for Services {
+    fn show(&self, _: &'static super::keys::Key, _: &mut super::show::Lines<'_>) -> core::fmt::Result {
+        Ok(())
+    }
+}
+
+#[cfg(feature = "agent")]
+impl super::schema::Read for Services {
+    fn read(_: &super::schema::At<'_>) -> Result<Option<Self>, super::CheckError> {
+        Ok(None)
+    }
 }

@@ -8,6 +8,7 @@ use super::defaults;
 use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
+use super::service::Services;
 use super::{Address, Demand, Login, Payload, Probe, Watchdog};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
@@ -51,6 +52,10 @@ table! {
         hooks as "hook": Vec<Hook, HOOKS_MAX>;
         /// Access to this node's consoles and to the agent's socket. No vote depends on it.
         console: Console = Console::OPEN;
+        /// Services that fail over.
+        // Stored last in the blob.
+        #[serde(skip)]
+        services as "service": Services = Services::NONE;
     }
 }
 

@@ -11,7 +11,7 @@ use super::record::{CRC_OFFSET, Record, RecordError, VERSION, blank, check, is_b
 use super::views::{ConfigBytes, TermBytes, ViewBytes};
 use super::{Slot, SlotRead, Standing};
 use crate::base::key::TAG_BYTES;
-use crate::base::{ClusterId, Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal};
+use crate::base::{ClusterId, Directives, Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal};
 
 /// First bytes of a slot copy.
 pub const MAGIC: &[u8; 4] = b"QSLT";
@@ -40,7 +40,9 @@ struct SlotBytes {
     view_config: ConfigBytes,
     base_config: ConfigBytes,
     disk: U128,
-    reserved: [u8; 200],
+    view_directives: [u8; Directives::BYTES],
+    base_directives: [u8; Directives::BYTES],
+    reserved: [u8; 10],
     /// Written by `record::sign`, checked by `record::verify`.
     tag: [u8; TAG_BYTES],
     crc: U32,
@@ -94,9 +96,11 @@ pub fn encode(slot: &Slot, record: &mut Record) -> u8 {
     if let Some(proposal) = &slot.accepted {
         bytes.views = 1;
         bytes.view_config = bytes.view.put(&proposal.view);
+        bytes.view_directives = proposal.view.directives.encode();
         if let Some(base) = &proposal.base {
             bytes.views = 2;
             bytes.base_config = bytes.base.put(base);
+            bytes.base_directives = base.directives.encode();
         }
     }
     seal(record);
@@ -154,18 +158,21 @@ fn accepted(bytes: &SlotBytes) -> Result<Option<Proposal>, RecordError> {
         0 => {
             blank(bytes.view.as_bytes())?;
             blank(bytes.view_config.as_bytes())?;
+            blank(&bytes.view_directives)?;
             blank(bytes.base.as_bytes())?;
             blank(bytes.base_config.as_bytes())?;
+            blank(&bytes.base_directives)?;
             Ok(None)
         }
         1 => {
             blank(bytes.base.as_bytes())?;
             blank(bytes.base_config.as_bytes())?;
-            Ok(Some(Proposal { view: bytes.view.get(&bytes.view_config)?, base: None }))
+            blank(&bytes.base_directives)?;
+            Ok(Some(Proposal { view: bytes.view.get(&bytes.view_config, &bytes.view_directives)?, base: None }))
         }
         2 => Ok(Some(Proposal {
-            view: bytes.view.get(&bytes.view_config)?,
-            base: Some(bytes.base.get(&bytes.base_config)?),
+            view: bytes.view.get(&bytes.view_config, &bytes.view_directives)?,
+            base: Some(bytes.base.get(&bytes.base_config, &bytes.base_directives)?),
         })),
         _ => Err(RecordError::Value("views")),
     }

@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::record::{RecordError, blank, node_or_none};
 use crate::base::limits::NODES_MAX;
 use crate::base::view::Incarnations;
-use crate::base::{ConfigStamp, Incarnation, NodeSet, Term, View, ViewId};
+use crate::base::{ConfigStamp, Directives, Incarnation, NodeSet, Term, View, ViewId};
 
 /// A term: 16 bytes.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -110,7 +110,7 @@ impl ViewBytes {
         }
     }
 
-    pub(super) fn get(&self, config: &ConfigBytes) -> Result<View, RecordError> {
+    pub(super) fn get(&self, config: &ConfigBytes, directives: &[u8; Directives::BYTES]) -> Result<View, RecordError> {
         blank(&self.reserved)?;
         let mut incarnations = Incarnations::NONE;
         for (incarnation, bytes) in incarnations.0.iter_mut().zip(&self.incarnations) {
@@ -132,6 +132,7 @@ impl ViewBytes {
             qdisk_uuid: self.qdisk_uuid.get(),
             config: ConfigStamp { version: self.config_version.get(), digest: config.digest.get() },
             config_before: ConfigStamp { version: config.before_version.get(), digest: config.before_digest.get() },
+            directives: Directives::decode(directives).ok_or(RecordError::Value("directives"))?,
         })
     }
 }

@@ -528,6 +528,7 @@ impl Display for ResetReason<'_> {
             SelfFence::Overtaken(incarnation) => {
                 write!(f, "the cluster knows incarnation {incarnation} of this node, which is not older than this one")
             }
+            SelfFence::ServiceStuck(_) => f.write_str("a service cannot be stopped"),
             SelfFence::JournalLeft(name) => {
                 write!(f, "GFS2 {name} withdrew after an error, and the other nodes must replay its journal")
             }

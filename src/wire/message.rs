@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::limits::{BLOB_BYTES_MAX, SPACES_MAX};
+use crate::base::directives::ServiceRequest;
+use crate::base::limits::{BLOB_BYTES_MAX, SERVICES_MAX, SPACES_MAX};
+use crate::base::service::{Plan, ServiceReport};
 use crate::base::{
     Change, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal,
     SpaceName, Stay, Stays, Term, View, ViewId, serde_array,
@@ -166,6 +168,37 @@ pub enum Message {
         /// The active configuration.
         config: ConfigStamp,
     },
+    /// To all members: the state of the sender's services. Sent when it changes, and repeated.
+    Services(ServicesReport),
+}
+
+impl Message {
+    /// The views that the message contains, in their order on the wire.
+    pub(super) fn views_mut(&mut self) -> impl Iterator<Item = &mut View> {
+        let views = match self {
+            Message::Promise { accepted: Some(proposal), .. } | Message::Accept { proposal, .. } => {
+                [Some(&mut proposal.view), proposal.base.as_mut()]
+            }
+            Message::Commit { view, .. } => [Some(view), None],
+            _ => [None, None],
+        };
+        views.into_iter().flatten()
+    }
+}
+
+/// A member's report on all services. The coordinator's report also publishes its plan.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ServicesReport {
+    /// The committed view that the sender follows.
+    pub view: ViewId,
+    /// Increases with every change of the report, because frames may overtake each other.
+    pub version: u32,
+    /// The plan that the sender follows. It starts nothing by an earlier one.
+    pub plan: Plan,
+    /// The services, by their indices in the view's configuration.
+    pub services: [ServiceReport; SERVICES_MAX],
+    /// The request of the sender's operator, until a view has carried it out.
+    pub request: Option<ServiceRequest>,
 }
 
 /// Bytes of a blob that fit into a frame.

@@ -110,6 +110,9 @@ impl fmt::Display for Message {
             Message::ConfigPiece { config, offset, total, .. } => {
                 write!(f, "config-piece {config}, {offset} of {total}")
             }
+            Message::Services(report) => {
+                write!(f, "services {} under {}, plan {}", report.version, report.view, report.plan.number)
+            }
             Message::Removed { config } => write!(f, "removed by {config}"),
             Message::PlockAnswers { term, batch, answers, heard, .. } => {
                 let count = answers.iter().flatten().count();

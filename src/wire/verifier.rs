@@ -24,7 +24,7 @@ use core::fmt;
 
 use zerocopy::FromBytes;
 
-use super::envelope::{HEAD_BYTES, HeadBytes, MAGIC, TAG_BYTES, VERSION};
+use super::envelope::{HEAD_BYTES, HeadBytes, MAGIC, TAG_BYTES, VERSION, decode};
 use super::{Keys, Message};
 use crate::base::limits::{FRAME_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, Incarnation, Key, NodeId, NodeSet, Nonce};
@@ -360,11 +360,7 @@ impl Verifier {
             self.unheard = Some(unheard);
             return Err(if removed { Refusal::UnknownSender } else { Refusal::Stale });
         }
-        let (message, rest) =
-            postcard::take_from_bytes::<Message>(&signed[HEAD_BYTES..]).map_err(|_| Refusal::Message)?;
-        if !rest.is_empty() {
-            return Err(Refusal::Message);
-        }
+        let message = decode(&signed[HEAD_BYTES..]).ok_or(Refusal::Message)?;
         let session = match self.sessions[from.index()] {
             None => Session::begin(incarnation, nonce, sequence),
             Some(session) => session.after(incarnation, nonce, sequence).inspect_err(|refusal| {

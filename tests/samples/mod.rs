@@ -40,6 +40,7 @@ pub fn view(epoch: u64) -> View {
         qdisk_uuid: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff,
         config: quorate::base::ConfigStamp { version: 7, digest: 0x0102_0304 },
         config_before: quorate::base::ConfigStamp { version: 6, digest: 0x0506_0708 },
+        directives: quorate::base::Directives::NONE,
     }
 }
 
@@ -57,6 +58,7 @@ pub fn view_max() -> View {
         qdisk_uuid: u128::MAX,
         config: quorate::base::ConfigStamp { version: u32::MAX, digest: u32::MAX },
         config_before: quorate::base::ConfigStamp { version: u32::MAX, digest: u32::MAX },
+        directives: quorate::base::Directives::NONE,
     }
 }
 

@@ -79,6 +79,7 @@ pub fn released() -> Status {
         qdisk_uuid: 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef,
         config: quorate::base::ConfigStamp { version: 1, digest: 0x0b5e_55ed },
         config_before: quorate::base::ConfigStamp::NONE,
+        directives: quorate::base::Directives::NONE,
     };
     let mut disks = heapless::Vec::new();
     let disk = DataStatus {

@@ -285,6 +285,7 @@ fn successor(input: &mut Input<'_>, driver: &Driver, from: NodeId, term: Term, b
         qdisk_uuid: 1,
         config: driver.node.settings().stamp(),
         config_before: quorate::base::ConfigStamp::NONE,
+        directives: quorate::base::Directives::NONE,
     }
 }
 

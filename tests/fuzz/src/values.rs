@@ -81,6 +81,7 @@ pub fn view(input: &mut Input<'_>) -> View {
         qdisk_uuid: u128::from(input.u8() % 4),
         config: quorate::base::ConfigStamp { version: 1, digest: 0 },
         config_before: quorate::base::ConfigStamp::NONE,
+        directives: quorate::base::Directives::NONE,
     }
 }
 

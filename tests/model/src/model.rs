@@ -209,6 +209,7 @@ fn settings(votes: &[u16], qdisk_votes: u16, disks: usize) -> Settings {
         timing: config::build::LAB_TIMING,
         fencing: config::FENCING,
         wait_for_all: false,
+        services: Default::default(),
     }
 }
 

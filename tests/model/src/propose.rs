@@ -73,6 +73,7 @@ impl Steps<'_> {
             qdisk_uuid: uuid,
             config: quorate::base::ConfigStamp { version: 1, digest: 0 },
             config_before: quorate::base::ConfigStamp::NONE,
+            directives: quorate::base::Directives::NONE,
         };
         let p = self.lore.number(view, n.base);
         if n.accepted != 0 && self.lore.name(n.accepted) > self.lore.name(p) {

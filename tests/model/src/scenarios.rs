@@ -248,5 +248,6 @@ fn first_view(members: u8, incarnations: [u8; NODES], leader: usize, qdisk: bool
         qdisk_uuid: u128::from(qdisk),
         config: quorate::base::ConfigStamp { version: 1, digest: 0 },
         config_before: quorate::base::ConfigStamp::NONE,
+        directives: quorate::base::Directives::NONE,
     }
 }

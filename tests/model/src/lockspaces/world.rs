@@ -232,6 +232,7 @@ impl World {
             qdisk_uuid: 1,
             config: quorate::base::ConfigStamp { version: 1, digest: 0 },
             config_before: quorate::base::ConfigStamp::NONE,
+            directives: quorate::base::Directives::NONE,
         }
     }
 

@@ -435,5 +435,6 @@ fn settings_of(options: &Options) -> Settings {
             drain_ms: if options.target_aborts && !options.aborts_holders_only { 0 } else { 3_000 },
         },
         wait_for_all: options.wait_for_all,
+        services: Default::default(),
     }
 }

@@ -1,0 +1,53 @@
+//! What the services need from the rest of the core, and what they give to it.
+
+use super::spec::ServiceSpec;
+use crate::base::service::Operation;
+use crate::base::{NodeId, NodeSet, ServiceId, View};
+use crate::cluster::event::Op;
+use crate::cluster::trace::ServiceEvent;
+use crate::config::Timing;
+
+/// The part of the node's state on which the services depend.
+#[derive(Debug, Clone, Copy)]
+pub struct Context<'a> {
+    /// Time of the step.
+    pub now_ms: u64,
+    /// This node.
+    pub me: NodeId,
+    /// The committed view, with this incarnation as a member.
+    pub view: &'a View,
+    /// The services of the view's configuration.
+    pub specs: &'a [ServiceSpec],
+    /// Timing of the protocol.
+    pub timing: Timing,
+    /// The view is released.
+    pub released: bool,
+    /// The view has quorum now.
+    pub quorate: bool,
+    /// This node's gate is open.
+    pub gate_open: bool,
+    /// All data disks answer.
+    pub disks_ok: bool,
+    /// No other node can have taken over this node's services (rule V5).
+    pub leased: bool,
+    /// The leases of all evicted nodes have expired, so they have withdrawn their addresses and ports.
+    pub endpoints_free: bool,
+    /// The members that cannot stop a service, and without which the others would keep quorum.
+    pub resettable: NodeSet,
+}
+
+impl Context<'_> {
+    /// May resources be started? All nodes outside the view are fenced then, and this one is not known to be.
+    pub(super) fn is_active(&self) -> bool {
+        self.released && self.quorate
+    }
+}
+
+/// Receives the effects of a step.
+pub trait Effects {
+    /// Begins an operation on a resource (`Action::Resource`), and returns its number.
+    fn begin(&mut self, service: ServiceId, resource: u8, operation: Operation, timeout_ms: u32) -> Op;
+
+    /// Adds an entry to the event log.
+    fn log(&mut self, event: ServiceEvent);
+}

@@ -1,0 +1,243 @@
+//! Connects the planner with the supervisors: the exchange of reports, plans and requests under the current view.
+
+use super::context::{Context, Effects};
+use super::overview::{Overview, Reports};
+use super::planner::Planner;
+use super::spec::ServiceSpec;
+use super::supervisor::Supervisor;
+use crate::base::directives::{Amendment, ServiceRequest, Verb};
+use crate::base::limits::NODES_MAX;
+use crate::base::service::{Outcome, Plan, State};
+use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
+use crate::cluster::event::{Op, System};
+use crate::cluster::trace::ServiceEvent;
+use crate::wire::ServicesReport;
+
+/// Timeout of an operator's request.
+const REQUEST_MS: u64 = 30_000;
+/// A new report is repeated for this many heartbeats. After that it is repeated once in as many.
+const REPEATS: u8 = 5;
+
+/// Everything that one node knows and decides about services.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Services {
+    /// Whether the operating system can run services.
+    pub system: System,
+    /// The view to which `plan` and `planner` belong.
+    view: Option<View>,
+    plan: Plan,
+    planner: Planner,
+    supervisor: Supervisor,
+    reports: Reports,
+    /// No report has shown a service as held yet.
+    cold: bool,
+    /// The request of this node's operator, and when it expires.
+    request: Option<(ServiceRequest, u64)>,
+    /// When this node's report is sent next, and how often it has been since it changed.
+    send_ms: u64,
+    sent: u8,
+}
+
+impl Default for Services {
+    fn default() -> Services {
+        Services::new()
+    }
+}
+
+impl Services {
+    /// The state of a node that has just started.
+    pub fn new() -> Services {
+        Services {
+            system: System::Booting,
+            view: None,
+            plan: Plan::default(),
+            planner: Planner::default(),
+            supervisor: Supervisor::default(),
+            reports: [None; NODES_MAX],
+            cold: true,
+            request: None,
+            send_ms: 0,
+            sent: 0,
+        }
+    }
+
+    /// The services of the cluster; `None` before this node is a member. `specs`: those of the view's configuration.
+    pub fn overview<'a>(&'a self, specs: &'a [ServiceSpec]) -> Option<Overview<'a>> {
+        Some(Overview { view: self.view.as_ref()?, specs, reports: &self.reports, plan: self.plan })
+    }
+
+    /// The directives for the successor of this view, if the planner needs them changed.
+    pub fn amended(&self, view: ViewId) -> Option<Directives> {
+        self.planner.amended.filter(|_| self.view.as_ref().is_some_and(|followed| followed.id == view))
+    }
+
+    /// The version of the configuration that defines the resources on this node.
+    pub fn supervised_version(&self) -> u32 {
+        self.supervisor.config_version
+    }
+
+    /// True if this node has ever followed a view with services.
+    pub fn is_in_use(&self) -> bool {
+        self.view.is_some()
+    }
+
+    /// True if this node holds resources of any service.
+    pub fn holds_any(&self) -> bool {
+        self.supervisor.holds_any()
+    }
+
+    /// The request of this node's operator that no view has carried out yet.
+    pub fn pending(&self) -> Option<ServiceRequest> {
+        self.request.map(|(request, _)| request)
+    }
+
+    /// Passes an operator's request on to the coordinator.
+    pub fn request(&mut self, request: ServiceRequest, now_ms: u64) {
+        self.request = Some((request, now_ms + REQUEST_MS));
+    }
+
+    /// Stops a service on this node, which has no quorum. The request is passed on when quorum returns.
+    pub fn stop_here(&mut self, service: ServiceId) {
+        if let Some(instance) = self.supervisor.instance(service) {
+            instance.stopped_here = true;
+        }
+    }
+
+    /// Records the result of an operation. The next `poll` evaluates it.
+    pub fn done(&mut self, op: Op, outcome: Outcome) {
+        self.supervisor.instances.iter_mut().for_each(|instance| instance.done(op, outcome));
+    }
+
+    /// Handles the report of another member.
+    pub fn reported(
+        &mut self,
+        from: NodeId,
+        report: &ServicesReport,
+        specs: &[ServiceSpec],
+        effects: &mut dyn Effects,
+    ) {
+        let Some(view) = self.view.as_ref().filter(|view| view.id == report.view) else { return };
+        let stored = &mut self.reports[from.index()];
+        if stored.as_ref().is_some_and(|old| old.view == report.view && old.version >= report.version) {
+            return;
+        }
+        if view.coordinator() == Some(from) {
+            self.plan = report.plan;
+        }
+        let Some(old) = stored.replace(*report) else { return };
+        for ((spec, old), new) in specs.iter().zip(old.services).zip(report.services) {
+            if let Some(failure) = new.failure.filter(|_| new.failure != old.failure) {
+                effects.log(ServiceEvent::Failed(spec.id, from, failure));
+            }
+            if new.state != old.state && (new.state.holds() || old.state.holds()) {
+                effects.log(ServiceEvent::State(spec.id, from, new.state));
+            }
+        }
+    }
+
+    /// Advances everything as far as it goes without a further message or result.
+    ///
+    /// # Errors
+    /// The service for which this node has to reset itself.
+    pub fn poll(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), ServiceId> {
+        if self.view.as_ref().is_none_or(|view| view.id != cx.view.id) {
+            self.follow_view(cx, effects)?;
+        }
+        self.poll_request(cx, effects);
+        // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
+        loop {
+            self.supervisor.poll(&self.plan, self.system, cx, effects);
+            self.update_report(cx);
+            let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+            self.cold = self.cold && (0..cx.specs.len()).all(|service| overview.holders(service).is_empty());
+            if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() {
+                return Ok(());
+            }
+            match self.planner.poll(overview, self.cold, cx) {
+                Some(plan) => self.plan = plan,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Rule V2: the orders of an older view are void.
+    fn follow_view(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), ServiceId> {
+        self.plan = Plan::default();
+        self.planner = Planner::default();
+        let Some(old) = self.view.replace(*cx.view) else { return Ok(()) };
+        // The other reports stay, to be shown until new ones arrive.
+        for node in old.members.iter() {
+            if old.config != cx.view.config || !cx.view.has_member(node, old.incarnations.of(node)) {
+                self.reports[node.index()] = None;
+            }
+        }
+        match cx.view.directives.last {
+            Some(last) if old.directives.last != Some(last) => self.take_amendment(last, cx, effects),
+            _ => Ok(()),
+        }
+    }
+
+    /// Does this node's part of a request that a view has carried out.
+    fn take_amendment(
+        &mut self,
+        last: Amendment,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) -> Result<(), ServiceId> {
+        let Amendment { by, request, .. } = last;
+        effects.log(ServiceEvent::Amended(last));
+        self.request.take_if(|(own, _)| (cx.me, *own) == (by, request));
+        let Some(instance) = self.supervisor.instance(request.service) else { return Ok(()) };
+        match request.verb {
+            Verb::Reset if request.node == Some(cx.me) && instance.state() == State::Stuck => {
+                return Err(request.service);
+            }
+            Verb::Reset | Verb::Conflict => {}
+            _ => instance.requested(request, cx, effects),
+        }
+        Ok(())
+    }
+
+    fn poll_request(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+        if let Some((request, _)) = self.request.take_if(|(_, until_ms)| cx.now_ms >= *until_ms) {
+            effects.log(ServiceEvent::NotDone(request));
+        }
+        // A confirmation that a node is off must not outlast that node's return.
+        let has_returned = |request: &ServiceRequest| request.node.is_some_and(|node| cx.view.members.contains(node));
+        self.request.take_if(|(request, _)| request.verb == Verb::Ack && has_returned(request));
+        let stopped = self.supervisor.instances.iter().find(|instance| instance.stopped_here);
+        if let Some(service) = stopped.map(|instance| instance.spec.id).filter(|_| self.request.is_none()) {
+            self.request = Some((ServiceRequest { verb: Verb::Stop, service, node: None, force: false }, u64::MAX));
+        }
+    }
+
+    fn update_report(&mut self, cx: &Context<'_>) {
+        let report_on = |index| cx.specs.get(index).map(|spec| self.supervisor.report(spec)).unwrap_or_default();
+        let (services, request) = (core::array::from_fn(report_on), self.pending());
+        let stored = &mut self.reports[cx.me.index()];
+        let version = stored.as_ref().map_or(0, |old| old.version);
+        let report = ServicesReport { view: cx.view.id, version, plan: self.plan, services, request };
+        if *stored != Some(report) {
+            *stored = Some(ServicesReport { version: version + 1, ..report });
+            (self.send_ms, self.sent) = (0, 0);
+        }
+    }
+
+    /// Begins the operations that are due, and returns this node's report if it has to be sent to the other members.
+    /// Called once in a step, after `poll`.
+    pub fn drive(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Option<ServicesReport> {
+        let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
+        for instance in &mut self.supervisor.instances {
+            let urgent = overview.index(instance.spec.id).is_some_and(|service| overview.needs_a_place(service));
+            instance.drive(self.supervisor.obstacle, urgent, cx, effects);
+        }
+        self.update_report(cx);
+        if cx.now_ms < self.send_ms || cx.specs.is_empty() {
+            return None;
+        }
+        self.sent = REPEATS.min(self.sent + 1);
+        let heartbeats = if self.sent < REPEATS { 1 } else { u64::from(REPEATS) };
+        self.send_ms = cx.now_ms + heartbeats * u64::from(cx.timing.heartbeat_ms);
+        self.reports[cx.me.index()]
+    }
+}

@@ -1,0 +1,26 @@
+//! Services that fail over: each runs on one member at a time. docs/PROTOCOL.md has the rules, V1 to V6.
+//!
+//! ```text
+//! planner (on the coordinator) -- plan --> supervisor (on every member) -> one instance per service -> resources
+//!            ^---- overview <-- reports -------+
+//! ```
+//!
+//! Two members never hold one service, because plans advance in lockstep:
+//!
+//! - A member starts a service only by the latest plan that it knows of the view that it follows. It reports the
+//!   service as held from before the first start until the last stop has succeeded.
+//! - The planner makes the next plan only when every member has reported for the present one. It names a new owner
+//!   only if the present plan names none, and no other member holds the service.
+//! - Both happen only under a released view, so all nodes that do not report are fenced.
+
+mod context;
+mod exchange;
+mod instance;
+mod overview;
+mod planner;
+pub mod spec;
+mod supervisor;
+
+pub use context::{Context, Effects};
+pub use exchange::Services;
+pub use overview::{Overview, Reports, ServiceRefused};

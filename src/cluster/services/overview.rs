@@ -1,0 +1,175 @@
+//! The services of the whole cluster according to the members' reports: where each is, and where it could run. The
+//! coordinator decides by this, and every member shows it.
+
+use super::spec::ServiceSpec;
+use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
+use crate::base::limits::NODES_MAX;
+use crate::base::service::{Obstacle, Order, Plan, ServiceReport, State};
+use crate::base::{NodeId, NodeSet, ServiceId, View};
+use crate::wire::ServicesReport;
+
+/// The latest report of each member, by node index.
+pub type Reports = [Option<ServicesReport>; NODES_MAX];
+
+/// The services of the cluster. Methods name a service by its index in `specs`.
+#[derive(Debug, Clone, Copy)]
+pub struct Overview<'a> {
+    /// The committed view.
+    pub view: &'a View,
+    /// The services of its configuration.
+    pub specs: &'a [ServiceSpec],
+    /// The reports. Just after a change of the view, some were made under the one before.
+    pub reports: &'a Reports,
+    /// The latest plan.
+    pub plan: Plan,
+}
+
+/// Why a request about services is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceRefused {
+    /// The configuration has no such service or node, or no services at all.
+    Unknown,
+    /// This node is not a member of a view that has quorum.
+    NoQuorum,
+    /// An earlier request on this node has not been carried out yet.
+    Pending,
+    /// The service is frozen.
+    Frozen,
+    /// The named node cannot run the service.
+    Cannot(NodeId, Obstacle),
+    /// No other node can run the service.
+    NowhereElse,
+    /// No service waits for the named node.
+    NotAwaited,
+}
+
+impl Overview<'_> {
+    /// The index of a service.
+    pub fn index(&self, service: ServiceId) -> Option<usize> {
+        self.specs.iter().position(|spec| spec.id == service)
+    }
+
+    /// The view's directive for a service.
+    pub fn directive(&self, service: usize) -> Directive {
+        self.view.directives.of(self.specs[service].id)
+    }
+
+    /// A member's report on a service; its state is `Unknown` if there is none.
+    pub fn report(&self, service: usize, node: NodeId) -> ServiceReport {
+        self.reports[node.index()].as_ref().map(|report| report.services[service]).unwrap_or_default()
+    }
+
+    /// The members that have not reported for this view and this plan yet.
+    pub fn behind(&self) -> NodeSet {
+        let is_current =
+            |report: &ServicesReport| report.view == self.view.id && report.plan.number == self.plan.number;
+        self.view.members.iter().filter(|node| !self.reports[node.index()].as_ref().is_some_and(is_current)).collect()
+    }
+
+    /// The members that hold resources of the service.
+    pub fn holders(&self, service: usize) -> NodeSet {
+        self.view.members.iter().filter(|node| self.report(service, *node).state.holds()).collect()
+    }
+
+    /// The members that cannot say yet whether they hold any.
+    pub fn unsure(&self, service: usize) -> NodeSet {
+        self.view.members.iter().filter(|node| self.report(service, *node).state == State::Unknown).collect()
+    }
+
+    /// The members that cannot stop some service.
+    pub fn stuck(&self) -> NodeSet {
+        let is_stuck =
+            |node: &NodeId| (0..self.specs.len()).any(|service| self.report(service, *node).state == State::Stuck);
+        self.view.members.iter().filter(is_stuck).collect()
+    }
+
+    /// The evicted owner of a service with `outside`. The service waits until that node rejoins, or for `ack`.
+    pub fn awaited(&self, service: usize) -> Option<NodeId> {
+        self.directive(service).owner.filter(|owner| self.specs[service].outside && !self.view.members.contains(*owner))
+    }
+
+    /// Why the node cannot run the service.
+    pub fn obstacle(&self, service: usize, node: NodeId) -> Option<Obstacle> {
+        let apart = || self.rival(service, node).map(|rival| Obstacle::Apart(self.specs[rival].id));
+        self.barred(service, node).or_else(apart).or_else(|| self.report(service, node).obstacle)
+    }
+
+    /// The obstacles for which even a running service is stopped.
+    pub(super) fn barred(&self, service: usize, node: NodeId) -> Option<Obstacle> {
+        if self.specs[service].rank(node).is_none() {
+            Some(Obstacle::NotListed)
+        } else if !self.view.members.contains(node) {
+            Some(Obstacle::NotMember)
+        } else {
+            self.view.directives.drained.contains(node).then_some(Obstacle::Drained)
+        }
+    }
+
+    /// The first service on this node from which the service must stay apart.
+    pub(super) fn rival(&self, service: usize, node: NodeId) -> Option<usize> {
+        let apart = |one: usize, other| self.specs[one].apart_from.contains(other);
+        self.others_on(service, node).find(|other| apart(service, *other) || apart(*other, service))
+    }
+
+    /// The other services that the node holds or is ordered to run.
+    pub(super) fn others_on(&self, service: usize, node: NodeId) -> impl Iterator<Item = usize> {
+        (0..self.specs.len()).filter(move |other| {
+            *other != service
+                && (self.report(*other, node).state.holds() || self.plan.orders[*other] == Order::Run(node))
+        })
+    }
+
+    /// The best node for the service, other than those that hold it.
+    pub fn best(&self, service: usize) -> Option<NodeId> {
+        let moved_to = self.directive(service).moved_to;
+        let free = self.view.members.without(self.holders(service)).without(self.unsure(service));
+        free.iter().filter(|node| self.obstacle(service, *node).is_none()).min_by_key(|&node| {
+            let ServiceReport { was_here, give_ups, .. } = self.report(service, node);
+            let load = self.others_on(service, node).count();
+            (moved_to != Some(node), !was_here, give_ups, self.specs[service].rank(node), load)
+        })
+    }
+
+    /// True if the service should run, and has no owner on which it runs well.
+    pub(super) fn needs_a_place(&self, service: usize) -> bool {
+        let is_well =
+            |node| self.report(service, node).obstacle.is_none() && self.report(service, node).state != State::Found;
+        !self.directive(service).flags.contains(Flags::STOPPED) && !self.holders(service).iter().any(is_well)
+    }
+
+    /// Checks an operator's request, and chooses the node for a move that names none.
+    ///
+    /// # Errors
+    /// The reason why it is refused.
+    pub fn check(&self, mut request: ServiceRequest) -> Result<ServiceRequest, ServiceRefused> {
+        let service = match request.verb {
+            Verb::Reset | Verb::Conflict => return Err(ServiceRefused::Unknown),
+            Verb::Drain | Verb::Undrain => return request.node.map(|_| request).ok_or(ServiceRefused::Unknown),
+            Verb::Ack => {
+                let mut awaited = (0..self.specs.len()).filter_map(|service| self.awaited(service));
+                return awaited
+                    .any(|node| request.node == Some(node))
+                    .then_some(request)
+                    .ok_or(ServiceRefused::NotAwaited);
+            }
+            _ => self.index(request.service).ok_or(ServiceRefused::Unknown)?,
+        };
+        if self.directive(service).flags.contains(Flags::FROZEN) && !matches!(request.verb, Verb::Freeze | Verb::Thaw) {
+            return Err(ServiceRefused::Frozen);
+        }
+        match (request.verb, request.node) {
+            (Verb::Move, None) => request.node = Some(self.best(service).ok_or(ServiceRefused::NowhereElse)?),
+            (Verb::Start | Verb::Move, Some(node)) => match self.obstacle(service, node) {
+                // The request makes the node forget these, and probe again.
+                None | Some(Obstacle::Failed(_) | Obstacle::StoppedHere) => {}
+                Some(obstacle) => return Err(ServiceRefused::Cannot(node, obstacle)),
+            },
+            // Starting a service that runs where it was moved to must not let it fail back.
+            (Verb::Start, None) => {
+                request.node = self.directive(service).moved_to.filter(|node| self.holders(service).contains(*node));
+            }
+            _ => {}
+        }
+        Ok(request)
+    }
+}

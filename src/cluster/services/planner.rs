@@ -1,0 +1,198 @@
+//! The coordinator's part: decides where each service runs, and what the next view has to record about it.
+
+use super::context::Context;
+use super::overview::Overview;
+use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
+use crate::base::limits::SERVICES_MAX;
+use crate::base::service::{Obstacle, OnStuck, Order, Plan, State};
+use crate::base::{Directives, NodeId};
+
+/// When a cluster starts, the first node that is up waits this long for the others. It would get all services otherwise.
+const BOOT_WAIT_MS: u64 = 15_000;
+/// A reset for a service is forgotten after a view has lasted this long.
+const RESET_FORGOTTEN_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// The coordinator's state under one view. It begins with nothing, and learns everything from the reports.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub(super) struct Planner {
+    /// The directives for the next view. No further plan is made under this one, since it might contradict them.
+    pub amended: Option<Directives>,
+    /// When the first member was seen with its system up.
+    up_since_ms: Option<u64>,
+    /// Since when each service's owner has been in trouble that another node does not share.
+    trouble_since_ms: [Option<u64>; SERVICES_MAX],
+}
+
+/// The decision about one service.
+struct Decision {
+    order: Order,
+    /// The coordinator's own request, and the node that it names.
+    request: Option<(Verb, NodeId)>,
+}
+
+impl From<Order> for Decision {
+    fn from(order: Order) -> Decision {
+        Decision { order, request: None }
+    }
+}
+
+impl Planner {
+    /// Returns the next plan, if there is one. `cold`: this node has never seen a service run.
+    pub fn poll(&mut self, mut overview: Overview<'_>, cold: bool, cx: &Context<'_>) -> Option<Plan> {
+        if !cx.is_active() {
+            self.trouble_since_ms = Default::default();
+            return None;
+        }
+        // Rule V1: a member that has not answered for the last plan may still act on the one before.
+        if !overview.behind().is_empty() || self.amended.is_some() {
+            return None;
+        }
+        let before = overview.plan;
+        let waits_for_boots = self.members_are_booting(&overview, cx) && cold;
+        let mut directives = cx.view.directives;
+        directives.retain(|service| overview.index(service).is_some());
+        let mut request = operators_request(&overview);
+        for (service, spec) in cx.specs.iter().enumerate() {
+            let mut directive = overview.directive(service);
+            self.expire(&mut directive, service, &overview, cx);
+            // A start now would anticipate the operator's request, which may be to stop the service.
+            let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
+            let decision = if waits { Order::Keep.into() } else { self.decide(service, &overview, cx) };
+            overview.plan.orders[service] = guard(decision.order, &mut directive, service, &overview);
+            directives.set(spec.id, directive);
+            let own = |(verb, node)| (cx.me, ServiceRequest { verb, service: spec.id, node: Some(node), force: false });
+            request = request.or(decision.request.map(own));
+        }
+        if let Some((by, request)) = request {
+            directives.amend(by, request);
+        }
+        self.amended = (directives != cx.view.directives).then_some(directives);
+        (overview.plan != before).then_some(Plan { number: before.number + 1, ..overview.plan })
+    }
+
+    /// True while some member's system is not up yet, for at most `BOOT_WAIT_MS` after the first one was.
+    fn members_are_booting(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
+        // This obstacle is the same for all services.
+        let boots = |node| overview.report(0, node).obstacle == Some(Obstacle::Booting);
+        if !cx.view.members.iter().all(boots) {
+            self.up_since_ms.get_or_insert(cx.now_ms);
+        }
+        cx.view.members.iter().any(boots) && self.up_since_ms.is_none_or(|up_ms| cx.now_ms - up_ms < BOOT_WAIT_MS)
+    }
+
+    /// Drops the parts of a directive that no longer apply.
+    fn expire(&self, directive: &mut Directive, service: usize, overview: &Overview<'_>, cx: &Context<'_>) {
+        let open = overview.holders(service).union(overview.unsure(service));
+        directive.moved_to.take_if(|node| !open.contains(*node) && overview.obstacle(service, *node).is_some());
+        if self.up_since_ms.is_some_and(|up_ms| cx.now_ms - up_ms >= RESET_FORGOTTEN_MS) {
+            directive.flags -= Flags::RESET_USED;
+        }
+    }
+
+    fn decide(&mut self, service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
+        let flags = overview.directive(service).flags;
+        let holders = overview.holders(service);
+        let stopped = flags.contains(Flags::STOPPED);
+        let lasting_trouble = self.has_lasting_trouble(service, overview, cx);
+        if flags.contains(Flags::FROZEN) {
+            return Order::Keep.into();
+        }
+        let Some(holder) = holders.first() else {
+            let free = !stopped && overview.unsure(service).is_empty();
+            return overview.best(service).filter(|_| free).map_or(Order::Keep, Order::Run).into();
+        };
+        let request = holders.iter().find(|node| resets(service, *node, lasting_trouble, overview, cx));
+        let request = request.map(|node| (Verb::Reset, node));
+        let unwanted = stopped || overview.barred(service, holder).is_some();
+        let found = overview.report(service, holder).state == State::Found;
+        let order = if holders.count() > 1 {
+            // Rule V4. The view records the conflict first, or the next coordinator would start the service again.
+            if !flags.contains(Flags::CONFLICT) {
+                return Decision { order: Order::Keep, request: Some((Verb::Conflict, holder)) };
+            }
+            Order::Stop
+        } else if found && (unwanted || !overview.unsure(service).is_empty()) {
+            // Somebody has started it by hand, perhaps for a repair.
+            Order::Keep
+        } else if unwanted || lasting_trouble || has_better_place(service, holder, overview) {
+            Order::Stop
+        } else {
+            Order::Run(holder)
+        };
+        Decision { order, request }
+    }
+
+    /// Has the owner been unable to run or to stop the service for a while, although another node could run it? An
+    /// outage of a disk or a switch begins and ends on each node at a slightly different time, and must move nothing.
+    fn has_lasting_trouble(&mut self, service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
+        let mut reports = overview.holders(service).iter().map(|node| overview.report(service, node));
+        let troubled = reports.any(|report| report.obstacle.is_some() || report.state == State::Stuck);
+        let since_ms = &mut self.trouble_since_ms[service];
+        *since_ms = (troubled && overview.best(service).is_some()).then(|| since_ms.unwrap_or(cx.now_ms));
+        since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= cx.timing.io_timeout_ms.into())
+    }
+}
+
+/// The first request in the reports.
+fn operators_request(overview: &Overview<'_>) -> Option<(NodeId, ServiceRequest)> {
+    let request_of = |node: NodeId| Some((node, overview.reports[node.index()].as_ref()?.request?));
+    overview.view.members.iter().find_map(request_of)
+}
+
+/// Should a service that runs well leave its owner?
+fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> bool {
+    let spec = &overview.specs[service];
+    let moved_to = overview.directive(service).moved_to;
+    // Two rivals share a node only after a change of the configuration. The later one moves.
+    let yields = overview.rival(service, owner).is_some_and(|rival| rival < service);
+    // The service is not stopped before its start elsewhere can follow at once.
+    let Some(best) = overview.best(service).filter(|_| overview.unsure(service).is_empty()) else { return false };
+    let preferred = spec.rank(best) < spec.rank(owner) && overview.report(service, best).give_ups == 0;
+    yields || moved_to.map_or(spec.failback && preferred, |node| node == best)
+}
+
+/// Rule V3: is this node to be reset because it cannot stop the service?
+fn resets(service: usize, node: NodeId, lasting_trouble: bool, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
+    let report = overview.report(service, node);
+    let has = |service, flags| overview.directive(service).flags.intersects(flags);
+    let by_operator = || {
+        has(service, Flags::STOPPED)
+            || overview.barred(service, node).is_some()
+            || matches!(report.obstacle, Some(Obstacle::ShuttingDown | Obstacle::StoppedHere))
+    };
+    // A frozen service would not be started again.
+    let holds_frozen = || overview.others_on(service, node).any(|other| has(other, Flags::FROZEN));
+    let allowed = || match report.on_stuck {
+        OnStuck::Reset => true,
+        OnStuck::Ask => false,
+        OnStuck::ResetOnce => lasting_trouble && !has(service, Flags::RESET_USED) && !by_operator() && !holds_frozen(),
+    };
+    report.state == State::Stuck && allowed() && cx.resettable.contains(node)
+}
+
+/// Returns the order that may be given now in place of the wanted one, and keeps the directive's `owner` up to date.
+fn guard(wanted: Order, directive: &mut Directive, service: usize, overview: &Overview<'_>) -> Order {
+    let no_start = if wanted == Order::Stop { Order::Stop } else { Order::Keep };
+    let before = overview.plan.orders[service];
+    // Rule V1: the node of the last order may begin at any time, until it has answered for a plan without that order.
+    if matches!(before, Order::Run(_)) && wanted != before {
+        return no_start;
+    }
+    if !overview.specs[service].outside {
+        directive.owner = None;
+        return wanted;
+    }
+    if overview.awaited(service).is_some() {
+        return no_start;
+    }
+    match wanted {
+        Order::Run(node) if directive.owner == Some(node) => return wanted,
+        // The view records the owner before it starts, so that every later coordinator knows whom to wait for.
+        Order::Run(node) => directive.owner = Some(node),
+        Order::Keep | Order::Stop => {
+            let open = overview.holders(service).union(overview.unsure(service));
+            directive.owner.take_if(|owner| !open.contains(*owner));
+        }
+    }
+    no_start
+}

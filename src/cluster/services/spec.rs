@@ -1,0 +1,72 @@
+//! The part of a service's configuration that the core needs.
+
+use heapless::Vec;
+
+use crate::base::limits::RESOURCES_MAX;
+use crate::base::{NodeId, ServiceId, ServiceSet};
+use crate::config::service::{PREFERRED_MAX, Resource, Service};
+
+/// A service. Fields without a comment of their own are described at [`Service`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[allow(missing_docs)]
+pub struct ServiceSpec {
+    pub id: ServiceId,
+    pub digest: u32,
+    pub resources_digest: u32,
+    pub nodes: Vec<NodeId, PREFERRED_MAX>,
+    pub failback: bool,
+    pub apart_from: ServiceSet,
+    pub outside: bool,
+    pub restarts: u16,
+    pub restart_window_ms: u32,
+    /// At least one.
+    pub resources: Vec<ResourceSpec, RESOURCES_MAX>,
+}
+
+/// A resource. The times are described at [`Resource`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[allow(missing_docs)]
+pub struct ResourceSpec {
+    /// It is an address or a port.
+    pub endpoint: bool,
+    pub start_ms: u32,
+    pub stop_ms: u32,
+    pub check_ms: u32,
+    pub check_timeout_ms: u32,
+}
+
+impl ServiceSpec {
+    /// Extracts it from a checked configuration.
+    pub fn of(service: &Service) -> ServiceSpec {
+        let resource = |&Resource { ref kind, start_ms, stop_ms, check_ms, check_timeout_ms }| ResourceSpec {
+            endpoint: kind.is_endpoint(),
+            start_ms,
+            stop_ms,
+            check_ms,
+            check_timeout_ms,
+        };
+        ServiceSpec {
+            id: service.id(),
+            digest: service.digest(),
+            resources_digest: service.resources_digest(),
+            nodes: service.nodes.clone(),
+            failback: service.failback,
+            apart_from: service.apart_from,
+            outside: service.outside,
+            restarts: service.restarts,
+            restart_window_ms: service.restart_window_ms,
+            resources: service.resources.iter().map(resource).collect(),
+        }
+    }
+
+    /// True if both have the same name and the same resources, so that a running one can become the other.
+    pub(super) fn is_same(&self, other: &ServiceSpec) -> bool {
+        let identity = |spec: &ServiceSpec| (spec.id, spec.resources_digest, spec.resources.len());
+        identity(self) == identity(other)
+    }
+
+    /// The node's position among the preferred ones, 0 being the best. `None` if it may not run the service.
+    pub(super) fn rank(&self, node: NodeId) -> Option<usize> {
+        if self.nodes.is_empty() { Some(0) } else { self.nodes.iter().position(|listed| *listed == node) }
+    }
+}
