@@ -6,7 +6,7 @@
 //! | 4..6 | format version, little-endian |
 //! | 6..8 | zero |
 //! | 8..12 | length of the payload, little-endian |
-//! | 12..12+n | postcard of [`Cluster`]; in format 7 followed by the key that signs the quorum disk |
+//! | 12..12+n | postcard of [`Cluster`]; in format 7 followed by the key that signs the quorum disk; in format 8 by that key as an `Option`, and the services |
 //! | 12+n..16+n | CRC-32C of everything before it, little-endian |
 //!
 //! Bytes after that are ignored, since a blob can be in a padded file.
@@ -23,6 +23,8 @@ pub const MAGIC: [u8; 4] = *b"QRTC";
 pub const VERSION: u16 = 6;
 /// Format that includes a quorum disk signing key. Releases without signing support reject it but still read `VERSION`.
 pub const VERSION_SIGNED: u16 = 7;
+/// Format that includes services. It is written only if there are any, so that older releases read all other configurations.
+pub const VERSION_SERVICES: u16 = 8;
 
 const HEAD: usize = 12;
 const TAIL: usize = 4;
@@ -63,7 +65,7 @@ impl fmt::Display for BlobError {
             ),
             BlobError::Version(found) => write!(
                 f,
-                "the compiled configuration has format {found}, and this version reads {VERSION} and {VERSION_SIGNED}; compile it with the version that the nodes run"
+                "the compiled configuration has format {found}, and this version reads {VERSION} to {VERSION_SERVICES}; compile it with the version that the nodes run"
             ),
             BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); rebuild the image"),
             BlobError::Payload => f.write_str(
@@ -72,7 +74,10 @@ impl fmt::Display for BlobError {
             BlobError::Order => f.write_str("the nodes are not sorted by id; compile the configuration again"),
             BlobError::Check(error) => error.fmt(f),
             BlobError::Full => {
-                write!(f, "the configuration is larger than its buffer; {BLOB_BYTES_MAX} bytes hold the largest")
+                write!(
+                    f,
+                    "the compiled configuration has more than {BLOB_BYTES_MAX} bytes; use shorter names and paths, or move long arguments into scripts"
+                )
             }
         }
     }
@@ -80,7 +85,7 @@ impl fmt::Display for BlobError {
 
 impl core::error::Error for BlobError {}
 
-/// Writes the blob into `buffer` (`BLOB_BYTES_MAX` bytes always suffice) and returns the written part. A configuration that
+/// Writes the blob into `buffer` (`BLOB_BYTES_MAX` bytes suffice unless the services are very large) and returns the written part. A configuration that
 /// [`decode`] would refuse is refused here.
 pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], BlobError> {
     accept(cluster)?;
@@ -89,10 +94,16 @@ pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], B
     }
     let room = buffer.len() - TAIL;
     let mut length = postcard::to_slice(cluster, &mut buffer[HEAD..room]).map_err(|_| BlobError::Full)?.len();
-    let mut version = VERSION;
-    if let Some(key) = cluster.qdisk.as_ref().and_then(|qdisk| qdisk.signing_key) {
-        buffer[HEAD + length..room].get_mut(..key.len()).ok_or(BlobError::Full)?.copy_from_slice(&key);
-        (length, version) = (length + key.len(), VERSION_SIGNED);
+    let key = cluster.qdisk.as_ref().and_then(|qdisk| qdisk.signing_key.as_ref());
+    let (version, tag): (_, &[u8]) = match (cluster.services.is_empty(), key) {
+        (true, None) => (VERSION, &[]),
+        (true, Some(_)) => (VERSION_SIGNED, &[]),
+        (false, None) => (VERSION_SERVICES, &[0]),
+        (false, Some(_)) => (VERSION_SERVICES, &[1]),
+    };
+    for part in [tag, key.map_or(&[], |key| key), cluster.services.packed()] {
+        buffer[HEAD + length..room].get_mut(..part.len()).ok_or(BlobError::Full)?.copy_from_slice(part);
+        length += part.len();
     }
     buffer[..4].copy_from_slice(&MAGIC);
     buffer[4..6].copy_from_slice(&version.to_le_bytes());
@@ -114,7 +125,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
         return Err(if text { BlobError::Text } else { BlobError::Magic });
     }
     let version = u16::from_le_bytes([head[4], head[5]]);
-    if ![VERSION, VERSION_SIGNED].contains(&version) {
+    if !(VERSION..=VERSION_SERVICES).contains(&version) {
         return Err(BlobError::Version(version));
     }
     let length = u32::from_le_bytes([head[8], head[9], head[10], head[11]]) as usize;
@@ -128,12 +139,22 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     }
     let (mut cluster, behind): (Cluster, _) =
         postcard::take_from_bytes(&bytes[HEAD..end]).map_err(|_| BlobError::Payload)?;
-    if version == VERSION_SIGNED {
-        let qdisk = cluster.qdisk.as_mut().ok_or(BlobError::Payload)?;
-        qdisk.signing_key = Some(behind.try_into().map_err(|_| BlobError::Payload)?);
-    }
+    extensions(&mut cluster, version, behind).ok_or(BlobError::Payload)?;
     accept(&cluster)?;
     Ok(cluster)
+}
+
+/// Reads the parts that formats 7 and 8 have added.
+fn extensions(cluster: &mut Cluster, version: u16, bytes: &[u8]) -> Option<()> {
+    let (key, services) = match version {
+        VERSION => return Some(()),
+        VERSION_SIGNED => (Some(bytes.try_into().ok()?), &[][..]),
+        _ => postcard::take_from_bytes(bytes).ok().filter(|(_, services)| !services.is_empty())?,
+    };
+    if key.is_some() {
+        cluster.qdisk.as_mut()?.signing_key = key;
+    }
+    cluster.services.load(services).then_some(())
 }
 
 /// Checks the configuration, and that the nodes are sorted.

@@ -50,8 +50,9 @@ fn ranges(cluster: &Cluster) -> Result<(), CheckError> {
     let _ = show::visit(cluster, &mut |table, key, _, number| {
         let Some(number) = number else { return Ok(()) };
         outcome = match table.number {
-            Some(at) => key.check(&format_args!("{}[{at}].{}", table.name, key.name), number.into()),
-            None => key.check(&format_args!("{}.{}", table.name, key.name), number.into()),
+            // Here the number of a node is its position, not its id.
+            Some(at) if table.name == "node" => key.check(&format_args!("node[{at}].{}", key.name), number.into()),
+            _ => key.check(&format_args!("{table}.{}", key.name), number.into()),
         };
         outcome.as_ref().map_err(|_| fmt::Error).copied()
     });

@@ -2,6 +2,7 @@
 
 use core::net::IpAddr;
 
+use super::service::Kind;
 use super::{Demand, Watchdog};
 
 /// UDP port, the one that cman used.
@@ -63,6 +64,34 @@ pub fn qdisk_votes(node_votes: impl Iterator<Item = u16> + Clone) -> u32 {
 /// The score needed: more than half of all scores, or 0 without heuristics.
 pub const fn min_score(full: u16) -> u16 {
     if full == 0 { 0 } else { full / 2 + 1 }
+}
+
+/// Start timeout of a resource. That of a mount includes fsck.
+pub const fn start_ms(kind: &Kind) -> u32 {
+    match kind {
+        Kind::Address { .. } | Kind::Port(_) => 10_000,
+        Kind::Lvm(_) => 30_000,
+        Kind::Unit(_) | Kind::Agent { .. } | Kind::Program(_) => 90_000,
+        Kind::Mount { .. } => 120_000,
+    }
+}
+
+/// Stop timeout of a resource.
+pub const fn stop_ms(kind: &Kind) -> u32 {
+    match kind {
+        Kind::Address { .. } | Kind::Port(_) | Kind::Mount { .. } => 10_000,
+        Kind::Lvm(_) => 15_000,
+        Kind::Unit(_) | Kind::Agent { .. } | Kind::Program(_) => 60_000,
+    }
+}
+
+/// Time between two checks of a resource: the more a check costs, the longer.
+pub const fn check_ms(kind: &Kind) -> u32 {
+    match kind {
+        Kind::Address { .. } | Kind::Port(_) | Kind::Unit(_) | Kind::Program(_) => 2000,
+        Kind::Mount { .. } | Kind::Agent { .. } => 10_000,
+        Kind::Lvm(_) => 30_000,
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use heapless::{String, Vec};
 use super::hook::Kinds;
 use super::refusal::{CheckError, refuse};
 use super::{Address, Demand};
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, NodeId, ServiceSet};
 
 /// One key, or one table, as an admin writes it.
 #[derive(Debug)]
@@ -155,6 +155,7 @@ setting! {
     [u8; 32]: Text;
     [u8; 6]: Text;
     Kinds: List;
+    ServiceSet: List;
 }
 
 impl Setting for Demand {
@@ -177,7 +178,7 @@ impl<T: Setting> Setting for Option<T> {
 impl<T: Setting, const N: usize> Setting for Vec<T, N> {
     const TAKES: Takes = match T::TAKES {
         Takes::Table(keys) => Takes::Tables(keys),
-        other => other,
+        _ => Takes::List,
     };
     const DEFAULT: &'static str = "none";
 }
@@ -225,6 +226,8 @@ macro_rules! table {
                 },
             )*]);
         }
+
+        impl $crate::config::show::IsTable for $table {}
 
         impl $crate::config::show::Show for $table {
             fn show(&self, key: &'static Key, out: &mut $crate::config::show::Lines<'_>) -> core::fmt::Result {

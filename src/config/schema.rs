@@ -4,6 +4,7 @@
 //! types.
 
 mod addresses;
+mod service;
 pub mod text;
 
 use core::net::{IpAddr, SocketAddr};
@@ -171,7 +172,7 @@ read! {
     u16: |at| at.number();
     u32: |at| at.number();
     ClusterId: |at| Ok(at.number()?.map(ClusterId));
-    NodeId: |at| Ok(at.number()?.and_then(NodeId::new));
+    NodeId: |at| if at.text().is_some() { service::node(at) } else { Ok(at.number()?.and_then(NodeId::new)) };
     bool: |at| Ok(at.flag());
     Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|demand| Some(demand.word()) == at.text()));
 }

@@ -5,11 +5,12 @@ use core::net::IpAddr;
 use heapless::{String, Vec};
 use serde::{Deserialize, Serialize};
 
+pub use super::tables::{Resource, Service};
 use crate::base::limits::{
     COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX, SERVICES_BYTES_MAX,
     SERVICES_MAX,
 };
-use crate::base::{CRC32C, NodeId, ServiceId, ServiceSet};
+use crate::base::{CRC32C, ServiceId};
 
 /// Maximum length of a service's list of preferred nodes.
 pub const PREFERRED_MAX: usize = 16;
@@ -29,6 +30,16 @@ impl Services {
         self.iter().count() < SERVICES_MAX && packed.is_ok_and(|packed| self.0.extend_from_slice(packed).is_ok())
     }
 
+    /// The packed services, as the compiled configuration carries them.
+    pub(super) fn packed(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Fills an empty list from a compiled configuration. False unless [`Services::push`] makes exactly these bytes.
+    pub(super) fn load(&mut self, packed: &[u8]) -> bool {
+        unpack(packed).all(|service| self.push(&service)) && self.0 == packed
+    }
+
     /// True if there is no service.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -36,18 +47,21 @@ impl Services {
 
     /// The services, in the order of the file.
     pub fn iter(&self) -> impl Iterator<Item = Service> {
-        let mut rest = &self.0[..];
-        core::iter::from_fn(move || {
-            let (service, behind) = postcard::take_from_bytes(rest).ok()?;
-            rest = behind;
-            Some(service)
-        })
+        unpack(&self.0)
     }
 
     /// The service with this id.
     pub fn get(&self, id: ServiceId) -> Option<Service> {
         self.iter().find(|service| service.id() == id)
     }
+}
+
+fn unpack(mut packed: &[u8]) -> impl Iterator<Item = Service> {
+    core::iter::from_fn(move || {
+        let (service, behind) = postcard::take_from_bytes(packed).ok()?;
+        packed = behind;
+        Some(service)
+    })
 }
 
 impl Service {
@@ -71,42 +85,6 @@ impl Service {
 fn digest(part: &impl Serialize) -> u32 {
     let mut bytes = [0; size_of::<Service>()];
     CRC32C.checksum(postcard::to_slice(part, &mut bytes).expect("packing makes a service smaller"))
-}
-
-/// A service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Service {
-    /// Its name.
-    pub name: String<NAME_BYTES_MAX>,
-    /// The nodes that may run it, the preferred one first; empty: any node.
-    pub nodes: Vec<NodeId, PREFERRED_MAX>,
-    /// Move back to a preferred node when it rejoins.
-    pub failback: bool,
-    /// Services that never run on the same node.
-    pub apart_from: ServiceSet,
-    /// The service has external side effects that must not be duplicated and that fencing cannot stop.
-    pub outside: bool,
-    /// Number of local restarts within `restart_window_ms` before it moves to another node.
-    pub restarts: u16,
-    /// See `restarts`.
-    pub restart_window_ms: u32,
-    /// Started in this order, stopped in reverse.
-    pub resources: Vec<Resource, RESOURCES_MAX>,
-}
-
-/// A resource of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Resource {
-    /// The resource itself.
-    pub kind: Kind,
-    /// Start timeout.
-    pub start_ms: u32,
-    /// Stop timeout.
-    pub stop_ms: u32,
-    /// Time between two checks.
-    pub check_ms: u32,
-    /// Check timeout.
-    pub check_timeout_ms: u32,
 }
 
 /// The kinds of resources.
@@ -153,25 +131,21 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// `kind` in the configuration.
+    pub const fn word(&self) -> &'static str {
+        match self {
+            Kind::Lvm(_) => "lvm",
+            Kind::Mount { .. } => "mount",
+            Kind::Address { .. } => "address",
+            Kind::Unit(_) => "unit",
+            Kind::Agent { .. } => "agent",
+            Kind::Program(_) => "program",
+            Kind::Port(_) => "port",
+        }
+    }
+
     /// True for resources through which clients find the service. Fencing does not stop them.
     pub fn is_endpoint(&self) -> bool {
         matches!(self, Kind::Address { .. } | Kind::Port(_))
-    }
-}
-
-impl super::keys::Setting for Services {
-    const TAKES: super::keys::Takes = super::keys::Takes::Parts(&[]);
-}
-
-impl super::show::Show for Services {
-    fn show(&self, _: &'static super::keys::Key, _: &mut super::show::Lines<'_>) -> core::fmt::Result {
-        Ok(())
-    }
-}
-
-#[cfg(feature = "agent")]
-impl super::schema::Read for Services {
-    fn read(_: &super::schema::At<'_>) -> Result<Option<Self>, super::CheckError> {
-        Ok(None)
     }
 }

@@ -10,8 +10,9 @@ use super::heuristic::Probe;
 use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
+use super::service::{Kind, Services};
 use super::{Address, Cluster, Demand, Login, Payload, Timing, Watchdog};
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, NodeId, ServiceSet};
 
 /// Shown in place of a key or a password.
 pub const KEY_SET: &str = "(set)";
@@ -23,15 +24,25 @@ pub struct Table {
     pub name: &'static str,
     /// For a list of tables: the node's id, or the position from 1.
     pub number: Option<usize>,
+    /// For a resource: the position of its service, from 1.
+    pub service: Option<usize>,
+}
+
+impl Table {
+    /// A table that is not in a list.
+    pub const fn single(name: &'static str) -> Table {
+        Table { name, number: None, service: None }
+    }
 }
 
 /// `node[id 3]`, `data[1]`, `timing`: nodes by their id, which never changes, and other lists by position.
 impl Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.number {
-            Some(id) if self.name == "node" => write!(f, "node[id {id}]"),
-            Some(number) => write!(f, "{}[{number}]", self.name),
-            None => f.write_str(self.name),
+        match (self.service, self.number) {
+            (Some(service), Some(number)) => write!(f, "service[{service}].resource[{number}]"),
+            (_, Some(id)) if self.name == "node" => write!(f, "node[id {id}]"),
+            (_, Some(number)) => write!(f, "{}[{number}]", self.name),
+            (_, None) => f.write_str(self.name),
         }
     }
 }
@@ -80,8 +91,8 @@ pub(super) fn visit(cluster: &Cluster, give: &mut Give<'_>) -> fmt::Result {
         let idle = watchdog && table.name == "fencing" && matches!(key.name, "abort" | "persist" | "drain_ms");
         if idle { Ok(()) } else { give(table, key, value, number) }
     };
-    let table = Table { name: "cluster", number: None };
-    cluster.show(&ROOT, &mut Lines { table, position: None, port: cluster.port, give: &mut counting })
+    let table = Table::single("cluster");
+    cluster.show(&ROOT, &mut Lines { table, position: None, cluster: Some(cluster), give: &mut counting })
 }
 
 impl Timing {
@@ -91,9 +102,9 @@ impl Timing {
             number.into_iter().for_each(&mut *take);
             Ok(())
         };
-        let table = Table { name: "timing", number: None };
+        let table = Table::single("timing");
         // Fails only if the closure does.
-        let _ = self.show(ROOT.part("timing"), &mut Lines { table, position: None, port: 0, give: &mut give });
+        let _ = self.show(ROOT.part("timing"), &mut Lines { table, position: None, cluster: None, give: &mut give });
     }
 }
 
@@ -105,15 +116,17 @@ pub struct Lines<'a> {
     table: Table,
     /// Position of the next table in its list.
     position: Option<usize>,
-    /// The cluster's port. Addresses show their port only if it differs.
-    port: u16,
+    /// The whole configuration, for values that refer to other tables.
+    cluster: Option<&'a Cluster>,
     give: &'a mut Give<'a>,
 }
 
 impl Lines<'_> {
     /// Shows the values of a table, which are in the order of its keys.
     pub fn table(&mut self, name: &'static str, key: &'static Key, values: &[&dyn Show]) -> fmt::Result {
-        let table = Table { name, number: self.position.take() };
+        // The previous table is the resource's service, or another of its resources.
+        let service = self.table.service.or(self.table.number).filter(|_| name == "service.resource");
+        let table = Table { name, number: self.position.take(), service };
         for order in 0..=2 {
             for (key, value) in key.takes.table().unwrap_or_default().iter().zip(values) {
                 if key.takes.order() == order {
@@ -131,6 +144,16 @@ impl Lines<'_> {
 
     fn number(&mut self, key: &'static Key, number: u32) -> fmt::Result {
         (self.give)(self.table, key, &number, Some(number))
+    }
+
+    /// Writes a string, unless it is empty.
+    fn text(&mut self, key: &'static Key, text: &str) -> fmt::Result {
+        if text.is_empty() { Ok(()) } else { self.line(key, &Text(text)) }
+    }
+
+    /// Writes words that are separated by NULs as a list, unless there are none.
+    fn words(&mut self, key: &'static Key, words: &str) -> fmt::Result {
+        if words.is_empty() { Ok(()) } else { self.line(key, &List(|| words.split('\0').map(Text))) }
     }
 
     /// Writes a program and its arguments as two separate keys.
@@ -199,8 +222,11 @@ impl<T: Show> Show for Option<T> {
     }
 }
 
+/// A value that has a table of its own.
+pub trait IsTable: Show {}
+
 /// A list of tables.
-impl<T: Show, const N: usize> Show for Vec<T, N> {
+impl<T: IsTable, const N: usize> Show for Vec<T, N> {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         (1..).zip(self).try_for_each(|(at, table)| {
             out.position = Some(at);
@@ -211,8 +237,58 @@ impl<T: Show, const N: usize> Show for Vec<T, N> {
 
 impl<const N: usize> Show for Vec<Address, N> {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
-        let usual = out.port;
+        let usual = out.cluster.map_or(0, |cluster| cluster.port);
         out.line(key, &List(|| self.iter().map(|address| Quoted(With(address, usual)))))
+    }
+}
+
+impl Show for Services {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        (1..).zip(self.iter()).try_for_each(|(at, service)| {
+            out.position = Some(at);
+            service.show(key, out)
+        })
+    }
+}
+
+impl<const N: usize> Show for Vec<NodeId, N> {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        let Some(cluster) = out.cluster.filter(|_| !self.is_empty()) else { return Ok(()) };
+        out.line(key, &List(|| self.iter().filter_map(|id| cluster.node(*id)).map(|node| Text(&node.name))))
+    }
+}
+
+impl Show for ServiceSet {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        let Some(cluster) = out.cluster.filter(|_| !self.is_empty()) else { return Ok(()) };
+        out.line(key, &List(|| self.iter().filter_map(|index| Some(Quoted(cluster.services.iter().nth(index)?.name)))))
+    }
+}
+
+impl Show for Kind {
+    fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
+        out.text(key.part("kind"), self.word())?;
+        match self {
+            Kind::Lvm(group) => out.text(key.part("group"), group),
+            Kind::Mount { device, directory, file_system, options, remove } => {
+                out.text(key.part("device"), device)?;
+                out.text(key.part("directory"), directory)?;
+                out.text(key.part("type"), file_system)?;
+                out.text(key.part("options"), options)?;
+                out.words(key.part("remove"), remove)
+            }
+            Kind::Address { address, prefix, interface } => {
+                out.line(key.part("address"), &format_args!("\"{address}/{prefix}\""))?;
+                interface.show(key.part("interface"), out)
+            }
+            Kind::Unit(unit) => out.text(key.part("unit"), unit),
+            Kind::Agent { agent, parameters } => {
+                out.text(key.part("agent"), agent)?;
+                out.words(key.part("parameters"), parameters)
+            }
+            Kind::Program(words) => out.command(key, "program", words),
+            Kind::Port(port) => port.show(key.part("port"), out),
+        }
     }
 }
 
@@ -238,7 +314,7 @@ impl Show for CommandLine {
 
 impl Show for Payload {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
-        out.table = Table { name: "payload", number: None };
+        out.table = Table::single("payload");
         match self {
             Payload::Nothing => Ok(()),
             Payload::Writer => out.command(key, "program", WRITER),

@@ -8,13 +8,13 @@ use super::defaults;
 use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
-use super::service::Services;
+use super::service::{Kind, PREFERRED_MAX, Services};
 use super::{Address, Demand, Login, Payload, Probe, Watchdog};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
-    PATH_BYTES_MAX,
+    PATH_BYTES_MAX, RESOURCES_MAX,
 };
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, NodeId, ServiceSet};
 
 table! {
     /// A checked cluster configuration: read from TOML, carried as a postcard blob, and checked again by the agent.
@@ -55,7 +55,7 @@ table! {
         /// Services that fail over.
         // Stored last in the blob.
         #[serde(skip)]
-        services as "service": Services = Services::NONE;
+        services as "service": Services;
     }
 }
 
@@ -137,6 +137,44 @@ table! {
 }
 
 table! {
+    /// A service that fails over.
+    pub struct Service, "service" {
+        /// Name of the service: up to 32 letters, digits, `-`, `_` and `.`.
+        name: String<NAME_BYTES_MAX>;
+        /// Names of the nodes that may run it, at most 16, the preferred one first.
+        nodes: Vec<NodeId, PREFERRED_MAX> = Vec::new() => "any node";
+        /// Move back to a node earlier in `nodes` when that node rejoins.
+        failback: bool = false;
+        /// Names of services that never run on the same node as this one. It is enough that one of the two names the other.
+        apart_from: ServiceSet = ServiceSet::EMPTY => "none";
+        /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After an eviction it waits until the old owner has rebooted, or for `quorate ack`.
+        outside: bool = false;
+        /// Restarts on the same node within `restart_window_ms` before the service moves to another.
+        restarts: u16 = 2, 0..=100;
+        /// Time for which a restart is counted.
+        restart_window_ms: u32 = 600000, 1000..=86400000;
+        /// The resources: started in this order, stopped in reverse.
+        resources as "resource": Vec<Resource, RESOURCES_MAX>;
+    }
+}
+
+table! {
+    /// A resource of a service.
+    pub struct Resource, "service.resource" {
+        /// The resource itself.
+        kind: Kind;
+        /// A start that takes longer has failed.
+        start_ms: u32 = defaults::start_ms(&kind) => "by kind", 100..=3600000;
+        /// A stop that takes longer has failed, and the node may reset itself to end the resource.
+        stop_ms: u32 = defaults::stop_ms(&kind) => "by kind", 100..=3600000;
+        /// Time between two checks.
+        check_ms: u32 = defaults::check_ms(&kind) => "by kind", 50..=3600000;
+        /// A check that takes longer has failed. Keep it above `timing.io_timeout_ms` if the check touches a disk.
+        check_timeout_ms: u32 = 20000, 100..=3600000;
+    }
+}
+
+table! {
     /// A program that is run when something happens in the cluster.
     pub struct Hook, "hook" {
         /// Events to run it for; see below.
@@ -205,6 +243,36 @@ impl Setting for Probe {
             "false",
             "`target` is a command line for /bin/sh. Only with `kind = \"program\"`.",
         ),
+    ]);
+}
+
+impl Setting for Services {
+    const TAKES: Takes = <Vec<Service, 1>>::TAKES;
+    const DEFAULT: &'static str = "none";
+}
+
+impl Setting for Kind {
+    const TAKES: Takes = Takes::Parts(&[
+        Key::new(
+            "kind",
+            Takes::OneOf(&["lvm", "mount", "address", "unit", "agent", "program", "port"]),
+            NEEDED,
+            "Kind of resource; see below.",
+        ),
+        Key::new("group", Takes::Text, NEEDED, "`lvm`: name of the volume group."),
+        Key::new("device", Takes::Text, NEEDED, "`mount`: path, `lun:N` or `lun:N-partM`."),
+        Key::new("directory", Takes::Text, NEEDED, "`mount`: mount point, an absolute path."),
+        Key::new("type", Takes::Text, "detected", "`mount`: type of the file system."),
+        Key::new("options", Takes::Text, "none", "`mount`: options as for mount(8), separated by commas."),
+        Key::new("remove", Takes::List, "none", "`mount`: files to delete after mounting, relative to `directory`."),
+        Key::new("address", Takes::Text, NEEDED, "`address`: IPv4 or IPv6 address, as `ip/prefix`."),
+        Key::new("interface", Takes::Text, "the one in that subnet", "`address`: network interface."),
+        Key::new("unit", Takes::Text, NEEDED, "`unit`: full name of a systemd unit."),
+        Key::new("agent", Takes::Text, NEEDED, "`agent`: an OCF resource agent, as `provider:type`."),
+        Key::new("parameters", Takes::List, "none", "`agent`: its parameters, each as `name=value`."),
+        Key::new("program", Takes::Text, NEEDED, "`program`: absolute path of an executable."),
+        Key::new("arguments", Takes::List, "none", "`program`: arguments before `start`, `stop` or `status`."),
+        Key::new("port", Takes::Number, NEEDED, "`port`: TCP port.").within(1, u16::MAX as u32),
     ]);
 }
 

@@ -22,8 +22,8 @@ pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 const TOKENS_MAX: usize = 8192;
 /// Maximum length of a key path in bytes. All valid ones are shorter.
 const PLACE_BYTES_MAX: usize = 64;
-/// Maximum nesting of lists and tables: `node = [{ addresses = [] }]`.
-const DEPTH_MAX: u32 = 4;
+/// Maximum nesting of lists and tables: `service = [{ resource = [{ remove = [] }] }]`.
+const DEPTH_MAX: u32 = 6;
 
 /// An error in the TOML file, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]

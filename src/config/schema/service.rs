@@ -1,0 +1,120 @@
+//! Reads `[[service]]` and `[[service.resource]]`.
+
+use std::format;
+use std::vec::Vec;
+
+use heapless::String;
+
+use super::text::Value;
+use super::{At, Read, bounded, command};
+use crate::base::limits::{SERVICES_BYTES_MAX, SERVICES_MAX};
+use crate::base::nearest::nearest;
+use crate::base::{NodeId, ServiceSet};
+use crate::config::refusal::{CheckError, refuse};
+use crate::config::service::{Kind, Service, Services};
+
+/// The keys of each kind of resource.
+const KEYS: [(&str, &[&str]); 7] = [
+    ("lvm", &["group"]),
+    ("mount", &["device", "directory", "type", "options", "remove"]),
+    ("address", &["address", "interface"]),
+    ("unit", &["unit"]),
+    ("agent", &["agent", "parameters"]),
+    ("program", &["program", "arguments"]),
+    ("port", &["port"]),
+];
+
+impl Read for Services {
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        let count = at.elements().count();
+        if count > SERVICES_MAX {
+            let surplus = count - SERVICES_MAX;
+            return refuse!("service"; "{count} are listed, and at most {SERVICES_MAX} are allowed"; "remove {surplus}");
+        }
+        let mut services = Services::NONE;
+        for element in at.elements() {
+            if Service::read(&element)?.is_some_and(|service| !services.push(&service)) {
+                let place = &element.place;
+                return refuse!("{place}"; "with this one the services take more than {SERVICES_BYTES_MAX} bytes"; "use shorter paths, or move long arguments and parameters into scripts");
+            }
+        }
+        Ok(Some(services))
+    }
+}
+
+/// Finds the `[[table]]` whose name is written at `at`, and returns its index.
+fn index_of(at: &At<'_>, table: &str) -> Result<usize, CheckError> {
+    let name = |number| match at.entries.value(&format!("{table}[{number}].name")) {
+        Some(Value::Text(name)) => Some(name.as_str()),
+        _ => at.entries.has(&format!("{table}[{number}]")).then_some(""),
+    };
+    let (place, written) = (&at.place, at.needed()?);
+    if let Some(index) = (1..).map_while(name).position(|name| name == written) {
+        return Ok(index);
+    }
+    match nearest(written, (1..).map_while(name)) {
+        Some(other) => refuse!("{place}"; "there is no {table} {written:?}"; "did you mean {other:?}?"),
+        None => refuse!("{place}"; "there is no {table} {written:?}"; "write the name of a [[{table}]]"),
+    }
+}
+
+/// Reads the name of a node, and returns its id.
+pub(super) fn node(at: &At<'_>) -> Result<Option<NodeId>, CheckError> {
+    let place = format!("node[{}].id", index_of(at, "node")? + 1);
+    NodeId::read(&At { place, ..*at })
+}
+
+impl Read for ServiceSet {
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        at.elements().map(|name| index_of(&name, "service")).collect::<Result<_, _>>().map(Some)
+    }
+}
+
+impl Read for Kind {
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        let kind = at.part("kind");
+        let kind = kind.needed()?;
+        for (other, keys) in KEYS.iter().filter(|(other, _)| *other != kind) {
+            if let Some(At { place, .. }) = keys.iter().map(|key| at.part(key)).find(At::is_written) {
+                return refuse!("{place}"; "this key belongs to kind = {other:?}, and kind is {kind:?}"; "remove it, or give it a [[service.resource]] of its own");
+            }
+        }
+        Ok(Some(match kind {
+            "lvm" => Kind::Lvm(needed(&at.part("group"))?),
+            "mount" => Kind::Mount {
+                device: needed(&at.part("device"))?,
+                directory: needed(&at.part("directory"))?,
+                file_system: Read::read(&at.part("type"))?.unwrap_or_default(),
+                options: Read::read(&at.part("options"))?.unwrap_or_default(),
+                remove: words(&at.part("remove"))?,
+            },
+            "address" => address(&at.part("address"), &at.part("interface"))?,
+            "unit" => Kind::Unit(needed(&at.part("unit"))?),
+            "agent" => Kind::Agent { agent: needed(&at.part("agent"))?, parameters: words(&at.part("parameters"))? },
+            "program" => Kind::Program(command(&at.part("program"), &at.part("arguments"))?),
+            _ => Kind::Port(needed(&at.part("port"))?),
+        }))
+    }
+}
+
+fn needed<T: Read>(at: &At<'_>) -> Result<T, CheckError> {
+    T::read(at)?.map_or_else(|| at.missing(), Ok)
+}
+
+/// Reads a list of strings, and puts a NUL between them.
+fn words<const N: usize>(at: &At<'_>) -> Result<String<N>, CheckError> {
+    // An embedded NUL would split the word. Replace it with a newline, which validation rejects.
+    let words: Vec<_> = at.elements().map(|word| word.text().unwrap_or_default().replace('\0', "\n")).collect();
+    bounded(at, &words.join("\0"))
+}
+
+/// Reads `ip/prefix`. The prefix has no default, since a wrong one would change the node's routes.
+fn address(at: &At<'_>, interface: &At<'_>) -> Result<Kind, CheckError> {
+    let (place, written) = (&at.place, at.needed()?);
+    match written.split_once('/').map(|(ip, prefix)| (ip.parse(), prefix.parse())) {
+        Some((Ok(address), Ok(prefix))) => Ok(Kind::Address { address, prefix, interface: Read::read(interface)? }),
+        _ => {
+            refuse!("{place}"; "{written:?} is not an IP address with a prefix length"; "write ip/prefix, e.g. \"10.0.0.50/24\" or \"fd00::50/64\"")
+        }
+    }
+}
