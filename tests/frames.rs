@@ -3,6 +3,7 @@
 use crate::samples::*;
 use crate::text;
 use quorate::base::limits::{FRAME_BYTES_MAX, NODES_MAX, SPACE_NAME_BYTES_MAX, SPACES_MAX};
+use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Order, Plan, ServiceReport, State};
 use quorate::base::{
     Change, ConfigStamp, Incarnation, NodeSet, Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest,
     PlockResult, Proposal, SpaceName, Stay, Stays,
@@ -11,8 +12,8 @@ use quorate::disk::Standing;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
 use quorate::wire::verifier::NOISE_MAX;
 use quorate::wire::{
-    Envelope, EvictionRequest, Heartbeat, Key, Keys, Message, Opened, Refusal, Sequences, SpaceOrder, SpaceReport,
-    Verifier, seal,
+    Envelope, EvictionRequest, Heartbeat, Key, Keys, Message, Opened, Refusal, Sequences, ServicesReport, SpaceOrder,
+    SpaceReport, Verifier, seal,
 };
 
 const KEY: [u8; 32] = [0x42; 32];
@@ -111,7 +112,31 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ),
         ("greeting", Message::Greeting { known_incarnation: Incarnation(70), heard_ms_ago: Some(1200) }),
         ("removed", Message::Removed { config: ConfigStamp { version: 8, digest: 0x8765_4321 } }),
+        ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
+        ("services", services()),
     ]
+}
+
+/// Nearly as long as a report on services can be.
+fn services() -> Message {
+    let failure = Failure { resource: 7, operation: Operation::Stop, fault: Fault::Exit(200) };
+    let service = ServiceReport {
+        state: State::Stuck,
+        busy: true,
+        obstacle: Some(Obstacle::Failed(failure)),
+        failure: Some(failure),
+        give_ups: 3,
+        on_stuck: OnStuck::Ask,
+        was_here: true,
+    };
+    let plan = Plan { number: 4, orders: [Order::Run(node(2)); _] };
+    Message::Services(ServicesReport {
+        view: view(12).id,
+        version: 9,
+        plan,
+        services: [service; _],
+        request: Some(service_request()),
+    })
 }
 
 const PLOCK: Plock = Plock {

@@ -362,6 +362,7 @@ impl World {
             // The traces already show both.
             Action::Space { .. } | Action::Disconnect { .. } => unreachable!("no kernel here has lockspaces"),
             Action::OpenGate { .. } => {}
+            Action::Resource { .. } => unreachable!("these clusters have no services"),
             Action::SelfFence(_) | Action::Left(_) => self.machines[id.index()] = None,
         }
     }
@@ -523,6 +524,7 @@ fn self_fence(why: SelfFence) -> &'static str {
         SelfFence::RegisterUnknown { .. } => "the outcome of its REGISTER is unknown",
         SelfFence::Clone => "another machine runs as this node",
         SelfFence::Overtaken(_) => "a later incarnation is known",
+        SelfFence::ServiceStuck(_) => "a service cannot be stopped",
         SelfFence::JournalLeft(_) => "its journal has to be replayed",
     }
 }

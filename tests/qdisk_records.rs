@@ -31,6 +31,11 @@ fn golden_records() {
     let mut record = BLANK;
     encode(&quorate::disk::Slot { accepted: None, promised: Term::ZERO, ..slot(64, 1) }, &mut record);
     golden("slot-nothing-accepted", &record);
+    encode(
+        &quorate::disk::Slot { accepted: Some(samples::proposal_with_directives()), ..samples::slot(3, 1) },
+        &mut record,
+    );
+    golden("slot-directives", &record);
     eviction::encode(&samples::eviction(4), &mut record);
     golden("eviction", &record);
     header::encode(&samples::header(), unit(512), &mut record);
@@ -253,7 +258,10 @@ fn impossible_values_are_refused_with_their_field() {
         (48, &[2], "promised"),
         (60, &[65], "term"),
         (61, &[1], "reserved"),
-        (900, &[1], "reserved"),
+        (796, &[12], "directives"),
+        (900, &[16], "directives"),
+        (901, &[65], "directives"),
+        (980, &[1], "reserved"),
     ] {
         assert_eq!(decode(&forged(&good, at, bytes), home(3), 0), Err(RecordError::Value(field)), "byte {at}");
     }

@@ -2,9 +2,12 @@
 
 use std::fmt::Write;
 
+use quorate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use quorate::base::limits::NODES_MAX;
 use quorate::base::view::Incarnations;
-use quorate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
+use quorate::base::{
+    ClusterId, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, ServiceId, Term, View, ViewId,
+};
 use quorate::disk::{Eviction, Expect, Header, Slot, Standing};
 
 use crate::text;
@@ -40,7 +43,31 @@ pub fn view(epoch: u64) -> View {
         qdisk_uuid: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff,
         config: quorate::base::ConfigStamp { version: 7, digest: 0x0102_0304 },
         config_before: quorate::base::ConfigStamp { version: 6, digest: 0x0506_0708 },
-        directives: quorate::base::Directives::NONE,
+        directives: Directives::NONE,
+    }
+}
+
+/// A request with every field set.
+pub fn service_request() -> ServiceRequest {
+    ServiceRequest { verb: Verb::Move, service: ServiceId::of("web"), node: Some(node(2)), force: true }
+}
+
+/// Directives with every field set.
+pub fn directives() -> Directives {
+    let mut directives = Directives::NONE;
+    directives.set(ServiceId::of("db"), Directive { flags: Flags::all(), moved_to: None, owner: Some(node(4)) });
+    directives.amend(node(1), ServiceRequest { verb: Verb::Drain, node: Some(node(5)), ..service_request() });
+    directives.amend(node(3), service_request());
+    directives
+}
+
+/// A proposal whose base has directives, and whose view has other ones.
+pub fn proposal_with_directives() -> Proposal {
+    let mut amended = directives();
+    amended.amend(node(2), ServiceRequest { verb: Verb::Stop, ..service_request() });
+    Proposal {
+        view: View { directives: amended, ..view(12) },
+        base: Some(View { directives: directives(), ..view(11) }),
     }
 }
 
@@ -58,7 +85,7 @@ pub fn view_max() -> View {
         qdisk_uuid: u128::MAX,
         config: quorate::base::ConfigStamp { version: u32::MAX, digest: u32::MAX },
         config_before: quorate::base::ConfigStamp { version: u32::MAX, digest: u32::MAX },
-        directives: quorate::base::Directives::NONE,
+        directives: directives(),
     }
 }
 
