@@ -202,6 +202,7 @@ impl Instance {
     pub fn poll(&mut self, duty: Duty, of_node: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.duty = duty;
         self.take_outcome(cx, effects);
+        self.complete(cx, effects);
         if !self.state.holds() {
             self.history.pause.take_if(|(_, end_ms)| cx.now_ms >= *end_ms);
         }
@@ -219,14 +220,13 @@ impl Instance {
             }
             _ => {}
         }
-        if !self.is_busy() {
-            self.complete(cx, effects);
-        }
+        self.complete(cx, effects);
     }
 
     /// Ends a start or a stop that has no resource left.
     fn complete(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
         match self.state {
+            _ if self.is_busy() => {}
             State::Starting if self.started == self.count() => self.enter(State::Running, cx, effects),
             State::Stopping if self.restart_from == Some(self.held) => self.enter(State::Starting, cx, effects),
             State::Stopping if self.held == 0 => {
@@ -301,7 +301,7 @@ impl Instance {
         let index = usize::from(resource);
         self.due_ms[index] = match self.state {
             State::Starting | State::Running => cx.now_ms + u64::from(self.spec.resources[index].check_ms),
-            _ if failure.is_some() => cx.now_ms + STOP_RETRY_MS,
+            _ if operation == Operation::Stop && failure.is_some() => cx.now_ms + STOP_RETRY_MS,
             _ => 0,
         };
         match (operation, failure) {
