@@ -16,7 +16,7 @@ const SEEDS: &str = "500";
 /// Splits of five agents, one of each form; a hundred are a matter of ten minutes.
 const SPLITS: &str = "3";
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
-const MODELS: [&str; 3] = ["2 + q, 1 crash", "3 of votes 2 1 1", "2 + q, two data disks"];
+const MODELS: [&str; 4] = ["2 + q, 1 crash", "3 of votes 2 1 1", "2 + q, two data disks", "service:"];
 
 /// Run all tests in order, go on after a failure, close with a table. Installs the Debian packages that the VMs need.
 #[derive(FromArgs)]

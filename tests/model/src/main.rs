@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use quorate_model::lore::Lore;
-use quorate_model::{lockspaces, regressions, scenarios, search, tell};
+use quorate_model::orderings::{self, Model, Scenario};
+use quorate_model::{lockspaces, regressions, scenarios, search, services, tell};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -13,7 +14,10 @@ fn main() -> ExitCode {
     let only = arguments.iter().find(|argument| !argument.starts_with("--"));
     let wanted = |name: &str| only.is_none_or(|only| name.contains(only.as_str()));
     let begun = Instant::now();
-    let models = has("--regressions") || (explore(&wanted) & explore_lockspaces(&wanted));
+    let models = has("--regressions")
+        || (explore(&wanted)
+            & explore_orderings("lockspaces", lockspaces::scenarios(), &wanted)
+            & explore_orderings("services", services::scenarios(), &wanted));
     let regressions = has("--models") || recall(&wanted, has("--traces"));
     let well = models && regressions;
     println!("{:.0} s", begun.elapsed().as_secs_f64());
@@ -36,12 +40,12 @@ fn explore(wanted: &dyn Fn(&str) -> bool) -> bool {
     well
 }
 
-fn explore_lockspaces(wanted: &dyn Fn(&str) -> bool) -> bool {
-    println!("{}", lockspaces::head());
+fn explore_orderings<M: Model>(title: &str, all: Vec<Scenario<M>>, wanted: &dyn Fn(&str) -> bool) -> bool {
+    println!("{}", orderings::head(title));
     let mut well = true;
-    for scenario in lockspaces::scenarios().into_iter().filter(|scenario| wanted(scenario.name)) {
-        let outcome = lockspaces::search(&scenario);
-        println!("{}", lockspaces::row(&scenario, &outcome));
+    for scenario in all.into_iter().filter(|scenario| wanted(scenario.name)) {
+        let outcome = orderings::search(&scenario);
+        println!("{}", orderings::row(&scenario, &outcome));
         well &= outcome.broken.is_none() && outcome.traps.is_none_or(|traps| traps == 0);
     }
     well

@@ -1,0 +1,376 @@
+//! Every ordering of events around one service of one resource, with the core's own code (`cluster::services`).
+//!
+//! Views are given, with the guarantees of I1 to I4: a view is released when all its members follow it, and all other
+//! nodes are fenced then. An evicted node keeps running, and believes that it has quorum. Of each node's reports the
+//! last two may arrive, at any time and in any order. Time stands still, so no pause ends and no periodic check runs.
+
+use std::rc::Rc;
+
+use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::service::{Fault, Operation, Outcome, State};
+use quorate::base::{
+    ConfigStamp, Directives, Incarnation, Incarnations, NodeId, NodeSet, ServiceId, Term, View, ViewId,
+};
+use quorate::cluster::event::{Op, System};
+use quorate::cluster::services::spec::{ResourceSpec, ServiceSpec};
+use quorate::cluster::services::{Context, Effects, Services};
+use quorate::cluster::trace::ServiceEvent;
+use quorate::config::{TIMING, Timing};
+use quorate::wire::ServicesReport;
+
+use crate::orderings::{Model, Scenario};
+
+/// The events that may still happen.
+#[derive(Debug, Clone, Copy, Hash, Default)]
+struct Budget {
+    /// Views that evict a living node, or have another coordinator.
+    views: u8,
+    /// Reboots of evicted nodes.
+    boots: u8,
+    /// Starts and stops that fail.
+    failures: u8,
+    /// Configurations that give the service another name.
+    renames: u8,
+    /// The operator's requests, in their order.
+    requests: &'static [Verb],
+}
+
+/// An event. The numbers are indices of nodes.
+#[derive(Debug, Clone, Copy)]
+pub enum Step {
+    /// A report of the first node reaches the second: its latest (0), or the one before (1).
+    Deliver(usize, usize, usize),
+    /// The node's operation ends, with success or not.
+    Finish(usize, bool),
+    /// The node learns of the latest view, or of its release.
+    Learn(usize),
+    /// The coordinator's amended directives are committed.
+    Amend,
+    /// A view with this coordinator is committed, and evicts the other node if one is named.
+    Lead(usize, Option<usize>),
+    /// A view changes the configuration.
+    Rename,
+    /// An evicted node reboots, and is admitted.
+    Boot(usize),
+    /// The operator makes the next request on this node.
+    Request(usize),
+}
+
+#[derive(Clone, Hash, Default)]
+struct Machine {
+    services: Services,
+    /// The view that it follows, and whether it knows that to be released.
+    view: Option<(View, bool)>,
+    resource: Resource,
+    reports: [Option<ServicesReport>; 2],
+    fenced: bool,
+    off: bool,
+}
+
+#[derive(Clone, Hash, Default)]
+struct Resource {
+    /// From the beginning of a start to the success of a stop.
+    active: bool,
+    operation: Option<Operation>,
+}
+
+impl Effects for Resource {
+    fn begin(&mut self, _: ServiceId, _: u8, operation: Operation, _: u32) -> Op {
+        assert!(self.operation.is_none_or(Operation::only_reads), "a start or a stop was abandoned");
+        self.operation = Some(operation);
+        self.active |= operation == Operation::Start;
+        1
+    }
+
+    fn log(&mut self, _: ServiceEvent) {}
+}
+
+/// The cluster.
+#[derive(Clone, Hash)]
+pub struct World {
+    machines: Vec<Rc<Machine>>,
+    /// The latest committed view.
+    view: View,
+    outside: bool,
+    budget: Budget,
+    resets: u8,
+    /// The operator's last request, the node on which it was made, and whether that has reported it done.
+    asked: Option<(Verb, usize, bool)>,
+}
+
+/// All searches.
+pub fn scenarios() -> Vec<Scenario<World>> {
+    let none = Budget::default();
+    let view = Budget { views: 1, ..none };
+    let scenario = |name, nodes, outside, budget| Scenario {
+        name,
+        first: World::new(nodes, outside, budget),
+        bounds: (),
+        states: 3_000_000,
+    };
+    vec![
+        scenario("service: 2, two views, a reboot", 2, false, Budget { views: 2, boots: 1, ..none }),
+        scenario("service: 2, outside", 2, true, Budget { boots: 1, ..view }),
+        scenario("service: 2, a move", 2, false, Budget { requests: &[Verb::Move], ..view }),
+        scenario("service: 2, a move with outside", 2, true, Budget { requests: &[Verb::Move], ..view }),
+        scenario("service: 2, stop", 2, false, Budget { requests: &[Verb::Stop], boots: 1, ..view }),
+        scenario("service: 2, freeze", 2, false, Budget { requests: &[Verb::Freeze], ..view }),
+        scenario("service: 2, renamed", 2, false, Budget { renames: 1, ..view }),
+        scenario("service: 2, failed starts, stops", 2, false, Budget { failures: 4, boots: 1, ..none }),
+        scenario("service: 3, a new view", 3, false, view),
+    ]
+}
+
+fn id(index: usize) -> NodeId {
+    NodeId::from_index(index).expect("a small cluster")
+}
+
+impl World {
+    fn new(nodes: usize, outside: bool, budget: Budget) -> World {
+        let view = View {
+            id: ViewId { term: Term { node: Some(id(0)), ..Term::ZERO }, epoch: 1 },
+            members: (0..nodes).map(id).collect(),
+            victims: NodeSet::EMPTY,
+            reregister: NodeSet::EMPTY,
+            lost_disks: 0,
+            forgotten: NodeSet::EMPTY,
+            incarnations: Incarnations::NONE,
+            holds_qdisk: true,
+            qdisk_uuid: 1,
+            config: ConfigStamp { version: 1, digest: 0 },
+            config_before: ConfigStamp::NONE,
+            directives: Directives::NONE,
+        };
+        let machines = (0..nodes).map(|_| Rc::default()).collect();
+        let mut world = World { machines, view, outside, budget, resets: 0, asked: None };
+        // Every node knows that the first view is released, and has probed. None has heard of the others.
+        for step in
+            (0..nodes).map(Step::Learn).chain((0..nodes).flat_map(|node| [Step::Learn(node), Step::Finish(node, true)]))
+        {
+            world.take(step).expect("nothing runs yet");
+        }
+        world
+    }
+
+    /// The service under this view. It prefers the last node, and after it was renamed the first.
+    fn specs(&self, view: &View) -> [ServiceSpec; 1] {
+        let resource = ResourceSpec { endpoint: false, start_ms: 1, stop_ms: 1, check_ms: 1, check_timeout_ms: 1 };
+        let nodes = (0..self.machines.len()).map(id);
+        [ServiceSpec {
+            id: ServiceId(view.config.version as u16),
+            digest: 0,
+            resources_digest: 0,
+            nodes: if view.config.version == 1 { nodes.rev().collect() } else { nodes.collect() },
+            failback: true,
+            apart_from: Default::default(),
+            outside: self.outside,
+            restarts: 0,
+            restart_window_ms: 1,
+            resources: [resource].into_iter().collect(),
+        }]
+    }
+
+    fn members(&self) -> impl Iterator<Item = usize> + use<> {
+        self.view.members.iter().map(NodeId::index)
+    }
+
+    fn follows(&self, node: usize) -> bool {
+        self.machines[node].view.as_ref().is_some_and(|(view, _)| view.id == self.view.id)
+    }
+
+    fn is_released(&self) -> bool {
+        self.members().all(|node| self.follows(node))
+    }
+
+    fn leader(&self) -> usize {
+        self.view.coordinator().expect("every view has one").index()
+    }
+
+    fn amended(&self) -> Option<Directives> {
+        self.machines[self.leader()].services.amended(self.view.id)
+    }
+
+    /// Commits the next view. Only the same coordinator knows of amended directives.
+    fn commit(&mut self, leader: usize) {
+        self.view.directives = self.amended().filter(|_| leader == self.leader()).unwrap_or(self.view.directives);
+        self.view.id.epoch += 1;
+        self.view.id.term.node = Some(id(leader));
+        self.learn(leader);
+    }
+
+    fn learn(&mut self, node: usize) {
+        let released = self.follows(node) && self.is_released();
+        for other in (0..self.machines.len()).filter(|other| released && !self.view.members.contains(id(*other))) {
+            Rc::make_mut(&mut self.machines[other]).fenced = true;
+        }
+        Rc::make_mut(&mut self.machines[node]).view = Some((self.view, released));
+        self.step(node, |machine, _| machine.services.system = System::Up);
+    }
+
+    /// A step of one node's core.
+    fn step(&mut self, node: usize, event: impl FnOnce(&mut Machine, &[ServiceSpec])) {
+        let Some((view, released)) = self.machines[node].view else { return };
+        let specs = self.specs(&view);
+        let cx = Context {
+            now_ms: 1,
+            me: id(node),
+            view: &view,
+            specs: &specs,
+            timing: Timing { io_timeout_ms: 0, ..TIMING },
+            released,
+            quorate: true,
+            gate_open: true,
+            disks_ok: true,
+            leased: true,
+            endpoints_free: true,
+            resettable: view.members,
+        };
+        let machine = Rc::make_mut(&mut self.machines[node]);
+        event(machine, &specs);
+        if machine.services.poll(&cx, &mut machine.resource).is_err() {
+            *machine = Machine { off: true, ..Machine::default() };
+            self.resets += 1;
+            return;
+        }
+        if let Some(report) = machine.services.drive(&cx, &mut machine.resource) {
+            machine.reports = [Some(report), machine.reports[0].filter(|old| old.view == report.view)];
+        }
+        if let Some((_, _, done)) = self.asked.as_mut().filter(|(_, by, _)| *by == node) {
+            let overview = machine.services.overview(&specs).expect("it follows a view");
+            let idle = view.members.iter().all(|node| !overview.report(0, node).busy);
+            *done |= released && machine.services.pending().is_none() && overview.behind().is_empty() && idle;
+        }
+    }
+
+    /// The next request as this node would accept it.
+    fn request(&self, node: usize) -> Option<ServiceRequest> {
+        let specs = self.specs(&self.machines[node].view?.0);
+        let request =
+            ServiceRequest { verb: *self.budget.requests.first()?, service: specs[0].id, node: None, force: false };
+        self.machines[node].services.overview(&specs)?.check(request).ok()
+    }
+
+    /// Is this report of one node news to the other?
+    fn is_news(&self, from: usize, to: usize, age: usize) -> bool {
+        let Some((report, overview)) =
+            self.machines[from].reports[age].as_ref().zip(self.machines[to].services.overview(&[]))
+        else {
+            return false;
+        };
+        // Among other members, reports serve only the status. That matters only to a node that waits for a request.
+        let matters =
+            [from, to].map(|node| Some(id(node))).contains(&overview.view.coordinator()) || self.asked.is_some();
+        from != to && matters && report.view == overview.view.id && overview.reports[from].as_ref() != Some(report)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let counting = || self.machines.iter().filter(|machine| self.outside || !machine.fenced);
+        let doing = |operation| counting().any(|machine| machine.resource.operation == Some(operation));
+        let broken = match self.asked {
+            _ if counting().filter(|machine| machine.resource.active).count() > 1 => "V1: two nodes hold the service",
+            _ if self.resets > 1 => "V3: a second node was reset",
+            Some((Verb::Stop | Verb::Freeze, _, true)) if doing(Operation::Start) => "V6: a start after done",
+            Some((Verb::Freeze, _, true)) if doing(Operation::Stop) => "V6: a stop while frozen",
+            _ => return Ok(()),
+        };
+        Err(broken.into())
+    }
+}
+
+impl Model for World {
+    type Bounds = ();
+    type Step = Step;
+
+    fn steps(&self, _: &()) -> Vec<Step> {
+        let mut steps = Vec::new();
+        let mut offer = |possible: bool, step| steps.extend(possible.then_some(step));
+        let budget = self.budget;
+        let leads = !self.machines[self.leader()].off;
+        offer(self.amended().is_some(), Step::Amend);
+        offer(budget.renames > 0 && self.is_released(), Step::Rename);
+        for (node, machine) in self.machines.iter().enumerate() {
+            let member = self.view.members.contains(id(node));
+            offer(!member && leads && budget.boots > 0, Step::Boot(node));
+            let operation = machine.resource.operation;
+            offer(operation.is_some(), Step::Finish(node, true));
+            offer(budget.failures > 0 && operation.is_some_and(|it| !it.only_reads()), Step::Finish(node, false));
+            for (from, age) in (0..self.machines.len()).flat_map(|from| [(from, 0), (from, 1)]) {
+                offer(self.is_news(from, node, age), Step::Deliver(from, node, age));
+            }
+            if !member || machine.off {
+                continue;
+            }
+            let knows_release = machine.view.as_ref().is_some_and(|(_, released)| *released);
+            offer(!self.follows(node) || (self.is_released() && !knows_release), Step::Learn(node));
+            offer(self.request(node).is_some(), Step::Request(node));
+            offer(budget.views > 0 && node != self.leader(), Step::Lead(node, None));
+            for victim in self.members().filter(|victim| *victim != node) {
+                offer(budget.views > 0 || self.machines[victim].off, Step::Lead(node, Some(victim)));
+            }
+        }
+        steps
+    }
+
+    fn take(&mut self, step: Step) -> Result<(), String> {
+        match step {
+            Step::Deliver(from, to, age) => {
+                let report = self.machines[from].reports[age].expect("it was offered");
+                self.step(to, |machine, specs| {
+                    machine.services.reported(id(from), &report, specs, &mut machine.resource)
+                });
+            }
+            Step::Finish(node, good) => {
+                self.budget.failures -= u8::from(!good);
+                self.step(node, |Machine { services, resource, .. }, _| {
+                    resource.active &= !(resource.operation.take() == Some(Operation::Stop) && good);
+                    services.done(1, if good { Outcome::Done } else { Outcome::Failed(Fault::TimedOut) });
+                });
+            }
+            Step::Learn(node) => self.learn(node),
+            Step::Amend => self.commit(self.leader()),
+            Step::Lead(leader, victim) => {
+                self.budget.views -= u8::from(victim.is_none_or(|victim| !self.machines[victim].off));
+                victim.into_iter().for_each(|victim| self.view.members.remove(id(victim)));
+                self.commit(leader);
+            }
+            Step::Rename => {
+                self.budget.renames -= 1;
+                self.view.config.version += 1;
+                self.commit(self.leader());
+            }
+            Step::Boot(node) => {
+                self.budget.boots -= 1;
+                self.asked.take_if(|(_, by, done)| *by == node && !*done);
+                self.machines[node] = Rc::default();
+                self.view.members.insert(id(node));
+                self.view.incarnations.raise(id(node), Incarnation(self.view.id.epoch as u32));
+                self.commit(self.leader());
+            }
+            Step::Request(node) => {
+                let request = self.request(node).expect("it was offered");
+                self.budget.requests = &self.budget.requests[1..];
+                self.asked = Some((request.verb, node, false));
+                self.step(node, |machine, _| machine.services.request(request, 1));
+            }
+        }
+        self.check()
+    }
+
+    /// The service runs, or is down for a reason that only time or an operator can end.
+    fn is_good(&self) -> bool {
+        let specs = self.specs(&self.view);
+        let Some(overview) = self.machines[self.leader()].services.overview(&specs) else { return false };
+        let reports = || self.view.members.iter().map(|node| overview.report(0, node));
+        let flags = overview.directive(0).flags;
+        let all_fail = reports().all(|report| report.give_ups > 0 || report.state == State::Stuck);
+        let explained = flags.contains(Flags::FROZEN)
+            || (flags.contains(Flags::RESET_USED) && !overview.stuck().is_empty())
+            || overview.awaited(0).is_some()
+            || all_fail;
+        let as_wanted = match flags.contains(Flags::STOPPED) {
+            true => overview.holders(0).is_empty(),
+            false => reports().any(|report| report.state == State::Running),
+        };
+        self.is_released() && overview.behind().is_empty() && (as_wanted || explained)
+    }
+}
