@@ -1,13 +1,15 @@
 //! The agent's event log: the core's events and those of the agent, in a single order.
 
 use super::hooks::kind_of;
+use crate::base::limits::SERVICES_MAX;
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, NodeId};
 use crate::cluster::trace::Trace;
+use crate::config::Cluster;
 use crate::config::hook::Kind;
 use crate::heuristics::Note;
 use crate::ui::Happening;
-use crate::ui::request::Request;
+use crate::ui::request::{Request, ServiceName};
 
 /// An alarm that repeats within this time is still the same occurrence: a clone raises one with every frame.
 const SAME_ALARM_MS: u64 = 2_000;
@@ -21,17 +23,36 @@ pub struct Journal {
     preempts: u64,
     /// When an alarm was last raised.
     alarm_ms: u64,
+    /// The names of recently configured services, oldest first. Entries have only ids, and may outlive a service.
+    service_names: heapless::Vec<ServiceName, { 2 * SERVICES_MAX }>,
 }
 
 impl Journal {
     /// An empty log.
     pub const fn new() -> Journal {
-        Journal { ring: Ring::new(), taken: None, preempts: 0, alarm_ms: 0 }
+        Journal { ring: Ring::new(), taken: None, preempts: 0, alarm_ms: 0, service_names: heapless::Vec::new() }
     }
 
     /// Number of keys that this node has preempted.
     pub fn preempts(&self) -> u64 {
         self.preempts
+    }
+
+    /// The names of the services that entries may refer to.
+    pub fn service_names(&self) -> &[ServiceName] {
+        &self.service_names
+    }
+
+    /// Remembers the names of this configuration's services.
+    pub fn learn_service_names(&mut self, cluster: &Cluster) {
+        for name in cluster.services.iter().filter_map(|service| ServiceName::of(&service.name)) {
+            self.service_names.retain(|known| *known != name);
+            if self.service_names.is_full() {
+                self.service_names.remove(0);
+            }
+            // Cannot fail, because there is room now.
+            let _ = self.service_names.push(name);
+        }
     }
 
     /// The entries.

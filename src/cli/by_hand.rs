@@ -38,7 +38,7 @@ pub struct FenceCommand {
 
 /// DANGER: confirm that the machine of a node that is being fenced is off, when no disk can prove it. If it is not off, both
 /// sides write and the file system is destroyed. Also replaces a node's damaged slot on the quorum disk, when `status`
-/// asks for that. Exit code 1: refused.
+/// asks for that, and releases the services that wait for that node. Exit code 1: refused.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "ack")]
 pub struct AckCommand {
@@ -68,7 +68,7 @@ pub struct AdmitCommand {
     pub socket: Option<String>,
 }
 
-/// Stop the payload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
+/// Stop the services and the payload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
 /// something is still in use; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "leave")]
@@ -184,7 +184,7 @@ fn name(word: &str) -> Result<NodeName, Failure> {
     NodeName::of(word).ok_or_else(|| (Exit::Usage, why()))
 }
 
-fn end(tool: &str, result: Result<Exit, Failure>) -> Exit {
+pub(super) fn end(tool: &str, result: Result<Exit, Failure>) -> Exit {
     result.unwrap_or_else(|(exit, why)| {
         eprintln!("{tool}: {why}");
         exit
@@ -195,21 +195,33 @@ fn end(tool: &str, result: Result<Exit, Failure>) -> Exit {
 /// refuse.
 fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failure> {
     if !sure {
-        let (exit, text) = socket::fetch(socket, Query::May(request))?;
-        if exit != Exit::Ok {
-            return Err((exit, text.trim_end().to_owned()));
-        }
-        if !std::io::stdin().is_terminal() {
-            return Err((Exit::Usage, "no terminal to confirm on; use --yes".into()));
-        }
-        print!("{text}Type `yes` to continue: ");
-        let _ = std::io::stdout().flush();
-        let mut line = String::new();
-        let read = std::io::stdin().read_line(&mut line);
-        if read.is_err() || line.trim() != "yes" {
-            return Err((Exit::No, "nothing was done".into()));
-        }
+        confirm(socket, request)?;
     }
+    eprintln!("{}", submit(socket, request)?.trim_end());
+    Ok(())
+}
+
+/// Shows the consequences of the request, and fails unless the operator confirms it.
+pub(super) fn confirm(socket: Option<&str>, request: Request) -> Result<(), Failure> {
+    let (exit, text) = socket::fetch(socket, Query::May(request))?;
+    if exit != Exit::Ok {
+        return Err((exit, text.trim_end().to_owned()));
+    }
+    if !std::io::stdin().is_terminal() {
+        return Err((Exit::Usage, "no terminal to confirm on; use --yes".into()));
+    }
+    print!("{text}Type `yes` to continue: ");
+    let _ = std::io::stdout().flush();
+    let mut line = String::new();
+    let read = std::io::stdin().read_line(&mut line);
+    if read.is_err() || line.trim() != "yes" {
+        return Err((Exit::No, "nothing was done".into()));
+    }
+    Ok(())
+}
+
+/// Sends the request, and returns the answer if it is accepted.
+pub(super) fn submit(socket: Option<&str>, request: Request) -> Result<String, Failure> {
     let (exit, text) = socket::fetch(socket, request).map_err(|(exit, why)| match exit {
         Exit::Timeout => (exit, format!("{why} It may still carry out the request: check before you retry.")),
         _ => (exit, why),
@@ -217,24 +229,23 @@ fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failur
     if exit != Exit::Ok {
         return Err((exit, text.trim_end().to_owned()));
     }
-    eprintln!("{}", text.trim_end());
-    Ok(())
+    Ok(text)
 }
 
 /// A bounded wait that periodically reports what it waits for.
-struct Patience {
+pub(super) struct Patience {
     tool: &'static str,
     until: Option<Instant>,
     told: std::cell::Cell<Instant>,
 }
 
 impl Patience {
-    fn new(tool: &'static str, timeout_s: u64) -> Patience {
+    pub(super) fn new(tool: &'static str, timeout_s: u64) -> Patience {
         let now = Instant::now();
         Patience { tool, until: now.checked_add(Duration::from_secs(timeout_s)), told: now.into() }
     }
 
-    fn go_on(&self, text: &str) -> Result<(), Failure> {
+    pub(super) fn go_on(&self, text: &str) -> Result<(), Failure> {
         if self.until.is_some_and(|until| Instant::now() >= until) {
             return Err((Exit::Timeout, format!("timed out: {text}")));
         }

@@ -8,10 +8,11 @@ use super::config::ConfigCommand;
 use super::mount::{MountCommand, UmountCommand};
 use super::pr::PrCommandLine;
 use super::qdisk::QdiskCommand;
+use super::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
 use super::shell::ConsoleCommand;
 use super::show::{
     EventsCommand, FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand,
-    PlocksCommand, ReservationCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
+    PlocksCommand, ReservationCommand, ServicesCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
 };
 use super::wait::WaitCommand;
 use crate::ui::options::{AgentCommand, PayloadCommand};
@@ -40,6 +41,7 @@ pub enum Command {
     Console(ConsoleCommand),
     Status(StatusCommand),
     Nodes(NodesCommand),
+    Services(ServicesCommand),
     View(ViewCommand),
     Votes(VotesCommand),
     Keys(KeysCommand),
@@ -51,6 +53,9 @@ pub enum Command {
     Fences(FencesCommand),
     Gate(GateCommand),
     Stats(StatsCommand),
+    Service(ServiceCommandLine),
+    Drain(DrainCommand),
+    Undrain(UndrainCommand),
     Fence(FenceCommand),
     Ack(AckCommand),
     Admit(AdmitCommand),

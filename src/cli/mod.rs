@@ -23,6 +23,7 @@ pub mod mount;
 pub mod pr;
 pub mod qdisk;
 pub mod rhcs;
+pub mod service;
 pub mod shell;
 pub mod show;
 pub mod wait;
@@ -110,6 +111,10 @@ pub fn main(
         Command::Fences(command) => command.run().into(),
         Command::Gate(command) => command.run().into(),
         Command::Stats(command) => command.run().into(),
+        Command::Services(command) => command.run().into(),
+        Command::Service(command) => command.run().into(),
+        Command::Drain(command) => command.run().into(),
+        Command::Undrain(command) => command.run().into(),
         Command::Fence(command) => command.run().into(),
         Command::Ack(command) => command.run().into(),
         Command::Admit(command) => command.run().into(),

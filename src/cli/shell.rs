@@ -96,6 +96,7 @@ impl ConsoleCommand {
                 *follow = Follow { next: 0, look_ms: 0 };
                 return console.reply(&request, "");
             }
+            Query::Names if console.wants_service() => SocketQuery::ServiceNames.to_string(),
             Query::Names => NAMES.to_owned(),
             query if query.shows() || matches!(query, Query::Do(_) | Query::May(_)) => query.to_string(),
             _ => return console.reply(&request, ""),
@@ -105,7 +106,7 @@ impl ConsoleCommand {
             Ok((Exit::No | Exit::Usage | Exit::Permission, _)) | Err(_) if request == Query::Names => {
                 console.reply(&request, "")
             }
-            Ok((_, text)) if request == Query::Names => console.reply(&request, &names(&text)),
+            Ok((_, text)) if line == NAMES => console.reply(&request, &names(&text)),
             Ok((exit, text)) => match request {
                 Query::May(request) if exit == Exit::Ok => console.confirm(request, &text),
                 request => console.reply(&request, &text),

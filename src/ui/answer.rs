@@ -5,9 +5,10 @@ use core::fmt::{self, Write};
 use super::exit::Exit;
 use super::facts::{Leaving, Snapshot};
 use super::query::{Goal, Query, SocketQuery};
-use super::refusal::{Consequences, find, refusal, replaces_slot};
+use super::refusal::{Consequences, Refusal, only_releases_services, refusal, replaces_slot};
 use super::render;
-use super::request::NodeName;
+use super::request::{NodeName, Request};
+use super::services::{progress, requests};
 use super::socket::head;
 use super::usage::{self, Misuse};
 use super::words::{WithNames, gate_line};
@@ -21,11 +22,16 @@ use crate::disk::Standing;
 pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let (Query::Do(request) | Query::May(request)) = query else { return render::query(query, snapshot, out) };
     let mut out = Wrap::new(out, 0);
-    match refusal(*request, snapshot) {
-        Some(refusal) => writeln!(out, "Nothing was done: {refusal}"),
-        None if matches!(query, Query::May(_)) => writeln!(out, "{}", Consequences(*request, snapshot)),
-        None if replaces_slot(request, snapshot) => writeln!(out, "Replacing the slot; `status` shows the result."),
-        None => writeln!(out, "{}", request.accepted()),
+    match (refusal(*request, snapshot), request) {
+        (Some(Refusal::Service(why)), Request::Service(command)) => {
+            out.write_str("Nothing was done: ")?;
+            requests::refusal(command, why, snapshot, &mut out)
+        }
+        (Some(refusal), _) => writeln!(out, "Nothing was done: {refusal}"),
+        _ if matches!(query, Query::May(_)) => writeln!(out, "{}", Consequences(*request, snapshot)),
+        _ if replaces_slot(request, snapshot) => writeln!(out, "Replacing the slot; `status` shows the result."),
+        _ if only_releases_services(request, snapshot) => writeln!(out, "Accepted. `services` shows the result."),
+        _ => writeln!(out, "{}", request.accepted()),
     }
 }
 
@@ -47,6 +53,11 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         }
         SocketQuery::Reached(goal) => reached(goal, snapshot, out),
         SocketQuery::Fenced(node, ms) => fenced(&node, ms, snapshot, out),
+        SocketQuery::Progress(command) => progress::answer(&command, snapshot, out),
+        SocketQuery::ServiceNames => {
+            head(Exit::Ok, out)?;
+            snapshot.facts.cluster.services.iter().try_for_each(|service| writeln!(out, "{}", service.name))
+        }
         SocketQuery::Left => left(snapshot, out),
         SocketQuery::EventsSince(number) => events_since(number, snapshot, out),
         SocketQuery::InForce(config) => in_force(config, snapshot, out),
@@ -178,7 +189,7 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Res
 
 /// `Ok` if the node was evicted within the last `ms` and is proven fenced, otherwise `No` and what the fence is waiting for.
 fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let Some(id) = find(node, snapshot) else {
+    let Some(id) = snapshot.find(node) else {
         head(Exit::Usage, out)?;
         return writeln!(out, "the configuration has no node `{}`", node.as_str());
     };

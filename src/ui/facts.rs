@@ -2,12 +2,14 @@
 
 use core::fmt::{self, Display, Formatter};
 
-use super::request::{NodeName, Request};
+use super::request::{NodeName, Request, ServiceName};
+use crate::base::directives::ServiceRequest;
 use crate::base::space::{SpaceError, SpaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeId, NodeSet};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
+use crate::cluster::services::{Overview, ServiceRefused};
 use crate::cluster::status::{NodeStatus, Status};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
@@ -45,6 +47,8 @@ pub struct AgentFacts<'a> {
     pub spaces: &'a [SpaceFacts],
     /// POSIX locks.
     pub plocks: &'a Plocks,
+    /// The services.
+    pub services: ServiceFacts<'a>,
     /// Progress of leaving the cluster, if it was requested.
     pub leaving: Option<Leaving>,
     /// A request was accepted in this turn of the loop; the status does not reflect it yet.
@@ -59,6 +63,31 @@ pub struct AgentFacts<'a> {
     pub refused_config: Option<(ConfigStamp, &'a str)>,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
     pub emulated: bool,
+}
+
+/// The core's knowledge of the services.
+#[derive(Clone, Copy)]
+pub struct ServiceFacts<'a> {
+    /// The members' reports; `None` if this node is not a member.
+    pub overview: Option<Overview<'a>>,
+    /// The request of this node's operator that no view has carried out yet.
+    pub pending: Option<ServiceRequest>,
+    /// Asks the core whether it would accept a request.
+    pub may_request: &'a dyn Fn(ServiceRequest) -> Result<ServiceRequest, ServiceRefused>,
+    /// The names of services, including those that recent configurations have removed.
+    pub names: &'a [ServiceName],
+}
+
+impl ServiceFacts<'_> {
+    /// The facts of a cluster without services.
+    pub const NONE: ServiceFacts<'static> =
+        ServiceFacts { overview: None, pending: None, may_request: &|_| Err(ServiceRefused::Unknown), names: &[] };
+}
+
+impl fmt::Debug for ServiceFacts<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceFacts").field("overview", &self.overview).finish_non_exhaustive()
+    }
 }
 
 /// Progress of leaving the cluster.
@@ -254,6 +283,19 @@ impl<'a> Snapshot<'a> {
     /// A node's name as a request argument; `?` if the configuration does not know it.
     pub fn short_name(&self, node: NodeId) -> NodeName {
         NodeName::of(self.name(node)).unwrap_or(NodeName::UNKNOWN)
+    }
+
+    /// Resolves a node name or id. Names take precedence, since a name may be numeric.
+    pub fn find(&self, name: &NodeName) -> Option<NodeId> {
+        let cluster = self.facts.cluster;
+        let by_name = cluster.nodes.iter().find(|node| node.name == name.as_str());
+        by_name.or_else(|| cluster.node(NodeId::new(name.as_str().parse().ok()?)?)).map(|node| node.id)
+    }
+
+    /// The configured nodes that an operator has drained.
+    pub fn drained(&self) -> NodeSet {
+        let drained = self.facts.services.overview.map_or(NodeSet::EMPTY, |overview| overview.view.directives.drained);
+        drained.iter().filter(|node| self.facts.cluster.node(*node).is_some()).collect()
     }
 
     /// Device of a data disk.

@@ -16,6 +16,7 @@ pub mod query;
 pub mod refusal;
 pub mod render;
 pub mod request;
+pub mod services;
 pub mod socket;
 pub mod usage;
 pub mod words;
@@ -23,7 +24,7 @@ pub mod wrap;
 
 pub use exit::Exit;
 pub use facts::{
-    AgentFacts, Counter, Happening, Memory, MountFacts, MountState, MountWait, Pace, Snapshot, SpaceFacts, SpaceState,
-    SpaceWait,
+    AgentFacts, Counter, Happening, Memory, MountFacts, MountState, MountWait, Pace, ServiceFacts, Snapshot,
+    SpaceFacts, SpaceState, SpaceWait,
 };
 pub use noun::{Form, Noun};

@@ -7,6 +7,8 @@ pub enum Noun {
     Status,
     /// Every node.
     Nodes,
+    /// The services that fail over.
+    Services,
     /// The agreed view.
     View,
     /// How the votes add up.
@@ -35,9 +37,10 @@ pub enum Noun {
 
 impl Noun {
     /// All nouns, in the order of `help`.
-    pub const ALL: [Noun; 14] = [
+    pub const ALL: [Noun; 15] = [
         Noun::Status,
         Noun::Nodes,
+        Noun::Services,
         Noun::View,
         Noun::Votes,
         Noun::Keys,
@@ -57,6 +60,7 @@ impl Noun {
         match self {
             Noun::Status => "status",
             Noun::Nodes => "nodes",
+            Noun::Services => "services",
             Noun::View => "view",
             Noun::Votes => "votes",
             Noun::Keys => "keys",
@@ -77,6 +81,7 @@ impl Noun {
         match self {
             Noun::Status => "votes, quorum, gate, and what the node waits for",
             Noun::Nodes => "every node: online or not, incarnation, last heard",
+            Noun::Services => "where each service runs, or why it does not",
             Noun::View => "the view that the members agreed on",
             Noun::Votes => "whose votes count now",
             Noun::Keys => "keys registered on the data disks, as sg_persist -k",

@@ -5,19 +5,13 @@ use core::fmt::{self, Display, Formatter};
 
 use super::facts::Snapshot;
 use super::request::{NodeName, Request};
+use super::services::requests;
+use super::services::row::rows;
 use super::words::{Count, WithNames};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
-
-/// Resolves a node name or id. Names take precedence, since a name may be numeric.
-pub fn find(name: &NodeName, snapshot: &Snapshot<'_>) -> Option<NodeId> {
-    let nodes = &snapshot.facts.cluster.nodes;
-    let by_name = nodes.iter().find(|node| node.name == name.as_str()).map(|node| node.id);
-    by_name.or_else(|| {
-        let id = name.as_str().parse().ok().and_then(NodeId::new)?;
-        nodes.iter().any(|node| node.id == id).then_some(id)
-    })
-}
+use crate::cluster::services::ServiceRefused;
+use crate::cluster::status::Stage;
 
 /// Why this agent refuses the request; `None` if it carries it out.
 pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
@@ -29,20 +23,21 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
     }
     match request {
         Request::Reboot => snapshot.facts.emulated.then_some(Refusal::Emulated),
-        Request::Fence(name) => match find(&name, snapshot) {
+        Request::Fence(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
             Some(id) if id == status.node => Some(Refusal::Core(RequestRefused::Myself)),
             Some(_) if snapshot.facts.leaving.is_some() => Some(Refusal::Core(RequestRefused::Leaving)),
             Some(id) => core(id).map(Refusal::Core),
         },
-        Request::Ack(name) => match find(&name, snapshot) {
+        Request::Ack(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
+            Some(_) if only_releases_services(&request, snapshot) => None,
             Some(id) => row(id)?.ack_refused.map(|why| match why {
                 RequestRefused::NotCoordinator(Some(other)) => Refusal::AskAt(snapshot.short_name(other)),
                 why => Refusal::Core(why),
             }),
         },
-        Request::Admit(name) => match find(&name, snapshot) {
+        Request::Admit(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
             Some(id) if id != status.node && row(id)?.kept_out_ms == 0 => {
                 Some(Refusal::Core(RequestRefused::NotKeptOut))
@@ -65,6 +60,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
         Request::Apply(_) => None,
+        Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
     }
 }
 
@@ -75,7 +71,15 @@ fn is_alone(snapshot: &Snapshot<'_>) -> bool {
 
 /// Whether the request is an `ack` for a lost slot of the quorum disk, and not for a victim.
 pub fn replaces_slot(request: &Request, snapshot: &Snapshot<'_>) -> bool {
-    matches!(request, Request::Ack(name) if find(name, snapshot).is_some_and(|id| snapshot.lost_slots().contains(id)))
+    matches!(request, Request::Ack(name) if snapshot.find(name).is_some_and(|id| snapshot.lost_slots().contains(id)))
+}
+
+/// Whether the request is an `ack` for which only services wait. If the view waits too, the coordinator takes both.
+pub fn only_releases_services(request: &Request, snapshot: &Snapshot<'_>) -> bool {
+    let is_awaited = |node| (snapshot.facts.services.may_request)(requests::ack(node)).is_ok();
+    matches!(request, Request::Ack(name) if snapshot.find(name).is_some_and(is_awaited))
+        && snapshot.status.stage == Stage::Released
+        && !replaces_slot(request, snapshot)
 }
 
 /// The consequences of a request, shown before the operator confirms it.
@@ -85,7 +89,7 @@ impl Display for Consequences<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Consequences(request, snapshot) = *self;
         // An accepted request always names a configured node.
-        let node = |name: &NodeName| WithNames(snapshot, find(name, snapshot).unwrap_or(snapshot.status.node));
+        let node = |name: &NodeName| WithNames(snapshot, snapshot.find(name).unwrap_or(snapshot.status.node));
         let alone = is_alone(snapshot);
         match &request {
             Request::Fence(name) => write!(
@@ -101,6 +105,10 @@ impl Display for Consequences<'_> {
                  that all missing nodes are off before you type yes.",
                 node(name)
             ),
+Request::Service(command) => requests::consequences(command, snapshot, f),
+Request::Ack(name) if only_releases_services(&request, snapshot) => write!(f,
+                "DANGER: if {} is still running, its services do their work twice. Make sure that it is off before \
+                 you type yes.", node(name)),
             Request::Ack(name) => write!(
                 f,
                 "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still running, both sides write \
@@ -131,6 +139,15 @@ impl Display for Consequences<'_> {
                 let others = if alone { "" } else { ", and the others fence this node" };
                 write!(f, "This machine resets at once, as after a power cut: nothing is unmounted{others}.")
             }
+        }?;
+        match &request {
+            Request::Leave | Request::LeaveNow => {
+                requests::evacuation(snapshot.status.node, "is stopped and STAYS DOWN: it is frozen", snapshot, f)
+            }
+            Request::Ack(name) => rows(snapshot)
+                .filter(|row| row.awaited() == Some(node(name).1))
+                .try_for_each(|row| write!(f, "\nService {} stops waiting for that node.", row.name())),
+            _ => Ok(()),
         }
     }
 }
@@ -152,6 +169,8 @@ pub enum Refusal {
     Busy,
     /// The request must be made on the named node, the coordinator.
     AskAt(NodeName),
+    /// The core's reason for refusing a request about services. `services::requests::refusal` explains it.
+    Service(ServiceRefused),
 }
 
 impl Display for Refusal {
@@ -179,6 +198,7 @@ impl Display for Refusal {
                  `quorate leave --now`).",
                 Count(*have as usize, "vote")
             ),
+Refusal::Service(_) => f.write_str("see `services`."),
             Refusal::AskAt(name) => write!(f, "only the coordinator can do this: run it on {}.", name.as_str()),
             Refusal::Core(why) | Refusal::Stays(why) => match why {
                 RequestRefused::Unknown => Refusal::NoNode.fmt(f),

@@ -2,6 +2,7 @@
 
 use core::fmt::{self, Display, Formatter};
 
+use crate::base::directives::Verb;
 use crate::base::limits::NAME_BYTES_MAX;
 
 /// A request argument of at most N bytes.
@@ -10,6 +11,8 @@ pub struct Word<const N: usize>([u8; N]);
 
 /// A node as the operator named it: by its name or its id.
 pub type NodeName = Word<NAME_BYTES_MAX>;
+/// The name of a service.
+pub type ServiceName = Word<NAME_BYTES_MAX>;
 /// The path of a file, limited by the console's line length.
 pub type FilePath = Word<115>;
 
@@ -31,7 +34,84 @@ impl<const N: usize> Word<N> {
     }
 }
 
-/// A request. The operator confirms it first, and it is logged. It is refused if it would do harm (`refusal`).
+/// The word that an operator types for a verb.
+pub const fn verb_word(verb: Verb) -> &'static str {
+    match verb {
+        Verb::Start => "start",
+        Verb::Stop => "stop",
+        Verb::Restart => "restart",
+        Verb::Move => "move",
+        Verb::Freeze => "freeze",
+        Verb::Thaw => "thaw",
+        Verb::Drain => "drain",
+        Verb::Undrain => "undrain",
+        Verb::Ack => "ack",
+        Verb::Reset => "reset",
+        Verb::Conflict => "conflict",
+    }
+}
+
+/// A request about services, with the names that the operator typed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServiceCommand {
+    /// The change.
+    pub verb: Verb,
+    /// The service; `None` for `drain` and `undrain`.
+    pub service: Option<ServiceName>,
+    /// The node, if one was named.
+    pub node: Option<NodeName>,
+    /// The owner is reset if it cannot stop the service.
+    pub force: bool,
+}
+
+impl ServiceCommand {
+    /// `None` if the words are not exactly one such request.
+    pub fn parse<'a>(first: &str, rest: impl Iterator<Item = &'a str>) -> Option<ServiceCommand> {
+        let mut force = false;
+        let mut words = rest.filter(|word| {
+            force |= *word == "--force";
+            *word != "--force"
+        });
+        // An empty word would vanish on its way to the agent, and a blank would split one.
+        let name = |word: &str| Word::of(word).filter(|_| !word.is_empty() && !word.contains(char::is_whitespace));
+        let (word, service) =
+            if first == "service" { (words.next()?, Some(name(words.next()?)?)) } else { (first, None) };
+        let verb = Verb::ALL.into_iter().find(|verb| verb_word(*verb) == word)?;
+        let node = match (words.next(), words.next()) {
+            (None, _) => None,
+            (Some(node), None) => Some(name(node)?),
+            _ => return None,
+        };
+        let is_valid = matches!(
+            (verb, service, node, force),
+            (Verb::Move, Some(_), _, _)
+                | (Verb::Start, Some(_), _, false)
+                | (Verb::Stop | Verb::Restart, Some(_), None, _)
+                | (Verb::Freeze | Verb::Thaw, Some(_), None, false)
+                | (Verb::Drain | Verb::Undrain, None, _, false)
+        );
+        is_valid.then_some(ServiceCommand { verb, service, node, force })
+    }
+
+    /// True if it may interrupt clients, and therefore needs a confirmation. A start on a named node may be a move.
+    pub const fn interrupts(&self) -> bool {
+        matches!(
+            (self.verb, self.node),
+            (Verb::Stop | Verb::Restart | Verb::Move | Verb::Drain, _) | (Verb::Start, Some(_))
+        )
+    }
+}
+
+/// Formats the request as a command line.
+impl Display for ServiceCommand {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.service.is_some() { "service " } else { "" }, verb_word(self.verb))?;
+        self.service.iter().chain(&self.node).try_for_each(|name| write!(f, " {}", name.as_str()))?;
+        f.write_str(if self.force { " --force" } else { "" })
+    }
+}
+
+/// A request. It is logged, and most are confirmed first. It is refused if it would do harm (`refusal`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     /// Evict this member.
@@ -48,11 +128,16 @@ pub enum Request {
     Apply(FilePath),
     /// Reset this machine.
     Reboot,
+    /// Change where, or whether, services run.
+    Service(ServiceCommand),
 }
 
 impl Request {
     /// `None` if the words are not exactly one request.
     pub fn parse<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<Request> {
+        if matches!(first, "service" | "drain" | "undrain") {
+            return ServiceCommand::parse(first, rest).map(Request::Service);
+        }
         match (first, rest.next(), rest.next()) {
             ("fence", Some(node), None) => NodeName::of(node).map(Request::Fence),
             ("ack", Some(node), None) => NodeName::of(node).map(Request::Ack),
@@ -73,6 +158,7 @@ impl Request {
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
+            Request::Service(_) => "Accepted. `services` shows the result.",
             Request::Reboot => "Resetting this machine.",
         }
     }
@@ -88,6 +174,7 @@ impl Display for Request {
             Request::Leave => f.write_str("leave"),
             Request::LeaveNow => f.write_str("leave now"),
             Request::Apply(file) => write!(f, "config apply {}", file.as_str()),
+            Request::Service(command) => command.fmt(f),
             Request::Reboot => f.write_str("reboot"),
         }
     }
@@ -95,8 +182,20 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 7] =
-    ["fence my-vm3", "ack 3", "admit 3", "leave", "leave now", "reboot", "config apply /run/new.config"];
+pub(super) const LINES: [&str; 12] = [
+    "fence my-vm3",
+    "ack 3",
+    "admit 3",
+    "leave",
+    "leave now",
+    "reboot",
+    "config apply /run/new.config",
+    "service start web",
+    "service move web my-vm2 --force",
+    "service thaw web",
+    "drain",
+    "undrain 2",
+];
 
 #[cfg(test)]
 mod tests {
@@ -120,6 +219,13 @@ mod tests {
             "leave later",
             "leave now now",
             "reboot 3",
+            "service stop",
+            "service stop web my-vm2",
+            "service start web --force",
+            "service move web 2 3",
+            "service reset web",
+            "service drain web",
+            "drain --force",
             "",
             "fence 012345678901234567890123456789012",
         ] {

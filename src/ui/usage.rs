@@ -48,9 +48,10 @@ const fn noun(noun: Noun) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 28] = [
+pub static WORDS: [Usage; 32] = [
     noun(Noun::Status),
     noun(Noun::Nodes),
+    noun(Noun::Services),
     noun(Noun::View),
     noun(Noun::Votes),
     noun(Noun::Keys),
@@ -92,6 +93,15 @@ pub static WORDS: [Usage; 28] = [
         "the configuration; `config status`, `config apply BLOB`",
         &["show", "status", "apply"],
     ),
+    row(
+        Kind::Change,
+        "service",
+        "start NAME [NODE] | move NAME [NODE] [--force] | stop|restart NAME [--force] | freeze|thaw NAME",
+        "`service start|stop|restart|move|freeze|thaw NAME [NODE]`",
+        &["start", "stop", "restart", "move", "freeze", "thaw"],
+    ),
+    row(Kind::Change, "drain", "[NODE]", "move all services off this node, or `drain NODE`; asks first", &[]),
+    row(Kind::Change, "undrain", "[NODE]", "let this node run services again, or `undrain NODE`", &[]),
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),

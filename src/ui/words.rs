@@ -2,6 +2,7 @@
 
 mod events;
 pub mod mounts;
+pub mod services;
 
 use core::fmt::{self, Display, Formatter};
 
@@ -528,7 +529,10 @@ impl Display for ResetReason<'_> {
             SelfFence::Overtaken(incarnation) => {
                 write!(f, "the cluster knows incarnation {incarnation} of this node, which is not older than this one")
             }
-            SelfFence::ServiceStuck(_) => f.write_str("a service cannot be stopped"),
+            SelfFence::ServiceStuck(id) => match self.1.services.get(id) {
+                Some(service) => write!(f, "service {} cannot be stopped", service.name),
+                None => f.write_str("a service of the previous configuration cannot be stopped"),
+            },
             SelfFence::JournalLeft(name) => {
                 write!(f, "GFS2 {name} withdrew after an error, and the other nodes must replay its journal")
             }

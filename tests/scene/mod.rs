@@ -346,6 +346,7 @@ pub fn with_plocks<T>(
         mounts,
         spaces,
         plocks,
+        services: quorate::ui::ServiceFacts::NONE,
         leaving: None,
         departures: &departures,
         request_pending: false,

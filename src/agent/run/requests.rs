@@ -4,10 +4,12 @@ use super::Agent;
 use crate::agent::gate;
 use crate::agent::leaving::{End, Next};
 use crate::agent::machine::Machine;
-use crate::base::NodeId;
+use crate::base::directives::ServiceRequest;
+use crate::base::{NodeId, ServiceId};
 use crate::cluster::event::Event;
 use crate::drv::reset;
-use crate::ui::request::Request;
+use crate::ui::request::{Request, ServiceCommand};
+use crate::ui::services::requests;
 
 /// How long the process waits for hooks after the node has left.
 const HOOKS_MS_MAX: u64 = 10_000;
@@ -67,7 +69,15 @@ impl Agent {
         self.talk(now_ms);
         self.request_pending = false;
         match request {
-            Request::Ack(_) => node.into_iter().for_each(|node| self.step(Event::Acknowledge(node))),
+            // The view may wait for that node, or services, or both. The core ignores the event that does not apply.
+            Request::Ack(_) => node.into_iter().for_each(|node| {
+                self.step(Event::Acknowledge(node));
+                self.step(Event::ServiceRequest(requests::ack(node)));
+            }),
+            Request::Service(ServiceCommand { verb, service, force, .. }) => {
+                let service = service.map_or(ServiceId::NONE, |name| ServiceId::of(name.as_str()));
+                self.step(Event::ServiceRequest(ServiceRequest { verb, service, node, force }));
+            }
             Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
             Request::Fence(_) => node.into_iter().for_each(|node| self.step(Event::Fence(node))),
             Request::Leave | Request::LeaveNow => {

@@ -10,11 +10,12 @@ use crate::agent::{memory, space_facts};
 use crate::drv::{clock, process};
 use crate::heuristics::Tracker;
 use crate::ui::query::{Query, SocketQuery};
-use crate::ui::refusal::{find, refusal};
+use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
 use crate::ui::request::Request;
+use crate::ui::services::requests;
 use crate::ui::words::gate_line;
-use crate::ui::{AgentFacts, Counter, Memory, Snapshot, answer};
+use crate::ui::{AgentFacts, Counter, Memory, ServiceFacts, Snapshot, answer};
 use crate::wire::Refusal;
 
 impl Agent {
@@ -25,6 +26,9 @@ impl Agent {
             self.gate_line_ms = now_ms + GATE_LINE_MS;
         }
         let events_due = self.journal.ring().next_number() != self.events_told;
+        if events_due {
+            self.journal.learn_service_names(&self.cluster);
+        }
         let Agent {
             node,
             machine,
@@ -65,6 +69,12 @@ impl Agent {
                 mounts: machine.workload.mounts(),
                 spaces: &space_facts::gather(node, machine.spaces.as_ref()),
                 plocks,
+                services: ServiceFacts {
+                    overview: node.service_overview(),
+                    pending: node.pending_service_request(),
+                    may_request: &|request| node.may_request(request),
+                    names: journal.service_names(),
+                },
                 leaving: leaving.facts(),
                 request_pending: request_pending || accepted.get().is_some(),
                 departures: node.departures(),
@@ -93,7 +103,8 @@ impl Agent {
                 && refusal(request, snapshot).is_none()
             {
                 let node = match request {
-                    Request::Fence(name) | Request::Ack(name) | Request::Admit(name) => find(&name, snapshot),
+                    Request::Fence(name) | Request::Ack(name) | Request::Admit(name) => snapshot.find(&name),
+                    Request::Service(command) => requests::resolve(&command, snapshot).and_then(|request| request.node),
                     Request::Leave | Request::LeaveNow | Request::Apply(_) | Request::Reboot => None,
                 };
                 accepted.set(Some((request, node)));

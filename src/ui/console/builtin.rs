@@ -99,11 +99,22 @@ fn watched(text: &str) -> Option<&str> {
 pub(super) fn wants_node(text: &str) -> bool {
     let mut words = last_word(watched(text).unwrap_or(without_name(text))).0.split_ascii_whitespace();
     match (words.next(), words.next(), words.next_back()) {
-        (Some("fence" | "ack" | "admit"), None, None) => true,
+        (Some("fence" | "ack" | "admit" | "drain" | "undrain"), None, None) => true,
+        (Some("service"), Some("start" | "move"), Some(_)) => words.next().is_none(),
+        (Some("clusvcadm"), Some(_), Some(last)) => last == "-m",
         (Some("clustat"), Some("-m"), None) => true,
         (Some("cman_tool"), Some("nodes" | "kill"), Some(last)) => last == "-n",
         _ => false,
     }
+}
+
+/// Whether the next word is the name of a service.
+pub(super) fn wants_service(text: &str) -> bool {
+    let mut words = last_word(watched(text).unwrap_or(without_name(text))).0.split_ascii_whitespace();
+    matches!(
+        (words.next(), words.next(), words.next()),
+        (Some("service" | "clusvcadm"), Some(_), None) | (Some("clustat"), Some("-s"), None)
+    )
 }
 
 impl<'a> Choices<'a> {
@@ -186,6 +197,9 @@ mod tests {
         for text in [
             "fence ",
             "ack my",
+            "drain ",
+            "service move web ",
+            "clusvcadm -r web -m ",
             " fence  my-vm",
             "clustat -m ",
             "watch clustat -m ",
@@ -200,6 +214,9 @@ mod tests {
             "fence",
             "fence my-vm1 ",
             "leave ",
+            "service move ",
+            "service stop web ",
+            "service move web my-vm1 ",
             "clustat ",
             "clustat -m my-vm1 ",
             "cman_tool nodes ",

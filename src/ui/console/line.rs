@@ -33,7 +33,7 @@ impl Console {
             Effect::Closed => self.leave(),
             Effect::Complete if self.mode == Mode::Command => {
                 let text = self.editor.before_cursor();
-                if builtin::wants_node(text) {
+                if builtin::wants_node(text) || builtin::wants_service(text) {
                     return Some(Query::Names);
                 }
                 let choices = Choices::after(text);

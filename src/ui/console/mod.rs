@@ -5,7 +5,7 @@
 //! port -> feed() -> keys -> editor -> Query -> answer() -> ring, pager -> pending()/sent() -> port
 //! ```
 //!
-//! A modifying request is first passed to the caller as a dry run ([`Query::May`]); the request itself follows only after the user
+//! A disruptive request is first passed to the caller as a dry run ([`Query::May`]); the request itself follows only after the user
 //! types `yes`. Until login, a password-protected console passes on nothing but the password.
 
 mod builtin;
@@ -18,7 +18,7 @@ mod output;
 
 use core::fmt::{self, Write};
 
-use heapless::String;
+use heapless::{String, Vec};
 
 use super::answer;
 use super::facts::Snapshot;
@@ -29,7 +29,7 @@ use super::request::Request;
 use super::usage::{self, Misuse};
 use super::words::gate_line;
 use super::wrap::Wrap;
-use crate::base::limits::NAME_BYTES_MAX;
+use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::Meant;
 use builtin::{Builtin, Input, without_name};
 use editor::Editor;
@@ -121,6 +121,11 @@ impl Console {
     /// Whether it shows new events as they happen.
     pub fn follows(&self) -> bool {
         self.mode == Mode::Follow
+    }
+
+    /// Whether [`Query::Names`] asks for the names of services, and not for those of nodes.
+    pub fn wants_service(&self) -> bool {
+        builtin::wants_service(self.editor.before_cursor())
     }
 
     /// Writes the greeting and the prompt.
@@ -267,6 +272,7 @@ impl Console {
         self.editor.clear();
         match input {
             Input::Builtin(builtin) => self.run(builtin),
+            Input::Query(query @ Query::Do(Request::Service(command))) if !command.interrupts() => Some(query),
             Input::Query(Query::Do(request)) => Some(Query::May(request)),
             Input::Query(query) => Some(query),
         }
@@ -307,6 +313,11 @@ impl Console {
 
     /// Writes the answer to a query, and the next prompt.
     pub fn answer(&mut self, query: &Query, snapshot: &Snapshot<'_>) {
+        if *query == Query::Names && self.wants_service() {
+            let names: Vec<_, SERVICES_MAX> =
+                snapshot.facts.cluster.services.iter().map(|service| service.name).collect();
+            return self.complete_name(names.iter().map(String::as_str));
+        }
         if *query == Query::Names {
             return self.complete_name(snapshot.facts.cluster.nodes.iter().map(|node| node.name.as_str()));
         }

@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use super::typed::Query;
 use crate::base::ConfigStamp;
-use crate::ui::request::NodeName;
+use crate::ui::request::{NodeName, ServiceCommand};
 
 /// One line from a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +25,10 @@ pub enum SocketQuery<'a> {
     Fenced(NodeName, u64),
     /// Has this node left the cluster?
     Left,
+    /// How far has this request about services come?
+    Progress(ServiceCommand),
+    /// The names of the services.
+    ServiceNames,
     /// The events from this number on.
     EventsSince(u64),
     /// Is this configuration in force here, and do its heuristics succeed?
@@ -75,6 +79,7 @@ impl<'a> SocketQuery<'a> {
         Some(match line {
             "may mount" => SocketQuery::MayMount,
             "data" => SocketQuery::DataDisks,
+            "service-names" => SocketQuery::ServiceNames,
             "leaving" => SocketQuery::Left,
             "config apply" => SocketQuery::ConfigApply,
             _ => {
@@ -83,6 +88,9 @@ impl<'a> SocketQuery<'a> {
                         Query::Do(request) => SocketQuery::Typed(Query::May(request)),
                         _ => return None,
                     }
+                } else if let Some(command) = line.strip_prefix("progress ") {
+                    let mut words = command.split(' ');
+                    SocketQuery::Progress(ServiceCommand::parse(words.next()?, words)?)
                 } else if let Some(directory) = line.strip_prefix("mount ") {
                     SocketQuery::Mount(directory)
                 } else if let Some(what) = line.strip_prefix("forced ") {
@@ -114,6 +122,7 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::InForce(_) => false,
+            SocketQuery::Progress(_) | SocketQuery::ServiceNames => false,
         }
     }
 }
@@ -129,6 +138,8 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Forced(what) => write!(f, "forced {what}"),
             SocketQuery::Reached(goal) => write!(f, "wait {goal}"),
             SocketQuery::Fenced(node, ms) => write!(f, "fenced {} {ms}", node.as_str()),
+            SocketQuery::Progress(command) => write!(f, "progress {command}"),
+            SocketQuery::ServiceNames => f.write_str("service-names"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::InForce(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
@@ -144,7 +155,7 @@ mod tests {
     use crate::ui::noun::{Form, Noun};
     use crate::ui::request::LINES;
 
-    const READ: [&str; 22] = [
+    const READ: [&str; 24] = [
         "status",
         "nodes json",
         "metrics",
@@ -162,6 +173,8 @@ mod tests {
         "fenced 3 1000",
         "leaving",
         "events since 7",
+        "progress service move web 2",
+        "service-names",
         // A refused line changes nothing. Its answer has the reason.
         "",
         "fence",
@@ -184,7 +197,7 @@ mod tests {
 
     #[test]
     fn a_query_is_sent_as_the_line_that_it_is_parsed_from() {
-        for line in READ[..17].iter().chain(&CHANGE).chain(&LINES).copied() {
+        for line in READ[..19].iter().chain(&CHANGE).chain(&LINES).copied() {
             assert_eq!(SocketQuery::parse(line).to_string(), line);
         }
         for line in [

@@ -32,7 +32,7 @@ pub enum Query {
     Do(Request),
     /// A dry run: whether the request would be accepted, and its consequences. Precedes the confirmation prompt.
     May(Request),
-    /// The nodes' names, each on a line, to complete a word with Tab.
+    /// The names of the nodes or the services, each on a line, to complete a word with Tab.
     Names,
     /// A command of other cluster managers that does not exist here: the reason and the alternative.
     Declined(&'static str),

@@ -12,6 +12,7 @@ mod mounts;
 mod nodes;
 mod plocks;
 mod rhcs;
+mod services;
 mod spaces;
 mod stats;
 mod status;
@@ -69,6 +70,7 @@ pub fn render(noun: Noun, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Wri
             match noun {
                 Noun::Status => status::text(snapshot, &mut text),
                 Noun::Nodes => nodes::text(snapshot, &mut text),
+                Noun::Services => services::text(snapshot, &mut text),
                 Noun::View => view::text(snapshot, &mut text),
                 Noun::Votes => view::votes_text(snapshot, &mut text),
                 Noun::Keys => disks::keys_text(snapshot, &mut text),
@@ -86,6 +88,7 @@ pub fn render(noun: Noun, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         Form::Json => document(noun.word(), snapshot, out, |json| match noun {
             Noun::Status => status::json(snapshot, json),
             Noun::Nodes => nodes::json(snapshot, json),
+            Noun::Services => services::json(snapshot, json),
             Noun::View => view::json(snapshot, json),
             Noun::Votes => view::votes_json(snapshot, json),
             Noun::Keys => disks::keys_json(snapshot, json),

@@ -57,6 +57,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         None => writeln!(out, "View: none yet")?,
     }
     super::mounts::text(snapshot, out)?;
+    super::services::status_line(snapshot, out)?;
     super::nodes::nearest_miss(snapshot, out)?;
     super::nodes::other_keys(snapshot, out)?;
     if facts.cluster.fencing.watchdog.is_some() {

@@ -120,7 +120,7 @@ impl Display for WithNames<'_, Trace> {
             Trace::AdmissionDelayed(peer) => {
                 write!(f, "{} failed repeatedly: keeping it out for a while. `status` shows how long.", node(peer))
             }
-            Trace::Service(_) => f.write_str("A service has changed."),
+            Trace::Service(event) => WithNames(snapshot, event).fmt(f),
             Trace::Leaving => f.write_str("Ready to leave; waiting for a view without this node."),
             Trace::Left(view) => write!(f, "Left the cluster with view {view}."),
             Trace::Excluded(view) => write!(f, "View {view} excludes this node; checking whether it was withdrawn."),

@@ -53,6 +53,7 @@ pub fn with_snapshot<T>(
         mounts,
         spaces,
         plocks,
+        services: quorate::ui::ServiceFacts::NONE,
         leaving: None,
         departures: node.departures(),
         request_pending: false,

@@ -1,0 +1,110 @@
+//! `services`: a table, and below it only what needs attention.
+
+use core::fmt::{self, Write};
+
+use super::super::facts::Snapshot;
+use super::super::json::Json;
+use super::super::services::notes::{self, OBSTACLES_MAX};
+use super::super::services::row::{Condition, rows};
+use super::super::words::WithNames;
+use super::super::words::services::obstacle_kind;
+use super::super::wrap::Wrap;
+use super::ids;
+use crate::base::directives::Flags;
+
+pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let Some(width) = rows(snapshot).map(|row| row.name().len().max("Service".len())).max() else {
+        return writeln!(out, "No services: the configuration has no [[service]].");
+    };
+    writeln!(out, "{:width$}  {:8}  Owner", "Service", "State")?;
+    for row in rows(snapshot) {
+        let owner = row.owner().map_or("-", |node| snapshot.name(node));
+        let frozen = if row.has(Flags::FROZEN) { " (frozen)" } else { "" };
+        writeln!(out, "{:width$}  {:8}  {owner}{frozen}", row.name(), row.condition().word())?;
+    }
+    let out = &mut Paragraph { out, begun: false };
+    if !snapshot.status.quorate {
+        writeln!(
+            out,
+            "No quorum: this node starts nothing, and does not know what runs on other nodes. `status` shows what it waits for."
+        )?;
+    }
+    rows(snapshot).try_for_each(|row| notes::write(&row, out))?;
+    if let Some(first) = snapshot.drained().first() {
+        let drained = WithNames(snapshot, snapshot.drained());
+        writeln!(out, "Drained: {drained}. `undrain {}` lets it run services again.", snapshot.name(first))?;
+    }
+    match snapshot.facts.services.pending {
+        Some(request) => writeln!(out, "Waiting for the cluster to agree on `{}`.", WithNames(snapshot, request)),
+        None => Ok(()),
+    }
+}
+
+/// Puts an empty line before the text, if there is any.
+struct Paragraph<'a> {
+    out: &'a mut dyn Write,
+    begun: bool,
+}
+
+impl Write for Paragraph<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        if !core::mem::replace(&mut self.begun, true) {
+            self.out.write_char('\n')?;
+        }
+        self.out.write_str(text)
+    }
+}
+
+/// The line in `status`, if there are services.
+pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    if snapshot.facts.cluster.services.is_empty() {
+        return Ok(());
+    }
+    let running = || rows(snapshot).filter(|row| row.condition() == Condition::Running);
+    let here = running().filter(|row| row.owner() == Some(snapshot.status.node)).count();
+    write!(out, "Services: {} of {} running, {here} on this node", running().count(), rows(snapshot).count())?;
+    if snapshot.drained().contains(snapshot.status.node) {
+        out.write_str(", which is drained")?;
+    }
+    for row in rows(snapshot) {
+        match row.condition() {
+            Condition::Running if row.has(Flags::FROZEN) => write!(out, "; {} frozen", row.name())?,
+            Condition::Running => {}
+            condition => write!(out, "; {} {}", row.name(), condition.word())?,
+        }
+    }
+    writeln!(out, "; see `services`")
+}
+
+pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
+    let name = |node| snapshot.name(node);
+    json.flag("quorate", snapshot.status.quorate)?;
+    json.list("drained", |list| ids(snapshot.drained(), list))?;
+    json.maybe_text("pending", snapshot.facts.services.pending.map(|request| WithNames(snapshot, request)))?;
+    json.list("services", |list| {
+        rows(snapshot).try_for_each(|row| {
+            list.object("", |json| {
+                json.text("name", row.name())?;
+                json.text("state", row.condition().word())?;
+                json.maybe_text("owner", row.owner().map(name))?;
+                json.list("holders", |list| ids(row.holders(), list))?;
+                json.maybe_text("next", row.next().map(name))?;
+                json.flag("enabled", !row.has(Flags::STOPPED))?;
+                json.flag("frozen", row.has(Flags::FROZEN))?;
+                json.flag("reset_used", row.has(Flags::RESET_USED))?;
+                json.maybe_text("moved_to", row.directive().moved_to.map(name))?;
+                json.maybe_text("awaited", row.awaited().map(name))?;
+                json.list("notes", |list| notes::each(&row, &mut |note| list.text("", note)))?;
+                json.list("obstacles", |list| {
+                    row.obstacles().take(OBSTACLES_MAX).try_for_each(|(nodes, obstacle)| {
+                        list.object("", |json| {
+                            json.list("nodes", |list| ids(nodes, list))?;
+                            json.text("kind", obstacle_kind(obstacle))?;
+                            json.text("text", WithNames(snapshot, (row.service.id(), obstacle)))
+                        })
+                    })
+                })
+            })
+        })
+    })
+}

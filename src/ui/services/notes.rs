@@ -1,0 +1,176 @@
+//! The sentences about a service that needs attention: what is wrong, what happens next, and what to type.
+
+use core::fmt::{self, Arguments, Write};
+
+use super::row::{Condition, Row, rows};
+use crate::base::NodeId;
+use crate::base::directives::Flags;
+use crate::base::service::{Obstacle, OnStuck, State};
+use crate::cluster::requests::RequestRefused;
+use crate::cluster::status::Stage;
+use crate::ui::words::WithNames;
+use crate::ui::words::services::{remedy, some_nodes};
+
+/// At most this many different obstacles are shown for a service, so that the answer fits its buffer.
+pub const OBSTACLES_MAX: usize = 6;
+
+/// Receives one note.
+pub type Tell<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
+
+/// Writes the notes about a service and its obstacles, each on a line.
+pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
+    let (name, snapshot) = (row.name(), row.snapshot);
+    each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
+    // As long as another node can take over, the normal obstacles would only hide the faults.
+    let all = row.next().is_none() && !row.has(Flags::STOPPED);
+    let is_normal = |obstacle| matches!(obstacle, Obstacle::NotMember | Obstacle::Drained | Obstacle::Apart(_));
+    let mut obstacles = row.obstacles().filter(|(_, obstacle)| all || !is_normal(*obstacle));
+    for (nodes, obstacle) in obstacles.by_ref().take(OBSTACLES_MAX) {
+        let cannot = match row.owner() {
+            Some(owner) if nodes.contains(owner) => "in trouble on",
+            Some(_) => "could not move to",
+            None => "cannot run on",
+        };
+        let why = WithNames(snapshot, (row.service.id(), obstacle));
+        writeln!(out, "{name}: {cannot} {}: {why}.", some_nodes(snapshot, nodes))?;
+    }
+    match obstacles.next() {
+        Some(_) => writeln!(out, "{name}: further nodes cannot run it for other reasons; see `events` there."),
+        None => Ok(()),
+    }
+}
+
+/// Tells everything that needs attention, except the obstacles.
+pub fn each(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+    match row.condition() {
+        Condition::Unknown => return Ok(()),
+        Condition::Waiting | Condition::Failed => waiting(row, tell)?,
+        _ => held(row, tell)?,
+    }
+    directive(row, tell)
+}
+
+/// Why a service that should run has no owner.
+fn waiting(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+    let (snapshot, unsure) = (row.snapshot, row.nodes_in(State::Unknown));
+    if let Some(node) = row.awaited() {
+        tell(format_args!(
+            "waiting for {0}, which was evicted and may still be running it (`outside`). It starts when {0} rejoins. \
+             If that machine is off, confirm it with `ack {0}`.",
+            snapshot.name(node)
+        ))
+    } else if row.has(Flags::FROZEN) {
+        Ok(())
+    } else if snapshot.status.stage != Stage::Released {
+        tell(format_args!("waiting for the view to be released; see `status`."))
+    } else if !unsure.is_empty() {
+        tell(format_args!("waiting for {} to report that it is not active there.", some_nodes(snapshot, unsure)))
+    } else {
+        match row.next() {
+            Some(node) => tell(format_args!("about to start on {}.", snapshot.name(node))),
+            None => tell(format_args!("no node can run it now. It starts by itself as soon as one can.")),
+        }
+    }
+}
+
+/// The trouble of the nodes that hold the service.
+fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+    let (name, holders) = (row.name(), row.holders());
+    if holders.count() > 1 {
+        tell(format_args!("ACTIVE ON SEVERAL NODES: {}.", some_nodes(row.snapshot, holders)))?;
+    }
+    let Some(node) = row.nodes_in(State::Stuck).first().or(row.owner()) else { return Ok(()) };
+    let (report, on) = (row.report(node), row.snapshot.name(node));
+    if let Some(failure) = report.failure.filter(|failure| row.obstacle(node) != Some(Obstacle::Failed(*failure))) {
+        let what = WithNames(row.snapshot, (row.service.id(), failure));
+        let head = if report.state == State::Stuck { "STUCK" } else { "last failure" };
+        tell(format_args!("{head} on {on}: {what}; {}.", remedy(failure)))?;
+    }
+    match report.state {
+        State::Found => tell(format_args!(
+            "active on {on}, where the cluster has not started it. `service start {name}` adopts it, and \
+             `service stop {name}` stops it."
+        )),
+        State::Stuck => match fate(row, node) {
+            Fate::Reset => tell(format_args!(
+                "{on} WILL BE RESET unless the stop succeeds first. `service freeze {name}` prevents that."
+            )),
+            Fate::Stays(why) => tell(format_args!("{on} is not reset, because {why}.")),
+            Fate::Asks(why) => tell(format_args!(
+                "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets it; \
+                 `service start {name}` calls the stop off.",
+                if row.has(Flags::STOPPED) { "stop" } else { "restart" }
+            )),
+        },
+        _ => Ok(()),
+    }
+}
+
+/// What the view has recorded about the service.
+fn directive(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+    let name = row.name();
+    if row.has(Flags::CONFLICT) {
+        tell(format_args!(
+            "stays stopped, because it was active on several nodes at once. Find out what started it, check its \
+             data, then `service start {name}`."
+        ))?;
+    } else if row.condition() == Condition::Stopped {
+        tell(format_args!("stopped by an operator, until `service start {name}`."))?;
+    }
+    if row.has(Flags::FROZEN) && row.holders().is_empty() && !row.has(Flags::STOPPED) {
+        tell(format_args!("DOWN: it is frozen and has no owner. No node starts it until `service thaw {name}`."))?;
+    } else if row.has(Flags::FROZEN) {
+        tell(format_args!("frozen: not checked, started, stopped or failed over until `service thaw {name}`."))?;
+    }
+    if let Some(node) = row.directive().moved_to {
+        tell(format_args!("moved to {} by an operator, for as long as it can run there.", row.snapshot.name(node)))?;
+    }
+    if row.has(Flags::RESET_USED) {
+        tell(format_args!(
+            "a node was reset because it could not stop it, and no second one will be. Remove the cause, then \
+             `service start {name}` allows a reset again."
+        ))?;
+    }
+    Ok(())
+}
+
+/// What the coordinator does with a node that cannot stop a service (rule V3).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// The node is reset.
+    Reset,
+    /// For this reason it is reset only with `--force`.
+    Asks(&'static str),
+    /// For this reason it is not reset at all.
+    Stays(&'static str),
+}
+
+/// Predicts the coordinator's decision about a node on which the service is stuck.
+pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
+    let status = row.snapshot.status;
+    let refused = status.nodes.iter().find(|other| other.id == node).and_then(|node| node.fence_refused);
+    let report = row.report(node);
+    let by_operator = report.on_stuck == OnStuck::Ask
+        || row.has(Flags::STOPPED)
+        || matches!(row.obstacle(node), Some(Obstacle::NotListed | Obstacle::Drained))
+        || matches!(report.obstacle, Some(Obstacle::ShuttingDown | Obstacle::StoppedHere));
+    if !status.quorate {
+        Fate::Stays("it has no quorum")
+    } else if row.has(Flags::FROZEN) {
+        Fate::Stays("the service is frozen")
+    } else if matches!(refused, Some(RequestRefused::Votes { .. })) {
+        Fate::Stays("the cluster would lose quorum without it")
+    } else if report.on_stuck == OnStuck::Reset {
+        Fate::Reset
+    } else if by_operator {
+        Fate::Asks("this stop is not a failover")
+    } else if row.has(Flags::RESET_USED) {
+        Fate::Asks("a node was already reset for this service")
+    } else if row.next().is_none() {
+        Fate::Asks("no other node could take over")
+    } else if rows(row.snapshot).any(|other| other.has(Flags::FROZEN) && other.holders().contains(node)) {
+        Fate::Asks("it runs a frozen service")
+    } else {
+        Fate::Reset
+    }
+}

@@ -1,0 +1,181 @@
+//! How far an operator's request about services has come. The agent keeps nothing for a waiting client: the answer
+//! follows from the event log, the view and the reports.
+
+use core::fmt::{self, Write};
+
+use super::notes::{self, Fate, fate};
+use super::requests::resolve;
+use super::row::{Condition, Row, rows};
+use crate::base::NodeId;
+use crate::base::directives::{Flags, ServiceRequest, Verb};
+use crate::base::service::{Obstacle, State};
+use crate::cluster::status::Stage;
+use crate::cluster::trace::{ServiceEvent, Trace};
+use crate::ui::exit::Exit;
+use crate::ui::facts::{Happening, Snapshot};
+use crate::ui::request::{Request, ServiceCommand};
+use crate::ui::socket::head;
+use crate::ui::words::WithNames;
+use crate::ui::words::services::some_nodes;
+use crate::ui::wrap::Wrap;
+
+/// The answer when the goal is reached.
+pub const DONE: Exit = Exit::Ok;
+/// The answer when waiting would not help.
+pub const FAILED: Exit = Exit::No;
+/// The answer until then.
+pub const UNDER_WAY: Exit = Exit::Timeout;
+
+/// Answers a client that waits for this command.
+pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let out = &mut Wrap::new(out, 4);
+    let mut say = |exit, text: &str| head(exit, out).and_then(|()| writeln!(out, "{text}"));
+    let (status, services) = (snapshot.status, &snapshot.facts.services);
+    let Some(asked) = resolve(command, snapshot) else {
+        return say(FAILED, "The configuration has no such service or node any more.");
+    };
+    let row = rows(snapshot).find(|row| row.service.id() == asked.service);
+    if let Some(row) = row.as_ref().filter(|row| is_local_stop(asked, row)) {
+        return match row.report(status.node).state.holds() {
+            true => say(UNDER_WAY, "It is still stopping on this node."),
+            false => say(DONE, "It is stopped on this node. Without quorum it may still run on another."),
+        };
+    }
+    if snapshot.facts.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
+        return say(UNDER_WAY, "Waiting for the cluster to agree; see `status`.");
+    }
+    let Some(request) = carried_out(command, asked, snapshot) else {
+        return say(FAILED, "The cluster did not agree on the request in time; see `status`.");
+    };
+    // Rule V6: until every member has reported, one may still act on an older order.
+    let all_know = services.overview.is_some_and(|overview| overview.behind().is_empty());
+    if !(all_know && status.quorate && status.stage == Stage::Released) {
+        return say(UNDER_WAY, "Waiting for all members to confirm; see `status`.");
+    }
+    match row {
+        Some(row) => tell(of_service(request, &row), &row, out),
+        None => of_node(request.verb == Verb::Drain, request.node.unwrap_or(status.node), snapshot, out),
+    }
+}
+
+/// Is this a stop that takes effect on this node alone?
+fn is_local_stop(asked: ServiceRequest, row: &Row<'_>) -> bool {
+    let status = row.snapshot.status;
+    asked.verb == Verb::Stop && !status.quorate && row.report(status.node).obstacle.is_some()
+}
+
+/// The core may have chosen a node for a request that named none.
+fn is_same(asked: ServiceRequest, other: ServiceRequest) -> bool {
+    (asked.verb, asked.service, asked.node.or(other.node)) == (other.verb, other.service, other.node)
+}
+
+/// The request as a view has carried it out. `None` if none has since the operator made it.
+fn carried_out(command: &ServiceCommand, asked: ServiceRequest, snapshot: &Snapshot<'_>) -> Option<ServiceRequest> {
+    for entry in snapshot.traces.iter().rev() {
+        match entry.what {
+            Happening::Core(Trace::Service(ServiceEvent::Amended(done)))
+                if done.by == snapshot.status.node && is_same(asked, done.request) =>
+            {
+                return Some(done.request);
+            }
+            Happening::Core(Trace::Service(ServiceEvent::NotDone(request))) if is_same(asked, request) => return None,
+            Happening::Requested(Request::Service(made)) if made == *command => return None,
+            _ => {}
+        }
+    }
+    // The log has wrapped around during a long wait. The client would have seen a request expire before that.
+    Some(asked)
+}
+
+fn of_service(request: ServiceRequest, row: &Row<'_>) -> Exit {
+    let done_if = |done| if done { DONE } else { UNDER_WAY };
+    // A flag that contradicts the request was set by a later one.
+    match request.verb {
+        verb if row.has(Flags::FROZEN) != (verb == Verb::Freeze) => FAILED,
+        Verb::Freeze => done_if(row.nodes_with(|report| report.busy).is_empty()),
+        Verb::Thaw => DONE,
+        Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => FAILED,
+        Verb::Stop => done_if(row.nodes_with(|report| report.state != State::Stopped).is_empty()),
+        _ => of_start(row, request.node),
+    }
+}
+
+fn stays_stuck(row: &Row<'_>) -> bool {
+    row.nodes_in(State::Stuck).iter().any(|node| fate(row, node) != Fate::Reset)
+}
+
+/// The progress towards running on the target, or on any node.
+fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Exit {
+    let is_target = |node: &NodeId| target.is_none_or(|target| target == *node);
+    let may_run = |node| match row.obstacle(node) {
+        None | Some(Obstacle::Booting | Obstacle::OldConfig) => true,
+        // The node is probing again.
+        Some(Obstacle::Failed(_)) => row.report(node).state == State::Unknown,
+        Some(_) => false,
+    };
+    if row.has(Flags::STOPPED | Flags::FROZEN) || row.awaited().is_some() || stays_stuck(row) {
+        FAILED
+    } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
+        DONE
+    } else if row.nodes_with(|report| report.give_ups == 0).iter().filter(is_target).any(may_run) {
+        UNDER_WAY
+    } else {
+        FAILED
+    }
+}
+
+/// A drain is done when the node holds nothing, and all services that can run elsewhere do.
+fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let name = snapshot.name(node);
+    if snapshot.drained().contains(node) != drain {
+        head(FAILED, out)?;
+        return writeln!(out, "A later request about {name} has reversed this one; see `events`.");
+    }
+    let progress = |row: &Row<'_>| match row.report(node).state {
+        state if !(drain && state.holds()) => {
+            if of_start(row, None) == UNDER_WAY {
+                UNDER_WAY
+            } else {
+                DONE
+            }
+        }
+        state if state == State::Found || row.has(Flags::FROZEN) || stays_stuck(row) => FAILED,
+        _ => UNDER_WAY,
+    };
+    for exit in [FAILED, UNDER_WAY] {
+        if let Some(row) = rows(snapshot).find(|row| progress(row) == exit) {
+            return tell(exit, &row, out);
+        }
+    }
+    head(DONE, out)?;
+    writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
+    let mut down = rows(snapshot).filter(|row| !matches!(row.condition(), Condition::Running | Condition::Stopped));
+    down.try_for_each(|row| writeln!(out, "Service {} is NOT running; see `services`.", row.name()))
+}
+
+/// Answers with the service's condition, and after a failure with the reasons.
+fn tell(exit: Exit, row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
+    let (name, snapshot) = (row.name(), row.snapshot);
+    head(exit, out)?;
+    match row.condition() {
+        Condition::Failed => write!(out, "Service {name} has failed")?,
+        Condition::Conflict => write!(out, "Service {name} is in conflict")?,
+        condition => write!(out, "Service {name} is {}", condition.word())?,
+    }
+    if !row.holders().is_empty() {
+        write!(out, " on {}", some_nodes(snapshot, row.holders()))?;
+    }
+    writeln!(out, "{}.", if row.has(Flags::FROZEN) { ", frozen" } else { "" })?;
+    if exit == FAILED || (exit == UNDER_WAY && matches!(row.condition(), Condition::Waiting | Condition::Stuck)) {
+        notes::write(row, out)?;
+    }
+    // A node whose pause has already ended has no obstacle that would tell of its failure.
+    let recovered = row.nodes_with(|report| report.give_ups > 0 && report.obstacle.is_none()).without(row.holders());
+    match recovered.first().filter(|_| exit == FAILED).and_then(|node| Some((node, row.report(node).failure?))) {
+        Some((node, failure)) => {
+            let what = WithNames(snapshot, (row.service.id(), failure));
+            writeln!(out, "{name}: last failure on {}: {what}.", snapshot.name(node))
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,116 @@
+//! An operator's request about services before it is carried out: its refusal, or its consequences.
+
+use core::fmt::{self, Formatter};
+
+use super::notes;
+use super::row::{Row, rows};
+use crate::base::directives::{Flags, ServiceRequest, Verb};
+use crate::base::{NodeId, ServiceId};
+use crate::cluster::services::ServiceRefused;
+use crate::ui::facts::Snapshot;
+use crate::ui::request::ServiceCommand;
+use crate::ui::words::WithNames;
+
+/// Turns the names of a command into ids. `None` if the configuration lacks one of them.
+pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<ServiceRequest> {
+    let service = match &command.service {
+        // A mistyped name may have the id of another service, so the name itself is looked up.
+        Some(name) => Row::named(snapshot, name.as_str())?.service.id(),
+        None => ServiceId::NONE,
+    };
+    let node = match &command.node {
+        Some(name) => Some(snapshot.find(name)?),
+        None => command.service.is_none().then_some(snapshot.status.node),
+    };
+    Some(ServiceRequest { verb: command.verb, service, node, force: command.force })
+}
+
+/// The request as the core would carry it out, or the reason why it is refused.
+pub fn check(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Result<ServiceRequest, ServiceRefused> {
+    (snapshot.facts.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
+}
+
+/// The request that `ack` makes for the services that wait for this node.
+pub const fn ack(node: NodeId) -> ServiceRequest {
+    ServiceRequest { verb: Verb::Ack, service: ServiceId::NONE, node: Some(node), force: false }
+}
+
+/// Writes why the command is refused, and the remedy.
+pub fn refusal(
+    command: &ServiceCommand,
+    why: ServiceRefused,
+    snapshot: &Snapshot<'_>,
+    out: &mut dyn fmt::Write,
+) -> fmt::Result {
+    let name = command.service.as_ref().map_or("", |name| name.as_str());
+    let row = Row::named(snapshot, name);
+    match why {
+        _ if snapshot.facts.cluster.services.is_empty() => writeln!(out, "the configuration has no [[service]]."),
+        _ if command.service.is_some() && row.is_none() => {
+            writeln!(out, "the configuration has no service `{name}`; `services` lists them.")
+        }
+        ServiceRefused::Unknown => writeln!(out, "the configuration has no such node; `nodes` lists them."),
+        ServiceRefused::NoQuorum => {
+            writeln!(out, "this node is not in a view with quorum (see `status`). Run it on one that is.")
+        }
+        ServiceRefused::Pending => {
+            writeln!(out, "the cluster has not agreed on this node's previous request yet. Retry in a moment.")
+        }
+        ServiceRefused::Frozen => writeln!(out, "{name} is frozen. Run `service thaw {name}` first."),
+        ServiceRefused::Cannot(node, obstacle) => {
+            let why = WithNames(snapshot, (ServiceId::of(name), obstacle));
+            writeln!(out, "{name} cannot run on {}: {why}.", snapshot.name(node))
+        }
+        ServiceRefused::NowhereElse => {
+            writeln!(out, "no other node can run {name}.")?;
+            row.map_or(Ok(()), |row| notes::write(&row, out))
+        }
+        ServiceRefused::NotAwaited => writeln!(out, "no service waits for that node."),
+    }
+}
+
+/// Writes the consequences of a command that would be accepted.
+pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+    let Ok(request) = check(command, snapshot) else { return Ok(()) };
+    if !command.interrupts() {
+        return f.write_str("This needs no confirmation.");
+    }
+    let Some(row) = rows(snapshot).find(|row| row.service.id() == request.service) else {
+        let node = request.node.unwrap_or(snapshot.status.node);
+        write!(f, "{0} runs no services until `undrain {0}`, even after a reboot.", snapshot.name(node))?;
+        return evacuation(node, "is frozen, and stays there", snapshot, f);
+    };
+    let (name, holders) = (row.name(), row.holders());
+    let from = WithNames(snapshot, holders);
+    match (request.verb, request.node.map(|node| snapshot.name(node))) {
+        _ if !snapshot.status.quorate => {
+            return write!(
+                f,
+                "This node has no quorum: {name} is stopped here at once, and on the other nodes when quorum returns."
+            );
+        }
+        (Verb::Stop, _) if holders.is_empty() => write!(f, "No node starts {name} until `service start {name}`."),
+        (Verb::Stop, _) => write!(f, "{name} is stopped on {from}, and is down until `service start {name}`."),
+        (_, to) if holders.is_empty() => write!(f, "{name} is started on {}.", to.unwrap_or("a node that can run it")),
+        (_, None) => write!(f, "{name} is stopped on {from} and started again. Its clients are interrupted."),
+        (_, Some(to)) if request.node == row.owner() => write!(f, "{name} stays on {to}."),
+        (_, Some(to)) => write!(f, "{name} is stopped on {from} and started on {to}. Its clients are interrupted."),
+    }?;
+    if request.force && !holders.is_empty() {
+        write!(f, " DANGER: if it cannot be stopped, {from} is reset, with everything else that runs there.")?;
+    }
+    Ok(())
+}
+
+/// Writes what becomes of each service of a node that gives them all up. `frozen`: what becomes of a frozen one.
+pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+    rows(snapshot).filter(|row| row.holders().contains(node)).try_for_each(|row| {
+        let fate = match row.next() {
+            _ if row.has(Flags::FROZEN) => frozen,
+            _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "is stopped",
+            Some(_) => "moves to another node, which interrupts its clients",
+            None => "is stopped and STAYS DOWN: no other node can run it",
+        };
+        write!(f, "\nService {} {fate}.", row.name())
+    })
+}

@@ -1,0 +1,168 @@
+//! One service as this node sees it: the reports of all members, summed up in one word.
+
+use crate::base::directives::{Directive, Flags};
+use crate::base::service::{Obstacle, ServiceReport, State};
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::services::Overview;
+use crate::config::service::Service;
+use crate::ui::facts::Snapshot;
+
+/// The state of a service in the whole cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// Its owner has started all resources.
+    Running,
+    /// Its owner is starting it.
+    Starting,
+    /// Its owner is stopping it.
+    Stopping,
+    /// Its owner cannot stop it.
+    Stuck,
+    /// It is active on a node on which the cluster has not started it.
+    Found,
+    /// It is or was active on several nodes.
+    Conflict,
+    /// An operator has stopped it.
+    Stopped,
+    /// It should run, and has no owner yet.
+    Waiting,
+    /// It should run, and has failed on every node that may run it.
+    Failed,
+    /// This node has no quorum, and does not hold it.
+    Unknown,
+}
+
+impl Condition {
+    /// The word in text, JSON and metrics.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Condition::Running => "running",
+            Condition::Starting => "starting",
+            Condition::Stopping => "stopping",
+            Condition::Stuck => "stuck",
+            Condition::Found => "found",
+            Condition::Conflict => "conflict",
+            Condition::Stopped => "stopped",
+            Condition::Waiting => "waiting",
+            Condition::Failed => "failed",
+            Condition::Unknown => "unknown",
+        }
+    }
+}
+
+/// One service of a snapshot.
+pub struct Row<'a> {
+    /// The snapshot.
+    pub snapshot: &'a Snapshot<'a>,
+    /// The service's definition.
+    pub service: Service,
+    index: usize,
+    overview: Option<&'a Overview<'a>>,
+}
+
+/// The services, in the order of the configuration.
+pub fn rows<'a>(snapshot: &'a Snapshot<'a>) -> impl Iterator<Item = Row<'a>> {
+    snapshot.facts.cluster.services.iter().enumerate().map(move |(index, service)| {
+        let overview = snapshot.facts.services.overview.as_ref();
+        let overview = overview.filter(|overview| overview.index(service.id()) == Some(index));
+        Row { snapshot, service, index, overview }
+    })
+}
+
+impl<'a> Row<'a> {
+    /// The service with this name.
+    pub fn named(snapshot: &'a Snapshot<'a>, name: &str) -> Option<Row<'a>> {
+        rows(snapshot).find(|row| row.name() == name)
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.service.name
+    }
+
+    /// The overview, unless the reports of other nodes may be outdated.
+    fn current(&self) -> Option<&'a Overview<'a>> {
+        self.overview.filter(|_| self.snapshot.status.quorate)
+    }
+
+    /// The view's directive for it.
+    pub fn directive(&self) -> Directive {
+        self.overview.map_or(Directive::NONE, |overview| overview.directive(self.index))
+    }
+
+    /// Does its directive have any of these flags?
+    pub fn has(&self, flags: Flags) -> bool {
+        self.directive().flags.intersects(flags)
+    }
+
+    /// A member's report on it.
+    pub fn report(&self, node: NodeId) -> ServiceReport {
+        self.overview.map(|overview| overview.report(self.index, node)).unwrap_or_default()
+    }
+
+    /// The members whose reports pass the test. Without quorum only this node's report counts.
+    pub fn nodes_with(&self, test: impl Fn(ServiceReport) -> bool) -> NodeSet {
+        let nodes = self.current().map_or(NodeSet::of(self.snapshot.status.node), |overview| overview.view.members);
+        nodes.iter().filter(|node| test(self.report(*node))).collect()
+    }
+
+    /// The members on which it is in this state.
+    pub fn nodes_in(&self, state: State) -> NodeSet {
+        self.nodes_with(|report| report.state == state)
+    }
+
+    /// The members that hold resources of it.
+    pub fn holders(&self) -> NodeSet {
+        self.nodes_with(|report| report.state.holds())
+    }
+
+    /// The only member that holds it.
+    pub fn owner(&self) -> Option<NodeId> {
+        Some(self.holders()).filter(|holders| holders.count() == 1)?.first()
+    }
+
+    /// The node that would run it next.
+    pub fn next(&self) -> Option<NodeId> {
+        self.current()?.best(self.index)
+    }
+
+    /// The evicted owner for which it waits.
+    pub fn awaited(&self) -> Option<NodeId> {
+        self.current()?.awaited(self.index)
+    }
+
+    /// Why the node cannot run it.
+    pub fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
+        self.current()?.obstacle(self.index, node)
+    }
+
+    /// Each obstacle once, with the nodes that have it. Nodes that the service does not list are left out.
+    pub fn obstacles(&self) -> impl Iterator<Item = (NodeSet, Obstacle)> {
+        let nodes = self.snapshot.facts.cluster.nodes.iter().map(|node| node.id);
+        let mut rest: NodeSet =
+            nodes.filter(|node| !matches!(self.obstacle(*node), None | Some(Obstacle::NotListed))).collect();
+        core::iter::from_fn(move || {
+            let obstacle = self.obstacle(rest.first()?)?;
+            let alike = rest.iter().filter(|node| self.obstacle(*node) == Some(obstacle)).collect();
+            rest = rest.without(alike);
+            Some((alike, obstacle))
+        })
+    }
+
+    /// Its state in the whole cluster.
+    pub fn condition(&self) -> Condition {
+        let has_failed = |node| matches!(self.obstacle(node), Some(Obstacle::Failed(_)));
+        match self.holders().first().map(|node| self.report(node).state) {
+            None if self.current().is_none() => Condition::Unknown,
+            _ if !self.nodes_in(State::Stuck).is_empty() => Condition::Stuck,
+            _ if self.holders().count() > 1 || self.has(Flags::CONFLICT) => Condition::Conflict,
+            Some(State::Running) => Condition::Running,
+            Some(State::Starting) => Condition::Starting,
+            Some(State::Found) => Condition::Found,
+            Some(_) => Condition::Stopping,
+            None if self.has(Flags::STOPPED) => Condition::Stopped,
+            None if self.next().is_none() && self.nodes_in(State::Stopped).iter().any(has_failed) => Condition::Failed,
+            None => Condition::Waiting,
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! The sentences about services: their resources, their failures with the remedies, and their events.
+
+use core::fmt::{self, Display, Formatter, from_fn};
+
+use super::{Age, Errno, Plain, WithNames};
+use crate::base::directives::{Amendment, ServiceRequest, Verb};
+use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
+use crate::base::{NodeId, NodeSet, ServiceId};
+use crate::cluster::trace::ServiceEvent;
+use crate::config::service::Kind;
+use crate::ui::facts::Snapshot;
+use crate::ui::request::verb_word;
+
+/// A sentence names at most this many nodes, and counts the others.
+const NAMED_MAX: usize = 4;
+
+/// The name of the service.
+impl Display for WithNames<'_, ServiceId> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(Snapshot { facts, .. }, id) = *self;
+        if let Some(name) = facts.services.names.iter().rfind(|name| ServiceId::of(name.as_str()) == id) {
+            return f.write_str(name.as_str());
+        }
+        match facts.cluster.services.get(id) {
+            Some(service) => f.write_str(&service.name),
+            None => write!(f, "#{:04x}", id.0),
+        }
+    }
+}
+
+/// The names of the first few nodes, and the number of the others.
+pub fn some_nodes(snapshot: &Snapshot<'_>, nodes: NodeSet) -> impl Display {
+    from_fn(move |f| {
+        let named: NodeSet = nodes.iter().take(NAMED_MAX).collect();
+        WithNames(snapshot, named).fmt(f)?;
+        match nodes.without(named).count() {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    })
+}
+
+/// The kind of a resource, and the value that tells it from others of that kind.
+impl Display for Plain<&Kind> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Kind::Lvm(group) => write!(f, "lvm {group}"),
+            Kind::Mount { directory, .. } => write!(f, "mount {directory}"),
+            Kind::Address { address, prefix, .. } => write!(f, "address {address}/{prefix}"),
+            Kind::Unit(unit) => write!(f, "unit {unit}"),
+            Kind::Agent { agent, .. } => write!(f, "agent {agent}"),
+            Kind::Program(command) => write!(f, "program {}", command.split('\0').next().unwrap_or_default()),
+            Kind::Port(port) => write!(f, "port {port}"),
+        }
+    }
+}
+
+/// Which resource of the service has failed, and how.
+impl Display for WithNames<'_, (ServiceId, Failure)> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, (id, Failure { resource, operation, fault })) = *self;
+        let service = snapshot.facts.cluster.services.get(id);
+        match service.as_ref().and_then(|service| service.resources.get(usize::from(resource))) {
+            Some(resource) => Plain(&resource.kind).fmt(f)?,
+            None => write!(f, "resource {}", usize::from(resource) + 1)?,
+        }
+        f.write_str(match operation {
+            Operation::Probe => " is not usable",
+            Operation::Start => " did not start",
+            Operation::Check => " failed its check",
+            Operation::Stop => " did not stop",
+        })?;
+        write!(f, " ({})", Plain(fault))
+    }
+}
+
+impl Display for Plain<Fault> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.0 {
+            Fault::TimedOut => "timed out",
+            Fault::Exit(code @ 129..=192) => return write!(f, "killed by signal {}", code - 128),
+            Fault::Exit(code) => return write!(f, "exit code {code}"),
+            Fault::Errno(errno) => return Plain(Errno(errno.into())).fmt(f),
+            Fault::NotRunning => "not active",
+            Fault::NotInstalled => "not installed",
+            Fault::Misconfigured => "misconfigured",
+            Fault::NoDevice => "no such device",
+            Fault::NotFenced => "not entirely on fenced disks",
+            Fault::Damaged => "the file system is damaged",
+            Fault::Busy => "in use",
+            Fault::NoLink => "no link to its network",
+        })
+    }
+}
+
+/// What an operator does about a failure on some node.
+pub const fn remedy(failure: Failure) -> &'static str {
+    match (failure.fault, failure.operation) {
+        (Fault::TimedOut, Operation::Start) => "see `events` there, or raise start_ms",
+        (Fault::TimedOut, Operation::Stop) => "see `events` there, or raise stop_ms",
+        (Fault::TimedOut, _) => "see `events` there, or raise check_timeout_ms",
+        (Fault::Exit(_) | Fault::Errno(_) | Fault::NotRunning, _) => "`events` there has the details",
+        (Fault::NotInstalled, _) => "install it, or the tool that `events` there names",
+        (Fault::Misconfigured, _) => "`events` there says what to correct",
+        (Fault::NoDevice, _) => "check its name, and that the disk is attached",
+        (Fault::NotFenced, _) => "add all disks below it to [[data]]",
+        (Fault::Damaged, _) => "stop the service and run fsck by hand",
+        (Fault::Busy, _) => "end the process that uses it, see `events` there",
+        (Fault::NoLink, _) => "check the interface, its cable and the switch",
+    }
+}
+
+/// Why a node cannot run the service, and the remedy.
+impl Display for WithNames<'_, (ServiceId, Obstacle)> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, (id, obstacle)) = *self;
+        f.write_str(match obstacle {
+            Obstacle::NotListed => "not among the service's `nodes` in the configuration",
+            Obstacle::NotMember => "not a member; start or reconnect it",
+            Obstacle::Drained => "drained; `undrain NODE` ends that",
+            Obstacle::Apart(rival) => {
+                let rival = WithNames(snapshot, rival);
+                return write!(f, "`apart_from` keeps it away from {rival}; move or stop {rival}");
+            }
+            Obstacle::Booting => "still booting; if this persists, see `status` and quorate-services.service there",
+            Obstacle::ShuttingDown => "shutting down or leaving, or quorate-services.service was stopped",
+            Obstacle::OldConfig => "still stopping a service of the previous configuration; see `events` there",
+            Obstacle::StoppedHere => "stopped there by an operator while it had no quorum",
+            Obstacle::NoDisk => "a data disk does not answer; see `keys` there",
+            Obstacle::Failed(failure) => {
+                return write!(f, "{}; {}", WithNames(snapshot, (id, failure)), remedy(failure));
+            }
+        })
+    }
+}
+
+/// One word for an obstacle.
+pub const fn obstacle_kind(obstacle: Obstacle) -> &'static str {
+    match obstacle {
+        Obstacle::NotListed => "not-listed",
+        Obstacle::NotMember => "not-member",
+        Obstacle::Drained => "drained",
+        Obstacle::Apart(_) => "apart",
+        Obstacle::Booting => "booting",
+        Obstacle::ShuttingDown => "shutting-down",
+        Obstacle::OldConfig => "old-config",
+        Obstacle::StoppedHere => "stopped-here",
+        Obstacle::NoDisk => "no-disk",
+        Obstacle::Failed(_) => "failed",
+    }
+}
+
+/// The request as an operator types it.
+impl Display for WithNames<'_, ServiceRequest> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, ServiceRequest { verb, service, node, force }) = *self;
+        match service {
+            ServiceId::NONE => f.write_str(verb_word(verb))?,
+            service => write!(f, "service {} {}", verb_word(verb), WithNames(snapshot, service))?,
+        }
+        node.iter().try_for_each(|node| write!(f, " {}", WithNames(snapshot, NodeSet::of(*node))))?;
+        f.write_str(if force { " --force" } else { "" })
+    }
+}
+
+impl Display for WithNames<'_, ServiceEvent> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, event) = *self;
+        let name = |id: ServiceId| WithNames(snapshot, id);
+        let on = |node: NodeId| WithNames(snapshot, NodeSet::of(node));
+        match event {
+            ServiceEvent::State(id, node, State::Stuck) => {
+                write!(
+                    f,
+                    "ALARM: service {} cannot be stopped on {}. `services` says what follows.",
+                    name(id),
+                    on(node)
+                )
+            }
+            ServiceEvent::State(id, node, state) => {
+                let is = match state {
+                    State::Found => "was found active",
+                    State::Starting => "is starting",
+                    State::Running => "is running",
+                    State::Stopping | State::Stuck => "is stopping",
+                    State::Stopped | State::Unknown => "is stopped",
+                };
+                write!(f, "Service {} {is} on {}.", name(id), on(node))
+            }
+            ServiceEvent::Failed(id, node, failure) => {
+                let head = if needs_repair(failure) { "ALARM: service" } else { "Service" };
+                write!(f, "{head} {} on {}: {}.", name(id), on(node), WithNames(snapshot, (id, failure)))
+            }
+            ServiceEvent::GaveUp(id, pause_ms) => write!(
+                f,
+                "ALARM: this node gives up service {}, and does not try it again for {}. See `services`.",
+                name(id),
+                Age(pause_ms.into())
+            ),
+            ServiceEvent::Amended(Amendment { by, request, .. }) => match request.verb {
+                Verb::Reset => write!(
+                    f,
+                    "ALARM: {} resets itself, because it cannot stop service {}.",
+                    on(request.node.unwrap_or(by)),
+                    name(request.service)
+                ),
+                Verb::Conflict => write!(
+                    f,
+                    "ALARM: service {} is active on several nodes; stopping it on all. `services` says what to do.",
+                    name(request.service)
+                ),
+                _ => write!(f, "The cluster agreed on `{}`, requested on {}.", WithNames(snapshot, request), on(by)),
+            },
+            ServiceEvent::NotDone(request) => {
+                write!(f, "Gave up `{}`: the cluster did not agree on it in time.", WithNames(snapshot, request))
+            }
+            ServiceEvent::LeaseLost => f.write_str(
+                "ALARM: no quorum, and this node may be fenced: withdrawing the addresses and ports of its services.",
+            ),
+            ServiceEvent::LeaseRenewed => f.write_str("The addresses and ports of this node's services are back."),
+        }
+    }
+}
+
+/// True for failures that neither another attempt nor another node can mend.
+pub const fn needs_repair(failure: Failure) -> bool {
+    matches!(failure.fault, Fault::Damaged | Fault::NotFenced)
+}
