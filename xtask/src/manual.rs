@@ -114,13 +114,14 @@ fn summary(description: &str) -> String {
 }
 
 /// The commands grouped by purpose; each is in exactly one chapter.
-const CHAPTERS: [(&str, &str, &[&str]); 6] = [
+const CHAPTERS: [(&str, &str, &[&str]); 7] = [
     (
         "Status",
         "These commands query the local agent. With `--json` they print one JSON object, described in docs/status-json.md.",
         &[
             "status",
             "nodes",
+            "services",
             "view",
             "votes",
             "qdisk status",
@@ -141,6 +142,12 @@ const CHAPTERS: [(&str, &str, &[&str]); 6] = [
         "Administration",
         "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use `--yes`.",
         &["console", "fence", "ack", "admit", "leave", "mount", "umount", "wait"],
+    ),
+    (
+        "Services",
+        "These commands work on any member, and return when the change is complete. Those that may interrupt clients \
+         ask for confirmation.",
+        &["service", "drain", "undrain"],
     ),
     (
         "Configurations",
