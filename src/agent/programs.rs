@@ -1,23 +1,87 @@
 //! Restricts the programs in configurations that arrive at run time. They may only name programs that the machine's administrator has
 //! installed for this purpose, or that the agent already runs. Otherwise anyone with the cluster key could run any program as root.
 //!
-//! Only heuristics are affected, because a node keeps the hooks, payload and mounts with which it was started.
+//! Only heuristics and services are affected, because a node keeps the hooks, payload and mounts with which it was started.
 
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
+use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rustix::fs::{Mode, OFlags};
 use rustix::process::geteuid;
 
 use super::refusal::{Refusal, because};
+use crate::config::service::Kind;
 use crate::config::{Cluster, Probe};
 
 /// The directory for these programs.
 const FOLDER: &str = "/etc/quorate/programs";
+/// The file that lists the resources which services may use, one on each line.
+const ALLOWED: &str = "/etc/quorate/allowed";
+const ALLOWED_BYTES_MAX: usize = 16 * 1024;
 
 /// Checks that every program of the next configuration is allowed on this machine.
 pub fn in_place(running: &Cluster, next: &Cluster) -> Result<(), Refusal> {
-    check(running, next, Path::new(FOLDER))
+    check(running, next, Path::new(FOLDER))?;
+    check_services(running, next, Path::new(FOLDER), Path::new(ALLOWED))
+}
+
+/// The refusal lists as many of the missing lines as it has room for.
+fn check_services(running: &Cluster, next: &Cluster, folder: &Path, file: &Path) -> Result<(), Refusal> {
+    let mut buffer = [0; ALLOWED_BYTES_MAX];
+    let (mut read, mut refusal) = (None, None);
+    for service in next.services.iter() {
+        for kind in service.kinds() {
+            let (Some(name), word) = (needs_approval(kind, folder), kind.word()) else { continue };
+            if running.services.iter().any(|known| known.kinds().any(|known| known == kind)) {
+                continue;
+            }
+            let length = read
+                .get_or_insert_with(|| read_allowed(file, &mut buffer))
+                .map_err(|why| because(format_args!("{} {why}", file.display())))?;
+            let mut lines = buffer[..length].split(|byte| *byte == b'\n').filter_map(|line| str::from_utf8(line).ok());
+            if lines.any(|line| line.trim().strip_prefix(word).is_some_and(|rest| rest.trim_start() == name)) {
+                continue;
+            }
+            let refusal = refusal.get_or_insert_with(|| {
+                because(format_args!(
+                    "service {} has a resource that this node does not allow. On every node, add these lines to {}:",
+                    service.name,
+                    file.display()
+                ))
+            });
+            let line = because(format_args!(" `{word} {name}`"));
+            if !refusal.contains(line.as_str()) {
+                // A line that does not fit is left out whole.
+                let _ = refusal.push_str(&line);
+            }
+        }
+    }
+    refusal.map_or(Ok(()), Err)
+}
+
+/// The name under which a resource must be listed, if it can run code. A mount can, by covering a system directory.
+fn needs_approval<'a>(kind: &'a Kind, folder: &Path) -> Option<&'a str> {
+    match kind {
+        Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) => None,
+        Kind::Mount { directory: name, .. } | Kind::Unit(name) | Kind::Agent { agent: name, .. } => Some(name),
+        Kind::Program(words) => words.split('\0').next().filter(|program| !is_in(folder, program)),
+    }
+}
+
+/// Reads the list of allowed resources, and returns its length in bytes. A missing file is an empty list.
+fn read_allowed(path: &Path, buffer: &mut [u8]) -> Result<usize, &'static str> {
+    const UNTRUSTED: &str = "must be a readable file and not a link, and only root may write to it and its directory";
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let mut file = match rustix::fs::open(path, flags, Mode::empty()) {
+        Err(rustix::io::Errno::NOENT) => return Ok(0),
+        opened => File::from(opened.map_err(|_| UNTRUSTED)?),
+    };
+    path.parent().and_then(|folder| folder.metadata().ok()).filter(is_administrators).ok_or(UNTRUSTED)?;
+    let about = file.metadata().ok().filter(|file| file.is_file() && is_administrators(file)).ok_or(UNTRUSTED)?;
+    let text = buffer.get_mut(..about.len() as usize).ok_or("is larger than 16 KiB; remove unused lines")?;
+    file.read_exact(text).map(|()| text.len()).map_err(|_| UNTRUSTED)
 }
 
 fn check(running: &Cluster, next: &Cluster, folder: &Path) -> Result<(), Refusal> {
@@ -81,6 +145,60 @@ mod tests {
 
     fn program(words: &str) -> Probe {
         Probe::Program(words.try_into().unwrap())
+    }
+
+    fn with_resources(resources: &str) -> Cluster {
+        let text = include_str!("../../configs/two-node.toml");
+        crate::config::schema::text::cluster(&format!("{text}[[service]]\nname = 's'\nresource = [{resources}]"))
+            .unwrap()
+    }
+
+    #[test]
+    fn new_resources_that_can_run_code_must_be_listed() {
+        let folder = std::env::temp_dir().join(format!("quorate-allowed-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        let chmod = |path: &Path, mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+        let put = |path: &Path, text: &str, mode| {
+            std::fs::write(path, text).unwrap();
+            chmod(path, mode);
+        };
+        let (file, installed) = (folder.join("allowed"), folder.join("installed"));
+        chmod(&folder, 0o755);
+        put(&installed, "", 0o755);
+        let running = with_resources("{ kind = 'program', program = '/bin/x' }");
+        let check = |next: &Cluster| check_services(&running, next, &folder, &file);
+        let free = with_resources(&format!(
+            "{{ kind = 'lvm', group = 'g' }}, {{ kind = 'port', port = 1 }}, {{ kind = 'address', address = '10.0.0.9/8' }}, \
+             {{ kind = 'program', program = '/bin/x', stop_ms = 999 }}, {{ kind = 'program', program = {installed:?} }}"
+        ));
+        assert_eq!(check(&free), Ok(()));
+
+        let next = with_resources(
+            "{ kind = 'mount', device = 'lun:0', directory = '/w' }, { kind = 'unit', unit = 'a.service' }, \
+             { kind = 'agent', agent = 'p:t' }, { kind = 'program', program = '/bin/x', arguments = ['new'] }",
+        );
+        let missing = "allowed: `mount /w` `unit a.service` `agent p:t` `program /bin/x`";
+        assert!(check(&next).unwrap_err().ends_with(missing));
+        put(&file, "mount /www\n# unit a.service\nunit p:t\nprogram /bin\n", 0o644);
+        assert!(check(&next).unwrap_err().ends_with(missing));
+        // The file is read anew each time, so a node that refused in its initramfs accepts in the real root.
+        let lines = "# web\nmount /w\r\n  unit\ta.service\nagent p:t\nprogram /bin/x";
+        put(&file, lines, 0o644);
+        assert_eq!(check(&next), Ok(()));
+
+        let is_untrusted = || check(&next).unwrap_err().contains("only root may write");
+        chmod(&folder, 0o777);
+        assert!(is_untrusted());
+        chmod(&folder, 0o755);
+        chmod(&file, 0o664);
+        assert!(is_untrusted() && check(&free).is_ok());
+        put(&file, &lines.repeat(1000), 0o644);
+        assert!(check(&next).unwrap_err().contains("larger than"));
+        put(&installed, lines, 0o644);
+        std::fs::remove_file(&file).unwrap();
+        std::os::unix::fs::symlink(&installed, &file).unwrap();
+        assert!(is_untrusted());
+        std::fs::remove_dir_all(&folder).unwrap();
     }
 
     #[test]

@@ -34,6 +34,7 @@ install() {
     inst_simple /usr/lib/quorate/start
     inst_simple /etc/quorate/config
     inst_simple /etc/quorate/modules
+    [[ ! -f $dracutsysrootdir/etc/quorate/allowed ]] || inst_simple /etc/quorate/allowed
     for program in "$dracutsysrootdir"/etc/quorate/programs/*; do
         [[ ! -x $program ]] || inst "${program#"$dracutsysrootdir"}"
     done
