@@ -21,7 +21,7 @@ fn program(path: &str) -> Probe {
     Probe::Program(path.try_into().unwrap())
 }
 
-fn apply(lab: &Lab, next: &Cluster, timeout_s: &str) -> (Option<i32>, String) {
+pub fn apply(lab: &Lab, next: &Cluster, timeout_s: &str) -> (Option<i32>, String) {
     let file = lab.write_config("next", next);
     let (code, out, err) = lab.quorate(1, &["config", "apply", "--yes", "--timeout", timeout_s, &file]);
     (code, unwrapped(&(out + &err)))

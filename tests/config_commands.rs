@@ -493,14 +493,14 @@ fn damaged_cluster_conf_gets_a_clear_message() {
     assert!(refused > 500, "{refused} of 1000 were refused");
 }
 
-fn write(folder: &Folder, name: &str, text: &str, mode: u32) -> String {
+pub fn write(folder: &Folder, name: &str, text: &str, mode: u32) -> String {
     let path = folder.0.join(name);
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
     path.display().to_string()
 }
 
-fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
+pub fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } =
         Command::new(env!("CARGO_BIN_EXE_quorate")).arg("config").args(words).output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())

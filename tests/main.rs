@@ -21,6 +21,7 @@ mod client;
 mod config;
 mod config_change;
 mod config_commands;
+mod config_services;
 mod console;
 mod console_keys;
 mod console_noise;

@@ -8,6 +8,7 @@ mod difference;
 mod file;
 mod import;
 mod password;
+mod services;
 
 use std::fmt::{Display, Write as _};
 use std::fs::File;
@@ -27,6 +28,7 @@ use crate::ui::wrap::Wrap;
 pub use difference::differences;
 pub use file::{FileError, Loaded, load};
 pub use import::{Given, Imported, import};
+pub use services::warnings;
 
 /// The commands of `quorate config`.
 pub const WORDS: [&str; 8] = ["check", "compile", "show", "diff", "import", "apply", "status", "password"];
@@ -173,6 +175,7 @@ impl ConfigCommand {
             cluster.quorum(),
             cluster.expected_votes()
         ));
+        cluster.services.iter().for_each(|service| say(services::summary(&service, cluster)));
         Ok(Exit::Ok)
     }
 
@@ -182,7 +185,9 @@ impl ConfigCommand {
             return Err((Exit::Usage, "compile: -o is missing: the blob to write".into()));
         };
         let loaded = load_for_use(path)?;
-        let bytes = file::compile(output, &loaded.cluster)?;
+        let blob = file::encode(path, &loaded.cluster)?;
+        file::write(output, &blob)?;
+        let bytes = blob.len();
         say(format_args!("{}: {bytes} bytes, version {}", output.display(), loaded.cluster.version));
         Ok(Exit::Ok)
     }
@@ -260,16 +265,18 @@ pub(super) fn load_and_warn(path: &Path) -> Result<Loaded, Failure> {
     Ok(loaded)
 }
 
-/// Reads a configuration for use by a cluster, and refuses the publicly known key from the example files.
+/// Reads a configuration for use by a cluster, and refuses one that is too large or has the key of the example files.
 fn load_for_use(path: &Path) -> Result<Loaded, Failure> {
     let loaded = load_and_warn(path)?;
     secret_key(&loaded.cluster).map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
-    warn_of_names(path, &loaded.cluster);
+    file::encode(path, &loaded.cluster)?;
+    warn_of_mistakes(path, &loaded.cluster);
     Ok(loaded)
 }
 
-/// Warns about device names that may resolve to the wrong disk.
-fn warn_of_names(path: &Path, cluster: &Cluster) {
+/// Warns about device names that may resolve to the wrong disk, and about services.
+fn warn_of_mistakes(path: &Path, cluster: &Cluster) {
+    cluster.services.iter().for_each(|service| warnings(&service, cluster).iter().for_each(complain));
     // The closure never fails.
     let _ = show::lines(cluster, &mut |table, line| {
         if let Some(("device", value)) = line

@@ -9,8 +9,8 @@ use super::defaults::drain_ms;
 use super::device::{self, is_multipath, lun_of, same_lun};
 use super::refusal::{CheckError, bad_name, refuse};
 use super::{
-    Address, Cluster, Demand, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, show,
-    watchdog,
+    Address, Cluster, Demand, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service,
+    show, watchdog,
 };
 use crate::base::limits::{DATA_DISKS_MAX, NODES_MAX};
 
@@ -39,6 +39,7 @@ pub fn cluster(cluster: &Cluster) -> Result<(), CheckError> {
     fencing(&cluster.timing, &cluster.fencing)?;
     watchdog::check(cluster)?;
     mount::check(cluster)?;
+    service::check(cluster)?;
     hook::check(cluster)?;
     console::check(&cluster.console)
 }

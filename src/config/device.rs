@@ -2,7 +2,10 @@
 
 use core::fmt::Display;
 
+use heapless::String;
+
 use super::refusal::{CheckError, refuse};
+use crate::base::limits::PATH_BYTES_MAX;
 
 /// Checks the form of a name: a path, `lun:N`, `lun:N-partM` or `label:LABEL`.
 pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError> {
@@ -63,6 +66,41 @@ pub fn lun_of(name: &str) -> (&str, bool) {
 /// Are two devices on the same logical unit, judging by their names? False negatives are possible.
 pub fn same_lun(one: &str, other: &str) -> bool {
     lun_of(one).0 == lun_of(other).0
+}
+
+/// Do two devices share blocks, judging by their names? False negatives are possible.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    one == other
+        || lun_of(one).0 == other
+        || lun_of(other).0 == one
+        || volume(one).is_some_and(|names| Some(names) == volume(other))
+}
+
+/// Is it a logical volume of this volume group, judging by its name?
+pub(super) fn is_in_group(device: &str, group: &str) -> bool {
+    volume(device).is_some_and(|(own, _)| own == group)
+}
+
+/// The names in `/dev/GROUP/VOLUME` or `/dev/mapper/GROUP-VOLUME`.
+pub fn volume(device: &str) -> Option<(String<PATH_BYTES_MAX>, String<PATH_BYTES_MAX>)> {
+    let (folder, name) = device.strip_prefix("/dev/")?.split_once('/')?;
+    let mapped = match folder {
+        "mapper" => name,
+        "disk" => name.strip_prefix("by-id/dm-name-")?,
+        "block" | "md" => return None,
+        group => return Some((group.try_into().ok()?, name.try_into().ok()?)),
+    };
+    // The device mapper doubles the dashes within each name.
+    let (mut names, mut at) = ([String::new(), String::new()], 0);
+    let mut rest = mapped.chars().peekable();
+    while let Some(c) = rest.next() {
+        if c == '-' && rest.next_if_eq(&'-').is_none() {
+            at += 1;
+        } else {
+            names.get_mut(at)?.push(c).ok()?;
+        }
+    }
+    (at == 1).then(|| names.into())
 }
 
 /// Is it a name that multipath-tools or udev give to a dm-multipath device? An alias from /etc/multipath.conf and /dev/dm-N cannot be

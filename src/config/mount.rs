@@ -1,12 +1,14 @@
 //! File systems that a node mounts when its gate opens, and the payload that it starts then. Both are local to each node: they are not
 //! part of the configuration's stamp, and nodes that differ here still vote together.
 
+use core::fmt::Display;
+
 use heapless::String;
 use serde::{Deserialize, Serialize};
 
 use super::device::{self, same_lun};
 use super::refusal::{CheckError, bad_name, refuse};
-use super::{Cluster, Mount, defaults, program};
+use super::{Cluster, defaults, program};
 use crate::base::limits::COMMAND_BYTES_MAX;
 
 /// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other, such as ext4 or
@@ -39,8 +41,9 @@ pub enum Payload {
 pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     for (index, mount) in cluster.mounts.iter().enumerate() {
         let at = index + 1;
-        disk(at, mount, cluster)?;
-        directory(at, &mount.directory)?;
+        let place = format_args!("mount[{at}]");
+        disk(&place, &mount.device, mount.kind == defaults::FILE_SYSTEM, cluster)?;
+        directory(&place, &mount.directory)?;
         for (earlier, other) in (1..).zip(cluster.mounts.iter().take(index)) {
             let (directory, other) = (&mount.directory, &other.directory);
             if directory == other {
@@ -53,10 +56,13 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
         if let Some(why) = bad_name(&mount.kind) {
             return refuse!("mount[{at}].type"; "{why}"; "write a file system type that the kernel knows, e.g. \"gfs2\"");
         }
-        options(at, mount, &cluster.name)?;
+        common_options(&place, &mount.options)?;
+        if mount.kind == defaults::FILE_SYSTEM {
+            gfs2_options(&place, &mount.options, &cluster.name)?;
+        }
         let kind = &mount.kind;
         if is_for_one_node(kind, &mount.options) {
-            return refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "use gfs2; or remove this table and mount it on one node by hand with `quorate mount --alone`. A disk local to each machine can be mounted by the payload");
+            return refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node mounts at a time, or use gfs2. A disk local to each machine can be mounted by the payload");
         }
     }
     match &cluster.payload {
@@ -68,12 +74,11 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     }
 }
 
-/// Checks the device by its name alone.
-fn disk(at: usize, mount: &Mount, cluster: &Cluster) -> Result<(), CheckError> {
-    let name = &mount.device;
-    device::check(&format_args!("mount[{at}].device"), name)?;
+/// Checks the device of the table at `place` by its name alone.
+pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster: &Cluster) -> Result<(), CheckError> {
+    device::check(&format_args!("{place}.device"), name)?;
     if name.starts_with("label:") {
-        return refuse!("mount[{at}].device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\"");
+        return refuse!("{place}.device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\"");
     }
     // A path may also contain `=`.
     if let Some((tag, value)) = name.split_once('=').filter(|_| !name.starts_with('/')) {
@@ -83,53 +88,61 @@ fn disk(at: usize, mount: &Mount, cluster: &Cluster) -> Result<(), CheckError> {
             "PARTLABEL" => "by-partlabel",
             _ => "by-label",
         };
-        return refuse!("mount[{at}].device"; "only mount(8) can resolve {tag}=..."; "write \"/dev/disk/{folder}/{value}\" on a system with udev, such as Debian, and \"lun:N\" in an image");
+        return refuse!("{place}.device"; "only mount(8) can resolve {tag}=..."; "write \"/dev/disk/{folder}/{value}\" on a system with udev, such as Debian, and \"lun:N\" in an image");
     }
     if cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.device == *name) {
-        return refuse!("mount[{at}].device"; "{name} is the quorum disk"; "write the device that has the file system");
+        return refuse!("{place}.device"; "{name} is the quorum disk"; "write the device that has the file system");
     }
     // Other kinds of name could refer to any disk.
     let data = &cluster.data;
     let known = ["lun:", "/dev/sd"]
         .iter()
         .any(|kind| name.starts_with(kind) && data.iter().all(|disk| disk.device.starts_with(kind)));
-    if mount.kind == defaults::FILE_SYSTEM && known && !data.iter().any(|disk| same_lun(&disk.device, name)) {
-        return refuse!("mount[{at}].device"; "{name} is not on any [[data]] disk, so an evicted node could still write to it"; "add a [[data]] table with device = \"{name}\"");
+    if needs_fencing && known && !data.iter().any(|disk| same_lun(&disk.device, name)) {
+        return refuse!("{place}.device"; "{name} is not on any [[data]] disk, so an evicted node could still write to it"; "add a [[data]] table with device = \"{name}\"");
     }
     Ok(())
 }
 
 /// Checks that a mount point is in canonical form, as in the kernel's mount table.
-fn directory(at: usize, path: &str) -> Result<(), CheckError> {
-    let plain = |names: &str| !names.split('/').any(|name| matches!(name, "" | "." | ".."));
-    if path.bytes().all(|byte| byte.is_ascii_graphic()) && path.strip_prefix('/').is_some_and(plain) {
+pub(super) fn directory(place: &dyn Display, path: &str) -> Result<(), CheckError> {
+    if path.bytes().all(|byte| byte.is_ascii_graphic()) && path.strip_prefix('/').is_some_and(is_plain) {
         return Ok(());
     }
-    refuse!("mount[{at}].directory"; "{path:?} is not an absolute path in its shortest form"; "write it like \"/srv/storage\": in ASCII, without spaces, \".\", \"..\", \"//\" or a slash at the end")
+    refuse!("{place}.directory"; "{path:?} is not an absolute path in its shortest form"; "write it like \"/srv/storage\": in ASCII, without spaces, \".\", \"..\", \"//\" or a slash at the end")
+}
+
+/// Is it a relative path in its shortest form that only descends?
+pub(super) fn is_plain(path: &str) -> bool {
+    !path.split('/').any(|name| matches!(name, "" | "." | ".."))
 }
 
 /// Is the first directory inside the second?
-fn is_below(inner: &str, outer: &str) -> bool {
+pub(super) fn is_below(inner: &str, outer: &str) -> bool {
     inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'))
 }
 
-fn options(at: usize, mount: &Mount, cluster: &str) -> Result<(), CheckError> {
-    if !mount.options.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return refuse!("mount[{at}].options"; "the options contain a space or a non-ASCII character"; "separate them by commas only, e.g. \"noatime,nodev\"");
+/// Checks the options of any file system.
+pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), CheckError> {
+    if !options.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return refuse!("{place}.options"; "the options contain a space or a non-ASCII character"; "separate them by commas only, e.g. \"noatime,nodev\"");
     }
-    for option in mount.options.split(',') {
+    for option in options.split(',') {
         if matches!(option, "bind" | "rbind" | "move" | "remount") {
-            return refuse!("mount[{at}].options"; "{option} changes an existing mount instead of making one"; "remove it, and let the payload do this");
+            return refuse!("{place}.options"; "{option} changes an existing mount instead of making one"; "remove it, and let a program do this");
         }
-        if mount.kind != defaults::FILE_SYSTEM {
-            continue;
-        }
+    }
+    Ok(())
+}
+
+fn gfs2_options(place: &dyn Display, options: &str, cluster: &str) -> Result<(), CheckError> {
+    for option in options.split(',') {
         if is_without_dlm(option) {
-            return refuse!("mount[{at}].options"; "{option} turns the DLM off, and two nodes would destroy the file system"; "remove it: the lock protocol is in the file system, from mkfs.gfs2 -p lock_dlm");
+            return refuse!("{place}.options"; "{option} turns the DLM off, and two nodes would destroy the file system"; "remove it: the lock protocol is in the file system, from mkfs.gfs2 -p lock_dlm");
         }
         let table = option.strip_prefix("locktable=").map(|table| table.split(':').next().unwrap_or_default());
         if let Some(other) = table.filter(|table| *table != cluster) {
-            return refuse!("mount[{at}].options"; "the lock table names the cluster {other:?}, but cluster.name is {cluster:?}, so the DLM would refuse it"; "write locktable={cluster}:NAME, or remove the option");
+            return refuse!("{place}.options"; "the lock table names the cluster {other:?}, but cluster.name is {cluster:?}, so the DLM would refuse it"; "write locktable={cluster}:NAME, or remove the option");
         }
     }
     Ok(())

@@ -1,5 +1,10 @@
 //! Services that fail over: each runs on one node at a time, and is made of resources that are started in order.
 
+mod check;
+mod overlap;
+
+pub(super) use check::check;
+
 use core::net::IpAddr;
 
 use heapless::{String, Vec};
@@ -70,6 +75,11 @@ impl Service {
         ServiceId::of(&self.name)
     }
 
+    /// Its resources without their timeouts.
+    pub fn kinds(&self) -> impl Iterator<Item = &Kind> {
+        self.resources.iter().map(|resource| &resource.kind)
+    }
+
     /// CRC-32C of the whole definition.
     pub fn digest(&self) -> u32 {
         digest(self)
@@ -77,7 +87,7 @@ impl Service {
 
     /// CRC-32C of the resources without their timeouts. A service is restarted when this changes.
     pub fn resources_digest(&self) -> u32 {
-        digest(&self.resources.iter().map(|resource| &resource.kind).collect::<Vec<_, RESOURCES_MAX>>())
+        digest(&self.kinds().collect::<Vec<_, RESOURCES_MAX>>())
     }
 }
 

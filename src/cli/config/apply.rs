@@ -4,15 +4,14 @@ use std::io::{BufRead, IsTerminal};
 use std::time::{Duration, Instant};
 
 use super::super::ask;
-use super::{ConfigCommand, complain, differences, load_and_warn, say, warn_of_names};
+use super::{ConfigCommand, complain, differences, file, load_and_warn, say, warn_of_mistakes};
 use crate::base::ConfigStamp;
-use crate::base::limits::BLOB_BYTES_MAX;
 use crate::cluster::Settings;
+use crate::config::Cluster;
 use crate::config::change::take_over;
 use crate::config::console::{ITERATIONS, Password, SALT_BYTES};
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
-use crate::config::{Cluster, blob};
 use crate::ui::exit::Exit;
 use crate::ui::query::SocketQuery;
 use crate::ui::socket::{self, Failure};
@@ -28,10 +27,11 @@ impl ConfigCommand {
         let [path] = self.files(&["--socket", "--yes", "--timeout"])?;
         let loaded = load_and_warn(path)?;
         let cluster = &loaded.cluster;
+        let blob = file::encode(path, cluster)?;
         let votes = Count(cluster.expected_votes() as usize, "vote");
         let nodes = Count(cluster.nodes.len(), "node");
         say(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
-        warn_of_names(path, cluster);
+        warn_of_mistakes(path, cluster);
         match self.running(cluster) {
             Ok(running) => {
                 tell_differences(&running, cluster);
@@ -50,7 +50,7 @@ impl ConfigCommand {
             say("Nothing was done.");
             return Ok(Exit::No);
         }
-        self.hand_over(cluster)?;
+        self.hand_over(&blob)?;
         self.follow(Settings::from_cluster(cluster).stamp())
     }
 
@@ -109,10 +109,8 @@ impl ConfigCommand {
         }
     }
 
-    fn hand_over(&self, cluster: &Cluster) -> Result<(), Failure> {
-        let mut buffer = vec![0; BLOB_BYTES_MAX];
-        let bytes = blob::encode(cluster, &mut buffer).map_err(|error| (Exit::Config, error.to_string()))?;
-        for (number, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
+    fn hand_over(&self, blob: &[u8]) -> Result<(), Failure> {
+        for (number, piece) in blob.chunks(PIECE_BYTES).enumerate() {
             let hex: String = piece.iter().map(|byte| format!("{byte:02x}")).collect();
             self.tell(SocketQuery::ConfigPut(number * PIECE_BYTES, &hex))?;
         }

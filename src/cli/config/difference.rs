@@ -4,22 +4,42 @@ use crate::config::show::{Table, lines};
 use crate::config::{Cluster, show};
 
 /// The tables with their keys and values.
-type Flat = Vec<(Table, Vec<(&'static str, String)>)>;
+type Flat = Vec<(String, Vec<(&'static str, String)>)>;
+
+fn service_names(cluster: &Cluster) -> Vec<String> {
+    cluster.services.iter().map(|service| service.name.as_str().into()).collect()
+}
+
+/// The name by which a table is matched with its counterpart.
+fn label(table: Table, services: &[String]) -> String {
+    match (table.service, table.number) {
+        (Some(at), Some(number)) => format!("service[{}].resource[{number}]", services[at - 1]),
+        (None, Some(at)) if table.name == "service" => format!("service[{}]", services[at - 1]),
+        _ => table.to_string(),
+    }
+}
+
+/// The names of the services that both configurations have, in the order of the first.
+fn common_services(one: &Cluster, other: &Cluster) -> String {
+    let (mut names, others) = (service_names(one), service_names(other));
+    names.retain(|name| others.contains(name));
+    names.join(", ")
+}
 
 fn flat(cluster: &Cluster) -> Flat {
-    let mut flat = Flat::new();
+    let (mut flat, services) = (Flat::new(), service_names(cluster));
     // The closure never fails.
     let _ = lines(cluster, &mut |table, line| {
         match (line, flat.last_mut()) {
             (Some((key, value)), Some((_, keys))) => keys.push((key, value.to_string())),
-            _ => flat.push((table, Vec::new())),
+            _ => flat.push((label(table, &services), Vec::new())),
         }
         Ok(())
     });
     flat
 }
 
-/// One line for each key that differs. Nodes are matched by their ids, and disks, heuristics, mounts and hooks by their positions. For
+/// One line for each key that differs. Nodes are matched by their ids, services by their names, and all other tables by their positions. For
 /// secrets it only says whether they differ.
 pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
     let (old, new) = (flat(before), flat(after));
@@ -38,7 +58,7 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
     }
     for (table, keys) in &old {
         let Some((_, others)) = new.iter().find(|(other, _)| other == table) else {
-            found.push(whole(*table, "removed", keys));
+            found.push(whole(table, "removed", keys));
             continue;
         };
         for (key, value) in keys {
@@ -53,12 +73,16 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
         }
     }
     for (table, keys) in new.iter().filter(|(table, _)| !old.iter().any(|(other, _)| other == table)) {
-        found.push(whole(*table, "added", keys));
+        found.push(whole(table, "added", keys));
+    }
+    let (old, new) = (common_services(before, after), common_services(after, before));
+    if old != new {
+        found.push(format!("order of services: {old} -> {new}"));
     }
     found
 }
 
-fn whole(table: Table, what: &str, keys: &[(&'static str, String)]) -> String {
+fn whole(table: &str, what: &str, keys: &[(&'static str, String)]) -> String {
     let keys: Vec<String> = keys.iter().map(|(key, value)| format!("{key} = {value}")).collect();
     format!("{table}: {what}: {}", keys.join(", "))
 }

@@ -95,11 +95,11 @@ fn read(path: &Path) -> io::Result<(Vec<u8>, u32)> {
     Ok((bytes, mode))
 }
 
-/// Writes the blob, and returns its size.
-pub(super) fn compile(path: &Path, cluster: &Cluster) -> Result<usize, Failure> {
+/// Compiles the configuration that was read from `path`.
+pub(super) fn encode(path: &Path, cluster: &Cluster) -> Result<Vec<u8>, Failure> {
     let mut buffer = vec![0; BLOB_BYTES_MAX];
     match blob::encode(cluster, &mut buffer) {
-        Ok(bytes) => write(path, bytes).map(|()| bytes.len()),
+        Ok(bytes) => Ok(bytes.to_vec()),
         Err(error) => Err((Exit::Config, format!("{}: {error}", path.display()))),
     }
 }

@@ -1,8 +1,9 @@
-//! Checks the node addresses in a TOML file.
+//! Checks the addresses of nodes and services in a TOML file.
 
 use core::net::IpAddr;
 
 use crate::config::refusal::{CheckError, refuse};
+use crate::config::service::Kind;
 use crate::config::{Address, Cluster};
 
 /// Refuses addresses over which a node cannot reach the others. Applies only to TOML input: a cluster that already runs with
@@ -17,6 +18,15 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
             if ip.is_loopback() != first.ip.is_loopback() {
                 let other = first.ip;
                 return refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] cannot reach each other: one is a loopback address, local to its machine"; "write the addresses of the network cards for all nodes");
+            }
+        }
+    }
+    for (at, service) in (1..).zip(cluster.services.iter()) {
+        for (which, resource) in (1..).zip(service.kinds()) {
+            if let Kind::Address { address, prefix, .. } = resource
+                && let Some(kind) = reserved(*address, *prefix)
+            {
+                return refuse!("service[{at}].resource[{which}].address"; "{address} is the {kind} address of a /{prefix} network"; "write a free address in that network");
             }
         }
     }

@@ -16,10 +16,12 @@ use crate::config::keys::{Key, Takes};
 use crate::config::show::ROOT;
 use crate::config::{CheckError, Cluster};
 
-/// Maximum file size in bytes. The largest configuration is about 20 KB.
+/// Maximum file size in bytes. The largest configuration is about 50 KB.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of tokens. Each takes memory while the text is read.
-const TOKENS_MAX: usize = 8192;
+const TOKENS_MAX: usize = 16384;
+/// Maximum number of tables and values, for the same reason.
+const ENTRIES_MAX: usize = 3072;
 /// Maximum length of a key path in bytes. All valid ones are shorter.
 const PLACE_BYTES_MAX: usize = 64;
 /// Maximum nesting of lists and tables: `service = [{ resource = [{ remove = [] }] }]`.
@@ -115,7 +117,9 @@ fn entries(text: &str) -> Result<Entries, TextError> {
     }
     let mut tokens = Vec::with_capacity(count);
     tokens.extend(source.lex());
-    let mut reader = Reader { source, table: Some(String::new()), ..Reader::default() };
+    // A growing list would need room for two copies.
+    let entries = Vec::with_capacity(count.min(ENTRIES_MAX));
+    let mut reader = Reader { source, entries, table: Some(String::new()), ..Reader::default() };
     let mut syntax: Option<ParseError> = None;
     let mut reading = ValidateWhitespace::new(&mut reader, source);
     parse_document(&tokens, &mut RecursionGuard::new(&mut reading, DEPTH_MAX), &mut syntax);
@@ -246,11 +250,16 @@ impl<'a> Reader<'a> {
         self.put(place, value, at)
     }
 
-    fn put(&mut self, place: String, value: Value, at: usize) -> bool {
+    fn put(&mut self, mut place: String, value: Value, at: usize) -> bool {
         if place.len() > PLACE_BYTES_MAX && self.error.is_none() {
             self.error = Some((at, "no key has such a long name; look for an extra dot or bracket".into()));
         }
+        if self.entries.len() == ENTRIES_MAX && self.error.is_none() {
+            self.error =
+                Some((at, format!("the file has more than {ENTRIES_MAX} values, which no configuration needs")));
+        }
         if self.error.is_none() {
+            place.shrink_to_fit();
             self.entries.push(Entry { place, value, at });
         }
         self.error.is_none()
@@ -307,7 +316,10 @@ impl EventReceiver for Reader<'_> {
         }
         // Sanitize the name so that it cannot pass for a dotted path or a list index.
         let odd = |c: char| !(c.is_alphanumeric() || matches!(c, '_' | '-'));
-        self.key.push(part.replace(odd, "?"));
+        // With more parts the path is too long anyway.
+        if self.key.len() <= PLACE_BYTES_MAX {
+            self.key.push(part.replace(odd, "?"));
+        }
     }
 
     fn scalar(&mut self, span: Span, encoding: Option<Encoding>, error: &mut dyn ErrorSink) {
@@ -465,7 +477,9 @@ fn unknown(name: &str, keys: &[(String, &'static Key)]) -> String {
     };
     let elsewhere = keys.iter().map(|(name, _)| parent(name)).filter(|(of, other)| !of.is_empty() && *other == key);
     let elsewhere: Vec<String> = elsewhere.map(|(of, _)| header(of)).collect();
-    if !elsewhere.is_empty() {
+    // `address` in a [[node]] is a misspelt `addresses`, although resources have such a key.
+    let has_plural = keys.iter().any(|(other, _)| matches!(other.strip_prefix(name), Some("s" | "es")));
+    if !elsewhere.is_empty() && !has_plural {
         return match table {
             "" => format!("this key is outside any table; write {} on a line above it", elsewhere.join(" or ")),
             _ => format!("{} has no such key; it belongs to {}", header(table), elsewhere.join(" or ")),

@@ -1,0 +1,57 @@
+//! The services in `quorate config check`: a summary of each, and warnings about valid settings that are probably
+//! mistakes.
+
+use crate::config::service::{Kind, Resource, Service};
+use crate::config::{Cluster, device};
+
+/// The resources of a service and its nodes, in one sentence.
+pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
+    let kinds: Vec<&str> = service.kinds().map(Kind::word).collect();
+    let nodes: Vec<&str> = service.nodes.iter().filter_map(|id| Some(cluster.node(*id)?.name.as_str())).collect();
+    let nodes = if nodes.is_empty() { "any node".into() } else { nodes.join(", else ") };
+    format!("Service {}: {}; on {nodes}", service.name, kinds.join(", "))
+}
+
+/// The warnings about a service.
+pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut warn = |what: std::fmt::Arguments<'_>| found.push(format!("Service {}: {what}.", service.name));
+    if service.nodes.len() == 1 {
+        warn(format_args!("`nodes` has one node, so it cannot fail over; add the others after it"));
+    }
+    let io_timeout_ms = cluster.timing.io_timeout_ms;
+    for (at, Resource { kind, check_timeout_ms, .. }) in (1..).zip(&service.resources) {
+        if matches!(kind, Kind::Lvm(_) | Kind::Mount { .. }) && *check_timeout_ms <= io_timeout_ms {
+            warn(format_args!(
+                "a slow disk would fail the check of resource[{at}]; raise check_timeout_ms above \
+                 timing.io_timeout_ms = {io_timeout_ms}"
+            ));
+        }
+        match kind {
+            Kind::Mount { device, .. } => {
+                // Under /dev/mapper a name with a dash need not be a logical volume.
+                if let Some((group, _)) = device::volume(device).filter(|_| !device.starts_with("/dev/mapper/"))
+                    && !service.kinds().any(|kind| matches!(kind, Kind::Lvm(own) if *own == group))
+                {
+                    warn(format_args!(
+                        "nothing keeps other nodes from activating {device}; add a resource with kind = \"lvm\" and \
+                         group = \"{group}\" before the mount"
+                    ));
+                }
+            }
+            // Not refused, because other distributions run the server under this name.
+            Kind::Unit(unit) if unit == "postgresql.service" => warn(format_args!(
+                "on Debian and Ubuntu {unit} is active even if no server runs, so no failure would be noticed; name \
+                 the instance, e.g. \"postgresql@15-main.service\""
+            )),
+            Kind::Unit(unit) if service.kinds().skip(at).any(|kind| matches!(kind, Kind::Mount { .. })) => {
+                warn(format_args!("{unit} starts before a mount; if it uses that file system, move it down"));
+            }
+            Kind::Agent { parameters, .. } if parameters.contains("passw") => warn(format_args!(
+                "the parameters of resource[{at}] are sent and shown unencrypted; keep passwords in a file on each node"
+            )),
+            _ => {}
+        }
+    }
+    found
+}

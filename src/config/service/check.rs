@@ -1,0 +1,153 @@
+//! Checks each service and each resource by itself. [`super::overlap`] checks them against each other.
+
+use core::fmt::Display;
+
+use super::{Kind, Service, overlap};
+use crate::config::program::{self, printable};
+use crate::config::refusal::{CheckError, bad_name, refuse};
+use crate::config::{Cluster, Payload, is_unicast, mount};
+
+/// The types of systemd units that can be started and stopped.
+const UNIT_TYPES: [&str; 6] = ["service", "socket", "target", "timer", "path", "mount"];
+
+/// Checks all services.
+pub(in crate::config) fn check(cluster: &Cluster) -> Result<(), CheckError> {
+    for (at, service) in (1..).zip(cluster.services.iter()) {
+        name(at, &service, cluster)?;
+        placement(at, &service, cluster)?;
+        if service.resources.is_empty() {
+            return refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it");
+        }
+        for (index, kind) in service.kinds().enumerate() {
+            let place = format_args!("service[{at}].resource[{}]", index + 1);
+            overlap::with_cluster(&place, kind, cluster)?;
+            resource(&place, kind, cluster)?;
+            overlap::within_service(&place, kind, &service.resources[..index])?;
+        }
+        for other in cluster.services.iter().take(at - 1) {
+            overlap::between_services(at, &service, &other)?;
+        }
+    }
+    Ok(())
+}
+
+/// True if it consists of letters, digits and `others`, and no tool can take it for an option or a relative path.
+fn is_word(word: &str, others: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+        && word.chars().all(|c| c.is_ascii_alphanumeric() || others.contains(c))
+}
+
+/// Splits a list at its NULs.
+fn words(list: &str) -> impl Iterator<Item = &str> {
+    list.split('\0').filter(|_| !list.is_empty())
+}
+
+fn name(at: usize, service: &Service, cluster: &Cluster) -> Result<(), CheckError> {
+    let name = &service.name;
+    if !is_word(name, "-_.") {
+        return refuse!("service[{at}].name"; "{name:?} is not a valid name"; "use letters, digits, '-', '_' and '.', and begin with a letter or a digit");
+    }
+    match (1..at).zip(cluster.services.iter()).find(|(_, other)| other.id() == service.id()) {
+        Some((earlier, other)) if other.name == *name => {
+            refuse!("service[{at}].name"; "service[{earlier}] already has the name {name:?}"; "write another name")
+        }
+        Some((_, Service { name: other, .. })) => {
+            refuse!("service[{at}].name"; "{name:?} and {other:?} happen to have the same checksum, by which nodes identify a service"; "change a letter in the name of the newer service")
+        }
+        None => Ok(()),
+    }
+}
+
+fn placement(at: usize, service: &Service, cluster: &Cluster) -> Result<(), CheckError> {
+    for (index, id) in service.nodes.iter().enumerate() {
+        let Some(name) = cluster.node(*id).map(|node| &node.name) else {
+            return refuse!("service[{at}].nodes"; "there is no node {id}"; "write the name of a [[node]]");
+        };
+        if service.nodes[..index].contains(id) {
+            return refuse!("service[{at}].nodes"; "{name} is listed twice"; "remove one");
+        }
+    }
+    if service.failback && service.nodes.is_empty() {
+        return refuse!("service[{at}].failback"; "it has no effect without preferred nodes"; "remove it, or add nodes = [\"...\"] with the preferred node first");
+    }
+    let count = cluster.services.iter().count();
+    if service.apart_from.iter().any(|index| index + 1 == at || index >= count) {
+        return refuse!("service[{at}].apart_from"; "it can only name other services"; "remove the service's own name");
+    }
+    Ok(())
+}
+
+fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), CheckError> {
+    match kind {
+        Kind::Lvm(_) | Kind::Mount { .. } if cluster.payload == Payload::Writer => {
+            refuse!("payload.program"; "the writer would overwrite the data of {place}"; "remove [payload], or name another program")
+        }
+        Kind::Lvm(group) if !is_word(group, "-_.+") => {
+            refuse!("{place}.group"; "{group:?} is not the name of a volume group"; "write a name that `vgs` shows, without /dev and without a volume")
+        }
+        Kind::Mount { device, directory, file_system, options, remove } => {
+            mount::disk(place, device, true, cluster)?;
+            if device.starts_with('-') || !mount::is_plain(device.strip_prefix('/').unwrap_or(device)) {
+                return refuse!("{place}.device"; "{device:?} is not a path in its shortest form"; "write it like \"/dev/my-vg1/www\"");
+            }
+            mount::directory(place, directory)?;
+            mount::common_options(place, options)?;
+            if !file_system.is_empty() && (!is_word(file_system, "-_.") || file_system == "auto") {
+                return refuse!("{place}.type"; "{file_system:?} is not a type of file system"; "write one such as \"ext4\", or remove the line to have it detected");
+            }
+            match words(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
+                Some(path) => {
+                    refuse!("{place}.remove"; "{path:?} is not a path below {directory}"; "write it like \"main/postmaster.pid\": in ASCII, without \".\", \"..\" or a slash at either end")
+                }
+                None => Ok(()),
+            }
+        }
+        Kind::Address { address, .. } if !is_unicast(*address) || address.to_canonical() != *address => {
+            refuse!("{place}.address"; "{address} cannot be given to a network card"; "write a free unicast address in the clients' network")
+        }
+        Kind::Address { address, prefix, interface } => {
+            let bits = if address.is_ipv4() { 32 } else { 128 };
+            if !(1..=bits).contains(prefix) {
+                return refuse!("{place}.address"; "/{prefix} is not a prefix length for {address}"; "write one from 1 to {bits}");
+            }
+            match interface {
+                Some(name) if !is_word(name, "-_.") => {
+                    refuse!("{place}.interface"; "{name:?} is not the name of a network interface"; "write a name that `ip link` shows, e.g. \"eth0\"")
+                }
+                _ => Ok(()),
+            }
+        }
+        Kind::Unit(name) => unit(place, name),
+        Kind::Agent { agent: name, parameters } => agent(place, name, parameters),
+        Kind::Program(words) => program::check(&format_args!("{place}.program"), words),
+        Kind::Lvm(_) | Kind::Port(_) => Ok(()),
+    }
+}
+
+fn unit(place: &dyn Display, name: &str) -> Result<(), CheckError> {
+    let (stem, suffix) = name.rsplit_once('.').unwrap_or_default();
+    if !is_word(stem, "-_.:@\\") || stem.ends_with('@') || !UNIT_TYPES.contains(&suffix) {
+        return refuse!("{place}.unit"; "{name:?} is not the full name of a unit that can be started"; "write it as `systemctl list-units` shows it, e.g. \"apache2.service\"");
+    }
+    if matches!(stem, "quorate" | "quorate-released" | "quorate-services") {
+        return refuse!("{place}.unit"; "{name} must run on every node"; "write the unit of the application");
+    }
+    Ok(())
+}
+
+fn agent(place: &dyn Display, name: &str, parameters: &str) -> Result<(), CheckError> {
+    if !name.split_once(':').is_some_and(|(provider, kind)| is_word(provider, "-_.") && is_word(kind, "-_.")) {
+        return refuse!("{place}.agent"; "{name:?} is not the name of a resource agent"; "write provider:type, e.g. \"heartbeat:apache\" for /usr/lib/ocf/resource.d/heartbeat/apache");
+    }
+    let names = || words(parameters).map(|pair| pair.split_once('=').filter(|_| printable(pair)).unwrap_or_default().0);
+    for (at, name) in (1..).zip(names()) {
+        // The value is not quoted, since it may be a password.
+        if bad_name(name).is_some() {
+            return refuse!("{place}.parameters[{at}]"; "this is not name=value in printable ASCII"; "write it like \"port=80\", without spaces around the =");
+        }
+        if names().take(at - 1).any(|earlier| earlier == name) {
+            return refuse!("{place}.parameters[{at}]"; "{name} is listed twice"; "remove one");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! Refuses resources that overlap. The cluster gives each service one owner, so a resource that two services shared
+//! could be active on two nodes. Only names are compared here.
+
+use core::fmt::Display;
+
+use super::{Kind, Resource, Service};
+use crate::config::Cluster;
+use crate::config::device::{is_in_group, overlap};
+use crate::config::mount::is_below;
+use crate::config::refusal::{CheckError, refuse};
+
+/// Checks a resource against the disks, mounts and addresses that nodes use whether or not they own the service.
+pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), CheckError> {
+    let qdisk = cluster.qdisk.iter().map(|qdisk| &qdisk.device);
+    let mut shared = qdisk.chain(cluster.mounts.iter().map(|mount| &mount.device));
+    match kind {
+        Kind::Lvm(group) => {
+            let data = cluster.data.iter().map(|disk| &disk.device);
+            if let Some(device) = shared.chain(data).find(|device| is_in_group(device, group)) {
+                return refuse!("{place}.group"; "the group would be active on one node, and every node needs {device}"; "give the service a volume group of its own");
+            }
+        }
+        Kind::Mount { device, directory, .. } => {
+            if let Some(other) = shared.find(|other| overlap(device, other)) {
+                return refuse!("{place}.device"; "every node uses {other}, as quorum disk or [[mount]]"; "give the service a disk, partition or volume of its own");
+            }
+            if let Some(other) =
+                cluster.mounts.iter().map(|mount| &mount.directory).find(|other| nest(directory, other))
+            {
+                return refuse!("{place}.directory"; "it overlaps {other}, which every node mounts"; "write a directory that is neither above nor below it");
+            }
+        }
+        Kind::Address { address, .. } => {
+            if let Some(node) = cluster.nodes.iter().find(|node| node.addresses.iter().any(|own| own.ip == *address)) {
+                let name = &node.name;
+                return refuse!("{place}.address"; "{address} is the address of node {name}"; "write an address that no machine has");
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Checks a resource against those that its service starts before it.
+pub(super) fn within_service(place: &dyn Display, kind: &Kind, earlier: &[Resource]) -> Result<(), CheckError> {
+    for (at, other) in (1..).zip(earlier) {
+        if let Some(key) = same(kind, &other.kind) {
+            return refuse!("{place}.{key}"; "resource[{at}] of this service already uses this {key}"; "remove one of the two");
+        }
+        if let Some(inner) = contains(kind, &other.kind) {
+            return refuse!("{place}"; "it contains {inner}, which resource[{at}] mounts before it"; "move this [[service.resource]] before the other one");
+        }
+    }
+    Ok(())
+}
+
+/// Checks the service at position `at` against another.
+pub(super) fn between_services(at: usize, service: &Service, other: &Service) -> Result<(), CheckError> {
+    let name = &other.name;
+    for (number, ours) in (1..).zip(service.kinds()) {
+        for theirs in other.kinds() {
+            if let Some(key) = same(ours, theirs) {
+                return refuse!("service[{at}].resource[{number}].{key}"; "service {name} already uses this {key}, so it could be active on two nodes"; "give each service its own, or merge the two services");
+            }
+            if let Some(inner) = contains(ours, theirs).or_else(|| contains(theirs, ours)) {
+                return refuse!("service[{at}].resource[{number}]"; "{inner} would depend both on this service and on service {name}, which move separately"; "give each service its own volume group and directories, or merge the two services");
+            }
+        }
+    }
+    Ok(())
+}
+
+fn nest(one: &str, other: &str) -> bool {
+    one == other || is_below(one, other) || is_below(other, one)
+}
+
+/// The key in which both resources name the same thing.
+fn same(one: &Kind, other: &Kind) -> Option<&'static str> {
+    match (one, other) {
+        (Kind::Lvm(a), Kind::Lvm(b)) if a == b => Some("group"),
+        (Kind::Mount { device: a, .. }, Kind::Mount { device: b, .. }) if overlap(a, b) => Some("device"),
+        (Kind::Mount { directory: a, .. }, Kind::Mount { directory: b, .. }) if a == b => Some("directory"),
+        (Kind::Address { address: a, .. }, Kind::Address { address: b, .. }) if a == b => Some("address"),
+        // The order of parameters means nothing, and none is listed twice.
+        (Kind::Agent { agent: a, parameters: ours }, Kind::Agent { agent: b, parameters: theirs }) => {
+            let is_theirs = |pair| theirs.split('\0').any(|other| other == pair);
+            (a == b && ours.len() == theirs.len() && ours.split('\0').all(is_theirs)).then_some("agent")
+        }
+        _ => (one == other).then_some(one.word()),
+    }
+}
+
+/// The device or directory of `inner`, if it lies within `outer`.
+fn contains<'a>(outer: &Kind, inner: &'a Kind) -> Option<&'a str> {
+    let Kind::Mount { device, directory, .. } = inner else { return None };
+    match outer {
+        Kind::Lvm(group) if is_in_group(device, group) => Some(device),
+        Kind::Mount { directory: above, .. } if is_below(directory, above) => Some(directory),
+        _ => None,
+    }
+}
