@@ -2,7 +2,7 @@
 //! in `tables/config.txt`.
 
 use quorate::base::limits::{BLOB_BYTES_MAX, NODES_MAX, RESOURCES_MAX, SERVICES_MAX};
-use quorate::cli::config::{differences, warnings};
+use quorate::cli::config::{differences, preview, warnings};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, blob, show};
 
@@ -168,5 +168,35 @@ fn likely_mistakes_get_a_warning() {
     ] {
         let told = told(&EVERY_KEY.replace(old, new));
         assert!(told.len() == 1 && told[0].contains(warning), "{new}: {told:?}");
+    }
+}
+
+#[test]
+fn the_preview_names_every_start_stop_and_move() {
+    let json = r#"{"services":[{"name":"a","owner":"my-vm1"},{"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
+    let told = |second: &str, json: &str| {
+        let with = |second: &str| cluster(&(service("a", 1, "") + second));
+        preview(&with(&service("b", 2, "")), &with(second), json).join(" ")
+    };
+    let frozen = json.replace("false", "true");
+    let moved = json.replace("null", "\"my-vm1\"");
+    let waiting = json.replace("\"my-vm1\"", "null");
+    let stopped = waiting.replace("true", "false");
+    let failback = "nodes = ['my-vm2', 'my-vm1']\nfailback = true";
+    assert_eq!(told(&service("b", 2, ""), json), "");
+    for (second, json, want) in [
+        (service("c", 2, ""), json, "Service b will be stopped on my-vm1 and removed. Service c will be started."),
+        (service("b", 3, ""), json, "Service b will be restarted, because its resources change"),
+        (service("b", 3, ""), &frozen, "Service b is frozen; once thawed, it will be restarted"),
+        (service("b", 3, ""), &waiting, "Service b will be started if"),
+        (service("b", 3, ""), &stopped, "No running service"),
+        (service("b", 2, "nodes = ['my-vm2']"), json, "Service b will be stopped on my-vm1, which is no longer listed"),
+        (service("b", 2, "nodes = ['my-vm2', 'my-vm1']"), json, "No running service"),
+        (service("b", 2, failback), json, "Service b will be moved from my-vm1 if a preferred"),
+        (service("b", 2, failback), &moved, "No running service"),
+        (service("b", 2, "apart_from = ['a']"), json, "Service b will be moved from my-vm1, apart from a,"),
+    ] {
+        let told = told(&second, json);
+        assert!(told.starts_with(want), "{second}: {told}");
     }
 }

@@ -8,6 +8,7 @@ mod difference;
 mod file;
 mod import;
 mod password;
+mod preview;
 mod services;
 
 use std::fmt::{Display, Write as _};
@@ -28,6 +29,7 @@ use crate::ui::wrap::Wrap;
 pub use difference::differences;
 pub use file::{FileError, Loaded, load};
 pub use import::{Given, Imported, import};
+pub use preview::preview;
 pub use services::warnings;
 
 /// The commands of `quorate config`.

@@ -4,7 +4,7 @@ use std::io::{BufRead, IsTerminal};
 use std::time::{Duration, Instant};
 
 use super::super::ask;
-use super::{ConfigCommand, complain, differences, file, load_and_warn, say, warn_of_mistakes};
+use super::{ConfigCommand, complain, differences, file, load_and_warn, preview, say, warn_of_mistakes};
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
 use crate::config::Cluster;
@@ -35,6 +35,9 @@ impl ConfigCommand {
         match self.running(cluster) {
             Ok(running) => {
                 tell_differences(&running, cluster);
+                // An agent of an earlier release has no services, and does not know the query.
+                let present = if running.services.is_empty() { String::new() } else { self.fetch("services json")? };
+                preview(&running, cluster, &present).iter().for_each(say);
                 tell_removed(&running, cluster);
                 if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
                     complain(
@@ -209,7 +212,7 @@ fn confirmed() -> bool {
         complain("No terminal to confirm on; use --yes.");
         return false;
     }
-    say("The running cluster switches to this configuration, without a restart. Type `yes`:");
+    say("The running cluster switches to this configuration, and no node restarts. Type `yes`:");
     let mut line = String::new();
     std::io::stdin().lock().read_line(&mut line).is_ok() && line.trim() == "yes"
 }
