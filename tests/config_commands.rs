@@ -226,7 +226,7 @@ fn told(imported: &Imported) -> String {
 
 #[test]
 fn cluster_conf_samples_are_imported() {
-    for name in ["walkthrough", "two-node", "gfs2", "sixteen"] {
+    for name in ["walkthrough", "two-node", "gfs2", "sixteen", "services"] {
         let imported = import(sample(name), &Given::default()).unwrap();
         assert!(imported.refused.is_some(), "{name}: there is no key");
         for secret in ["secret", "admin"] {
@@ -333,15 +333,15 @@ fn fence_devices_may_be_configured_per_node() {
     }
 }
 
-/// A cluster.conf of 900 KiB with 2000 services, which are not converted. A gfs2 among their resources becomes a mount.
+/// A cluster.conf of 900 KiB with 2000 services, of which 16 are converted. A gfs2 among their resources becomes a mount.
 #[test]
-fn services_are_reported_in_one_line() {
+fn surplus_services_are_reported_in_one_line() {
     let service = |n: usize| {
         let disks: String = (0..5)
             .map(|disk| format!("<fs name=\"f{n}-{disk}\" device=\"/dev/vg{n}/lv{disk}\" mountpoint=\"/m/{n}/{disk}\" fstype=\"ext4\"/>\n"))
             .collect();
         format!(
-            "<service name=\"s{n}\" autostart=\"1\" recovery=\"relocate\"><ip address=\"10.1.0.1\">{disks}</ip></service>\n"
+            "<service name=\"s{n}\" autostart=\"1\" recovery=\"relocate\"><ip address=\"fd00::{n}:1\">{disks}</ip></service>\n"
         )
     };
     let services: String = (0..2000).map(service).collect();
@@ -351,11 +351,26 @@ fn services_are_reported_in_one_line() {
     assert!(all.len() > 800 << 10);
     let (cluster, told) = become_cluster(&["a", "b", "c"], &all);
     assert_eq!((cluster.nodes.len(), cluster.data.len(), cluster.mounts.len()), (3, 1, 1));
-    assert_eq!(told.matches("services are neither started nor moved").count(), 1, "{told}");
-    assert!(
-        told.contains("Not converted: ip (line 3), service name=\"s0\" (line 3, and 2000 more), because"),
-        "{told}"
-    );
+    assert_eq!(cluster.services.iter().count(), 16);
+    assert!(told.contains("service name=\"s16\" (line 99, and 1984 more), because a cluster has at most 16"), "{told}");
+    // The command has a heap of a fixed size.
+    let folder = Folder::new("config-surplus");
+    let shared = "<fs name='f' device='/dev/a/b' mountpoint='/m' fstype='ext4' fsid='1' self_fence='1'/>".repeat(999);
+    let conf = format!("<cluster>{}</cluster>", all.replace("<resources>", &format!("<resources>{shared}")));
+    let (code, _, err) = quorate(&["import", &write(&folder, "conf", &conf, 0o600)]);
+    assert!(code == Some(0) && unwrapped(&err).contains("only 64 of a kind"), "{err}");
+}
+
+/// A service that lacks a resource, or that rgmanager did not start, must not start here.
+#[test]
+fn only_complete_services_are_imported_to_run() {
+    let scripts: String = (0..9).map(|n| format!("<script file='/bin/s{n}'/>")).collect();
+    let more = format!("<service name='nine'>{scripts}</service><service name='lost'><fs ref='none'/></service></rm>");
+    let given = Given { key: Some(LAB_KEY), ..Given::default() };
+    let imported = import(sample("services").replace("</rm>", &more), &given).unwrap();
+    let cluster = text::cluster(&imported.toml).unwrap();
+    assert!(cluster.services.iter().map(|service| service.name).eq(["web", "db", "homes"]));
+    assert_eq!(told(&imported).matches("Written as a comment").count(), 4);
 }
 
 #[test]
@@ -402,7 +417,7 @@ fn only_a_cluster_conf_is_imported() {
         (format!("<cluster name=\"{attributes}\"/>").replace("\"x\"", "x"), "<cluster>: name has more than 4096 bytes"),
         (
             format!("<cluster>{}", "<clusternode/>".repeat(9000)),
-            "more nodes, fence devices and heuristics than any cluster has",
+            "more nodes, fence devices and resources than any cluster has",
         ),
         (
             format!("<cluster>\n<!--{}", "a comment without an end\n".repeat(9000)),
@@ -469,7 +484,7 @@ fn damaged_toml_gets_a_clear_message() {
 #[test]
 fn damaged_cluster_conf_gets_a_clear_message() {
     let mut noise = Noise(0xc0ffee);
-    let names = ["walkthrough", "two-node", "gfs2", "sixteen"];
+    let names = ["walkthrough", "two-node", "gfs2", "sixteen", "services"];
     let mut refused = 0;
     for turn in 0..1000 {
         let damaged = damage(&mut noise, &sample(names[turn % names.len()]));

@@ -1,12 +1,14 @@
 //! `quorate config import`: converts an RHCS cluster.conf, and lists everything that has no counterpart here.
 
 mod reasons;
+mod rm;
 mod xml;
 
 use std::fmt::{Display, Write as _};
 use std::io::BufRead;
 use std::net::IpAddr;
 
+use crate::base::limits::SERVICES_MAX;
 use crate::config::schema::text;
 use crate::config::show::Text;
 use crate::config::{TIMING, defaults};
@@ -55,18 +57,34 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
     if !blank.is_empty() {
         notes.push(format!("To fill in: {}.", blank.join(", ")));
     }
+    // The heap has no room for both the largest document and the largest configuration.
+    drop(elements);
     let refused = text::cluster(&toml).err().map(|error| error.to_string());
     Ok(Imported { toml, notes, refused })
 }
 
+/// Number of failover domains, and of shared resources of each kind, that are read.
+const DEFINITIONS_MAX: usize = 64;
+
 /// Bounds the memory used by unconverted elements, since a cluster.conf may hold hundreds of KiB of services. Keeps only the first element
 /// of each name, with a count, and drops all children except cluster file systems.
-fn keep(found: &mut Vec<Element>, element: Element) -> usize {
+fn keep(found: &mut Vec<Element>, mut element: Element) -> usize {
     if element.name != "clusterfs" {
-        if let Some(parent) = element.parent.filter(|&parent| found.get(parent).and_then(left_whole).is_some()) {
-            return parent;
+        let ancestors = || std::iter::successors(element.parent, |&index| found[index].parent);
+        if let Some(skipped) = ancestors().find(|&index| left_whole(&found[index]).is_some()) {
+            return skipped;
         }
+        let most = match element.parent.map(|parent| found[parent].name.as_str()) {
+            Some("rm") => SERVICES_MAX,
+            Some("resources" | "failoverdomains") => DEFINITIONS_MAX,
+            _ => usize::MAX,
+        };
+        let siblings = found.iter().filter(|other| other.parent == element.parent && other.name == element.name);
+        element.surplus = siblings.count() >= most;
+        // A service keeps its unconverted resources, since it must not start without them.
+        let is_resource = element.name != "action" && ancestors().any(|index| found[index].name == "service");
         if left_whole(&element).is_some()
+            && !is_resource
             && let Some(index) =
                 found.iter().position(|other| other.name == element.name && left_whole(other).is_some())
         {
@@ -82,6 +100,10 @@ fn keep(found: &mut Vec<Element>, element: Element) -> usize {
 fn left_whole(element: &Element) -> Option<&'static str> {
     match fate(&element.name, "") {
         Some(Fate::Left(reason)) => Some(reason),
+        _ if element.surplus && element.name == "service" => {
+            Some("a cluster has at most 16 services; merge some, or split the cluster")
+        }
+        _ if element.surplus => Some("only 64 of a kind are read; remove the unused ones"),
         _ if element.name == "fencedevice" && element.get("agent") != Some(SCSI_AGENT) => {
             Some("nodes are fenced only by reservations on the data disks")
         }
@@ -135,6 +157,7 @@ impl<'a> Import<'a> {
         self.data();
         self.mounts();
         self.token();
+        self.services(&nodes);
         self.rest();
         Ok(())
     }
@@ -488,7 +511,7 @@ impl<'a> Import<'a> {
             for (attribute, _) in &element.attributes {
                 let fate = fate(&element.name, attribute);
                 // Report an attribute only once, even if many nodes have it.
-                if fate == Some(Fate::Carried) || told.contains(&(&element.name, attribute)) {
+                if fate == Some(Fate::Carried) || attribute == "ref" || told.contains(&(&element.name, attribute)) {
                     continue;
                 }
                 told.push((&element.name, attribute));

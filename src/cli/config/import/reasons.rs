@@ -19,6 +19,12 @@ pub enum Fate {
 
 /// Looks up an attribute, or the element itself if `attribute` is empty; `None` if unknown.
 pub fn fate(element: &str, attribute: &str) -> Option<Fate> {
+    // Every resource of rgmanager could have these: `__independent_subtree`, `__max_restarts` and others.
+    if attribute.starts_with("__") {
+        return Some(Fate::Left(
+            "a service is recovered as a whole; give an independent part a [[service]] of its own",
+        ));
+    }
     let has =
         |words: &str, word: &str| words.split(' ').any(|known| known == word || (known == "*" && !word.is_empty()));
     let mut inside = false;
@@ -58,7 +64,7 @@ mod tests {
             fate("totem", "join"),
             Some(Fate::Left("it configures the ring of totem, which does not exist here"))
         );
-        assert_eq!(fate("vm", ""), fate("service", ""));
+        assert_eq!(fate("named", ""), fate("samba", ""));
         assert_eq!(fate("pacemaker", ""), None);
     }
 }

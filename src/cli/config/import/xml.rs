@@ -29,6 +29,8 @@ pub struct Element {
     pub attributes: Vec<(String, String)>,
     /// Number of similar elements that were left out.
     pub more: usize,
+    /// It is beyond the number of such elements that are converted.
+    pub surplus: bool,
 }
 
 impl Element {
@@ -130,7 +132,7 @@ pub fn elements(
             room = room.checked_sub(bytes).ok_or_else(|| {
                 (
                     here,
-                    "there are more nodes, fence devices and heuristics than any cluster has; remove the unused ones"
+                    "there are more nodes, fence devices and resources than any cluster has; remove the unused ones"
                         .into(),
                 )
             })?;
@@ -186,5 +188,5 @@ fn element(start: &BytesStart<'_>, parent: Option<usize>, line: usize) -> Result
             .map_err(|_| format!("<{name}>: unescaped & in {key}; write &amp;"))?;
         attributes.push((key, value.into_owned()));
     }
-    Ok(Element { name, parent, line, attributes, more: 0 })
+    Ok(Element { name, parent, line, attributes, more: 0, surplus: false })
 }

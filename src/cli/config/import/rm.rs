@@ -1,0 +1,326 @@
+//! Converts the services in the `rm` section, which configured rgmanager.
+
+use std::path::Path;
+
+use super::xml::Element;
+use super::{Import, Node, place};
+use crate::base::limits::RESOURCES_MAX;
+use crate::config::defaults;
+use crate::config::service::PREFERRED_MAX;
+use crate::config::show::Text;
+
+/// rgmanager started the children of a service in this order, and then all others in the order of the file.
+const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport", "nfsclient", "ip", "smb", "script"];
+/// The same for the children of a file system.
+const FILE_SYSTEM_ORDER: [&str; 3] = ["fs", "clusterfs", "nfsexport"];
+
+/// A service that is being converted.
+struct Service<'a> {
+    element: &'a Element,
+    /// The keys of each resource, as TOML.
+    resources: Vec<String>,
+    /// Why it must not start as it is, and the way out. Such a service is written as a comment.
+    withheld: Option<String>,
+}
+
+fn is_set(element: &Element, attribute: &str) -> bool {
+    matches!(element.get(attribute), Some("1" | "yes" | "on" | "true"))
+}
+
+fn list(words: &mut dyn Iterator<Item = &str>) -> String {
+    let words: Vec<String> = words.map(|word| Text(word).to_string()).collect();
+    format!("[{}]", words.join(", "))
+}
+
+/// A resource with those of the keys that have a value.
+fn table(kind: &str, keys: &[(&str, Option<&str>)]) -> String {
+    let lines = keys.iter().filter_map(|(key, value)| Some(format!("\n{key} = {}", Text((*value)?))));
+    lines.fold(format!("kind = \"{kind}\""), |table, line| table + &line)
+}
+
+/// The path, relative to the directory unless it is absolute.
+fn below(directory: &str, path: &str) -> String {
+    Path::new(directory).join(path).display().to_string()
+}
+
+impl<'a> Import<'a> {
+    pub(super) fn services(&mut self, nodes: &[Node<'a>]) {
+        let Some(rm) = self.first("rm") else { return };
+        let mut services = Vec::new();
+        for element in self.children(rm).filter(|element| element.name == "service" && !element.surplus) {
+            let mut service = Service { element, resources: Vec::new(), withheld: None };
+            self.collect(element, None, &mut service);
+            if service.resources.len() > RESOURCES_MAX {
+                service.withheld =
+                    Some(format!("it has more than {RESOURCES_MAX} resources; combine some in a script"));
+            } else if element.get("autostart").is_some() && !is_set(element, "autostart") {
+                let why = "autostart is off, and here a configured service runs until `quorate service stop`";
+                service.withheld.get_or_insert(why.into());
+            }
+            if service.resources.is_empty() && service.withheld.is_none() {
+                self.left(element, "name", "it has nothing that runs on one node only");
+            } else {
+                services.push(service);
+            }
+        }
+        services.iter().for_each(|service| self.service(service, &services, nodes));
+    }
+
+    fn children(&self, parent: &'a Element) -> impl Iterator<Item = &'a Element> + use<'a> {
+        let elements = self.elements;
+        elements.iter().filter(move |child| child.parent.is_some_and(|index| std::ptr::eq(&elements[index], parent)))
+    }
+
+    fn note_once(&mut self, note: &str) {
+        if !self.notes.iter().any(|told| told == note) {
+            self.notes.push(note.into());
+        }
+    }
+
+    /// The element of this kind with this name. An `ip` is named by its address.
+    fn definition(&self, kind: &str, name: &str) -> Option<&'a Element> {
+        let key = if kind == "ip" { "address" } else { "name" };
+        self.elements.iter().find(|other| other.name == kind && !other.surplus && other.get(key) == Some(name))
+    }
+
+    /// Adds the resources below `parent` in their start order: each before its children, and those before its siblings.
+    /// `mounted` is the nearest file system above them.
+    fn collect(&mut self, parent: &'a Element, mounted: Option<&'a Element>, service: &mut Service<'a>) {
+        let order: &[&str] = match parent.name.as_str() {
+            "service" => &SERVICE_ORDER,
+            "fs" | "clusterfs" => &FILE_SYSTEM_ORDER,
+            _ => &[],
+        };
+        let rank = |child: &Element| order.iter().position(|name| *name == child.name).unwrap_or(order.len());
+        for turn in 0..=order.len() {
+            for child in self.children(parent).filter(|child| rank(child) == turn && child.name != "action") {
+                let defined = child.get("ref").map_or(Some(child), |name| self.definition(&child.name, name));
+                match defined.and_then(|defined| self.resource(defined, mounted)) {
+                    // Several volumes of one group become one resource.
+                    Some(keys) if keys.is_empty() || service.resources.contains(&keys) => {}
+                    Some(keys) => service.resources.push(keys),
+                    None => {
+                        let place = place(child, "");
+                        service.withheld = Some(format!("its {place} could not be converted; add a resource for it"));
+                    }
+                }
+                self.collect(child, defined.filter(|it| it.get("mountpoint").is_some()).or(mounted), service);
+            }
+        }
+    }
+
+    /// The keys of a resource. Empty if none is needed; `None` if the element is incomplete or has no counterpart.
+    fn resource(&mut self, element: &Element, mounted: Option<&Element>) -> Option<String> {
+        let get = |attribute| element.get(attribute);
+        Some(match element.name.as_str() {
+            "clusterfs" if get("fstype").is_none_or(|kind| kind == defaults::FILE_SYSTEM) => String::new(),
+            "nfsexport" => {
+                self.note_once(
+                    "nfsexport started the NFS server if necessary; enable nfs-server.service on every node.",
+                );
+                String::new()
+            }
+            "lvm" => {
+                self.note_once(
+                    "Volume groups are guarded by their system id, not by tags; remove volume_list from lvm.conf.",
+                );
+                table("lvm", &[("group", Some(get("vg_name")?))])
+            }
+            "fs" => {
+                let device =
+                    get("device")?.replace("LABEL=", "/dev/disk/by-label/").replace("UUID=", "/dev/disk/by-uuid/");
+                let directory = get("mountpoint")?.trim_end_matches('/');
+                table(
+                    "mount",
+                    &[
+                        ("device", Some(&device)),
+                        ("directory", Some(directory)),
+                        ("type", get("fstype")),
+                        ("options", get("options")),
+                    ],
+                )
+            }
+            "ip" => {
+                let mut address = get("address")?.to_owned();
+                if let Ok(ip) = address.parse() {
+                    self.note_once("An ip without a prefix length got /24, or /64 with IPv6; correct it if the network has another.");
+                    address = format!("{address}/{}", defaults::prefix(ip));
+                }
+                table("address", &[("address", Some(&address)), ("interface", get("prefer_interface"))])
+            }
+            "script" => table("program", &[("program", Some(get("file")?))]),
+            _ => self.daemon(element).or_else(|| self.nfs(element, mounted))?,
+        })
+    }
+
+    /// The defaults are those of rgmanager's agents.
+    fn daemon(&mut self, element: &Element) -> Option<String> {
+        let get = |attribute| element.get(attribute);
+        let file = |default| get("config_file").unwrap_or(default);
+        let keys = match element.name.as_str() {
+            "apache" => {
+                let file = below(get("server_root").unwrap_or("/etc/httpd"), file("conf/httpd.conf"));
+                self.agent(
+                    "apache",
+                    &[("configfile", Some(&file)), ("httpd", get("httpd")), ("options", get("httpd_options"))],
+                )
+            }
+            "mysql" => {
+                self.note_once("heartbeat:mysql overrides datadir in my.cnf; add the parameter datadir unless it is /var/lib/mysql.");
+                self.agent(
+                    "mysql",
+                    &[("config", Some(file("/etc/my.cnf"))), ("additional_parameters", get("mysqld_options"))],
+                )
+            }
+            "postgres-8" => {
+                let (file, options) = (file("/var/lib/pgsql/data/postgresql.conf"), get("postmaster_options"));
+                let named = options.and_then(|options| options.split_once("-D")?.1.split_ascii_whitespace().next());
+                let data = named.or_else(|| Some(file.rsplit_once('/')?.0));
+                self.agent(
+                    "pgsql",
+                    &[
+                        ("config", Some(file)),
+                        ("pgdata", data),
+                        ("pgdba", get("postmaster_user")),
+                        ("start_opt", options),
+                    ],
+                )
+            }
+            _ => return None,
+        };
+        self.note_once(
+            "rgmanager made daemons listen on the service's addresses; now their own configuration must say so.",
+        );
+        Some(keys)
+    }
+
+    fn nfs(&mut self, element: &Element, mounted: Option<&Element>) -> Option<String> {
+        let get = |attribute| element.get(attribute);
+        let path = get("path").or_else(|| mounted?.get("mountpoint"));
+        Some(match element.name.as_str() {
+            "nfsserver" => {
+                let state = format!("{}/{}", path?, get("nfspath").unwrap_or(".clumanager/nfs"));
+                self.agent("nfsserver", &[("nfs_shared_infodir", Some(&state))])
+            }
+            "nfsclient" => {
+                let fsid = get("fsid").or_else(|| mounted?.get("fsid"));
+                if fsid.is_none() {
+                    self.blank.push(format!("the parameter fsid for {}", place(element, "")));
+                }
+                self.agent(
+                    "exportfs",
+                    &[
+                        ("directory", Some(path?)),
+                        ("clientspec", Some(get("target")?)),
+                        ("options", get("options")),
+                        ("fsid", fsid),
+                    ],
+                )
+            }
+            "netfs" => {
+                let (host, export) = (get("host")?, get("export").or(get("exportpath"))?);
+                let kind = get("fstype").unwrap_or("nfs");
+                let device = if kind == "cifs" { format!("//{host}/{export}") } else { format!("{host}:{export}") };
+                self.note_once("A netfs is not fenced; if its service writes to it, add outside = true.");
+                self.agent(
+                    "Filesystem",
+                    &[
+                        ("device", Some(&device)),
+                        ("directory", Some(get("mountpoint")?)),
+                        ("fstype", Some(kind)),
+                        ("options", get("options")),
+                    ],
+                )
+            }
+            _ => return None,
+        })
+    }
+
+    fn agent(&mut self, name: &str, parameters: &[(&str, Option<&str>)]) -> String {
+        self.note_once(
+            "Resources with kind = \"agent\" need the package resource-agents on every node; check their paths.",
+        );
+        let pairs: Vec<String> =
+            parameters.iter().filter_map(|(key, value)| Some(format!("{key}={}", (*value)?))).collect();
+        format!(
+            "kind = \"agent\"\nagent = \"heartbeat:{name}\"\nparameters = {}",
+            list(&mut pairs.iter().map(String::as_str))
+        )
+    }
+
+    fn service(&mut self, service: &Service<'a>, all: &[Service<'a>], nodes: &[Node<'a>]) {
+        let (element, start) = (service.element, self.out.len());
+        let name = element.get("name").unwrap_or_default();
+        self.line("\n[[service]]");
+        self.text_key("name", name);
+        self.domain(element, nodes);
+        self.recovery(element);
+        if is_set(element, "exclusive") {
+            let active = all.iter().filter(|other| other.withheld.is_none());
+            let mut others = active.filter_map(|other| other.element.get("name")).filter(|other| *other != name);
+            self.key("apart_from", &list(&mut others));
+        }
+        for keys in &service.resources {
+            self.line("\n[[service.resource]]");
+            self.line(keys);
+        }
+        if let Some(why) = &service.withheld {
+            self.notes.push(format!("Written as a comment: {}, because {why}.", place(element, "name")));
+            for line in self.out.split_off(start).lines() {
+                self.out += if line.is_empty() { "" } else { "# " };
+                self.line(line);
+            }
+        }
+    }
+
+    /// Converts the service's failover domain.
+    fn domain(&mut self, service: &Element, nodes: &[Node<'a>]) {
+        let Some(name) = service.get("domain") else { return };
+        let Some(domain) = self.definition("failoverdomain", name) else {
+            return self
+                .note_once("A service whose failoverdomain was not found may run on any node; add nodes = [...].");
+        };
+        let ordered = is_set(domain, "ordered");
+        let mut ranked: Vec<(i64, &str)> = Vec::new();
+        for member in self.children(domain) {
+            let priority = if ordered { self.number(member, "priority").unwrap_or(0) } else { 0 };
+            let at = ranked.partition_point(|(other, _)| *other <= priority);
+            ranked.insert(at, (priority, member.get("name").unwrap_or_default()));
+        }
+        let mut names: Vec<&str> = ranked.iter().map(|(_, name)| *name).collect();
+        let others: Vec<&str> = nodes.iter().map(|node| node.name).filter(|name| !names.contains(name)).collect();
+        let prefers = ranked.windows(2).any(|pair| pair[0].0 != pair[1].0);
+        if names.is_empty() || (others.is_empty() && !prefers) {
+            return;
+        }
+        if !is_set(domain, "restricted") {
+            names.extend(others);
+        }
+        if names.len() > PREFERRED_MAX {
+            self.left(domain, "name", &format!("a service lists at most {PREFERRED_MAX} nodes; it got the first ones"));
+        }
+        self.key("nodes", &list(&mut names.iter().copied().take(PREFERRED_MAX)));
+        if ordered && (prefers || names.len() > ranked.len()) && !is_set(domain, "nofailback") {
+            self.key("failback", &true);
+        }
+    }
+
+    fn recovery(&mut self, service: &Element) {
+        let policy = service.get("recovery").unwrap_or("restart");
+        if !matches!(policy, "restart" | "relocate") {
+            self.left(
+                service,
+                "recovery",
+                "a failed service is always tried on another node; list one node to prevent that",
+            );
+        }
+        if !policy.starts_with("restart") {
+            return self.number_key("restarts", Some(0));
+        }
+        // 0 stood for no limit, which would keep a service on a node where it always fails.
+        let restarts = self.number(service, "max_restarts").filter(|count| *count > 0);
+        self.number_key("restarts", restarts);
+        let window_s = self.number(service, "restart_expire_time").filter(|seconds| *seconds > 0);
+        self.number_key("restart_window_ms", window_s.map(|seconds| seconds.saturating_mul(1000)));
+    }
+}
