@@ -338,6 +338,8 @@ fn memory_folder() -> PathBuf {
 fn localized(config: &Config) -> Result<Config> {
     let mut config = config.clone();
     let name = |name: &str| name.try_into().map_err(|_| anyhow!("{name} is too long for a device"));
+    // Their addresses, units and volume groups would be those of this machine.
+    config.services = quorate::config::service::Services::NONE;
     let qdisk_name = qdisk_name(&config);
     for (index, data) in config.data.iter_mut().enumerate() {
         data.device = name(&device(index))?;
