@@ -319,7 +319,7 @@ fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
 
 /// Waits until no other machine has any of the addresses. This machine may be a clone of a running one. Its first frame would redirect the
 /// traffic for the original, which would then be evicted.
-fn claim<'a>(places: &[(&'a Interface, &Address)], cards: &[Interface], consoles: &mut Consoles) -> Vec<Claim<'a>> {
+fn claim(places: &[(&Interface, &Address)], cards: &[Interface], consoles: &mut Consoles) -> Vec<Claim> {
     let mut claims = Vec::new();
     for (card, address) in places {
         // The address was already added, by our parent process or by an earlier attempt.
@@ -366,7 +366,7 @@ fn claim<'a>(places: &[(&'a Interface, &Address)], cards: &[Interface], consoles
 }
 
 /// Probes all addresses at once. Returns the first one in use by another machine, and that machine's MAC address.
-fn find_owner<'a>(claims: &'a [Claim<'a>], cards: &[Interface]) -> Option<(&'a Claim<'a>, [u8; 6])> {
+fn find_owner<'a>(claims: &'a [Claim], cards: &[Interface]) -> Option<(&'a Claim, [u8; 6])> {
     (0..PROBES).find_map(|_| {
         claims.iter().for_each(Claim::ask);
         std::thread::sleep(ANSWER_WAIT);

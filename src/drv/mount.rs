@@ -190,7 +190,7 @@ fn errno_of(error: &io::Error) -> i32 {
 
 /// Parses options like mount(8): generic ones become flags, userspace-only ones are ignored, and the rest is passed to the file
 /// system.
-fn split(kind: &str, options: &str) -> (MountFlags, Option<CString>) {
+pub fn split(kind: &str, options: &str) -> (MountFlags, Option<CString>) {
     let (mut flags, mut data) = (MountFlags::empty(), String::new());
     // Without this, a GFS2 formatted with lock_nolock would be mounted by each node without locking, and destroyed.
     if kind == "gfs2" && !options.split(',').any(|option| option.starts_with("lockproto=")) {
@@ -251,9 +251,20 @@ pub struct MountLine<'a> {
     directory: &'a str,
     /// Type of the file system.
     pub kind: &'a str,
+    /// `major:minor` of the file system.
+    pub number: &'a str,
+    /// The device, as it was named for mounting.
+    pub source: &'a str,
+    /// It was mounted read-only, or has become so after an error.
+    pub read_only: bool,
 }
 
 impl MountTable {
+    /// Opens the mount table of the process with this directory in /proc.
+    pub fn of(process: &Path) -> io::Result<MountTable> {
+        File::open(process.join("mountinfo")).map(MountTable)
+    }
+
     /// Opens the mount table.
     pub fn open() -> io::Result<MountTable> {
         File::open(LIST).map(MountTable)
@@ -296,9 +307,12 @@ impl MountTable {
 /// `36 35 98:0 /root /directory rw,noatime master:1 - gfs2 /dev/sda rw`: Documentation/filesystems/proc.rst, 3.5.
 fn parse(line: &str) -> Option<MountLine<'_>> {
     let mut fields = line.split(' ');
-    let directory = fields.nth(4)?;
-    let kind = fields.skip_while(|field| *field != "-").nth(1)?;
-    Some(MountLine { directory, kind })
+    let (number, directory, flags) = (fields.nth(2)?, fields.nth(1)?, fields.next()?);
+    let mut fields = fields.skip_while(|field| *field != "-");
+    let (kind, source, options) =
+        (fields.nth(1)?, fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
+    let read_only = flags.starts_with("ro") || options.split(',').any(|option| matches!(option, "ro" | "emergency_ro"));
+    Some(MountLine { directory, kind, number, source, read_only })
 }
 
 impl MountLine<'_> {
@@ -307,9 +321,14 @@ impl MountLine<'_> {
         plain(self.directory).eq(directory.bytes())
     }
 
+    /// The mount point.
+    pub fn directory(&self) -> String {
+        String::from_utf8(plain(self.directory).collect()).unwrap_or_else(|_| self.directory.into())
+    }
+
     /// The mount point, if it is below this directory.
     pub fn below(&self, directory: &str) -> Option<String> {
-        let own = String::from_utf8(plain(self.directory).collect()).ok()?;
+        let own = self.directory();
         let below = own.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'));
         below.then_some(own)
     }
@@ -353,7 +372,7 @@ pub fn users(directory: &str, most: usize) -> Vec<String> {
 }
 
 /// A path in the directory that the process uses as its working directory, root, executable, open file or mapping.
-fn use_of(process: &Path, directory: &str) -> Option<PathBuf> {
+pub fn use_of(process: &Path, directory: &str) -> Option<PathBuf> {
     // Directories in /proc that are not processes do not have these links.
     for link in ["cwd", "root", "exe"] {
         if let Some(path) = link_into(&process.join(link), directory) {

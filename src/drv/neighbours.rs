@@ -5,7 +5,7 @@
 use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -29,23 +29,36 @@ const FRAMES_PER_LOOK: usize = 1000;
 const AZURE: [u8; 6] = [0x12, 0x34, 0x56, 0x78, 0x9a, 0xbc];
 
 /// An IP address that an interface is about to get.
-pub struct Claim<'a> {
+pub struct Claim {
     socket: OwnedFd,
     /// The interface.
-    pub card: &'a Interface,
+    pub card: Interface,
     /// The address.
     pub ip: IpAddr,
     /// A switch doing proxy ARP/ND (recommended by RFC 9161) still has this machine's entry from before a reboot.
     remembered: Cell<bool>,
 }
 
-impl<'a> Claim<'a> {
+impl AsFd for Claim {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+impl Claim {
     /// Opens the socket. Sends nothing yet.
-    pub fn new(card: &'a Interface, ip: IpAddr) -> io::Result<Claim<'a>> {
+    pub fn new(card: &Interface, ip: IpAddr) -> io::Result<Claim> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
         sys::bind_to_card(socket.as_fd(), card.index, if ip.is_ipv4() { ARP } else { IPV6 })?;
-        Ok(Claim { socket, card, ip, remembered: Cell::new(false) })
+        Ok(Claim { socket, card: card.clone(), ip, remembered: Cell::new(false) })
+    }
+
+    /// Lets the kernel drop most frames that cannot be claims, for a socket that stays open on a busy machine.
+    pub fn filtered(self) -> io::Result<Claim> {
+        // The last byte of ARP's sender address, and IPv6's next header.
+        let (offset, byte) = if let IpAddr::V4(ip) = self.ip { (31, ip.octets()[3]) } else { (20, ICMPV6) };
+        sys::filter_by_byte(self.socket.as_fd(), offset, byte).map(|()| self)
     }
 
     /// Asks who has the address, without changing the neighbour table of any machine.
@@ -101,8 +114,8 @@ fn owner_in(frame: &[u8], ip: IpAddr) -> Option<[u8; 6]> {
         // A hop limit of 255 shows that no router has forwarded it.
         IpAddr::V6(ip) => (has(12, &IPV6.to_be_bytes())
             && has(20, &[ICMPV6, 255])
-            && has(54, &[ADVERTISEMENT, 0])
-            && has(62, &ip.octets()))
+            && ((has(54, &[ADVERTISEMENT, 0]) && has(62, &ip.octets()))
+                || (has(54, &[SOLICITATION, 0]) && has(22, &ip.octets()))))
         .then_some(6),
     }?;
     frame.get(mac_at..mac_at + 6)?.try_into().ok()

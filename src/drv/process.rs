@@ -124,6 +124,11 @@ pub fn die_with_parent() {
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
 }
 
+/// Undoes `die_with_parent`.
+pub fn outlive_parent() {
+    let _ = set_parent_process_death_signal(None);
+}
+
 /// Detaches from the terminal, session and working directory of the process that started this one.
 pub fn new_session() -> std::io::Result<()> {
     rustix::process::setsid()?;

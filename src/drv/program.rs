@@ -25,7 +25,7 @@ const READS_AFTER_END_MAX: usize = 64;
 /// Programs that may run at the same time: one per heuristic, followed by one per hook.
 const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX;
 /// PATH of programs with a minimal environment.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Process ids of running programs by slot: 0 if none, `STARTING` if not known yet. PID 1 also reaps orphans, and must leave these
 /// children to the threads that wait for them.

@@ -1,4 +1,4 @@
-//! A minimal rtnetlink client that brings up an interface and adds an address, for images without `ip`.
+//! A minimal rtnetlink client for interfaces and their addresses, for images without `ip`.
 
 use std::io;
 use std::net::IpAddr;
@@ -7,21 +7,39 @@ use std::os::fd::OwnedFd;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType};
 
+use super::boot::Interface;
+
 // linux/netlink.h, linux/rtnetlink.h, linux/if_addr.h, linux/if.h
 const NLM_F_REQUEST: u16 = 1;
 const NLM_F_ACK: u16 = 4;
 const NLM_F_REPLACE: u16 = 0x100;
+const NLM_F_DUMP: u16 = 0x300;
+const NLM_F_DUMP_INTR: u16 = 0x10;
 const NLM_F_CREATE: u16 = 0x400;
 const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
 const RTM_NEWLINK: u16 = 16;
+const RTM_GETLINK: u16 = 18;
 const RTM_NEWADDR: u16 = 20;
+const RTM_DELADDR: u16 = 21;
+const RTM_GETADDR: u16 = 22;
+const IFLA_ADDRESS: u16 = 1;
+const IFLA_IFNAME: u16 = 3;
 const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
+const IFA_CACHEINFO: u16 = 6;
+const IFA_FLAGS: u16 = 8;
 const IFA_F_NODAD: u8 = 2;
+const IFA_F_DEPRECATED: u8 = 0x20;
+const IFA_F_PERMANENT: u8 = 0x80;
+const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 const IFF_UP: u32 = 1;
+const IFF_LOWER_UP: u32 = 0x1_0000;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const HEADER_BYTES: usize = 16;
+const IFINFOMSG_BYTES: usize = 16;
+const IFADDRMSG_BYTES: usize = 8;
 
 /// A request under construction.
 type Request = heapless::Vec<u8, 128>;
@@ -36,6 +54,122 @@ pub fn add_address(index: u32, ip: IpAddr, prefix: u8) -> io::Result<()> {
     exchange(&address_request(index, ip, prefix))
 }
 
+/// Adds an address or renews it. The kernel removes it after `valid_s`. `routes`: add the route to its network too.
+pub fn lease_address(index: u32, ip: IpAddr, prefix: u8, valid_s: u32, routes: bool) -> io::Result<()> {
+    let mut request = address_request(index, ip, prefix);
+    // A deprecated IPv6 address is not chosen as the source of new connections (RFC 6724, 5).
+    let preferred_s = if ip.is_ipv4() { valid_s } else { 0 };
+    attribute(&mut request, IFA_CACHEINFO, [preferred_s, valid_s, 0, 0].map(u32::to_ne_bytes).as_flattened());
+    let flags = u32::from(IFA_F_NODAD) | if routes { 0 } else { IFA_F_NOPREFIXROUTE };
+    attribute(&mut request, IFA_FLAGS, &flags.to_ne_bytes());
+    exchange(&finish(request))
+}
+
+/// Removes an address. No error if it or its interface is gone.
+pub fn remove_address(address: &Assigned) -> io::Result<()> {
+    match exchange(&with_address(header(RTM_DELADDR, 0), address.index, address.ip, address.prefix)) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENODEV | libc::ENXIO)) => Ok(()),
+        result => result,
+    }
+}
+
+/// An interface and its state.
+pub struct Link {
+    /// The interface. Its MAC address is zero if it has none.
+    pub card: Interface,
+    /// It is up and has a carrier.
+    pub carrier: bool,
+}
+
+/// An address of an interface.
+pub struct Assigned {
+    /// Index of the interface.
+    pub index: u32,
+    /// The address.
+    pub ip: IpAddr,
+    /// Its prefix length.
+    pub prefix: u8,
+    /// It has no lifetime.
+    pub permanent: bool,
+    /// Its preferred lifetime is over.
+    pub deprecated: bool,
+}
+
+/// All interfaces of this network namespace.
+pub fn links() -> io::Result<Vec<Link>> {
+    dump(RTM_GETLINK, IFINFOMSG_BYTES, |message| {
+        let attributes = message.get(IFINFOMSG_BYTES..)?;
+        let name = String::from_utf8_lossy(find(attributes, IFLA_IFNAME)?.strip_suffix(&[0])?).into_owned();
+        let mac = find(attributes, IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()).unwrap_or_default();
+        let card = Interface { name, index: u32_at(message, 4)?, mac };
+        Some(Link { card, carrier: u32_at(message, 8)? & IFF_LOWER_UP != 0 })
+    })
+}
+
+/// All addresses of this network namespace.
+pub fn addresses() -> io::Result<Vec<Assigned>> {
+    dump(RTM_GETADDR, IFADDRMSG_BYTES, |message| {
+        let (&[family, prefix, flags, ..], attributes) = message.split_first_chunk::<IFADDRMSG_BYTES>()?;
+        let bytes = find(attributes, IFA_LOCAL).or_else(|| find(attributes, IFA_ADDRESS))?;
+        let ip = match family {
+            AF_INET => IpAddr::from(*bytes.first_chunk::<4>()?),
+            _ => IpAddr::from(*bytes.first_chunk::<16>()?),
+        };
+        let (permanent, deprecated) = (flags & IFA_F_PERMANENT != 0, flags & IFA_F_DEPRECATED != 0);
+        Some(Assigned { index: u32_at(message, 4)?, ip, prefix, permanent, deprecated })
+    })
+}
+
+/// Lists all objects of a kind. A list that has changed meanwhile may lack entries, and is read again.
+fn dump<T>(kind: u16, body_bytes: usize, parse: fn(&[u8]) -> Option<T>) -> io::Result<Vec<T>> {
+    let mut request = header(kind, NLM_F_DUMP);
+    put(&mut request, &[0; IFINFOMSG_BYTES][..body_bytes]);
+    let request = finish(request);
+    loop {
+        let mut found = Vec::new();
+        if read_dump(&send(&request)?, &mut |message| found.extend(parse(message)))? {
+            return Ok(found);
+        }
+    }
+}
+
+/// Passes the body of each message to `show`. False if the dump is inconsistent.
+fn read_dump(socket: &OwnedFd, show: &mut dyn FnMut(&[u8])) -> io::Result<bool> {
+    let mut answer = [0u8; 32 * 1024];
+    loop {
+        let (length, _) = rustix::net::recv(socket, &mut answer, RecvFlags::empty())?;
+        let mut rest = &answer[..length];
+        while let Some(body) = u32_at(rest, 0).and_then(|length| rest.get(HEADER_BYTES..length as usize)) {
+            match (u16_at(rest, 4), u16_at(rest, 6)) {
+                (_, Some(flags)) if flags & NLM_F_DUMP_INTR != 0 => return Ok(false),
+                (Some(NLMSG_DONE), _) => return Ok(true),
+                (Some(NLMSG_ERROR), _) => acknowledged(rest)?,
+                _ => show(body),
+            }
+            rest = rest.get(HEADER_BYTES + body.len().next_multiple_of(4)..).unwrap_or_default();
+        }
+    }
+}
+
+/// The value of an attribute.
+fn find(mut attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    loop {
+        let value = attributes.get(4..u16_at(attributes, 0)?.into())?;
+        if u16_at(attributes, 2)? == kind {
+            return Some(value);
+        }
+        attributes = attributes.get(4 + value.len().next_multiple_of(4)..)?;
+    }
+}
+
+fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
+    bytes.get(at..)?.first_chunk().copied().map(u16::from_ne_bytes)
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
+    bytes.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes)
+}
+
 fn link_up_request(index: u32) -> Request {
     let mut request = header(RTM_NEWLINK, 0);
     put(&mut request, &[0, 0, 0, 0]); // ifi_family, padding, ifi_type
@@ -46,7 +180,10 @@ fn link_up_request(index: u32) -> Request {
 }
 
 fn address_request(index: u32, ip: IpAddr, prefix: u8) -> Request {
-    let mut request = header(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE);
+    with_address(header(RTM_NEWADDR, NLM_F_CREATE | NLM_F_REPLACE), index, ip, prefix)
+}
+
+fn with_address(mut request: Request, index: u32, ip: IpAddr, prefix: u8) -> Request {
     let family = if ip.is_ipv4() { AF_INET } else { AF_INET6 };
     // Disable duplicate address detection, which would keep an IPv6 address tentative while the cluster waits for it.
     put(&mut request, &[family, prefix, IFA_F_NODAD, 0]);
@@ -81,7 +218,7 @@ fn attribute(request: &mut Request, kind: u16, value: &[u8]) {
 }
 
 fn put(request: &mut Request, bytes: &[u8]) {
-    request.extend_from_slice(bytes).expect("two attributes of 16 bytes fit 128 bytes");
+    request.extend_from_slice(bytes).expect("four attributes of 16 bytes fit 128 bytes");
 }
 
 fn finish(mut request: Request) -> Request {
@@ -90,9 +227,14 @@ fn finish(mut request: Request) -> Request {
     request
 }
 
-fn exchange(request: &[u8]) -> io::Result<()> {
+fn send(request: &[u8]) -> io::Result<OwnedFd> {
     let socket: OwnedFd = rustix::net::socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
     rustix::net::sendto(&socket, request, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
+    Ok(socket)
+}
+
+fn exchange(request: &[u8]) -> io::Result<()> {
+    let socket = send(request)?;
     let mut answer = [0u8; 512];
     let (length, _) = rustix::net::recv(&socket, &mut answer, RecvFlags::empty())?;
     acknowledged(&answer[..length])

@@ -150,7 +150,7 @@ fn map_among(units: &[PathBuf]) -> Option<String> {
 const DEPTH_MAX: usize = 4;
 
 /// The sysfs directories of a device's whole disk and of every disk that it is stacked on.
-pub(super) fn units(path: &Path) -> Vec<PathBuf> {
+pub fn units(path: &Path) -> Vec<PathBuf> {
     let Ok(meta) = fs::metadata(path) else { return Vec::new() };
     if !meta.file_type().is_block_device() {
         return Vec::new();

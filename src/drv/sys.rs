@@ -308,6 +308,46 @@ pub fn bind_to_card(socket: BorrowedFd<'_>, index: u32, ethertype: u16) -> io::R
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Makes a socket receive only the frames that have this byte at this offset.
+pub fn filter_by_byte(socket: BorrowedFd<'_>, offset: u32, byte: u8) -> io::Result<()> {
+    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut steps = [
+        step(libc::BPF_LD | libc::BPF_B | libc::BPF_ABS, 0, offset),
+        step(libc::BPF_JMP | libc::BPF_JEQ, 1, byte.into()),
+        step(libc::BPF_RET, 0, u32::MAX),
+        step(libc::BPF_RET, 0, 0),
+    ];
+    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    let bytes = size_of::<libc::sock_fprog>() as libc::socklen_t;
+    // JUSTIFICATION: rustix has no SO_ATTACH_FILTER.
+    // SAFETY: the kernel copies `program` and `steps`, which outlive the call, up to their true lengths.
+    let result = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_ATTACH_FILTER,
+            (&raw const program).cast(),
+            bytes,
+        )
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// BLKFLSBUF: drops the kernel's cache of a block device.
+pub fn drop_block_cache(device: BorrowedFd<'_>) -> io::Result<()> {
+    // JUSTIFICATION: rustix has no wrapper; the number is _IO(0x12, 97) of linux/fs.h.
+    // SAFETY: the request takes no argument.
+    let result = unsafe { libc::ioctl(device.as_raw_fd(), 0x1261, 0) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Keeps all descriptors above standard error from the programs that this process starts. No effect before Linux 5.11.
+pub fn close_all_on_exec() {
+    // JUSTIFICATION: rustix has no close_range.
+    // SAFETY: the arguments are integers, and with this flag no descriptor of this process is closed.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+}
+
 /// WDIOC_SETTIMEOUT: sets the timeout of a watchdog, and returns the one that the driver chose.
 pub fn watchdog_set_timeout(watchdog: BorrowedFd<'_>, seconds: i32) -> io::Result<i32> {
     let mut value: libc::c_int = seconds;
