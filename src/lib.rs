@@ -14,6 +14,7 @@
 //! | L2 | [`heuristics`] | the score of a node's heuristics |
 //! | L3 | `drv` | access to files, sockets, SCSI devices and the kernel |
 //! | L4 | `ui` | consoles, queries, and the text and JSON that answer them |
+//! | L4 | `resource` | operations on the resources of services |
 //! | L5 | `cli` | the commands |
 //! | L5 | `agent` | the agent, which connects `cluster` to `drv` |
 //!
@@ -32,6 +33,8 @@ pub mod disk;
 #[cfg(feature = "agent")]
 pub mod drv;
 pub mod heuristics;
+#[cfg(feature = "agent")]
+pub mod resource;
 pub mod scsi;
 #[cfg(feature = "agent")]
 pub mod ui;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each module with the modules that it may name. `lib.rs` and `main.rs` may name all.
-const ARROWS: [(&str, &[&str]); 11] = [
+const ARROWS: [(&str, &[&str]); 12] = [
     ("base", &[]),
     ("wire", &["base", "disk"]),
     ("disk", &["base", "config"]),
@@ -15,8 +15,9 @@ const ARROWS: [(&str, &[&str]); 11] = [
     ("heuristics", &["base", "config"]),
     ("drv", &["base", "disk", "scsi", "heuristics"]),
     ("ui", &["base", "disk", "scsi", "config", "cluster", "heuristics", "drv"]),
-    ("cli", &["base", "disk", "scsi", "config", "cluster", "drv", "ui"]),
-    ("agent", &["base", "wire", "disk", "scsi", "config", "cluster", "heuristics", "drv", "ui"]),
+    ("resource", &["base", "config", "drv"]),
+    ("cli", &["base", "disk", "scsi", "config", "cluster", "drv", "ui", "resource"]),
+    ("agent", &["base", "wire", "disk", "scsi", "config", "cluster", "heuristics", "drv", "ui", "resource"]),
 ];
 
 /// The library without the feature `agent`.

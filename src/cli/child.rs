@@ -1,4 +1,4 @@
-//! Tasks that need a process of their own: mounting, and running the payload's program.
+//! Tasks that need a process of their own: mounting, running the payload's program, and operations on resources.
 
 use std::io::{self, Write};
 
@@ -6,6 +6,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
+use crate::resource;
 use crate::ui::exit::Exit;
 
 /// Run a task that may hang, on behalf of another command (the agent, `mount` and `umount` start this).
@@ -16,7 +17,7 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; or `run` PROGRAM ARGUMENT...
+    /// output; `run` PROGRAM ARGUMENT...; or `resource` SERVICE, which gets an operation from the agent
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }
@@ -42,6 +43,8 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
+            // The name is there for ps(1).
+            ["resource", _] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,
         };
         tell(last);

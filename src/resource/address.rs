@@ -1,0 +1,169 @@
+//! An IP address that moves with its service. It has a lifetime, so the kernel removes it if nobody else can.
+
+use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::{fs, io};
+
+use super::context::Context;
+use super::endpoint::Endpoint;
+use crate::base::service::{Fault, Outcome};
+use crate::drv::boot::Interface;
+use crate::drv::neighbours::Claim;
+use crate::drv::rtnetlink::{self, Assigned};
+
+/// Pauses between the announcements of a series. Frames get lost, and a neighbour may ignore one that closely follows
+/// the old owner's. The first pause is also the shortest time between any two.
+const PAUSES_MS: [u64; 4] = [100, 400, 1_000, 2_000];
+/// The kernel may remove an address slightly before its lifetime ends.
+const EARLY_MS: u64 = 100;
+
+/// See `Kind::Address`.
+pub struct Address<'a> {
+    ip: IpAddr,
+    prefix: u8,
+    interface: Option<&'a str>,
+    held: Option<Held>,
+}
+
+/// An address on an interface.
+struct Held {
+    claim: Claim,
+    /// All interfaces of this machine. Each may answer for the address.
+    cards: Vec<Interface>,
+    /// The address brings the route to its network.
+    routes: bool,
+    had_carrier: bool,
+    /// Announcements of this series so far, and the time of the last one.
+    announced: usize,
+    announced_ms: u64,
+}
+
+impl<'a> Address<'a> {
+    pub fn new(ip: IpAddr, prefix: u8, interface: Option<&'a str>) -> Address<'a> {
+        Address { ip, prefix, interface, held: None }
+    }
+
+    fn cannot(&self, verb: &str, error: io::Error, cx: &Context<'_>) -> Fault {
+        cx.cannot(verb, &self.ip.to_string(), error)
+    }
+
+    fn assigned(&self, cx: &Context<'_>) -> Result<Vec<Assigned>, Fault> {
+        rtnetlink::addresses().map_err(|error| self.cannot("look for", error, cx))
+    }
+
+    fn links(&self, cx: &Context<'_>) -> Result<Vec<rtnetlink::Link>, Fault> {
+        rtnetlink::links().map_err(|error| self.cannot("find an interface for", error, cx))
+    }
+
+    /// The interface for the address, and the prefix length with which it is on that network already.
+    fn choose(&self, cx: &Context<'_>) -> Result<(Interface, Option<u8>), Fault> {
+        let assigned = self.assigned(cx)?;
+        let is_near = |own: &&Assigned| own.ip != self.ip && !own.deprecated && in_network(self.ip, own.ip, own.prefix);
+        let prefix_of = |index| assigned.iter().filter(is_near).find(|own| own.index == index).map(|own| own.prefix);
+        let links = self.links(cx)?.into_iter().filter(|link| link.carrier);
+        let places = links.map(|link| (prefix_of(link.card.index), link.card));
+        let fitting = places.filter(|(prefix, card)| self.interface.map_or(prefix.is_some(), |name| card.name == name));
+        fitting.max_by_key(|(prefix, _)| *prefix).map(|(prefix, card)| (card, prefix)).ok_or(Fault::NoLink)
+    }
+
+    fn prepare(&self, cx: &Context<'_>) -> Result<Held, Fault> {
+        let (card, own_prefix) = self.choose(cx)?;
+        // A copy that was added by hand would have no lifetime.
+        self.remove(&|own| (own.index, own.prefix) != (card.index, self.prefix), cx)?;
+        self.spare_secondaries(&card);
+        let claim = Claim::new(&card, self.ip).and_then(Claim::filtered);
+        Ok(Held {
+            claim: claim.map_err(|error| self.cannot("announce", error, cx))?,
+            cards: self.links(cx)?.into_iter().map(|link| link.card).collect(),
+            // With IPv6 the node's own route would inherit the lifetime. With IPv4 a narrower route would make this
+            // address the source of the node's connections.
+            routes: own_prefix.is_none_or(|own| self.ip.is_ipv4() && own >= self.prefix),
+            had_carrier: true,
+            announced: 0,
+            announced_ms: 0,
+        })
+    }
+
+    /// By default, removing the first IPv4 address of a network removes all later ones, such as the node's own.
+    fn spare_secondaries(&self, card: &Interface) {
+        if self.ip.is_ipv4() {
+            let _ = fs::write(format!("/proc/sys/net/ipv4/conf/{}/promote_secondaries", card.name), "1");
+        }
+    }
+
+    fn remove(&self, which: &dyn Fn(&Assigned) -> bool, cx: &Context<'_>) -> Result<(), Fault> {
+        for own in self.assigned(cx)?.iter().filter(|own| own.ip == self.ip && which(own)) {
+            if let Some(link) = self.links(cx)?.iter().find(|link| link.card.index == own.index) {
+                self.spare_secondaries(&link.card);
+            }
+            rtnetlink::remove_address(own).map_err(|error| self.cannot("remove", error, cx))?;
+        }
+        Ok(())
+    }
+}
+
+impl Endpoint for Address<'_> {
+    fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
+        // Among emulated nodes, an address with a lifetime is that of an owner on the same machine.
+        match self.assigned(cx)?.iter().any(|own| own.ip == self.ip && (own.permanent || !cx.task.emulated)) {
+            true => Ok(Outcome::Found),
+            false => self.choose(cx).map(|_| Outcome::Done),
+        }
+    }
+
+    fn hold(&mut self, left_ms: u64, cx: &Context<'_>) -> Result<(), Fault> {
+        let held = self.held.take().map_or_else(|| self.prepare(cx), Ok)?;
+        let valid_s = (left_ms + EARLY_MS).div_ceil(1_000) as u32;
+        match rtnetlink::lease_address(held.claim.card.index, self.ip, self.prefix, valid_s, held.routes) {
+            Ok(()) => self.held = Some(held),
+            Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return Err(Fault::NoLink),
+            Err(error) => return Err(self.cannot("add", error, cx)),
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
+        let links = self.links(cx)?;
+        let Some(held) = &mut self.held else { return Ok(()) };
+        let carrier = links.iter().any(|link| link.card.index == held.claim.card.index && link.carrier);
+        if !std::mem::replace(&mut held.had_carrier, carrier) {
+            held.announced = 0;
+        }
+        if carrier { Ok(()) } else { Err(Fault::NoLink) }
+    }
+
+    fn withdraw(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
+        // Closing a packet socket is slow, so that comes last.
+        let _held = self.held.take();
+        self.remove(&|_| true, cx)
+    }
+
+    fn serve(&mut self, now_ms: u64) -> Option<(BorrowedFd<'_>, u64)> {
+        let held = self.held.as_mut()?;
+        // One frame from the old owner is enough to take the clients back to it.
+        if held.claim.owner(&held.cards).is_some_and(|mac| held.cards.iter().all(|card| card.mac != mac)) {
+            held.announced = 0;
+        }
+        if now_ms >= held.due_ms() {
+            held.claim.announce();
+            (held.announced, held.announced_ms) = (held.announced + 1, now_ms);
+        }
+        Some((held.claim.as_fd(), held.due_ms()))
+    }
+}
+
+impl Held {
+    /// The time of the next announcement.
+    fn due_ms(&self) -> u64 {
+        PAUSES_MS.get(self.announced.saturating_sub(1)).map_or(u64::MAX, |pause_ms| self.announced_ms + pause_ms)
+    }
+}
+
+fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
+    let common_bits = match (ip, network) {
+        (IpAddr::V4(ip), IpAddr::V4(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
+        (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    common_bits >= prefix.into()
+}

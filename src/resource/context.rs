@@ -1,0 +1,210 @@
+//! The surroundings of an operation: its task, its lines for the event log, and the programs that it runs.
+
+use std::cell::RefCell;
+use std::fmt::Arguments;
+use std::io::{self, PipeReader};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{Errno, ioctl_fionread, read};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::stdio::{stdin, stdout};
+
+use super::task::{self, Report, TEXT_BYTES_MAX, Task};
+use crate::base::limits::{OUTPUT_LINES_MAX, REMARK_BYTES_MAX};
+use crate::base::service::{Fault, Outcome};
+use crate::drv::{clock, process, program};
+
+/// Bytes kept from the end of a program's output.
+const OUTPUT_BYTES_MAX: usize = 8192;
+/// Notes of one operation. More would push other events out of the log.
+const NOTES_MAX: usize = 8;
+/// Interval between attempts at something that no event announces.
+const RETRY: Duration = Duration::from_millis(50);
+
+const _: () = assert!((NOTES_MAX + OUTPUT_LINES_MAX) * (REMARK_BYTES_MAX + 1) <= TEXT_BYTES_MAX);
+
+/// The operations of a kind of resource. `Operation` says what each must do.
+pub trait Resource {
+    fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault>;
+    fn start(&self, cx: &Context<'_>) -> Result<(), Fault>;
+    fn check(&self, cx: &Context<'_>) -> Result<(), Fault>;
+    fn stop(&self, cx: &Context<'_>) -> Result<(), Fault>;
+}
+
+/// The surroundings of an operation.
+pub struct Context<'a> {
+    pub task: &'a Task,
+    begun_ms: u64,
+    /// Logged whatever the outcome.
+    notes: RefCell<Vec<String>>,
+    /// Output of the programs. Its last lines are logged if the operation fails.
+    output: RefCell<Vec<u8>>,
+    /// The pipe of the last program, which a daemon may have inherited.
+    pipe: RefCell<Option<PipeReader>>,
+}
+
+impl<'a> Context<'a> {
+    pub fn new(task: &'a Task) -> Context<'a> {
+        let (notes, output, pipe) = Default::default();
+        Context { task, begun_ms: clock::boottime_ms(), notes, output, pipe }
+    }
+
+    /// The time that the operation has in all.
+    pub fn limit_ms(&self) -> u64 {
+        self.task.deadline_ms.saturating_sub(self.begun_ms)
+    }
+
+    /// The time that it has used.
+    pub fn elapsed_ms(&self) -> u64 {
+        clock::boottime_ms() - self.begun_ms
+    }
+
+    /// Pauses before another attempt. False in the last quarter of the time, which is left for finding the reason.
+    pub fn may_retry(&self) -> bool {
+        std::thread::sleep(RETRY);
+        self.elapsed_ms() < self.limit_ms() / 4 * 3
+    }
+
+    /// Adds a line to the event log, once.
+    pub fn note(&self, line: Arguments<'_>) {
+        let line = line.to_string();
+        let mut notes = self.notes.borrow_mut();
+        if !notes.contains(&line) {
+            // The last note may be the reason for a failure, so it is never the one that is dropped.
+            notes.truncate(NOTES_MAX - 1);
+            notes.push(line);
+        }
+        drop(notes);
+        self.publish();
+    }
+
+    /// Notes the reason for a fault.
+    pub fn fault(&self, fault: Fault, why: Arguments<'_>) -> Fault {
+        self.note(why);
+        fault
+    }
+
+    /// Notes that a system call has failed.
+    pub fn cannot(&self, verb: &str, object: &str, error: io::Error) -> Fault {
+        self.note(format_args!("cannot {verb} {object}: {error}"));
+        match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
+            Errno::BUSY | Errno::ADDRINUSE => Fault::Busy,
+            errno => Fault::Errno(errno.raw_os_error() as u8),
+        }
+    }
+
+    /// Drops all lines so far.
+    pub fn forget(&self) {
+        self.notes.take();
+        self.output.take();
+    }
+
+    /// Replaces the text that the agent reads when the operation has ended or was killed.
+    fn publish(&self) {
+        let (notes, output) = (self.notes.borrow(), self.output.borrow());
+        let lines = || output.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
+        let last = lines().skip(lines().count().saturating_sub(OUTPUT_LINES_MAX));
+        let mut text = Vec::new();
+        for line in last.chain(notes.iter().map(String::as_bytes)) {
+            text.extend_from_slice(&line[..line.len().min(REMARK_BYTES_MAX)]);
+            text.push(b'\n');
+        }
+        text.resize(TEXT_BYTES_MAX, b'\n');
+        let _ = rustix::io::pwrite(stdout(), &text, 0);
+    }
+
+    /// Sends the result to the agent.
+    pub fn report(&self, op: u64, result: Result<Outcome, Fault>) {
+        if result.is_ok() {
+            self.output.take();
+        }
+        self.publish();
+        let _ = task::send(stdin(), &Report { op, outcome: result.unwrap_or_else(Outcome::Failed) });
+    }
+
+    /// A command with an environment that does not depend on the agent's.
+    pub fn command(&self, path: &str, arguments: &[&str]) -> Command {
+        let mut command = Command::new(path);
+        command.args(arguments).current_dir("/").stdin(Stdio::null()).env_clear().env("PATH", program::PATH);
+        command.env("QUORATE_SERVICE", self.task.service.as_str()).env("QUORATE_SELF", self.task.node.as_str());
+        command
+    }
+
+    /// Runs a program in this process group, and returns the end of its output if its exit code is 0.
+    pub fn run(&self, command: Command) -> Result<String, Fault> {
+        let path = command.get_program().to_string_lossy().into_owned();
+        match self.execute(command) {
+            Ok((0, output)) => Ok(String::from_utf8_lossy(&output).into_owned()),
+            Ok((code, _)) => Err(Fault::Exit(code)),
+            Err(error) => {
+                self.print(format!("cannot run {path}: {error}\n").as_bytes());
+                Err(match Errno::from_io_error(&error).unwrap_or(Errno::IO) {
+                    Errno::NOENT | Errno::NOTDIR | Errno::ACCESS | Errno::NOEXEC => Fault::NotInstalled,
+                    errno => Fault::Errno(errno.raw_os_error() as u8),
+                })
+            }
+        }
+    }
+
+    /// Like `run`, for output that is meant for this code and would explain no later failure.
+    pub fn query(&self, command: Command) -> Result<String, Fault> {
+        let before = self.output.borrow().clone();
+        let answer = self.run(command)?;
+        self.output.replace(before);
+        self.publish();
+        Ok(answer)
+    }
+
+    fn execute(&self, mut command: Command) -> io::Result<(u8, Vec<u8>)> {
+        // `command` keeps the pipe open. Its end would say nothing anyway, because a daemon may inherit it.
+        let (pipe, theirs) = io::pipe()?;
+        let mut child = command.stdout(theirs.try_clone()?).stderr(theirs).spawn()?;
+        let ended = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
+        let mut output = Vec::new();
+        let status = loop {
+            wait_readable(&[ended.as_fd(), pipe.as_fd()], None);
+            let status = child.try_wait()?;
+            let mut piece = [0; 1 << 16];
+            if ioctl_fionread(&pipe)? > 0 {
+                let length = read(&pipe, &mut piece)?;
+                keep_end(&mut output, &piece[..length]);
+                self.print(&piece[..length]);
+            }
+            if let Some(status) = status {
+                break status;
+            }
+        };
+        self.pipe.replace(Some(pipe));
+        self.print(b"\n");
+        Ok((status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8, output))
+    }
+
+    fn print(&self, piece: &[u8]) {
+        keep_end(&mut self.output.borrow_mut(), piece);
+        self.publish();
+    }
+
+    /// Reads the output of a daemon for as long as it has the pipe open. Without a reader it would die of SIGPIPE.
+    pub fn discard_output(&self) {
+        if let Some(pipe) = self.pipe.take() {
+            process::outlive_parent();
+            while matches!(read(&pipe, &mut [0; 4096]), Ok(1..) | Err(Errno::INTR)) {}
+        }
+    }
+}
+
+fn keep_end(output: &mut Vec<u8>, piece: &[u8]) {
+    output.extend_from_slice(&piece[piece.len().saturating_sub(OUTPUT_BYTES_MAX)..]);
+    output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
+}
+
+/// Waits until one of the descriptors is readable or closed. May return earlier.
+pub fn wait_readable(fds: &[BorrowedFd<'_>], timeout_ms: Option<u64>) {
+    let mut waits: Vec<_> = fds.iter().map(|fd| PollFd::from_borrowed_fd(*fd, PollFlags::IN)).collect();
+    let timeout = timeout_ms.and_then(|ms| Timespec::try_from(Duration::from_millis(ms)).ok());
+    let _ = poll(&mut waits, timeout.as_ref());
+}

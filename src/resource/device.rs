@@ -1,0 +1,54 @@
+//! Block devices: whether fencing covers them, and whether anything has them in use.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use super::context::Context;
+use crate::base::service::Fault;
+use crate::drv::{boot, scan};
+
+/// The path of the block device with this name, if it exists.
+pub fn find(name: &str) -> Option<PathBuf> {
+    boot::resolve_device(name).ok().flatten().filter(|path| number(path).is_some())
+}
+
+/// `major:minor` of a block device.
+pub fn number(path: &Path) -> Option<String> {
+    let device = fs::metadata(path).ok().filter(|file| file.file_type().is_block_device())?.rdev();
+    Some(format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
+}
+
+/// Opens a device. The kernel refuses with EBUSY while it is mounted anywhere, even in another mount namespace.
+pub fn open_exclusively(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_EXCL).open(path)
+}
+
+/// The whole disks at the bottom of a device, as directories of sysfs.
+fn disks(path: &Path) -> Vec<PathBuf> {
+    let mut units = scan::units(path);
+    units.retain(|unit| !unit.join("dm").exists() && !unit.join("md").exists());
+    units
+}
+
+fn data_disks(cx: &Context<'_>) -> Vec<PathBuf> {
+    cx.task.data.iter().filter_map(|name| find(name)).flat_map(|path| disks(&path)).collect()
+}
+
+/// Fails unless the device is entirely on `[[data]]` disks.
+pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
+    let (below, data) = (disks(path), data_disks(cx));
+    if cx.task.emulated || (!below.is_empty() && below.iter().all(|disk| data.contains(disk))) {
+        return Ok(());
+    }
+    Err(cx.fault(Fault::NotFenced, format_args!("{} is not entirely on [[data]] disks", path.display())))
+}
+
+/// True if the device is known to share nothing with the `[[data]]` disks. No start has accepted it, and a stop must
+/// leave it alone: a mistake in the configuration may name the system's own disk.
+pub fn is_foreign(path: &Path, cx: &Context<'_>) -> bool {
+    let (below, data) = (disks(path), data_disks(cx));
+    let known = !cx.task.emulated && !below.is_empty() && data.len() >= cx.task.data.len();
+    known && !below.iter().any(|disk| data.contains(disk))
+}

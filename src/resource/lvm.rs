@@ -1,0 +1,134 @@
+//! An LVM volume group. Its system id is the name of its owner, so LVM refuses it to all other nodes (rule V4).
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::context::{Context, Resource};
+use super::device;
+use crate::base::service::{Fault, Outcome};
+
+/// A volume group, by its name.
+pub struct Group<'a>(pub &'a str);
+
+/// The group's settings on the disk.
+struct Metadata {
+    system_id: String,
+    autoactivation: bool,
+}
+
+impl Group<'_> {
+    /// The active volumes, with their names in the device mapper. This reads no disk.
+    fn active(&self, cx: &Context<'_>) -> Result<Vec<(PathBuf, String)>, Fault> {
+        let devices = fs::read_dir("/sys/block").map_err(|error| cx.cannot("read", "/sys/block", error))?;
+        let volume = |entry: fs::DirEntry| {
+            let read = |file| fs::read_to_string(entry.path().join(file)).ok();
+            let name = read("dm/name").filter(|name| is_in_group(name, self.0))?;
+            let path = Path::new("/dev").join(entry.file_name());
+            (read("dm/uuid")?.starts_with("LVM-")).then(|| (path, name.trim_end().to_owned()))
+        };
+        Ok(devices.flatten().filter_map(volume).collect())
+    }
+
+    /// The active volumes that a stop has to remove.
+    fn held(&self, cx: &Context<'_>) -> Result<Vec<(PathBuf, String)>, Fault> {
+        let mut volumes = self.active(cx)?;
+        volumes.retain(|(path, _)| !device::is_foreign(path, cx));
+        Ok(volumes)
+    }
+
+    /// Runs a command on the group under this node's system id, with access to the groups of `owner` as well.
+    fn lvm(&self, words: &[&str], owner: &str, cx: &Context<'_>) -> Result<String, Fault> {
+        // The hints of this node know nothing of changes that other nodes have made.
+        let config = format!(
+            "devices {{ hints=\"none\" }} global {{ system_id_source=\"lvmlocal\" }} \
+             local {{ system_id=\"{}\" extra_system_ids=[\"{owner}\"] }}",
+            cx.task.node
+        );
+        cx.query(cx.command("lvm", &[words, &["--config", &config, self.0]].concat()))
+    }
+
+    /// Reads the metadata, and checks that fencing covers every physical volume.
+    fn inspect(&self, cx: &Context<'_>) -> Result<Metadata, Fault> {
+        let columns = "--options=vg_name,vg_systemid,vg_autoactivation,pv_name";
+        let words = ["vgs", "--foreign", "--readonly", "--noheadings", "--binary", "--separator=|", columns];
+        let table = match self.lvm(&words, &cx.task.node, cx) {
+            Err(Fault::Exit(5)) => return Err(Fault::NoDevice),
+            table => table?,
+        };
+        let mut metadata = None;
+        for line in table.lines() {
+            let fields: Vec<&str> = line.split('|').map(str::trim).collect();
+            // Other lines are warnings.
+            let [_, system_id, autoactivation, volume] = fields[..] else { continue };
+            let missing = || cx.fault(Fault::NoDevice, format_args!("a physical volume of {} is missing", self.0));
+            device::require_fenced(&device::find(volume).ok_or_else(missing)?, cx)?;
+            metadata = Some(Metadata { system_id: system_id.into(), autoactivation: autoactivation != "0" });
+        }
+        metadata.ok_or(Fault::NoDevice)
+    }
+}
+
+impl Resource for Group<'_> {
+    fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
+        match self.held(cx)?.is_empty() {
+            true => self.inspect(cx).map(|_| Outcome::Done),
+            false => Ok(Outcome::Found),
+        }
+    }
+
+    fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let (metadata, me) = (self.inspect(cx)?, cx.task.node.as_str());
+        if metadata.system_id != me {
+            let owner = if metadata.system_id.is_empty() { me } else { &metadata.system_id };
+            self.lvm(&["vgchange", "--yes", "--systemid", me], owner, cx)?;
+        }
+        if metadata.autoactivation {
+            // Otherwise udev activates the group at boot.
+            self.lvm(&["vgchange", "--setautoactivation", "n"], me, cx)?;
+        }
+        self.lvm(&["vgchange", "--activate", "y"], me, cx)?;
+        self.check(cx)
+    }
+
+    fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        match self.active(cx)?.is_empty() {
+            true => Err(cx.fault(Fault::NotRunning, format_args!("no logical volume of {} is active", self.0))),
+            false => Ok(()),
+        }
+    }
+
+    fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if !self.held(cx)?.is_empty() {
+            let _ = self.lvm(&["vgchange", "--activate", "n"], &cx.task.node, cx);
+        }
+        loop {
+            let volumes = self.held(cx)?;
+            let Some((_, first)) = volumes.first() else { return Ok(()) };
+            if !cx.may_retry() {
+                return Err(cx.fault(Fault::Busy, format_args!("/dev/mapper/{first} is still in use")));
+            }
+            // LVM cannot deactivate a group whose disk is gone.
+            for (_, name) in &volumes {
+                let _ = cx.run(cx.command("dmsetup", &["remove", name]));
+            }
+        }
+    }
+}
+
+/// The device mapper's name joins those of group and volume with a hyphen, and doubles the hyphens in them.
+fn is_in_group(name: &str, group: &str) -> bool {
+    let rest = name.strip_prefix(group.replace('-', "--").as_str());
+    rest.is_some_and(|rest| rest.starts_with('-') && !rest.starts_with("--"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_in_group;
+
+    #[test]
+    fn hyphens_do_not_confuse_groups() {
+        assert!(is_in_group("my--vg-www", "my-vg") && is_in_group("my-vg--www", "my"));
+        assert!(!is_in_group("my--vg-www", "my") && !is_in_group("my--vg1-www", "my-vg"));
+        assert!(!is_in_group("my-vg-real", "my-vg"));
+    }
+}

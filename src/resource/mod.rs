@@ -1,0 +1,64 @@
+//! L4: the operations on the resources of services, one file for each kind. docs/resources.md describes them.
+//!
+//! Each operation runs in a process of its own, so this code may block and allocate. `agent::services` starts that
+//! process and enforces its deadline. [`task`] defines what the two exchange.
+
+mod address;
+mod context;
+mod device;
+mod endpoint;
+mod file_system;
+mod lvm;
+mod mount;
+mod ocf;
+mod port;
+mod program;
+mod script;
+pub mod task;
+pub mod unit;
+mod users;
+
+use rustix::fs::Mode;
+use rustix::net::RecvFlags;
+use rustix::stdio::stdin;
+
+use crate::base::service::{Operation, Outcome};
+use crate::config::service::Kind;
+use crate::drv::sys;
+use context::{Context, Resource};
+use task::Task;
+
+/// Carries out the task that the agent has sent to standard input. False if there is none.
+pub fn serve() -> bool {
+    let Ok(Some(task)) = task::receive::<Task>(stdin(), RecvFlags::empty()) else { return false };
+    // A daemon must not depend on how the agent was started.
+    sys::close_all_on_exec();
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
+    let cx = &Context::new(&task);
+    match &task.kind {
+        Kind::Lvm(group) => operate(&lvm::Group(group), cx),
+        Kind::Mount { device, directory, file_system, options, remove } => {
+            let directory = &mount::real_path(directory);
+            operate(&mount::Mount { device, directory, file_system, options, remove }, cx);
+        }
+        Kind::Address { address, prefix, interface } => {
+            endpoint::operate(&mut address::Address::new(*address, *prefix, interface.as_deref()), cx);
+        }
+        Kind::Unit(name) => operate(&unit::Unit::new(name), cx),
+        Kind::Agent { agent, parameters } => operate(&script::Scripted(&ocf::Agent { agent, parameters }), cx),
+        Kind::Program(words) => operate(&script::Scripted(&program::Program(words)), cx),
+        Kind::Port(number) => endpoint::operate(&mut port::Port::new(*number), cx),
+    }
+    true
+}
+
+fn operate(resource: &dyn Resource, cx: &Context<'_>) {
+    let result = match cx.task.operation {
+        Operation::Probe => resource.probe(cx),
+        Operation::Start => resource.start(cx).map(|()| Outcome::Done),
+        Operation::Check => resource.check(cx).map(|()| Outcome::Done),
+        Operation::Stop => resource.stop(cx).map(|()| Outcome::Done),
+    };
+    cx.report(cx.task.op, result);
+    cx.discard_output();
+}

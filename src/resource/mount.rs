@@ -1,0 +1,219 @@
+//! A file system that one node mounts at a time.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags};
+use rustix::io::Errno;
+use rustix::mount::UnmountFlags;
+use rustix::process::Signal;
+
+use super::context::{Context, Resource};
+use super::{device, file_system, users};
+use crate::base::service::{Fault, Outcome};
+use crate::drv::mount::{self, MountTable};
+
+/// How long a start waits for udev to create the device and to close it.
+const SETTLE_MS: u64 = 2_000;
+/// Time between SIGTERM and SIGKILL for the users of the file system, unless the stop has little time.
+const GRACE_MS: u64 = 2_000;
+
+/// See `Kind::Mount`.
+pub struct Mount<'a> {
+    pub device: &'a str,
+    /// As the mount table names it.
+    pub directory: &'a str,
+    pub file_system: &'a str,
+    pub options: &'a str,
+    pub remove: &'a str,
+}
+
+/// A line of the mount table.
+struct Mounted {
+    number: String,
+    source: PathBuf,
+    directory: String,
+    read_only: bool,
+    /// False for another file system that was mounted on top of ours or inside it.
+    is_ours: bool,
+}
+
+/// The path without symbolic links.
+pub fn real_path(path: &str) -> String {
+    fs::canonicalize(path).map_or_else(|_| path.into(), |real| real.to_string_lossy().into_owned())
+}
+
+impl Mount<'_> {
+    /// All mounts of the device and those inside them, in the order of mounting.
+    fn mounts(&self, cx: &Context<'_>) -> Result<Vec<Mounted>, Fault> {
+        let wanted = device::find(self.device).and_then(|path| device::number(&path));
+        let mut found: Vec<Mounted> = Vec::new();
+        let listed = MountTable::open().and_then(|table| {
+            table.each(&mut |line| {
+                let (source, directory) = (Path::new(line.source), line.directory());
+                let is_ours = Some(line.number) == wanted.as_deref()
+                    || (source.starts_with("/dev")
+                        && match (&wanted, device::number(source)) {
+                            // btrfs shows a number of its own.
+                            (Some(wanted), Some(number)) => *wanted == number,
+                            // A mount outlasts its device.
+                            _ => directory == self.directory,
+                        });
+                let is_ours = is_ours && directory != "/" && !device::is_foreign(source, cx);
+                if is_ours || found.iter().any(|outer| Path::new(&directory).starts_with(&outer.directory)) {
+                    let (number, read_only) = (line.number.into(), line.read_only);
+                    found.push(Mounted { number, source: source.into(), directory, read_only, is_ours });
+                }
+            })
+        });
+        listed.map(|()| found).map_err(|error| cx.cannot("read", "the mount table", error))
+    }
+
+    fn in_place(&self, cx: &Context<'_>) -> Result<Option<Mounted>, Fault> {
+        Ok(self.mounts(cx)?.into_iter().find(|mounted| mounted.is_ours && mounted.directory == self.directory))
+    }
+
+    /// Checks that nothing is in the way of mounting the device, and returns the type of its file system.
+    fn inspect(&self, path: &Path, cx: &Context<'_>) -> Result<&str, Fault> {
+        device::require_fenced(path, cx)?;
+        if let Ok(Some(kind)) = mount::mounted(self.directory) {
+            return Err(cx.fault(Fault::Busy, format_args!("another {kind} is mounted on {}", self.directory)));
+        }
+        let file = device::open_exclusively(path).map_err(|error| cx.cannot("open", self.device, error))?;
+        file_system::identify(&file, self.device, self.file_system, cx)
+    }
+
+    /// Deletes a file. The service's user controls the symbolic links on the way, so none may lead out.
+    fn remove(&self, path: &str) -> io::Result<()> {
+        let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
+        let (flags, inside) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::BENEATH | ResolveFlags::NO_XDEV);
+        let folder = rustix::fs::openat2(File::open(self.directory)?, folder, flags, Mode::empty(), inside);
+        match folder.and_then(|folder| rustix::fs::unlinkat(folder, name, AtFlags::empty())) {
+            Ok(()) | Err(Errno::NOENT) => Ok(()),
+            Err(errno) => Err(errno.into()),
+        }
+    }
+}
+
+impl Resource for Mount<'_> {
+    fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
+        if mounts_at_boot(&fs::read_to_string("/etc/fstab").unwrap_or_default(), self.device, self.directory) {
+            cx.note(format_args!("/etc/fstab mounts {} at boot, which can destroy it; add noauto", self.directory));
+        }
+        if !self.mounts(cx)?.is_empty() {
+            return Ok(Outcome::Found);
+        }
+        match device::find(self.device) {
+            None if cx.task.dependent => Ok(Outcome::Done),
+            None => Err(Fault::NoDevice),
+            Some(path) => match self.inspect(&path, cx) {
+                Err(Fault::Busy) if is_mounted_out_of_sight(&path) => Ok(Outcome::Found),
+                result => result.map(|_| Outcome::Done),
+            },
+        }
+    }
+
+    fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if let Some(mounted) = self.in_place(cx)? {
+            // Nothing is removed, because a daemon may be using it.
+            return device::require_fenced(&mounted.source, cx);
+        }
+        let is_ready = || device::find(self.device).is_some_and(|path| is_free(&path));
+        while !is_ready() && cx.elapsed_ms() < SETTLE_MS && cx.may_retry() {}
+        let path = device::find(self.device).ok_or(Fault::NoDevice)?;
+        let kind = self.inspect(&path, cx)?;
+        file_system::repair(&path.to_string_lossy(), kind, cx)?;
+        fs::create_dir_all(self.directory).map_err(|error| cx.cannot("create", self.directory, error))?;
+        let (flags, data) = mount::split(kind, self.options);
+        rustix::mount::mount(&path, self.directory, kind, flags, data.as_deref()).map_err(|errno| match errno {
+            Errno::NODEV => cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")),
+            Errno::INVAL => cx.fault(Fault::Misconfigured, format_args!("wrong `type` or `options`; see dmesg")),
+            Errno::UCLEAN | Errno::BADMSG => Fault::Damaged,
+            _ => cx.cannot("mount", self.device, errno.into()),
+        })?;
+        let mut paths = self.remove.split('\0').filter(|path| !path.is_empty());
+        paths.try_for_each(|path| self.remove(path).map_err(|error| cx.cannot("remove", path, error)))
+    }
+
+    fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let mounted = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
+        if mounted.read_only && !self.options.split(',').any(|option| option == "ro") {
+            return Err(cx.cannot("write to", self.directory, Errno::ROFS.into()));
+        }
+        // ext4 and xfs refuse this call once they have shut down. It needs no access to the disk.
+        match rustix::fs::getxattr(self.directory, "user.quorate", &mut [0u8; 0]) {
+            Err(Errno::IO) => Err(cx.cannot("read", self.directory, Errno::IO.into())),
+            _ => Ok(()),
+        }
+    }
+
+    fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let mut mounts = self.mounts(cx)?;
+        let named = device::find(self.device).filter(|path| !device::is_foreign(path, cx));
+        let Some(path) = named.or_else(|| mounts.first().map(|mounted| mounted.source.clone())) else { return Ok(()) };
+        let mut signal = Some(Signal::TERM);
+        loop {
+            for Mounted { number, directory, .. } in mounts.iter().rev() {
+                let unmounted = rustix::mount::unmount(directory.as_str(), UnmountFlags::NOFOLLOW);
+                if let (Err(Errno::BUSY), Some(signal)) = (unmounted, signal) {
+                    users::signal(number, directory, signal, cx);
+                }
+            }
+            mounts = self.mounts(cx)?;
+            if mounts.is_empty() && is_free(&path) {
+                return Ok(());
+            }
+            if !cx.may_retry() {
+                let holder = users::holder(&device::number(&path).unwrap_or_default(), self.directory);
+                return Err(cx.fault(Fault::Busy, format_args!("{} is kept in use by {holder}", self.directory)));
+            }
+            signal = (cx.elapsed_ms() >= GRACE_MS.min(cx.limit_ms() / 4)).then_some(Signal::KILL);
+        }
+    }
+}
+
+/// True if no file system of this kernel can write to the device. A successful umount(2) does not prove that.
+fn is_free(path: &Path) -> bool {
+    // The kernel tests the claim before it asks the driver, which refuses a disk that is offline or gone.
+    let is_gone = |error| {
+        matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::NXIO | Errno::NODEV | Errno::NOMEDIUM))
+    };
+    device::open_exclusively(path).map_or_else(is_gone, |_| true)
+}
+
+/// True if the device is mounted in another mount namespace, or still in use after `umount -l`.
+fn is_mounted_out_of_sight(path: &Path) -> bool {
+    let real = fs::canonicalize(path).unwrap_or_default();
+    let is_listed = |folder: &&str| real.file_name().is_some_and(|name| Path::new(folder).join(name).exists());
+    ["/sys/fs/ext4", "/sys/fs/xfs"].iter().any(is_listed)
+        || device::number(path).is_some_and(|number| users::in_other_namespace(&number).is_some())
+}
+
+fn mounts_at_boot(fstab: &str, device: &str, directory: &str) -> bool {
+    fstab.lines().any(|line| {
+        let mut fields = line.split_ascii_whitespace();
+        let [source, target, _, options] = [(); 4].map(|()| fields.next().unwrap_or_default());
+        !source.starts_with('#')
+            && (source == device || target.trim_end_matches('/') == directory)
+            && !options.split(',').any(|option| option == "noauto")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::mounts_at_boot;
+
+    #[test]
+    fn a_line_of_fstab_needs_noauto() {
+        for (line, want) in [
+            ("UUID=1 /var/www/ ext4 defaults 0 2", true),
+            ("/dev/vg/www\t/mnt ext4 noauto_da_alloc", true),
+            ("/dev/vg/www /var/www ext4 noatime,noauto 0 0", false),
+            ("#/dev/vg/www /var/www ext4 defaults", false),
+            ("\n/dev/sda1 / ext4 defaults", false),
+        ] {
+            assert_eq!(mounts_at_boot(line, "/dev/vg/www", "/var/www"), want, "{line}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! An OCF resource agent (Open Cluster Framework, Resource Agent API 1.1).
+
+use std::path::Path;
+use std::{env, fs};
+
+use super::context::Context;
+use super::script::Script;
+use crate::base::service::{Fault, Operation};
+
+const ROOT: &str = "/usr/lib/ocf";
+/// The agents keep their state here. It must be empty after a boot.
+const STATE: &str = "/run/resource-agents";
+
+const ERR_ARGS: u8 = 2;
+const ERR_INSTALLED: u8 = 5;
+const ERR_CONFIGURED: u8 = 6;
+const NOT_RUNNING: u8 = 7;
+const RUNNING_PROMOTED: u8 = 8;
+const DEGRADED: u8 = 190;
+const DEGRADED_PROMOTED: u8 = 191;
+
+/// See `Kind::Agent`.
+pub struct Agent<'a> {
+    pub agent: &'a str,
+    pub parameters: &'a str,
+}
+
+fn root() -> String {
+    env::var("OCF_ROOT").unwrap_or_else(|_| ROOT.into())
+}
+
+impl Agent<'_> {
+    fn path(&self) -> String {
+        format!("{}/resource.d/{}", root(), self.agent.replace(':', "/"))
+    }
+}
+
+impl Script for Agent<'_> {
+    fn act(&self, action: &str, cx: &Context<'_>) -> Result<(), Fault> {
+        let task = cx.task;
+        let (provider, name) = self.agent.split_once(':').ok_or(Fault::Misconfigured)?;
+        let mut state = env::var("HA_RSCTMP").unwrap_or_else(|_| STATE.into());
+        if task.emulated {
+            // Each emulated boot of each node has its own.
+            state = format!("{state}/{}", std::os::unix::process::parent_id());
+        }
+        let _ = fs::create_dir_all(&state);
+        // Agents recognize a probe by the interval 0.
+        let interval_ms = if task.operation == Operation::Check { task.check_ms } else { 0 };
+        let mut command = cx.command(&self.path(), &[action]);
+        command.envs([
+            ("OCF_ROOT", root().as_str()),
+            ("OCF_RA_VERSION_MAJOR", "1"),
+            ("OCF_RA_VERSION_MINOR", "1"),
+            ("OCF_RESOURCE_INSTANCE", &format!("{}-{}", task.service, task.resource + 1)),
+            ("OCF_RESOURCE_PROVIDER", provider),
+            ("OCF_RESOURCE_TYPE", name),
+            ("OCF_RESKEY_CRM_meta_interval", &interval_ms.to_string()),
+            ("OCF_RESKEY_CRM_meta_timeout", &cx.limit_ms().to_string()),
+            ("OCF_RESKEY_CRM_meta_on_node", &task.node),
+            ("HA_RSCTMP", &state),
+        ]);
+        for (name, value) in self.parameters.split('\0').filter_map(|pair| pair.split_once('=')) {
+            command.env(format!("OCF_RESKEY_{name}").as_str(), value);
+        }
+        match cx.run(command) {
+            Err(Fault::Exit(ERR_ARGS | ERR_CONFIGURED)) => Err(Fault::Misconfigured),
+            Err(Fault::Exit(ERR_INSTALLED)) => Err(Fault::NotInstalled),
+            Err(Fault::Exit(NOT_RUNNING)) => Err(Fault::NotRunning),
+            result => result.map(drop),
+        }
+    }
+
+    fn status(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        match self.act("monitor", cx) {
+            Err(Fault::Exit(RUNNING_PROMOTED | DEGRADED | DEGRADED_PROMOTED)) => Ok(()),
+            result => result,
+        }
+    }
+
+    fn is_missing(&self) -> bool {
+        !Path::new(&self.path()).exists()
+    }
+}

@@ -1,0 +1,72 @@
+//! A TCP port that accepts connections and closes them, which tells a load balancer where the service runs.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+
+use rustix::io::Errno;
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
+
+use super::context::Context;
+use super::endpoint::Endpoint;
+use crate::base::service::{Fault, Outcome};
+
+const BACKLOG: i32 = 128;
+
+/// A port on all addresses of the machine.
+pub struct Port {
+    number: u16,
+    listener: Option<OwnedFd>,
+}
+
+impl Port {
+    pub fn new(number: u16) -> Port {
+        Port { number, listener: None }
+    }
+
+    fn bind(&self) -> Result<OwnedFd, Errno> {
+        let open = |family| net::socket_with(family, SocketType::STREAM, SocketFlags::NONBLOCK, None);
+        let (socket, any): (_, IpAddr) = match open(AddressFamily::INET6) {
+            Ok(socket) => sockopt::set_ipv6_v6only(&socket, false).map(|()| (socket, Ipv6Addr::UNSPECIFIED.into()))?,
+            Err(_) => (open(AddressFamily::INET)?, Ipv4Addr::UNSPECIFIED.into()),
+        };
+        sockopt::set_socket_reuseaddr(&socket, true)?;
+        net::bind(&socket, &SocketAddr::new(any, self.number)).map(|()| socket)
+    }
+
+    fn refused(&self, errno: Errno, cx: &Context<'_>) -> Fault {
+        cx.cannot("listen on port", &self.number.to_string(), errno.into())
+    }
+}
+
+impl Endpoint for Port {
+    fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
+        match self.bind() {
+            // The owner may be on the same machine.
+            Err(Errno::ADDRINUSE) if cx.task.emulated => Ok(Outcome::Done),
+            bound => bound.map(|_| Outcome::Done).map_err(|errno| self.refused(errno, cx)),
+        }
+    }
+
+    fn hold(&mut self, _: u64, cx: &Context<'_>) -> Result<(), Fault> {
+        if self.listener.is_none() {
+            let listener = self.bind().and_then(|socket| net::listen(&socket, BACKLOG).map(|()| socket));
+            self.listener = Some(listener.map_err(|errno| self.refused(errno, cx))?);
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, _: &Context<'_>) -> Result<(), Fault> {
+        Ok(())
+    }
+
+    fn withdraw(&mut self, _: &Context<'_>) -> Result<(), Fault> {
+        self.listener = None;
+        Ok(())
+    }
+
+    fn serve(&mut self, _: u64) -> Option<(BorrowedFd<'_>, u64)> {
+        let listener = self.listener.as_ref()?;
+        drop(net::accept(listener));
+        Some((listener.as_fd(), u64::MAX))
+    }
+}

@@ -1,0 +1,28 @@
+//! A program with the actions and exit codes of an init script (LSB Core 5.0, 22.2).
+
+use super::context::Context;
+use super::script::Script;
+use crate::base::service::Fault;
+
+/// Path and arguments, separated by NULs.
+pub struct Program<'a>(pub &'a str);
+
+impl Script for Program<'_> {
+    fn act(&self, action: &str, cx: &Context<'_>) -> Result<(), Fault> {
+        let words: Vec<&str> = self.0.split('\0').chain([action]).collect();
+        match cx.run(cx.command(words[0], &words[1..])) {
+            // 127 is the shell's code for a command that does not exist.
+            Err(Fault::Exit(5 | 127)) => Err(Fault::NotInstalled),
+            Err(Fault::Exit(6)) => Err(Fault::Misconfigured),
+            result => result.map(drop),
+        }
+    }
+
+    fn status(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        match self.act("status", cx) {
+            // With 1 and 2 the daemon is dead, and has left a pid file or a lock file.
+            Err(Fault::Exit(1..=3)) => Err(Fault::NotRunning),
+            result => result,
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The messages between the agent and the process that carries out an operation.
+//!
+//! Standard input of that process is a socket that keeps message boundaries. The agent sends a [`Task`], and the process
+//! answers with a [`Report`]. Its standard output is a file in memory with the lines for the event log, which the agent
+//! can read even if it has to kill the process.
+
+use std::os::fd::BorrowedFd;
+
+use heapless::{String, Vec};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, SendFlags};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX};
+use crate::base::service::{Operation, Outcome};
+use crate::config::service::Kind;
+
+/// Maximum length of the text that an operation leaves for the event log.
+pub const TEXT_BYTES_MAX: usize = 2048;
+/// No message is longer than an unpacked task.
+const MESSAGE_BYTES_MAX: usize = size_of::<Task>();
+
+/// One operation on one resource.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Task {
+    /// Number of the operation.
+    pub op: u64,
+    /// The operation.
+    pub operation: Operation,
+    /// The resource.
+    pub kind: Kind,
+    /// Name of its service.
+    pub service: String<NAME_BYTES_MAX>,
+    /// Its index in the service.
+    pub resource: u8,
+    /// An earlier resource of the service may provide its device or its files.
+    pub dependent: bool,
+    /// Time between two checks.
+    pub check_ms: u32,
+    /// When the agent kills the process, by CLOCK_BOOTTIME.
+    pub deadline_ms: u64,
+    /// The first `Order::Lease`.
+    pub lease_ms: u64,
+    /// Name of this node.
+    pub node: String<NAME_BYTES_MAX>,
+    /// The `[[data]]` disks.
+    pub data: Vec<String<PATH_BYTES_MAX>, DATA_DISKS_MAX>,
+    /// The disks are emulated, and other nodes may run on the same machine.
+    pub emulated: bool,
+    /// systemd is stopping quorate-services.service.
+    pub shutting_down: bool,
+}
+
+/// A message to the holder of an address or a port: the process that has started it.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum Order {
+    /// Answer clients until this time of CLOCK_BOOTTIME.
+    Lease(u64),
+    /// Carry out a check with this number.
+    Check(u64),
+}
+
+/// The result of an operation.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Report {
+    /// Number of the operation.
+    pub op: u64,
+    /// Its outcome.
+    pub outcome: Outcome,
+}
+
+/// Sends a message without blocking.
+pub fn send(socket: BorrowedFd<'_>, message: &impl Serialize) -> Result<(), Errno> {
+    let mut bytes = [0; MESSAGE_BYTES_MAX];
+    let packed = postcard::to_slice(message, &mut bytes).map_err(|_| Errno::MSGSIZE)?;
+    rustix::net::send(socket, packed, SendFlags::DONTWAIT | SendFlags::NOSIGNAL).map(drop)
+}
+
+/// Receives a message; `None` if there is none yet. An error means that the other process is gone.
+pub fn receive<T: DeserializeOwned>(socket: BorrowedFd<'_>, flags: RecvFlags) -> Result<Option<T>, Errno> {
+    let mut bytes = [0; MESSAGE_BYTES_MAX];
+    match rustix::net::recv(socket, &mut bytes, flags) {
+        Ok((length, _)) => postcard::from_bytes(&bytes[..length]).map(Some).map_err(|_| Errno::PIPE),
+        Err(Errno::AGAIN | Errno::INTR) => Ok(None),
+        Err(errno) => Err(errno),
+    }
+}

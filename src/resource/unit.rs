@@ -1,0 +1,149 @@
+//! A systemd unit. A drop-in lets it start only while a file exists that the owner of its service creates (rule V4).
+
+use std::path::Path;
+use std::{fs, io};
+
+use super::context::{Context, Resource};
+use crate::base::service::{Fault, Outcome};
+
+/// Exists if systemd manages this machine (sd_booted(3)).
+const BOOTED: &str = "/run/systemd/system";
+/// In systemd's search path. Creating `BOOTED` instead would make the tools of an initramfs believe that it runs.
+const DROP_INS: &str = "/run/systemd/system.control";
+const DROP_IN: &str = "50-quorate.conf";
+/// Contains a file for each unit that may run here, with its invocation id and main process when it was last seen active.
+const OWNED: &str = "/run/quorate/own";
+
+/// True if systemd manages this machine.
+pub fn has_systemd() -> bool {
+    Path::new(BOOTED).exists()
+}
+
+/// A unit, by its full name.
+pub struct Unit(String);
+
+/// The output of `systemctl show`.
+struct Properties(String);
+
+impl Properties {
+    fn get(&self, name: &str) -> &str {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
+    }
+
+    fn is_inactive(&self) -> bool {
+        matches!(self.get("ActiveState"), "inactive" | "failed")
+    }
+}
+
+impl Unit {
+    /// A name without a type is that of a service, as for systemctl.
+    pub fn new(name: &str) -> Unit {
+        Unit(format!("{name}{}", if name.contains('.') { "" } else { ".service" }))
+    }
+
+    /// Writes the drop-in. It also makes systemd leave the unit to the agent at shutdown.
+    pub fn guard(&self) -> io::Result<()> {
+        let folder = format!("{DROP_INS}/{}.d", self.0);
+        fs::create_dir_all(&folder)?;
+        let text = format!(
+            "# This unit is part of a service of the cluster: see `quorate services`.\n\
+             [Unit]\nAssertPathExists={}\nBefore=quorate-services.service\n",
+            self.own_file()
+        );
+        fs::write(format!("{folder}/{DROP_IN}"), text)
+    }
+
+    /// Removes the drop-in.
+    pub fn unguard(&self) -> io::Result<()> {
+        fs::remove_file(format!("{DROP_INS}/{}.d/{DROP_IN}", self.0))
+    }
+
+    fn own_file(&self) -> String {
+        format!("{OWNED}/{}", self.0)
+    }
+
+    fn systemctl(&self, verb: &str, option: &str, cx: &Context<'_>) -> Result<String, Fault> {
+        if !has_systemd() {
+            return Err(cx.fault(Fault::NotInstalled, format_args!("{} needs systemd, which is not running", self.0)));
+        }
+        cx.query(cx.command("systemctl", &["--no-ask-password", verb, option, "--", &self.0]))
+    }
+
+    fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
+        self.systemctl("show", "--property=LoadState,ActiveState,Result,InvocationID,MainPID", cx).map(Properties)
+    }
+
+    /// True if the invocation that was last seen active still has its main process. Much cheaper than systemctl.
+    fn is_unchanged(&self) -> bool {
+        let seen = fs::read_to_string(self.own_file()).unwrap_or_default();
+        let Some((invocation, pid)) = seen.split_once(' ') else { return false };
+        fs::read_link(format!("/run/systemd/units/invocation:{}", self.0)).is_ok_and(|id| id.as_os_str() == invocation)
+            && (pid == "0" || Path::new("/proc").join(pid).exists())
+    }
+
+    fn unexpected(&self, fault: Fault, unit: &Properties, cx: &Context<'_>) -> Fault {
+        let (state, result) = (unit.get("ActiveState"), unit.get("Result"));
+        cx.fault(fault, format_args!("{} is {state} (result: {result})", self.0))
+    }
+}
+
+impl Resource for Unit {
+    fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
+        let unit = self.show(cx)?;
+        match unit.get("LoadState") {
+            _ if !unit.is_inactive() => Ok(Outcome::Found),
+            "loaded" => Ok(Outcome::Done),
+            "not-found" => Err(Fault::NotInstalled),
+            state => Err(cx.fault(Fault::Misconfigured, format_args!("systemd cannot load {}: {state}", self.0))),
+        }
+    }
+
+    fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        let owned = fs::create_dir_all(OWNED).and_then(|()| fs::write(self.own_file(), ""));
+        owned.map_err(|error| cx.cannot("write in", OWNED, error))?;
+        // systemctl also succeeds if a condition of the unit is not met.
+        let started = self.systemctl("start", "--job-mode=replace", cx).and_then(|_| self.check(cx));
+        if started.is_err() {
+            // The daemon's own words are in the journal.
+            let unit = format!("_SYSTEMD_UNIT={}", self.0);
+            let _ = cx.run(cx.command("journalctl", &["--quiet", "--boot", "--lines=4", "--output=cat", &unit]));
+        }
+        started
+    }
+
+    fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if self.is_unchanged() {
+            return Ok(());
+        }
+        let unit = self.show(cx)?;
+        if !matches!(unit.get("ActiveState"), "active" | "reloading" | "refreshing") {
+            return Err(self.unexpected(Fault::NotRunning, &unit, cx));
+        }
+        // The file is not created here: an abandoned check must not undo a stop.
+        if let Ok(file) = fs::File::options().write(true).truncate(true).open(self.own_file()) {
+            let _ = rustix::io::write(file, format!("{} {}", unit.get("InvocationID"), unit.get("MainPID")).as_bytes());
+        }
+        Ok(())
+    }
+
+    fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if !has_systemd() {
+            return Ok(());
+        }
+        // From here on a start job fails, also one that has outlived its systemctl.
+        match fs::remove_file(self.own_file()) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cx.cannot("write in", OWNED, error)),
+            _ => {}
+        }
+        // The job would be ordered after the stop of quorate-services.service, which waits for this operation.
+        let mode = if cx.task.shutting_down { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
+        let stopped = self.systemctl("stop", mode, cx);
+        let unit = self.show(cx)?;
+        if !unit.is_inactive() {
+            return Err(self.unexpected(stopped.err().unwrap_or(Fault::Busy), &unit, cx));
+        }
+        // Otherwise systemd's own start limit could refuse the next start.
+        let _ = self.systemctl("reset-failed", "--quiet", cx);
+        Ok(())
+    }
+}
