@@ -277,7 +277,11 @@ pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Happening::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
         Happening::ExampleKey => return Some((Kind::Alarm, None)),
         Happening::OtherKey(node) => return Some((Kind::Alarm, Some(*node))),
-        Happening::Heuristics(_) | Happening::Requested(_) | Happening::Applied(_) | Happening::PlockRefused { .. } => {
+        Happening::Heuristics(_)
+        | Happening::Remark(..)
+        | Happening::Requested(_)
+        | Happening::Applied(_)
+        | Happening::PlockRefused { .. } => {
             return None;
         }
     };

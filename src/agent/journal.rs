@@ -3,12 +3,13 @@
 use super::hooks::kind_of;
 use crate::base::limits::SERVICES_MAX;
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, NodeId};
+use crate::base::{ConfigStamp, NodeId, ServiceId};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::config::hook::Kind;
 use crate::heuristics::Note;
 use crate::ui::Happening;
+use crate::ui::remark::Remark;
 use crate::ui::request::{Request, ServiceName};
 
 /// An alarm that repeats within this time is still the same occurrence: a clone raises one with every frame.
@@ -94,6 +95,11 @@ impl Journal {
     /// Logs that a node uses another cluster key.
     pub fn note_other_key(&mut self, now_ms: u64, node: NodeId) {
         self.record(now_ms, Happening::OtherKey(node));
+    }
+
+    /// Logs a line from an operation on a resource.
+    pub fn note_remark(&mut self, now_ms: u64, service: ServiceId, line: &[u8]) {
+        self.ring.record(now_ms, Happening::Remark(service, Remark::of(line)));
     }
 
     /// Logs that fcntl failed with ENOLCK.

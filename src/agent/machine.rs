@@ -127,6 +127,7 @@ impl Machine {
             }
             Action::OpenGate { view } => self.open_gate(*view, step_ms),
             Action::SelfFence(why) => reset::self_fence(format_args!("{}", ResetReason(*why, cluster))),
+            // `Resources::submit` takes it.
             Action::Resource { .. } => {}
             Action::Left(_) => self.has_left = true,
         }

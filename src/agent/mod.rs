@@ -17,7 +17,7 @@
 //! | `async-io` | smol's: waits for sockets and the deadline |
 //!
 //! The loop, `async-io`, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
-//! quorum disk. Mounts and the payload are separate processes.
+//! quorum disk. Mounts, the payload and operations on the resources of services are separate processes.
 
 mod config_area;
 mod config_file;
@@ -43,8 +43,10 @@ mod reconfigure;
 mod refusal;
 pub mod run;
 pub mod server;
+mod services;
 mod space_facts;
 pub mod spaces;
+mod system;
 mod watchdog;
 pub mod worker;
 pub mod workload;

@@ -4,6 +4,7 @@
 mod configs;
 mod plocks;
 mod requests;
+mod services;
 mod talk;
 
 use std::future::poll_fn;
@@ -26,13 +27,15 @@ use super::peers::Peers;
 use super::probes::Probes;
 use super::reconfigure::Configs;
 use super::server::Server;
+use super::services::Resources;
 use super::spaces::{CannotStart, Spaces};
+use super::system::Host;
 use super::workload::Workload;
-use super::{devices, memory};
+use super::{devices, early, memory};
 use crate::base::limits::{NETWORKS_MAX, SPACES_MAX};
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, Key, NodeId, NodeSet, Nonce, SpaceError};
-use crate::cluster::event::{Actions, Boot, Event, Score};
+use crate::cluster::event::{Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
 use crate::cluster::{Node, Settings};
@@ -90,6 +93,10 @@ pub struct Agent {
     probes: Box<Probes>,
     /// The score last reported to the core.
     score: Score,
+    resources: Box<Resources>,
+    host: Host,
+    /// The state of the operating system last reported to the core.
+    system: System,
     journal: Box<Journal>,
     hooks: Hooks,
     cluster: Box<Cluster>,
@@ -189,6 +196,9 @@ impl Agent {
             machine: Box::new(machine),
             score: probes.score(),
             probes: Box::new(probes),
+            resources: Resources::new(&cluster, node, emulated),
+            host: Host::new(emulated, early::is_daemon()),
+            system: System::Booting,
             journal: Box::new(Journal::new()),
             hooks,
             cluster,
@@ -269,6 +279,7 @@ impl Agent {
         self.take_disks();
         self.take_spaces();
         self.take_heuristics();
+        self.take_resources();
         if clock::boottime_ms() >= self.node.deadline_ms() {
             self.step(Event::Tick);
         }
@@ -279,15 +290,17 @@ impl Agent {
         let now_ms = clock::boottime_ms();
         let Machine { workload, node, incarnation, .. } = &mut *self.machine;
         workload.turn(now_ms, *node, *incarnation);
-        if now_ms >= self.reap_ms {
+        // A script that stops a daemon waits until it is reaped.
+        if now_ms >= self.reap_ms || self.resources.is_busy() {
             self.reap_ms = now_ms + REAP_MS;
             workload.poll_children(now_ms);
             // Reap orphans, which PID 1 inherits.
-            while program::reap_one(|pid| workload.has_child(pid)) {}
+            while program::reap_one(|pid| workload.has_child(pid) || self.resources.keeps(pid)) {}
             self.machine.retry_gate(now_ms);
         }
         self.leave_further(now_ms);
         self.talk(now_ms);
+        self.drive_resources();
         if self.may_exit(now_ms) {
             std::process::exit(0);
         }
@@ -296,7 +309,7 @@ impl Agent {
     /// When the loop has to run again if nothing else happens.
     fn wake_ms(&self, now_ms: u64) -> u64 {
         // If the core wants to run immediately, it runs in the next millisecond. A loop that never waits would starve the machine.
-        let mut wake_ms = self.probes.tracker().deadline_ms();
+        let mut wake_ms = self.probes.tracker().deadline_ms().min(self.resources.deadline_ms(now_ms));
         if self.leaving != Leaving::Gone {
             wake_ms = wake_ms.min(self.node.deadline_ms()).min(self.plocks.deadline_ms());
         }
@@ -342,6 +355,7 @@ impl Agent {
                 ready |= target.poll_done(cx).is_ready();
             }
             ready |= self.probes.poll(cx);
+            ready |= self.resources.poll(cx);
             ready |= self.hooks.poll(cx);
             ready |= self.consoles.poll(cx);
             if let Some(server) = &mut self.server {
@@ -360,10 +374,12 @@ impl Agent {
         let step_ms = clock::boottime_ms();
         self.node.step(step_ms, event, &mut self.actions, &mut self.log);
         self.follow_config();
+        self.resources.follow(self.node.supervised_version(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
         self.journal.take_over(&self.log, step_ms);
         for action in self.actions.iter() {
             self.machine.apply(step_ms, action, &self.cluster);
+            self.resources.submit(step_ms, action);
         }
         self.actions.clear();
     }

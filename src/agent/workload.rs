@@ -32,6 +32,8 @@ pub struct Workload {
     mounts: Mounts,
     /// `None` if no payload is configured.
     payload: Option<Payload>,
+    /// False if another system mounts and starts things.
+    wanted: bool,
     /// The gate has opened. Until then nothing may be mounted or started.
     gate_open: bool,
     /// The node is leaving the cluster.
@@ -74,7 +76,7 @@ impl Workload {
         };
         let payload = kind.filter(|_| wanted);
         let payload = payload.map(|kind| Payload { kind, child: None, start_ms: None, output: None, kill_ms: None });
-        Ok(Workload { mounts, payload, gate_open: false, closing: false })
+        Ok(Workload { mounts, payload, wanted, gate_open: false, closing: false })
     }
 
     /// State of the mounts, for the status.
@@ -116,6 +118,16 @@ impl Workload {
         if self.gate_open {
             self.begin(now_ms);
         }
+    }
+
+    /// True if the gate is open, and the agent has mounted all that it is to mount.
+    pub fn is_mounted(&self) -> bool {
+        self.gate_open && (!self.wanted || self.mounts.are_there())
+    }
+
+    /// True between `close` and `reopen`.
+    pub fn is_closing(&self) -> bool {
+        self.closing
     }
 
     /// True if everything has been stopped.

@@ -14,6 +14,7 @@ use super::show::{
     EventsCommand, FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand,
     PlocksCommand, ReservationCommand, ServicesCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
 };
+use super::system::SystemCommand;
 use super::wait::WaitCommand;
 use crate::ui::options::{AgentCommand, PayloadCommand};
 
@@ -63,6 +64,7 @@ pub enum Command {
     Pr(PrCommandLine),
     Metrics(MetricsCommand),
     Wait(WaitCommand),
+    System(SystemCommand),
     Clustat(ClustatCommand),
     CmanTool(CmanToolCommand),
     Mkqdisk(MkqdiskCommand),

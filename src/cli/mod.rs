@@ -26,6 +26,7 @@ pub mod rhcs;
 pub mod service;
 pub mod shell;
 pub mod show;
+pub mod system;
 pub mod wait;
 
 use std::process::ExitCode;
@@ -121,6 +122,7 @@ pub fn main(
         Command::Leave(command) => command.run().into(),
         Command::Pr(command) => command.run().into(),
         Command::Metrics(command) => ask::ask(command.socket.as_deref(), "metrics", false).into(),
+        Command::System(command) => command.run().into(),
         Command::Wait(command) => command.run().into(),
         Command::Clustat(_) | Command::CmanTool(_) | Command::Mkqdisk(_) => Exit::Usage.into(),
         Command::Qdisk(command) => command.run().into(),

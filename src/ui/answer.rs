@@ -62,7 +62,9 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::EventsSince(number) => events_since(number, snapshot, out),
         SocketQuery::InForce(config) => in_force(config, snapshot, out),
         // The agent's loop carries these out and answers with `done`.
-        SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply => head(Exit::Usage, out),
+        SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply | SocketQuery::SystemUp | SocketQuery::SystemDown => {
+            head(Exit::Usage, out)
+        }
     }
 }
 

@@ -2,11 +2,12 @@
 
 use core::fmt::{self, Display, Formatter};
 
+use super::remark::Remark;
 use super::request::{NodeName, Request, ServiceName};
 use crate::base::directives::ServiceRequest;
 use crate::base::space::{SpaceError, SpaceName};
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, Durations, NodeId, NodeSet};
+use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
@@ -267,6 +268,8 @@ pub enum Happening {
     OtherKey(NodeId),
     /// This cluster uses the key of the example files, which is public.
     ExampleKey,
+    /// A line from an operation on a resource of this service.
+    Remark(ServiceId, Remark),
     /// fcntl failed with ENOLCK: the POSIX lock table is full.
     PlockRefused {
         /// The refused call was an unlock that would have split a lock.

@@ -14,6 +14,7 @@ pub mod options;
 pub mod password;
 pub mod query;
 pub mod refusal;
+pub mod remark;
 pub mod render;
 pub mod request;
 pub mod services;

@@ -34,7 +34,7 @@ pub const ANSWER_BYTES_MAX: usize = 112 * 1024;
 pub const DEADLINE: Duration = Duration::from_secs(2);
 
 /// Writes the first line of an answer.
-pub(super) fn head(exit: Exit, out: &mut dyn Write) -> fmt::Result {
+pub fn head(exit: Exit, out: &mut dyn Write) -> fmt::Result {
     writeln!(out, "{NAME} 1 {}", exit.code())
 }
 

@@ -147,7 +147,7 @@ const CHAPTERS: [(&str, &str, &[&str]); 7] = [
         "Services",
         "These commands work on any member, and return when the change is complete. Those that may interrupt clients \
          ask for confirmation.",
-        &["service", "drain", "undrain"],
+        &["service", "drain", "undrain", "system"],
     ),
     (
         "Configurations",

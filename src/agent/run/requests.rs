@@ -2,7 +2,7 @@
 
 use super::Agent;
 use crate::agent::gate;
-use crate::agent::leaving::{End, Next};
+use crate::agent::leaving::{End, Leaving, Next};
 use crate::agent::machine::Machine;
 use crate::base::directives::ServiceRequest;
 use crate::base::{NodeId, ServiceId};
@@ -24,14 +24,28 @@ impl Agent {
         })
     }
 
+    /// Stops the workload of a leaving node once its services have stopped, because they may use its mounts.
+    fn close_workload(&mut self, now_ms: u64) {
+        let workload = &mut self.machine.workload;
+        if self.leaving != Leaving::No && !workload.is_closing() && self.node.services_are_stopped() {
+            workload.close(now_ms);
+        }
+    }
+
     /// Executes the next step of leaving.
     pub(super) fn leave_further(&mut self, now_ms: u64) {
+        self.close_workload(now_ms);
         let Machine { workload, spaces, has_left, .. } = &mut *self.machine;
-        let closed = workload.is_closed() && spaces.as_ref().is_none_or(|spaces| spaces.states().is_empty());
+        let closed = workload.is_closing()
+            && workload.is_closed()
+            && spaces.as_ref().is_none_or(|spaces| spaces.states().is_empty());
         let fence_ms = u64::from(self.cluster.timing.fence_timeout_ms);
         match self.leaving.turn(now_ms, closed, *has_left, fence_ms) {
             Next::Wait => {}
             Next::Ask => self.step(Event::Leave),
+            Next::Stay if !workload.is_closing() => {
+                log::error!("this node stays in the cluster, because a service did not stop in time; see `services`");
+            }
             Next::Stay => {
                 for entry in spaces.iter().flat_map(|spaces| spaces.states()) {
                     log::error!("lockspace {} is still in use; check for mounted file systems", entry.name);
@@ -81,8 +95,9 @@ impl Agent {
             Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
             Request::Fence(_) => node.into_iter().for_each(|node| self.step(Event::Fence(node))),
             Request::Leave | Request::LeaveNow => {
-                self.leaving.begin(now_ms, request == Request::Leave);
-                self.machine.workload.close(now_ms);
+                // The time limit of the workload begins after that of the services.
+                self.leaving.begin(now_ms + self.resources.stop_ms(), request == Request::Leave);
+                self.close_workload(now_ms);
             }
             Request::Apply(file) => {
                 if !self.config_file.read(file) {

@@ -43,6 +43,8 @@ impl Agent {
             leaving,
             pace,
             other_key,
+            host,
+            resources,
             ..
         } = self;
         let tracker: &Tracker = probes.tracker();
@@ -126,6 +128,12 @@ impl Agent {
                             _ => configs.apply(node, cluster),
                         };
                         settings.map(|settings| applied = Some(settings))
+                    }
+                    SocketQuery::SystemUp => return host.up(out).unwrap_or_default(),
+                    SocketQuery::SystemDown => {
+                        return host
+                            .down(now_ms, node.services_are_stopped(), resources.stop_ms(), out)
+                            .unwrap_or_default();
                     }
                     query => {
                         return with_snapshot(&mut |snapshot| {

@@ -37,6 +37,10 @@ pub enum SocketQuery<'a> {
     ConfigPut(usize, &'a str),
     /// The new configuration is complete: stage it.
     ConfigApply,
+    /// The operating system can run services.
+    SystemUp,
+    /// The operating system is shutting down. Have the services stopped?
+    SystemDown,
 }
 
 /// A state that `quorate wait` waits for.
@@ -81,6 +85,8 @@ impl<'a> SocketQuery<'a> {
             "data" => SocketQuery::DataDisks,
             "service-names" => SocketQuery::ServiceNames,
             "leaving" => SocketQuery::Left,
+            "system up" => SocketQuery::SystemUp,
+            "system down" => SocketQuery::SystemDown,
             "config apply" => SocketQuery::ConfigApply,
             _ => {
                 if let Some(request) = line.strip_prefix("may ") {
@@ -119,6 +125,7 @@ impl<'a> SocketQuery<'a> {
         match self {
             SocketQuery::Typed(Query::Do(_) | Query::May(_)) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply => true,
+            SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::InForce(_) => false,
@@ -145,6 +152,8 @@ impl Display for SocketQuery<'_> {
             SocketQuery::InForce(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
             SocketQuery::ConfigPut(offset, hex) => write!(f, "config put {offset} {hex}"),
             SocketQuery::ConfigApply => f.write_str("config apply"),
+            SocketQuery::SystemUp => f.write_str("system up"),
+            SocketQuery::SystemDown => f.write_str("system down"),
         }
     }
 }
@@ -183,7 +192,8 @@ mod tests {
         "logout",
     ];
     /// Modifying queries other than operator requests.
-    const CHANGE: [&str; 4] = ["config apply", "config put 0 00", "forced register /dev/sda", "may leave"];
+    const CHANGE: [&str; 6] =
+        ["system up", "system down", "config apply", "config put 0 00", "forced register /dev/sda", "may leave"];
 
     #[test]
     fn a_client_that_may_only_read_changes_nothing() {

@@ -42,6 +42,7 @@ impl Display for WithNames<'_, Happening> {
             Happening::Requested(request) => write!(f, "An operator requested `{request}`."),
             Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
             Happening::OtherKey(node) => write!(f, "ALARM: {}", OtherKey(self.0, node)),
+            Happening::Remark(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),
             Happening::ExampleKey => f.write_str(
                 "ALARM: this cluster accepts the public example key. `status` says what to do.",
             ),

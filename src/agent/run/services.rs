@@ -1,0 +1,35 @@
+//! Connects the core's services with their resources and with the state of the operating system.
+
+use super::Agent;
+use crate::agent::leaving::Leaving;
+use crate::agent::system::Host;
+use crate::cluster::event::{Event, System};
+use crate::drv::clock;
+
+impl Agent {
+    /// Passes the results of operations to the core.
+    pub(super) fn take_resources(&mut self) {
+        while let Some(event) = self.resources.collect(clock::boottime_ms(), &mut self.journal) {
+            self.step(event);
+        }
+    }
+
+    /// Tells the core whether it may run services, and begins operations. Comes last in a turn, because every step may
+    /// move the lease.
+    pub(super) fn drive_resources(&mut self) {
+        if self.resources.is_empty() {
+            return;
+        }
+        let system = match self.host.system() {
+            _ if self.leaving != Leaving::No => System::ShuttingDown,
+            // Services may have their files on a `[[mount]]`.
+            System::Up if self.system != System::Up && !self.machine.workload.is_mounted() => System::Booting,
+            system => system,
+        };
+        if std::mem::replace(&mut self.system, system) != system {
+            self.step(Event::System(system));
+        }
+        let shutting_down = matches!(self.host, Host::Down(_));
+        self.resources.turn(clock::boottime_ms(), self.node.service_lease_ms(), shutting_down, &self.cluster);
+    }
+}

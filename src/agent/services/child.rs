@@ -1,0 +1,97 @@
+//! The process that carries out an operation, and its process group. Nothing here waits for it.
+
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::process::CommandExt;
+use std::process::Stdio;
+use std::task::Context;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};
+use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, test_kill_process_group, waitpgid};
+use smol::Async;
+
+use crate::agent::gate;
+use crate::base::service::Outcome;
+use crate::cluster::event::Op;
+use crate::drv::program;
+use crate::resource::task::{self, Order, Report, TEXT_BYTES_MAX, Task};
+
+/// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.
+pub struct Child {
+    pub pid: Pid,
+    socket: Async<OwnedFd>,
+    text: OwnedFd,
+    /// The lease that it was last sent, if it holds an address or a port.
+    lease_ms: Option<u64>,
+}
+
+/// A process group that was sent SIGKILL. A process in a system call, such as mount(2), may still complete it.
+pub struct Killed(Pid);
+
+impl Child {
+    pub fn spawn(task: &Task, is_holder: bool) -> io::Result<Child> {
+        // A group exists until its orphans are reaped, and the init of a container may never do that.
+        set_child_subreaper(Some(getpid()))?;
+        let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        task::send(ours.as_fd(), task)?;
+        let (socket, text) = (Async::new(ours)?, memfd_create(c"quorate-resource", MemfdFlags::CLOEXEC)?);
+        let mut command = gate::this_binary("child");
+        command.arg0("quorate").args(["--", "resource", &task.service]).process_group(0);
+        let child = command.stdin(theirs).stdout(text.try_clone()?).stderr(Stdio::null()).spawn()?;
+        Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_holder.then_some(task.lease_ms) })
+    }
+
+    pub fn is_holder(&self) -> bool {
+        self.lease_ms.is_some()
+    }
+
+    pub fn order(&self, order: Order) -> Result<(), Errno> {
+        task::send(self.socket.as_fd(), &order)
+    }
+
+    /// Passes the lease on to a holder: at once if it has shrunk, otherwise when a quarter of it is used up.
+    pub fn renew(&mut self, lease_ms: u64, now_ms: u64) {
+        let Some(sent_ms) = self.lease_ms else { return };
+        let (has_ms, gets_ms) = (sent_ms.saturating_sub(now_ms), lease_ms.saturating_sub(now_ms));
+        if (gets_ms < has_ms || has_ms < gets_ms - gets_ms / 4) && self.order(Order::Lease(lease_ms)).is_ok() {
+            self.lease_ms = Some(lease_ms);
+        }
+    }
+
+    /// The outcome of this operation, if it was reported. An error if the process has ended without a report.
+    pub fn outcome(&self, op: Op) -> Result<Option<Outcome>, Errno> {
+        loop {
+            match task::receive::<Report>(self.socket.as_fd(), RecvFlags::DONTWAIT)? {
+                // A holder has answered an abandoned check.
+                Some(report) if report.op != op => {}
+                report => return Ok(report.map(|report| report.outcome)),
+            }
+        }
+    }
+
+    /// Its lines for the event log.
+    pub fn text<'a>(&self, buffer: &'a mut [u8; TEXT_BYTES_MAX]) -> &'a [u8] {
+        let length = rustix::io::pread(&self.text, &mut *buffer, 0).unwrap_or(0);
+        buffer[..length].trim_ascii()
+    }
+
+    /// True if it may have reported or ended.
+    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
+        self.socket.poll_readable(cx).is_ready()
+    }
+
+    pub fn kill(self) -> Killed {
+        program::kill_group_of(self.pid);
+        Killed(self.pid)
+    }
+}
+
+impl Killed {
+    /// True once no process of the group is left.
+    pub fn is_gone(&self) -> bool {
+        while let Ok(Some(_)) = waitpgid(self.0, WaitOptions::NOHANG) {}
+        test_kill_process_group(self.0) == Err(Errno::SRCH)
+    }
+}

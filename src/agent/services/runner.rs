@@ -1,0 +1,179 @@
+//! The processes of one service: at most one operation, the holders of its endpoints, and those that were killed.
+
+use std::task::Context;
+
+use heapless::Vec;
+use rustix::io::Errno;
+use rustix::process::Pid;
+
+use super::child::{Child, Killed};
+use crate::base::limits::RESOURCES_MAX;
+use crate::base::service::{Fault, Operation, Outcome};
+use crate::base::{CRC32C, ServiceId};
+use crate::cluster::event::Op;
+use crate::resource::task::{Order, TEXT_BYTES_MAX, Task};
+
+/// Killed probes and checks that may hang at a time. Further ones time out without a process.
+const ABANDONED_MAX: usize = 4;
+/// Longest interval between looks at processes whose end wakes nobody: killed groups, and daemons that are stopped.
+const POLL_MS_MAX: u64 = 100;
+
+/// An operation that the core has asked for.
+#[derive(Debug, Clone, Copy)]
+pub struct Job {
+    pub op: Op,
+    pub resource: usize,
+    pub operation: Operation,
+    pub asked_ms: u64,
+    pub deadline_ms: u64,
+}
+
+/// The processes of one service.
+#[derive(Default)]
+pub struct Runner {
+    pub service: ServiceId,
+    job: Option<Job>,
+    /// `None` while the job waits. Then whether it was handed to a process.
+    begun: Option<Result<(), Errno>>,
+    /// By resource: the process of the job, or a holder.
+    children: [Option<Child>; RESOURCES_MAX],
+    /// Starts, stops and holders. No start or stop begins before they are gone, so each resource has one at most.
+    killed: Vec<Killed, RESOURCES_MAX>,
+    /// Probes and checks.
+    abandoned: Vec<Killed, ABANDONED_MAX>,
+    /// By resource and operation: a digest of the last text.
+    logged: [[u32; 4]; RESOURCES_MAX],
+}
+
+impl Runner {
+    pub fn new(service: ServiceId) -> Runner {
+        Runner { service, ..Runner::default() }
+    }
+
+    /// Takes a job, in place of a probe or a check.
+    pub fn submit(&mut self, job: Job) {
+        self.abandon();
+        if !job.operation.only_reads() {
+            // A holder would bring its endpoint back.
+            self.kill(job);
+        }
+        (self.job, self.begun) = (Some(job), None);
+    }
+
+    /// Drops the probe or the check in flight.
+    pub fn abandon(&mut self) {
+        if let Some(job) = self.job.take().filter(|job| !self.has_holder(job.resource)) {
+            self.kill(job);
+        }
+    }
+
+    fn has_holder(&self, resource: usize) -> bool {
+        self.children[resource].as_ref().is_some_and(Child::is_holder)
+    }
+
+    /// Kills the process group of the job's resource. `ready` has made sure that there is room.
+    fn kill(&mut self, job: Job) {
+        let Some(child) = self.children[job.resource].take() else { return };
+        let _ = match job.operation.only_reads() && !child.is_holder() {
+            true => self.abandoned.push(child.kill()),
+            false => self.killed.push(child.kill()),
+        };
+    }
+
+    /// Renews the leases, and forgets the processes that are gone.
+    pub fn tend(&mut self, lease_ms: u64, now_ms: u64) {
+        self.children.iter_mut().flatten().for_each(|child| child.renew(lease_ms, now_ms));
+        self.killed.retain(|group| !group.is_gone());
+        self.abandoned.retain(|group| !group.is_gone());
+    }
+
+    /// The job, if it can begin now.
+    pub fn ready(&self) -> Option<Job> {
+        self.job.filter(|job| {
+            let is_clear = if job.operation.only_reads() { !self.abandoned.is_full() } else { self.killed.is_empty() };
+            self.begun.is_none() && is_clear
+        })
+    }
+
+    /// Begins the job that is ready. There is no task if the configuration no longer has its resource.
+    pub fn begin(&mut self, job: Job, task: Option<Task>) {
+        self.begun = Some(match (&mut self.children[job.resource], task) {
+            (Some(holder), _) => holder.order(Order::Check(job.op)),
+            (place, Some(task)) => Child::spawn(&task, task.kind.is_endpoint() && job.operation == Operation::Start)
+                .map(|child| *place = Some(child))
+                .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO)),
+            (_, None) => Err(Errno::NOENT),
+        });
+    }
+
+    /// The result of the job, once it has one. `log` receives its lines for the event log.
+    pub fn collect(&mut self, now_ms: u64, log: &mut dyn FnMut(&[u8])) -> Option<(Op, Outcome)> {
+        let job = self.job?;
+        let child = self.children[job.resource].as_ref();
+        let reported =
+            self.begun.unwrap_or(Ok(())).and_then(|()| child.map_or(Ok(None), |child| child.outcome(job.op)));
+        let outcome = match reported {
+            Ok(Some(outcome)) => outcome,
+            Ok(None) if now_ms < job.deadline_ms => return None,
+            Ok(None) => Outcome::Failed(Fault::TimedOut),
+            Err(errno) => Outcome::Failed(Fault::Errno(errno.raw_os_error() as u8)),
+        };
+        let mut buffer = [0; TEXT_BYTES_MAX];
+        let text: &[u8] = match (self.begun, child) {
+            (None, _) => b"an earlier operation was killed, but still hangs in the kernel",
+            (_, None) => b"cannot start a process for the operation",
+            _ if reported.is_err() => b"the process for the operation has ended without a result",
+            (_, Some(child)) => child.text(&mut buffer),
+        };
+        if self.is_news(job, outcome, text) {
+            text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).for_each(log);
+        }
+        match (job.operation, outcome, self.has_holder(job.resource)) {
+            (Operation::Start, Outcome::Done, true) | (Operation::Check, _, true) => {}
+            // The group may contain a daemon.
+            (Operation::Start, Outcome::Done, false) => self.children[job.resource] = None,
+            _ => self.kill(job),
+        }
+        self.job = None;
+        Some((job.op, outcome))
+    }
+
+    /// False if a probe, a check or a retry repeats its text. Digits do not count: they are times and process ids.
+    fn is_news(&mut self, job: Job, outcome: Outcome, text: &[u8]) -> bool {
+        let mut digest = CRC32C.digest();
+        text.split(u8::is_ascii_digit).for_each(|piece| digest.update(piece));
+        let digest = digest.finalize();
+        let before = std::mem::replace(&mut self.logged[job.resource][job.operation as usize], digest);
+        before != digest || (outcome == Outcome::Done && !job.operation.only_reads())
+    }
+
+    /// True while a start or a stop is in flight.
+    pub fn is_busy(&self) -> bool {
+        self.job.is_some_and(|job| !job.operation.only_reads())
+    }
+
+    /// True if this child, which has ended, must not be reaped yet. A dead holder is forgotten: its next check fails.
+    pub fn keeps(&mut self, pid: Pid) -> bool {
+        let is_it = |child: &Option<Child>| child.as_ref().is_some_and(|child| child.pid == pid);
+        let Some(resource) = self.children.iter().position(is_it) else { return false };
+        let in_flight = self.job.is_some_and(|job| job.resource == resource);
+        self.children[resource].take_if(|_| !in_flight).is_none()
+    }
+
+    /// When the loop has to look at the job again.
+    pub fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
+        let job = self.job?;
+        let poll_ms = match self.begun {
+            _ if self.ready().is_some() => 0,
+            Some(Err(_)) => 0,
+            None => (now_ms.saturating_sub(job.asked_ms) / 2).min(POLL_MS_MAX),
+            Some(Ok(())) => POLL_MS_MAX,
+        };
+        Some(job.deadline_ms.min(now_ms + poll_ms))
+    }
+
+    /// True if the job may have a result.
+    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
+        self.job.and_then(|job| self.children[job.resource].as_ref()).is_some_and(|child| child.poll(cx))
+    }
+}
