@@ -29,7 +29,10 @@ pub use console::Login;
 pub use heuristic::Probe;
 pub use mount::Payload;
 pub use refusal::CheckError;
-pub use tables::{Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, Mount, Node, Qdisk, TIMING, Timing};
+pub use tables::{
+    Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, Mount, Node, Qdisk, Resource, Service, TIMING,
+    Timing,
+};
 pub use watchdog::Watchdog;
 
 use core::net::IpAddr;

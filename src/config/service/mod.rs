@@ -10,7 +10,7 @@ use core::net::IpAddr;
 use heapless::{String, Vec};
 use serde::{Deserialize, Serialize};
 
-pub use super::tables::{Resource, Service};
+pub use super::{Resource, Service};
 use crate::base::limits::{
     COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX, SERVICES_BYTES_MAX,
     SERVICES_MAX,
