@@ -161,8 +161,7 @@ fn guard_units(before: &Services, now: &Services) {
                 continue;
             }
             changed = true;
-            let unit = Unit::new(name);
-            if let Err(error) = if guards { unit.guard() } else { unit.unguard() } {
+            if let Err(error) = if guards { Unit(name).guard() } else { Unit(name).unguard() } {
                 log::error!("cannot update the drop-in that keeps {name} from starting on other nodes: {error}");
             }
         }

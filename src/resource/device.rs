@@ -9,9 +9,9 @@ use super::context::Context;
 use crate::base::service::Fault;
 use crate::drv::{boot, scan};
 
-/// The path of the block device with this name, if it exists.
+/// The block device with this name, if it exists. Links are resolved, because udev removes those of a failed disk.
 pub fn find(name: &str) -> Option<PathBuf> {
-    boot::resolve_device(name).ok().flatten().filter(|path| number(path).is_some())
+    fs::canonicalize(boot::resolve_device(name).ok()??).ok().filter(|path| number(path).is_some())
 }
 
 /// `major:minor` of a block device.

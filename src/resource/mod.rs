@@ -44,7 +44,7 @@ pub fn serve() -> bool {
         Kind::Address { address, prefix, interface } => {
             endpoint::operate(&mut address::Address::new(*address, *prefix, interface.as_deref()), cx);
         }
-        Kind::Unit(name) => operate(&unit::Unit::new(name), cx),
+        Kind::Unit(name) => operate(&unit::Unit(name), cx),
         Kind::Agent { agent, parameters } => operate(&script::Scripted(&ocf::Agent { agent, parameters }), cx),
         Kind::Program(words) => operate(&script::Scripted(&program::Program(words)), cx),
         Kind::Port(number) => endpoint::operate(&mut port::Port::new(*number), cx),

@@ -184,8 +184,7 @@ fn is_free(path: &Path) -> bool {
 
 /// True if the device is mounted in another mount namespace, or still in use after `umount -l`.
 fn is_mounted_out_of_sight(path: &Path) -> bool {
-    let real = fs::canonicalize(path).unwrap_or_default();
-    let is_listed = |folder: &&str| real.file_name().is_some_and(|name| Path::new(folder).join(name).exists());
+    let is_listed = |folder: &&str| path.file_name().is_some_and(|name| Path::new(folder).join(name).exists());
     ["/sys/fs/ext4", "/sys/fs/xfs"].iter().any(is_listed)
         || device::number(path).is_some_and(|number| users::in_other_namespace(&number).is_some())
 }

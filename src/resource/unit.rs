@@ -20,7 +20,7 @@ pub fn has_systemd() -> bool {
 }
 
 /// A unit, by its full name.
-pub struct Unit(String);
+pub struct Unit<'a>(pub &'a str);
 
 /// The output of `systemctl show`.
 struct Properties(String);
@@ -35,12 +35,7 @@ impl Properties {
     }
 }
 
-impl Unit {
-    /// A name without a type is that of a service, as for systemctl.
-    pub fn new(name: &str) -> Unit {
-        Unit(format!("{name}{}", if name.contains('.') { "" } else { ".service" }))
-    }
-
+impl Unit<'_> {
     /// Writes the drop-in. It also makes systemd leave the unit to the agent at shutdown.
     pub fn guard(&self) -> io::Result<()> {
         let folder = format!("{DROP_INS}/{}.d", self.0);
@@ -66,7 +61,7 @@ impl Unit {
         if !has_systemd() {
             return Err(cx.fault(Fault::NotInstalled, format_args!("{} needs systemd, which is not running", self.0)));
         }
-        cx.query(cx.command("systemctl", &["--no-ask-password", verb, option, "--", &self.0]))
+        cx.query(cx.command("systemctl", &["--no-ask-password", verb, option, "--", self.0]))
     }
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
@@ -87,7 +82,7 @@ impl Unit {
     }
 }
 
-impl Resource for Unit {
+impl Resource for Unit<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         let unit = self.show(cx)?;
         match unit.get("LoadState") {
