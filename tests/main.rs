@@ -6,6 +6,7 @@
 
 mod folder;
 mod lab;
+mod namespace;
 mod process;
 mod samples;
 mod scene;
@@ -44,6 +45,7 @@ mod qdisk_commands;
 mod qdisk_records;
 mod qdisk_show;
 mod requests;
+mod resources;
 mod rhcs;
 mod scsi_emu;
 mod scsi_golden;

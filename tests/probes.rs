@@ -14,6 +14,7 @@ use quorate::heuristics::{Line, Outcome, State};
 use rustix::io::Errno;
 
 use crate::folder::Folder;
+use crate::namespace::inside;
 use crate::process::wait_until;
 
 const LONG: Duration = Duration::from_secs(20);
@@ -47,34 +48,12 @@ fn concurrent_pings_get_their_own_replies() {
     assert!(threads.into_iter().all(|thread| thread.join().unwrap()));
 }
 
-/// This variable is set in the process inside the namespaces.
-const INSIDE: &str = "QUORATE_TEST_INSIDE";
-
-/// Runs this test again in a process with its own network and mount namespaces, after the shell commands `setup`. Returns true in
-/// that process.
-fn inside(test: &str, setup: &str) -> bool {
-    if std::env::var_os(INSIDE).is_some() {
-        return true;
-    }
-    need_root();
-    let script = format!(
-        "set -e; mount -t sysfs none /sys; ip link set lo up; {setup}; exec \"$0\" --exact probes::{test} --nocapture"
-    );
-    let mut command = Command::new("unshare");
-    command.args(["--net", "--mount", "sh", "-c", &script]).arg(std::env::current_exe().unwrap()).env(INSIDE, "1");
-    let output = command.output().expect("unshare of util-linux can be run: apt-get install util-linux iproute2");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let said = format!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && text.contains("1 passed"), "{said}");
-    false
-}
-
 /// A gateway may forward packets but drop pings.
 #[test]
 fn dropped_pings_time_out_and_missing_routes_are_reported() {
     let setup = "echo 1 > /proc/sys/net/ipv4/icmp_echo_ignore_all; echo 1 > /proc/sys/net/ipv6/icmp/echo_ignore_all; \
         ip link add v0 type veth peer name v1; ip link set v1 up; ip link set v0 up; ip addr add 192.0.2.1/24 dev v0";
-    if !inside("dropped_pings_time_out_and_missing_routes_are_reported", setup) {
+    if !inside("probes::dropped_pings_time_out_and_missing_routes_are_reported", setup) {
         return;
     }
     assert_eq!(ping(Ipv4Addr::LOCALHOST.into(), 1, SHORT), Outcome::Late);
@@ -89,7 +68,7 @@ fn dropped_pings_time_out_and_missing_routes_are_reported() {
 #[test]
 fn a_lost_echo_is_sent_again() {
     let ignore = "/proc/sys/net/ipv4/icmp_echo_ignore_all";
-    if !inside("a_lost_echo_is_sent_again", &format!("echo 1 > {ignore}")) {
+    if !inside("probes::a_lost_echo_is_sent_again", &format!("echo 1 > {ignore}")) {
         return;
     }
     let pings = std::thread::spawn(|| ping(Ipv4Addr::LOCALHOST.into(), 1, LONG));
@@ -103,7 +82,7 @@ fn a_lost_echo_is_sent_again() {
 
 #[test]
 fn link_state_follows_the_peer_interface() {
-    if !inside("link_state_follows_the_peer_interface", "ip link add v0 type veth peer name v1") {
+    if !inside("probes::link_state_follows_the_peer_interface", "ip link add v0 type veth peer name v1") {
         return;
     }
     let link = |name: &str| probe::link(Path::new(probe::INTERFACES), name);
@@ -129,7 +108,7 @@ fn the_owner_of_an_address_is_found() {
         for n in 0 1; do ip link add v$n type veth peer name p$n; ip link set p$n master br0 up; done; \
         ip link add c0 type veth peer name c1; for n in v0 v1 c0 c1; do ip link set $n up; done; \
         for n in v1 c1; do ip addr add 192.0.2.1/24 dev $n; ip addr add fd00::1/64 dev $n nodad; done";
-    if !inside("the_owner_of_an_address_is_found", setup) {
+    if !inside("probes::the_owner_of_an_address_is_found", setup) {
         return;
     }
     let ip = |words: &str| {

@@ -1,0 +1,8 @@
+//! The resources of services, with real processes, interfaces and file systems. Each test has its own namespaces and
+//! its own /run, and needs root.
+
+mod agent;
+mod endpoints;
+mod mounts;
+mod rig;
+mod scripts;

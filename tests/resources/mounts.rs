@@ -1,0 +1,164 @@
+//! An ext4 on a loop device, which stands for a data disk.
+
+use std::fs::File;
+use std::os::unix::process::ExitStatusExt;
+
+use quorate::base::service::Fault::{Busy, Damaged, Errno, Misconfigured, NoDevice, NotFenced, NotRunning};
+use quorate::base::service::Operation::{Check, Probe, Start, Stop};
+use quorate::base::service::Outcome::{Done, Failed, Found};
+use quorate::config::service::Kind;
+
+use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
+
+/// A loop device on this file. It is kept open, as the agent keeps its disks.
+struct Disk {
+    path: String,
+    _open: File,
+}
+
+impl Disk {
+    fn new(file: &str) -> Disk {
+        let path = sh(&format!("truncate -s 16M {file}; losetup --find --show {file}"));
+        Disk { _open: File::open(&path).unwrap(), path }
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        sh(&format!("losetup --detach {}", self.path));
+    }
+}
+
+/// A formatted data disk with the name /run/disk, to be mounted on /run/www.
+fn formatted(remove: &str) -> (Rig, Disk) {
+    let disk = Disk::new("/run/image");
+    sh(&format!("ln -s {} /run/disk; mkfs.ext4 -q /run/disk", disk.path));
+    let (device, directory, options) = (text("/run/disk"), text("/run/www"), text("noatime"));
+    let mut rig = Rig::new(Kind::Mount { device, directory, file_system: text(""), options, remove: text(remove) });
+    rig.task.data.push(text(&disk.path)).unwrap();
+    (rig, disk)
+}
+
+#[test]
+fn a_mount_is_started_checked_and_taken_from_its_users() {
+    isolated(|| {
+        let (rig, _disk) = formatted("db/pid\0absent/pid");
+        for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, Found)] {
+            assert_eq!(rig.expect(operation, want), "");
+        }
+        sh("cd /run/www; mkdir db inner; touch db/pid; mount -t tmpfs none inner");
+        rig.expect(Start, Done);
+        assert!(exists("/run/www/db/pid"), "a daemon may be running");
+
+        let mut polite = Background::sleep("cd /run/www; exec sleep 600");
+        let mut deaf = Background::sleep("trap '' TERM; exec sleep 600 </run/www/db/pid");
+        let elsewhere = "umount -R /run/www; cd /run/www; exec sleep 600";
+        let mut container = Background::sleep(&format!("exec unshare --mount sh -ec '{elsewhere}'"));
+        let lines = rig.expect(Stop, Done);
+        for (user, signal) in [(&mut polite, 15), (&mut deaf, 9)] {
+            assert!(lines.contains(&format!("killed {} (sleep), which uses /run/www", user.0.id())), "{lines}");
+            assert_eq!(user.0.wait().unwrap().signal(), Some(signal));
+        }
+        assert_eq!(container.0.try_wait().unwrap(), None);
+        rig.expect(Check, Failed(NotRunning));
+
+        rig.expect(Start, Done);
+        assert!(!exists("/run/www/db/pid"));
+        sh("touch /run/pid; rmdir /run/www/db; ln -s .. /run/www/db; mount -o remount,ro /run/www");
+        rig.expect(Check, Failed(Errno(libc::EROFS as u8)));
+        rig.expect(Stop, Done);
+        rig.expect(Start, Failed(Errno(libc::EXDEV as u8)));
+        assert!(exists("/run/pid"));
+
+        // udev removes the names of a disk that has failed.
+        sh("rm /run/disk");
+        rig.expect(Stop, Done);
+        assert!(!exists("/run/www/inner"));
+    });
+}
+
+#[test]
+fn a_mount_is_not_stopped_while_anything_holds_it() {
+    isolated(|| {
+        let (mut rig, _disk) = formatted("");
+        rig.expect(Start, Done);
+        let limit_ms = std::mem::replace(&mut rig.limit_ms, 200);
+        let container = Background::sleep("exec unshare --mount sleep 600");
+        let by = format!("/run/www is kept in use by the mount namespace of {} (sleep)", container.0.id());
+        assert_eq!(rig.expect(Stop, Failed(Busy)), by);
+        rig.expect(Probe, Found);
+        drop(container);
+        rig.limit_ms = limit_ms;
+        rig.expect(Stop, Done);
+
+        rig.expect(Start, Done);
+        let inner = Disk::new("/run/www/image");
+        rig.limit_ms = 200;
+        assert!(rig.expect(Stop, Failed(Busy)).contains("by the loop device /dev/loop"));
+        drop(inner);
+        // This process stands for the agent.
+        let _file = File::open("/run/www").unwrap();
+        assert!(rig.expect(Stop, Failed(Busy)).contains("must not be killed"));
+    });
+}
+
+#[test]
+fn a_device_is_examined_before_it_is_mounted() {
+    isolated(|| {
+        let (mut rig, _disk) = formatted("");
+        rig.expect(Probe, Done);
+        // Writes to the file are those of another node: they bypass the cache of the device.
+        sh("dd if=/dev/zero of=/run/image bs=4k count=1 conv=notrunc");
+        rig.expect(Probe, Failed(Misconfigured));
+        sh("mkfs.ext4 -qF -O mmp /run/image");
+        assert!(rig.expect(Probe, Done).contains("tune2fs -O ^mmp"));
+        sh("mkfs.ext4 -qF /run/image; debugfs -wR 'clri <2>' /run/image; debugfs -wR 'ssv state 2' /run/image");
+        assert!(rig.expect(Start, Failed(Damaged)).contains("RUN fsck MANUALLY"));
+
+        let other = Disk::new("/run/other");
+        rig.task.data[0] = text(&other.path);
+        sh("mkfs.ext4 -qF /run/disk; mkdir /run/www; mount /run/disk /run/www");
+        rig.expect(Probe, Failed(NotFenced));
+        rig.expect(Start, Failed(NotFenced));
+        rig.expect(Stop, Done);
+        assert!(exists("/run/www/lost+found"), "a disk of the system is left alone");
+
+        sh("rm /run/disk");
+        rig.expect(Probe, Failed(NoDevice));
+        rig.task.dependent = true;
+        rig.expect(Probe, Done);
+    });
+}
+
+/// A script stands in for lvm, and a directory for the device mapper. The VMs have the real ones.
+#[test]
+fn a_volume_group_is_taken_over_before_it_is_activated() {
+    isolated(|| {
+        let (_, disk) = formatted("");
+        let lvm = r#"case "$*" in
+            vgs*) echo '  my-vg|my-vm2|1|/run/disk'; exit;;
+            *'--activate y'*) mkdir -p /sys/block/x/dm; cd /sys/block/x/dm; echo my--vg-www >name; echo LVM-1 >uuid;;
+            esac; echo "$*" >>/run/calls"#;
+        script("/usr/local/sbin/lvm", lvm);
+        script("/usr/local/sbin/dmsetup", "exit 1");
+        sh("mount -t tmpfs none /sys/block");
+        let mut rig = Rig::new(Kind::Lvm(text("my-vg")));
+        rig.expect(Start, Failed(NotFenced));
+        rig.task.data.push(text(&disk.path)).unwrap();
+        for (operation, want) in [(Probe, Done), (Stop, Done), (Start, Done), (Check, Done), (Probe, Found)] {
+            rig.expect(operation, want);
+        }
+        let calls = read("/run/calls");
+        let verbs: Vec<_> = calls.lines().map(|call| call.split_once(" --config").unwrap().0).collect();
+        assert_eq!(
+            verbs,
+            ["vgchange --yes --systemid my-vm1", "vgchange --setautoactivation n", "vgchange --activate y"]
+        );
+        assert!(calls.contains(r#"system_id="my-vm1" extra_system_ids=["my-vm2"]"#), "{calls}");
+        let limit_ms = std::mem::replace(&mut rig.limit_ms, 100);
+        rig.expect(Stop, Failed(Busy));
+        script("/usr/local/sbin/dmsetup", "rm -r /sys/block/x");
+        rig.limit_ms = limit_ms;
+        rig.expect(Stop, Done);
+    });
+}
