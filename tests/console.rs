@@ -243,7 +243,7 @@ fn unsupported_commands_are_refused_with_a_remedy() {
             "cman_tool votes -v 3",
             "cman_tool join",
             "cman_tool wait",
-            "clustat -s web",
+            "clusvcadm -l",
         ] {
             session.step(line, format!("{line}\r").as_bytes());
             let mut answer = String::new();

@@ -66,6 +66,7 @@ pub enum Command {
     Wait(WaitCommand),
     System(SystemCommand),
     Clustat(ClustatCommand),
+    Clusvcadm(ClusvcadmCommand),
     CmanTool(CmanToolCommand),
     Mkqdisk(MkqdiskCommand),
     Qdisk(QdiskCommand),
@@ -96,6 +97,7 @@ macro_rules! old_tool {
     };
 }
 
-old_tool!(ClustatCommand, "clustat", "Show the members as RHCS did: `quorate clustat -h`.");
+old_tool!(ClustatCommand, "clustat", "Show members and services as RHCS did: `quorate clustat -h`.");
+old_tool!(ClusvcadmCommand, "clusvcadm", "Start, stop and move services as RHCS did: `quorate clusvcadm -h`.");
 old_tool!(CmanToolCommand, "cman_tool", "Show and wait as RHCS did: `quorate cman_tool -h`.");
 old_tool!(MkqdiskCommand, "mkqdisk", "Show and create quorum disks as RHCS did: `quorate mkqdisk -h`.");

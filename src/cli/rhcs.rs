@@ -1,6 +1,7 @@
-//! The commands `clustat`, `cman_tool` and `mkqdisk`, with the options, texts and exit codes of RHCS 3. A link with such a name runs them
+//! The commands `clustat`, `clusvcadm`, `cman_tool` and `mkqdisk`, with the options, texts and exit codes of RHCS 3. A link with such a name runs them
 //! too. The agent renders their answers (`render::rhcs`).
 
+mod clusvcadm;
 mod cman_tool;
 pub mod mkqdisk;
 mod options;
@@ -13,12 +14,13 @@ use self::options::{Options, code, refuse};
 use super::ask;
 use crate::ui::exit::Exit;
 use crate::ui::query::{Goal, SocketQuery};
+use crate::ui::services::rgmanager::DOWN;
 use crate::ui::socket;
 
 pub use cman_tool::WORDS as CMAN_WORDS;
 
 /// The names of the RHCS tools.
-pub const TOOLS: [&str; 3] = ["clustat", "cman_tool", "mkqdisk"];
+pub const TOOLS: [&str; 4] = ["clustat", "clusvcadm", "cman_tool", "mkqdisk"];
 
 /// Runs the tool that `words` begins with; `None` if it begins with none of them.
 pub fn run(words: &[&str]) -> Option<ExitCode> {
@@ -39,6 +41,7 @@ pub fn run(words: &[&str]) -> Option<ExitCode> {
     }
     Some(match tool {
         "clustat" => clustat(socket, words),
+        "clusvcadm" => clusvcadm::run(socket, words),
         "cman_tool" => cman_tool::run(socket, words),
         _ => mkqdisk::run(words),
     })
@@ -48,6 +51,7 @@ pub fn run(words: &[&str]) -> Option<ExitCode> {
 pub fn usage(tool: &str) -> Option<&'static str> {
     match tool {
         "clustat" => Some(CLUSTAT_USAGE),
+        "clusvcadm" => Some(clusvcadm::USAGE),
         "cman_tool" => Some(cman_tool::USAGE),
         "mkqdisk" => Some(mkqdisk::USAGE),
         _ => None,
@@ -64,8 +68,20 @@ usage: clustat <options>
     -x                 Dump information as XML
     -Q                 Return 0 if quorate, 1 if not (no output)
     -f, -l             Accepted, and change nothing
-    -s <service>       Refused: there are no services here
+    -s <service>       Display status of <service> and exit
 ";
+
+/// `clustat -s` exits with the number of the state if the service is down.
+fn service_status(socket: Option<&str>, request: &str) -> ExitCode {
+    match socket::fetch(socket, request) {
+        Ok((exit @ (Exit::Ok | Exit::No), table)) => {
+            print!("{table}");
+            let state = table.lines().last().and_then(|line| line.split_ascii_whitespace().nth(2));
+            DOWN.into_iter().find(|(_, word)| state == Some(word)).map_or(code(exit), |(number, _)| number.into())
+        }
+        Ok((_, why)) | Err((_, why)) => refuse("clustat", why.trim_end()),
+    }
+}
 
 fn clustat(socket: Option<&str>, words: &[&str]) -> ExitCode {
     let options = match Options::of("fIls:m:i:xvQh", words) {
@@ -88,13 +104,10 @@ fn clustat(socket: Option<&str>, words: &[&str]) -> ExitCode {
                 Err(_) => ExitCode::FAILURE,
             };
         }
-        _ if options.has('s') => {
-            return refuse(
-                "clustat",
-                "there are no services here: the machine's own init starts what runs on the cluster, after the gate has opened \
-                 ([payload] and [[mount]] of the configuration)",
-            );
+        (_, true) if options.has('s') => {
+            return refuse("clustat", "-s and -x cannot be used together; -x shows every service");
         }
+        _ if options.has('s') => format!("clustat -s {}", options.value('s').unwrap_or_default()),
         _ if options.has('I') => "clustat -I".to_string(),
         (Some(_), true) => return refuse("clustat", "-m and -x cannot be used together; -x shows every member"),
         (Some(member), false) => format!("clustat -m {member}"),
@@ -102,6 +115,9 @@ fn clustat(socket: Option<&str>, words: &[&str]) -> ExitCode {
         (None, true) => "clustat -x".to_string(),
         (None, false) => "clustat".to_string(),
     };
+    if options.has('s') && !options.has('i') {
+        return service_status(socket, &request);
+    }
     let every = match options.seconds('i') {
         Ok(every) => every,
         Err(why) => return refuse("clustat", why),

@@ -11,7 +11,7 @@ use crate::ui::socket::{self, Failure};
 use crate::ui::usage::{self, Misuse};
 
 /// Default time to wait, in seconds.
-pub(super) const DONE_WITHIN_S: u64 = 300;
+const DONE_WITHIN_S: u64 = 300;
 
 /// Start, stop, restart, move, freeze or thaw a service, from any member. Asks first if clients may be interrupted, and
 /// returns when it is done. Exit code 1: refused, failed or stuck; 7: timed out, but the request stands.

@@ -8,7 +8,7 @@ use super::query::{Goal, Query, SocketQuery};
 use super::refusal::{Consequences, Refusal, only_releases_services, refusal, replaces_slot};
 use super::render;
 use super::request::{NodeName, Request};
-use super::services::{progress, requests};
+use super::services::{progress, requests, rgmanager};
 use super::socket::head;
 use super::usage::{self, Misuse};
 use super::words::{WithNames, gate_line};
@@ -54,6 +54,11 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::Reached(goal) => reached(goal, snapshot, out),
         SocketQuery::Fenced(node, ms) => fenced(&node, ms, snapshot, out),
         SocketQuery::Progress(command) => progress::answer(&command, snapshot, out),
+        SocketQuery::Verdict(command) => {
+            let (code, words) = rgmanager::verdict(&command, snapshot);
+            head(Exit::Ok, out)?;
+            writeln!(out, "{code} {words}")
+        }
         SocketQuery::ServiceNames => {
             head(Exit::Ok, out)?;
             snapshot.facts.cluster.services.iter().try_for_each(|service| writeln!(out, "{}", service.name))

@@ -14,9 +14,12 @@ pub(super) const JOIN: &str =
 pub(super) const WAIT: &str = "A console does not wait: `watch status` shows the status until a key is pressed. Scripts use `quorate wait --quorate`.";
 /// `cman_tool debug`.
 pub(super) const DEBUG: &str = "There are no debug masks here; `events` shows what happened.";
-/// `clustat -s`.
-pub(super) const SERVICE: &str = "There are no services here: the machine's own init starts what runs on the cluster, \
-                                  after the gate has opened ([payload] and [[mount]] of the configuration).";
+/// `clusvcadm -l`, `-u` and `-S`.
+pub(super) const LOCK: &str = "There is no lock on all services: `service freeze NAME` holds one where it is, and \
+                               `drain NODE` keeps all off a node.";
+/// `clusvcadm -M` and `-c`.
+pub(super) const MIGRATE: &str =
+    "A service is stopped and started as a whole: `clusvcadm -r` moves it, and `-R` restarts it.";
 
 const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven fenced. \
                     `status` shows what it is waiting for; `leave` shuts it.";

@@ -48,7 +48,7 @@ const fn noun(noun: Noun) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 32] = [
+pub static WORDS: [Usage; 33] = [
     noun(Noun::Status),
     noun(Noun::Nodes),
     noun(Noun::Services),
@@ -73,9 +73,9 @@ pub static WORDS: [Usage; 32] = [
     row(
         Kind::Show,
         "clustat",
-        "[-x | -I | -Q | -v | -m NODE] [-i SECONDS], not -i with -x; SECONDS are 1 to 65535",
-        "the members, as RHCS showed them; -x, -I, -m NODE, -i SECONDS",
-        &["-x", "-I", "-m", "-Q", "-i"],
+        "[-x | -I | -Q | -v | -m NODE | -s SERVICE] [-i SECONDS], not -i with -x; SECONDS are 1 to 65535",
+        "members and services as in RHCS; -x, -m NODE, -s NAME, -i SECONDS",
+        &["-x", "-I", "-m", "-s", "-Q", "-i"],
     ),
     row(
         Kind::Show,
@@ -102,6 +102,13 @@ pub static WORDS: [Usage; 32] = [
     ),
     row(Kind::Change, "drain", "[NODE]", "move all services off this node, or `drain NODE`; asks first", &[]),
     row(Kind::Change, "undrain", "[NODE]", "let this node run services again, or `undrain NODE`", &[]),
+    row(
+        Kind::Change,
+        "clusvcadm",
+        "-e|-r SERVICE [-m NODE] | -d|-s|-R|-Z|-U SERVICE",
+        "`service` with the options of RHCS: -e, -d, -r, -R, -Z, -U",
+        &["-e", "-d", "-r", "-R", "-Z", "-U"],
+    ),
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),

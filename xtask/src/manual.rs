@@ -227,8 +227,9 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("CONSOLE");
     page.paragraph(
         "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
-         \"Status\", `fence`, `ack`, `leave` and `reboot`, `config show`, `config status`, `clustat` and `cman_tool`. \
-         Line editing works as in bash. Tab completes keywords and node names; `help` lists everything.",
+         \"Status\" and \"Services\", `fence`, `ack`, `leave` and `reboot`, `config show`, `config status`, \
+         `clustat`, `clusvcadm` and `cman_tool`. \
+         Line editing works as in bash. Tab completes keywords and names; `help` lists everything.",
     );
     markdown::write(&mut page, markdown::section(&documented, "## Consoles")?)?;
     closing(&mut page);
@@ -250,7 +251,7 @@ fn closing(page: &mut Page) {
         ),
         ("/etc/quorate/modules", "Kernel modules for the initramfs (Debian package)."),
         (
-            "/usr/sbin/clustat, /usr/sbin/cman_tool, /usr/sbin/mkqdisk",
+            "/usr/sbin/clustat, /usr/sbin/clusvcadm, /usr/sbin/cman_tool, /usr/sbin/mkqdisk",
             "Links to quorate, which acts as the RHCS tool of that name (Debian package).",
         ),
         ("/run/quorate/quorate", "The agent's socket. `--socket` takes another name in /run/quorate, or a path."),
@@ -261,9 +262,7 @@ fn closing(page: &mut Page) {
     }
     page.end_list();
     page.section("EXIT STATUS");
-    page.paragraph(
-        "All commands use these codes, except that `clustat`, `cman_tool` and `mkqdisk` exit as they did in RHCS.",
-    );
+    page.paragraph("All commands use these codes, except that the RHCS tools exit as they did there.");
     page.list();
     for exit in Exit::ALL {
         page.item(&exit.code().to_string());
@@ -286,6 +285,7 @@ fn closing(page: &mut Page) {
             "quorate config check new.toml --after /etc/quorate/config\nquorate config apply new.toml\nquorate config status",
         ),
         ("Fence node my-vm3, whether or not it is running:", "quorate fence my-vm3"),
+        ("Move the service web to my-vm2:", "quorate service move web my-vm2"),
         ("Take this node out for maintenance:", "quorate leave && poweroff"),
         ("List the keys registered on the data disk:", "quorate pr keys lun:0"),
     ] {

@@ -1,4 +1,4 @@
-//! Options and exit codes of `clustat`, `cman_tool` and `mkqdisk`.
+//! Options and exit codes of the RHCS tools.
 
 use std::fmt::Display;
 use std::process::ExitCode;

@@ -239,7 +239,7 @@ mod tests {
         }
         let members = Input::Builtin(Builtin::Watch(Query::parse("clustat -m my-vm1"), 5_000));
         assert_eq!(parse("clustat -i5 -m my-vm1"), members);
-        assert_eq!(parse("clustat -s web -i 5"), Input::Query(Query::parse("clustat -s web")));
+        assert_eq!(parse("clustat -s web -i 5"), Input::Builtin(Builtin::Watch(Query::parse("clustat -s web"), 5_000)));
         assert_eq!(parse("terminal length 0"), Input::Builtin(Builtin::Length(0)));
         for line in [
             "watch",

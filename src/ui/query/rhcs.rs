@@ -7,7 +7,7 @@ use heapless::{String, Vec};
 /// Maximum number of columns for `cman_tool nodes -F`.
 pub const FIELDS_MAX: usize = 10;
 
-/// The name of a node as it was typed; no configured name is longer.
+/// The name of a node or a service as it was typed; no configured name is longer.
 pub type TypedName = String<64>;
 
 /// A query of `clustat` or `cman_tool`, answered in the format of RHCS.
@@ -25,6 +25,8 @@ pub enum RhcsQuery {
     ClustatVersion,
     /// `clustat -m NODE`.
     ClustatMember(TypedName),
+    /// `clustat -s SERVICE`.
+    ClustatService(TypedName),
     /// `cman_tool status`.
     CmanStatus,
     /// `cman_tool nodes`.
@@ -101,6 +103,7 @@ impl Display for RhcsQuery {
             RhcsQuery::ClustatQuorate => "clustat -Q",
             RhcsQuery::ClustatVersion => "clustat -v",
             RhcsQuery::ClustatMember(name) => return write!(f, "clustat -m {name}"),
+            RhcsQuery::ClustatService(name) => return write!(f, "clustat -s {name}"),
             RhcsQuery::CmanStatus => "cman_tool status",
             RhcsQuery::CmanNodes(nodes) => return write!(f, "cman_tool nodes{nodes}"),
             RhcsQuery::CmanVersion => "cman_tool version",

@@ -27,6 +27,8 @@ pub enum SocketQuery<'a> {
     Left,
     /// How far has this request about services come?
     Progress(ServiceCommand),
+    /// Would this request be accepted? The answer has the number and the words of `clusvcadm`.
+    Verdict(ServiceCommand),
     /// The names of the services.
     ServiceNames,
     /// The events from this number on.
@@ -95,8 +97,9 @@ impl<'a> SocketQuery<'a> {
                         _ => return None,
                     }
                 } else if let Some(command) = line.strip_prefix("progress ") {
-                    let mut words = command.split(' ');
-                    SocketQuery::Progress(ServiceCommand::parse(words.next()?, words)?)
+                    SocketQuery::Progress(service_command(command)?)
+                } else if let Some(command) = line.strip_prefix("verdict ") {
+                    SocketQuery::Verdict(service_command(command)?)
                 } else if let Some(directory) = line.strip_prefix("mount ") {
                     SocketQuery::Mount(directory)
                 } else if let Some(what) = line.strip_prefix("forced ") {
@@ -123,7 +126,7 @@ impl<'a> SocketQuery<'a> {
     /// Whether the query modifies state and is therefore denied to read-only clients.
     pub fn changes(&self) -> bool {
         match self {
-            SocketQuery::Typed(Query::Do(_) | Query::May(_)) => true,
+            SocketQuery::Typed(Query::Do(_) | Query::May(_)) | SocketQuery::Verdict(_) => true,
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply => true,
             SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
@@ -132,6 +135,11 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::Progress(_) | SocketQuery::ServiceNames => false,
         }
     }
+}
+
+fn service_command(line: &str) -> Option<ServiceCommand> {
+    let mut words = line.split(' ');
+    ServiceCommand::parse(words.next()?, words)
 }
 
 /// The line to send.
@@ -146,6 +154,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Reached(goal) => write!(f, "wait {goal}"),
             SocketQuery::Fenced(node, ms) => write!(f, "fenced {} {ms}", node.as_str()),
             SocketQuery::Progress(command) => write!(f, "progress {command}"),
+            SocketQuery::Verdict(command) => write!(f, "verdict {command}"),
             SocketQuery::ServiceNames => f.write_str("service-names"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),

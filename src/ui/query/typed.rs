@@ -8,7 +8,7 @@ use super::rhcs::{FIELDS_MAX, Field, NodeOptions, RhcsQuery, TypedName};
 use crate::ui::declined;
 use crate::ui::getopt::{Part, Parts};
 use crate::ui::noun::{Form, Noun};
-use crate::ui::request::{NodeName, Request};
+use crate::ui::request::{NodeName, Request, ServiceCommand};
 use crate::ui::usage::{self, Kind, Usage};
 
 /// A typed line.
@@ -95,6 +95,7 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
     }
     match first {
         "clustat" => return clustat(words),
+        "clusvcadm" => return clusvcadm(words),
         "cman_tool" => return cman_tool(words),
         _ => {}
     }
@@ -122,18 +123,50 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
 /// The getopt(3) optstrings of the RHCS tools.
 const CLUSTAT: &str = "fIls:m:i:xvQ";
 const CMAN_TOOL: &str = "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazXD:Sdr";
+/// The optstring of `clusvcadm`.
+pub const CLUSVCADM: &str = "e:d:s:r:R:Z:U:M:c:m:n:FlSuqvh";
+
+/// RHCS wrote `service:web`, and also accepted `web`.
+fn without_type(service: &str) -> &str {
+    service.strip_prefix("service:").unwrap_or(service)
+}
+
+fn clusvcadm<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
+    let (mut operation, mut member) = (None, None);
+    for part in Parts::new(CLUSVCADM, words) {
+        match part {
+            Part::Option('m' | 'n', name) => member = Some(name),
+            Part::Option('F' | 'q', _) => {}
+            Part::Option(letter, service) if operation.is_none() => operation = Some((letter, service)),
+            _ => return None,
+        }
+    }
+    let (letter, service) = operation?;
+    let verb = match letter {
+        'e' => "start",
+        'd' | 's' => "stop",
+        'r' => "move",
+        'R' => "restart",
+        'Z' => "freeze",
+        'U' => "thaw",
+        'l' | 'u' | 'S' => return Some(Query::Declined(declined::LOCK)),
+        'M' | 'c' => return Some(Query::Declined(declined::MIGRATE)),
+        _ => return None,
+    };
+    let command = ServiceCommand::parse("service", [verb, without_type(service)].into_iter().chain(member))?;
+    (!command.force).then_some(Query::Do(Request::Service(command)))
+}
 
 fn clustat<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
-    let (mut xml, mut id, mut quorate, mut version, mut service, mut repeated) =
-        (false, false, false, false, false, false);
-    let mut member = None;
+    let (mut xml, mut id, mut quorate, mut version, mut repeated) = (false, false, false, false, false);
+    let (mut member, mut service) = (None, None);
     for part in Parts::new(CLUSTAT, words) {
         match part {
             Part::Option('x', _) => xml = true,
             Part::Option('I', _) => id = true,
             Part::Option('Q', _) => quorate = true,
             Part::Option('v', _) => version = true,
-            Part::Option('s', _) => service = true,
+            Part::Option('s', name) => service = Some(TypedName::try_from(without_type(name)).ok()?),
             Part::Option('m', name) => member = Some(TypedName::try_from(name).ok()?),
             // The caller repeats the query (`clustat_interval`).
             Part::Option('i', seconds) => {
@@ -148,7 +181,7 @@ fn clustat<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
     Some(Query::Rhcs(match (member, xml) {
         _ if version => RhcsQuery::ClustatVersion,
         _ if quorate => RhcsQuery::ClustatQuorate,
-        _ if service => return Some(Query::Declined(declined::SERVICE)),
+        _ if service.is_some() => RhcsQuery::ClustatService(service.filter(|_| !xml)?),
         _ if id => RhcsQuery::ClustatId,
         (Some(_), true) => return None,
         (Some(member), false) => RhcsQuery::ClustatMember(member),
@@ -254,6 +287,7 @@ mod tests {
             "clustat -I",
             "clustat -Q",
             "clustat -v",
+            "clustat -s web",
             "clustat -m my-vm1",
             "cman_tool status",
             "cman_tool nodes",
@@ -299,7 +333,8 @@ mod tests {
             "cman_tool join",
             "cman_tool wait -q -t 5",
             "cman_tool debug 1",
-            "clustat -s web",
+            "clusvcadm -l",
+            "clusvcadm -M web -m my-vm1",
         ] {
             assert!(matches!(Query::parse(line), Query::Declined(_)), "{line}");
         }
@@ -331,6 +366,11 @@ mod tests {
             "clustat -i2 -x",
             "clustat -i soon",
             "clustat -z",
+            "clustat -x -s web",
+            "clusvcadm",
+            "clusvcadm -e web -d db",
+            "clusvcadm -d web -m my-vm1",
+            "clusvcadm -r web my-vm1",
             "cman_tool",
             "cman_tool status nodes now",
             "cman_tool -z",

@@ -6,12 +6,17 @@ use core::fmt::{self, Display, Formatter, Write};
 use super::super::date::{Ctime, Date};
 use super::super::facts::Snapshot;
 use super::super::query::{Field, NodeOptions, RhcsQuery};
+use super::super::services::rgmanager::{self, DOWN, NO_QUORUM};
+use super::super::services::row::{Row as Service, rows as services};
 use crate::base::NodeId;
+use crate::base::directives::Flags;
 use crate::base::nearest::{Meant, nearest};
 use crate::cluster::status::{NodeStatus, Stage};
 
 /// Width of the column of names: half of 80.
 const NAME_COLUMNS: usize = 40;
+/// Minimum width of the columns of services and their owners.
+const SERVICE_COLUMNS: usize = 30;
 /// Version of the XML of clustat 3.
 const CLUSTAT_XML: &str = "4.1.1";
 /// Incarnations from this value up are start times in seconds since 1970. Lower ones come from nodes whose clock was not set.
@@ -23,6 +28,10 @@ pub(super) fn says_no(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
         RhcsQuery::ClustatMember(name) => !rows(snapshot).any(|row| row.name == name.as_str() && row.online),
         RhcsQuery::CmanNodes(NodeOptions { only: Some(name), .. }) => {
             !rows(snapshot).any(|row| row.name == name.as_str())
+        }
+        RhcsQuery::ClustatService(name) => {
+            !snapshot.status.quorate
+                || Service::named(snapshot, name).is_none_or(|row| DOWN.contains(&rgmanager::state(row.condition())))
         }
         RhcsQuery::ClustatQuorate => !snapshot.status.quorate,
         _ => false,
@@ -44,6 +53,10 @@ pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Wri
                 member(&row, out)
             }
             None => no_node(name, snapshot, out),
+        },
+        RhcsQuery::ClustatService(name) => match Service::named(snapshot, name) {
+            Some(_) => service_table(Some(name), snapshot, out),
+            None => writeln!(out, "There is no service `{name}`; `clustat` lists them."),
         },
         RhcsQuery::CmanStatus => cman_status(snapshot, out),
         RhcsQuery::CmanNodes(nodes) => cman_nodes(nodes, snapshot, out),
@@ -68,6 +81,8 @@ struct Row<'a> {
     name: &'a str,
     online: bool,
     local: bool,
+    /// It takes part in running services.
+    rgmanager: bool,
     node: Option<&'a NodeStatus>,
 }
 
@@ -75,13 +90,14 @@ struct Row<'a> {
 fn row<'a>(snapshot: &Snapshot<'a>, node: &'a NodeStatus) -> Row<'a> {
     let local = node.id == snapshot.status.node;
     let online = node.member && (node.alive || local);
-    Row { id: node.id.get(), name: snapshot.name(node.id), online, local, node: Some(node) }
+    let rgmanager = online && shows_services(snapshot);
+    Row { id: node.id.get(), name: snapshot.name(node.id), online, local, rgmanager, node: Some(node) }
 }
 
 fn qdisk_row<'a>(snapshot: &Snapshot<'a>) -> Option<Row<'a>> {
     snapshot.status.qdisk.as_ref()?;
     let online = snapshot.status.qdisk_votes.is_some();
-    Some(Row { id: 0, name: snapshot.qdisk_device(), online, local: false, node: None })
+    Some(Row { id: 0, name: snapshot.qdisk_device(), online, local: false, rgmanager: false, node: None })
 }
 
 /// The nodes, then the quorum disk.
@@ -99,6 +115,7 @@ fn member(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
     write!(out, " {:<NAME_COLUMNS$.NAME_COLUMNS$} {:>4} ", row.name, row.id)?;
     out.write_str(if row.online { "Online" } else { "Offline" })?;
     out.write_str(if row.local { ", Local" } else { "" })?;
+    out.write_str(if row.rgmanager { ", rgmanager" } else { "" })?;
     out.write_str(if row.node.is_none() { ", Quorum Disk\n" } else { "\n" })
 }
 
@@ -108,7 +125,29 @@ fn clustat(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     writeln!(out, "Member Status: {}\n", if snapshot.status.quorate { "Quorate" } else { "Inquorate" })?;
     member_header(out)?;
     rows(snapshot).try_for_each(|row| member(&row, out))?;
-    out.write_char('\n')
+    out.write_char('\n')?;
+    if facts.cluster.services.is_empty() { Ok(()) } else { service_table(None, snapshot, out) }
+}
+
+/// As in RHCS, a node without quorum shows no services.
+fn shows_services(snapshot: &Snapshot<'_>) -> bool {
+    snapshot.status.quorate && !snapshot.facts.cluster.services.is_empty()
+}
+
+fn service_table(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    if !shows_services(snapshot) {
+        return writeln!(out, "Service states unavailable: {}", NO_QUORUM.1);
+    }
+    writeln!(out, " {:SERVICE_COLUMNS$} {:SERVICE_COLUMNS$} State", "Service Name", "Owner (Last)")?;
+    writeln!(out, " {:SERVICE_COLUMNS$} {:SERVICE_COLUMNS$} -----", "------- ----", "----- ------")?;
+    let width = SERVICE_COLUMNS - "service:".len();
+    for row in services(snapshot).filter(|row| only.is_none_or(|name| name == row.name())) {
+        let owner = row.owner().map_or("(none)", |node| snapshot.name(node));
+        let (_, state) = rgmanager::state(row.condition());
+        let frozen = if row.has(Flags::FROZEN) { " [Z]" } else { "" };
+        writeln!(out, " service:{:width$} {owner:SERVICE_COLUMNS$} {state}{frozen}", row.name())?;
+    }
+    Ok(())
 }
 
 /// The value of an XML attribute.
@@ -130,13 +169,31 @@ fn clustat_xml(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let (name, id, generation) = (Xml(&cluster.name), cluster.id.0, generation(snapshot));
     writeln!(out, "<?xml version=\"1.0\"?>\n<clustat version=\"{CLUSTAT_XML}\">")?;
     writeln!(out, "  <cluster name=\"{name}\" id=\"{id}\" generation=\"{generation}\"/>")?;
-    writeln!(out, "  <quorum quorate=\"{}\" groupmember=\"0\"/>\n  <nodes>", u8::from(status.quorate))?;
+    let member = u8::from(shows_services(snapshot));
+    writeln!(out, "  <quorum quorate=\"{}\" groupmember=\"{member}\"/>\n  <nodes>", u8::from(status.quorate))?;
     for row in rows(snapshot) {
         let (state, local, qdisk) = (u8::from(row.online), u8::from(row.local), u8::from(row.node.is_none()));
         write!(out, "    <node name=\"{}\" state=\"{state}\" local=\"{local}\" estranged=\"0\" ", Xml(row.name))?;
-        writeln!(out, "rgmanager=\"0\" rgmanager_master=\"0\" qdisk=\"{qdisk}\" nodeid=\"{:#010x}\"/>", row.id)?;
+        write!(out, "rgmanager=\"{}\" ", u8::from(row.rgmanager))?;
+        writeln!(out, "rgmanager_master=\"0\" qdisk=\"{qdisk}\" nodeid=\"{:#010x}\"/>", row.id)?;
     }
-    out.write_str("  </nodes>\n</clustat>\n")
+    out.write_str("  </nodes>\n")?;
+    if shows_services(snapshot) {
+        out.write_str("  <groups>\n")?;
+        services(snapshot).try_for_each(|row| group(&row, out))?;
+        out.write_str("  </groups>\n")?;
+    }
+    out.write_str("</clustat>\n")
+}
+
+/// No history is kept, so its attributes have the values that RHCS gave a service without one.
+fn group(row: &Service<'_>, out: &mut dyn Write) -> fmt::Result {
+    let (number, state) = rgmanager::state(row.condition());
+    let (flags, frozen) = if row.has(Flags::FROZEN) { (1, "frozen") } else { (0, "") };
+    let owner = Xml(row.owner().map_or("none", |node| row.snapshot.name(node)));
+    write!(out, "    <group name=\"service:{}\" state=\"{number}\" state_str=\"{state}\" ", Xml(row.name()))?;
+    write!(out, "flags=\"{flags}\" flags_str=\"{frozen}\" owner=\"{owner}\" last_owner=\"none\" restarts=\"0\" ")?;
+    writeln!(out, "last_transition=\"0\" last_transition_str=\"{}\"/>", Ctime(Date::of(0)))
 }
 
 /// A number that grows with every change of the members, like totem's ring number.

@@ -3,4 +3,5 @@
 pub mod notes;
 pub mod progress;
 pub mod requests;
+pub mod rgmanager;
 pub mod row;

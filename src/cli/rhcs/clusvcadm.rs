@@ -1,0 +1,101 @@
+//! `clusvcadm`: requests about services, with the words and exit codes of rgmanager. As in RHCS, it never asks first.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use super::options::{Options, refuse};
+use crate::base::directives::Verb;
+use crate::cli::service::carry_out;
+use crate::ui::exit::Exit;
+use crate::ui::query::{CLUSVCADM, Query, SocketQuery};
+use crate::ui::request::{Request, ServiceCommand};
+use crate::ui::services::rgmanager::{FAILURE, SUCCESS};
+use crate::ui::socket::{self, Failure};
+
+const TOOL: &str = "clusvcadm";
+
+pub const USAGE: &str = "\
+usage: clusvcadm <options>
+    -e <service>       Enable: start it, and let it fail over
+    -d <service>       Disable: stop it, and keep it stopped
+    -s <service>       The same as -d
+    -r <service>       Relocate it to another member
+    -R <service>       Restart it in place
+    -Z <service>       Freeze: no checks, starts, stops or failover
+    -U <service>       Unfreeze it
+    -m <member>        With -e and -r: the member that is to run it
+    -F                 Accepted: -e always follows the preferred nodes
+    -q                 Print nothing but errors
+    -v                 Display version and exit
+";
+
+pub fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
+    let options = match Options::of(CLUSVCADM, words) {
+        Ok(options) => options,
+        Err(why) => return refuse(TOOL, why),
+    };
+    if options.has('h') || options.has('v') {
+        print!("{}", if options.has('h') { USAGE } else { concat!(env!("CARGO_PKG_VERSION"), "\n") });
+        return ExitCode::SUCCESS;
+    }
+    let say = |text: String| {
+        if !options.has('q') {
+            print!("{text}");
+            let _ = std::io::stdout().flush();
+        }
+    };
+    match Query::parse(&format!("{TOOL} {}", words.join(" "))) {
+        Query::Do(Request::Service(command)) => {
+            request(socket, command, &say).map_or_else(|(_, why)| refuse(TOOL, why), ExitCode::from)
+        }
+        Query::Declined(why) => refuse(TOOL, why),
+        _ => refuse(TOOL, "name one operation and one service; -m goes with -e and -r; -h lists the options"),
+    }
+}
+
+/// Carries the command out, and returns the exit code.
+fn request(socket: Option<&str>, command: ServiceCommand, say: &dyn Fn(String)) -> Result<u8, Failure> {
+    let (exit, verdict) = socket::fetch(socket, SocketQuery::Verdict(command))?;
+    let parsed = verdict.split_once(' ').and_then(|(code, words)| Some((code.parse::<u8>().ok()?, words)));
+    let (code, words) = parsed.ok_or_else(|| (exit, verdict.trim_end().to_owned()))?;
+    let service = format!("service:{}", command.service.as_ref().map_or("", |name| name.as_str()));
+    say(announcement(&command, &service));
+    if code != SUCCESS.0 {
+        say(words.to_owned());
+        if let Ok((Exit::No, why)) = socket::fetch(socket, Query::May(Request::Service(command))) {
+            eprint!("{why}");
+        }
+        return Ok(code);
+    }
+    // RHCS waited without a limit.
+    if let Err((_, why)) = carry_out(TOOL, command, socket, u64::MAX) {
+        say(format!("{}\n", FAILURE.1));
+        eprintln!("{TOOL}: {why}");
+        return Ok(FAILURE.0);
+    }
+    say(format!("{}\n", SUCCESS.1));
+    if matches!(command.verb, Verb::Start | Verb::Move)
+        && let Ok((Exit::Ok, table)) = socket::fetch(socket, format_args!("clustat -s {service}"))
+        && let Some(owner) = table.lines().last().and_then(|line| line.split_ascii_whitespace().nth(1))
+    {
+        say(format!("{service} is now running on {owner}\n"));
+    }
+    Ok(SUCCESS.0)
+}
+
+/// The beginning of the line, which the result completes.
+fn announcement(command: &ServiceCommand, service: &str) -> String {
+    let doing = match command.verb {
+        Verb::Stop => "disabling",
+        Verb::Restart => "trying to restart",
+        Verb::Freeze => "freezing",
+        Verb::Thaw => "unfreezing",
+        _ => "trying to enable",
+    };
+    match (command.verb, &command.node) {
+        (Verb::Move, Some(node)) => format!("Trying to relocate {service} to {}...", node.as_str()),
+        (Verb::Move, None) => format!("Trying to relocate {service}..."),
+        (_, Some(node)) => format!("Member {} {doing} {service}...", node.as_str()),
+        (_, None) => format!("Local machine {doing} {service}..."),
+    }
+}
