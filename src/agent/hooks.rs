@@ -13,17 +13,20 @@ use heapless::{Deque, String};
 
 use super::lines::Truncated;
 use super::worker::Worker;
+use crate::base::directives::{Amendment, Verb};
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
+use crate::base::service::{Operation, State};
 use crate::base::trace::Entry;
-use crate::base::{Incarnation, NodeId, NodeSet, View, ViewId};
+use crate::base::{Incarnation, NodeId, NodeSet, ServiceId, View, ViewId};
 use crate::cluster::requests::{Departure, DepartureReason};
-use crate::cluster::trace::Trace;
+use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::{clock, program};
 use crate::heuristics::{Note, Outcome, Output};
 use crate::ui::render::sentence;
 use crate::ui::words::WithNames;
+use crate::ui::words::services::needs_repair;
 use crate::ui::{Happening, Snapshot};
 
 /// Text passed to a hook program: the event description, or two digits and a space for each member.
@@ -36,6 +39,8 @@ struct Notification {
     /// The node that the event is about.
     node: NodeId,
     name: String<NAME_BYTES_MAX>,
+    /// The service that the event is about; empty if none.
+    service: String<NAME_BYTES_MAX>,
     /// The current view and its members.
     view: ViewId,
     members: NodeSet,
@@ -125,8 +130,18 @@ impl Hooks {
         if self.hooks.is_empty() {
             return;
         }
-        if let Some((kind, node)) = kind_of(&entry.what) {
-            self.notify(snapshot, kind, node.unwrap_or(self.me), format_args!("{}", sentence(snapshot, entry)));
+        let (service, of_service) = match entry.what {
+            Happening::Core(Trace::Service(event)) => (service_of(event), service_kind(event)),
+            _ => (None, None),
+        };
+        for (kind, node) in of_service.into_iter().chain(kind_of(&entry.what)) {
+            self.notify(
+                snapshot,
+                kind,
+                node.unwrap_or(self.me),
+                service,
+                format_args!("{}", sentence(snapshot, entry)),
+            );
         }
         // Skip superseded views. Their changes show up when the next view is compared.
         let in_force = snapshot.status.view.as_ref().map(|(view, _)| view);
@@ -143,7 +158,7 @@ impl Hooks {
                     self.notify_of_fences(snapshot, before.as_ref(), view, true);
                     for (node, incarnation) in came(before.as_ref(), view, self.me) {
                         let text = format_args!("{} joined as incarnation {incarnation}.", WithNames(snapshot, node));
-                        self.notify(snapshot, Kind::NodeJoined, node, text);
+                        self.notify(snapshot, Kind::NodeJoined, node, None, text);
                     }
                 }
             }
@@ -170,6 +185,7 @@ impl Hooks {
                         snapshot,
                         Kind::NodeLeft,
                         node,
+                        None,
                         format_args!("{who}, incarnation {incarnation}, left."),
                     );
                 }
@@ -180,14 +196,27 @@ impl Hooks {
                         true => (Kind::NodeFenced, "is fenced"),
                         false => (Kind::Fencing, "was evicted and will be fenced"),
                     };
-                    self.notify(snapshot, kind, node, format_args!("{who}, incarnation {incarnation}, {what}: {why}."));
+                    self.notify(
+                        snapshot,
+                        kind,
+                        node,
+                        None,
+                        format_args!("{who}, incarnation {incarnation}, {what}: {why}."),
+                    );
                 }
             }
         }
     }
 
     /// Queues a notification for all hooks that subscribe to this kind.
-    fn notify(&mut self, snapshot: &Snapshot<'_>, kind: Kind, node: NodeId, text: fmt::Arguments<'_>) {
+    fn notify(
+        &mut self,
+        snapshot: &Snapshot<'_>,
+        kind: Kind,
+        node: NodeId,
+        service: Option<ServiceId>,
+        text: fmt::Arguments<'_>,
+    ) {
         for hook in self.hooks.iter_mut().filter(|hook| hook.on.has(kind)) {
             let (view, members) = snapshot
                 .status
@@ -199,11 +228,15 @@ impl Hooks {
                 node,
                 // Fits, because names in the configuration have the same limit.
                 name: String::try_from(snapshot.name(node)).unwrap_or_default(),
+                service: String::new(),
                 view,
                 members,
                 clock_s: snapshot.facts.clock_s,
                 text: Text::new(),
             };
+            if let Some(service) = service {
+                let _ = write!(notification.service, "{}", WithNames(snapshot, service));
+            }
             // An error means that the text was truncated.
             let _ = Truncated(&mut notification.text).write_fmt(text);
             let oldest = hook.queue.push(notification);
@@ -270,7 +303,7 @@ impl Runner {
 }
 
 /// Maps an event log entry to its hook event and, if it concerns a peer, that peer's id.
-pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
+pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
     let core = match what {
         Happening::Core(trace) => trace,
         Happening::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
@@ -293,6 +326,7 @@ pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Trace::CannotFence => (Kind::CannotFence, None),
         Trace::QdiskUp => (Kind::QdiskUp, None),
         Trace::QdiskLost(_) => (Kind::QdiskDown, None),
+        Trace::Service(event) => return service_alarm(*event),
         Trace::Left(_) => (Kind::NodeLeft, None),
         Trace::OtherConfig(node, _) | Trace::CloneNode(node) | Trace::VouchedFor(node, _) => (Kind::Alarm, Some(*node)),
         Trace::QdiskFault(_)
@@ -302,6 +336,39 @@ pub(super) fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         | Trace::ForeignKey { .. } => (Kind::Alarm, None),
         _ => return None,
     })
+}
+
+/// The events about services whose sentences begin with `ALARM`.
+fn service_alarm(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
+    let node = match event {
+        ServiceEvent::State(_, node, State::Stuck) => Some(node),
+        ServiceEvent::Failed(_, node, failure) if needs_repair(failure) => Some(node),
+        ServiceEvent::Amended(Amendment { request, .. }) if matches!(request.verb, Verb::Reset | Verb::Conflict) => {
+            request.node
+        }
+        ServiceEvent::GaveUp(..) | ServiceEvent::LeaseLost => None,
+        _ => return None,
+    };
+    Some((Kind::Alarm, node))
+}
+
+/// The hook event for a change of a service, which may be an alarm as well.
+fn service_kind(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
+    let (kind, node) = match event {
+        ServiceEvent::State(_, node, State::Running) => (Kind::ServiceStarted, node),
+        ServiceEvent::State(_, node, state) if !state.holds() => (Kind::ServiceStopped, node),
+        ServiceEvent::Failed(_, node, failure) if failure.operation != Operation::Probe => (Kind::ServiceFailed, node),
+        _ => return None,
+    };
+    Some((kind, Some(node)))
+}
+
+fn service_of(event: ServiceEvent) -> Option<ServiceId> {
+    match event {
+        ServiceEvent::State(id, ..) | ServiceEvent::Failed(id, ..) | ServiceEvent::GaveUp(id, _) => Some(id),
+        ServiceEvent::Amended(Amendment { request, .. }) => Some(request.service),
+        _ => None,
+    }
 }
 
 /// Incarnations that are in the later view but not in the earlier one. If there is no earlier view, yields only this node, because the
@@ -343,6 +410,7 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
             ("QUORATE_TEXT", &notification.text),
             ("QUORATE_NODE", &notification.name),
             ("QUORATE_NODE_ID", &id),
+            ("QUORATE_SERVICE", &notification.service),
             ("QUORATE_VIEW", &view),
             ("QUORATE_MEMBERS", &members),
             ("QUORATE_TIME", &clock_s),

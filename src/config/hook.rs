@@ -38,11 +38,17 @@ pub enum Kind {
     ScoreLow,
     /// An entry of the journal that begins with `ALARM`.
     Alarm,
+    /// All resources of a service are started on some member.
+    ServiceStarted,
+    /// All resources of a service are stopped on some member.
+    ServiceStopped,
+    /// A start, a check or a stop of a resource has failed on some member.
+    ServiceFailed,
 }
 
 impl Kind {
     /// Every event.
-    pub const ALL: [Kind; 14] = [
+    pub const ALL: [Kind; 17] = [
         Kind::Quorate,
         Kind::Inquorate,
         Kind::Released,
@@ -57,6 +63,9 @@ impl Kind {
         Kind::ScoreOk,
         Kind::ScoreLow,
         Kind::Alarm,
+        Kind::ServiceStarted,
+        Kind::ServiceStopped,
+        Kind::ServiceFailed,
     ];
 
     /// The name in the configuration and in `QUORATE_EVENT`.
@@ -76,23 +85,33 @@ impl Kind {
             Kind::ScoreOk => "score-ok",
             Kind::ScoreLow => "score-low",
             Kind::Alarm => "alarm",
+            Kind::ServiceStarted => "service-started",
+            Kind::ServiceStopped => "service-stopped",
+            Kind::ServiceFailed => "service-failed",
         }
     }
 
-    const fn bit(self) -> u16 {
+    const fn bit(self) -> u32 {
         1 << self as u8
     }
 }
 
 /// A set of events: one bit for each, in the order of `Kind::ALL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kinds(u16);
+pub struct Kinds(u32);
 
 impl Kinds {
     /// The empty set.
     pub const NONE: Kinds = Kinds(0);
-    /// All events.
-    pub const ALL: Kinds = Kinds((1 << Kind::ALL.len()) - 1);
+    /// All events. It has only the bits that releases without services know, so that they can read it.
+    pub const ALL: Kinds = Kinds(Kind::ServiceStarted.bit() - 1);
+    const EVERY_BIT: u32 = (1 << Kind::ALL.len()) - 1;
+
+    /// The set as it is stored: a list of every event becomes `ALL`.
+    #[must_use]
+    pub const fn canonical(self) -> Kinds {
+        if self.0 == Kinds::EVERY_BIT { Kinds::ALL } else { self }
+    }
 
     /// Adds an event.
     #[must_use]
@@ -102,7 +121,7 @@ impl Kinds {
 
     /// Is the event in the set?
     pub const fn has(self, kind: Kind) -> bool {
-        self.0 & kind.bit() != 0
+        self.0 & kind.bit() != 0 || self.0 == Kinds::ALL.0
     }
 
     /// The events, in the order of `Kind::ALL`.
@@ -131,7 +150,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
             return refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the line for all events, or write some of {Words}");
         }
         // Unknown event bits can only come from a blob.
-        if hook.on.0 & !Kinds::ALL.0 != 0 {
+        if hook.on.0 >= Kinds::EVERY_BIT {
             return refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not know"; "compile it with the version that the nodes run");
         }
         program::check(&format_args!("hook[{at}].program"), &hook.command)?;
@@ -144,12 +163,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn all_events_keep_the_bytes_that_releases_without_services_wrote() {
+        assert_eq!(postcard::to_slice(&Kinds::ALL, &mut [0; 8]).unwrap(), [0xff, 0x7f]);
+        assert!(Kinds::ALL.iter().eq(Kind::ALL));
+    }
+
+    #[test]
     fn every_kind_has_a_bit_of_its_own() {
         let all = Kind::ALL.into_iter().fold(Kinds::NONE, |kinds, kind| {
-            assert!(!kinds.has(kind), "{}", kind.word());
+            assert_ne!(kinds.with(kind), kinds, "{}", kind.word());
             kinds.with(kind)
         });
-        assert_eq!(all, Kinds::ALL);
+        assert_eq!(all.canonical(), Kinds::ALL);
         assert!(all.iter().eq(Kind::ALL));
         assert!(Kinds::NONE.with(Kind::Alarm).iter().eq([Kind::Alarm]));
     }

@@ -298,7 +298,7 @@ impl Read for Kinds {
             };
             kinds = kinds.with(kind);
         }
-        Ok(Some(kinds))
+        Ok(Some(kinds.canonical()))
     }
 }
 
