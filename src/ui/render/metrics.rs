@@ -4,7 +4,9 @@
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::Snapshot;
+use super::super::services::row::{Condition, Row, rows};
 use super::super::words::waiting_kind;
+use crate::base::directives::Flags;
 use crate::base::{Durations, Phase};
 use crate::cluster::status::{DataStatus, NodeStatus};
 use crate::heuristics::State;
@@ -166,6 +168,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     let help = "Keys that this node preempted on data disks since the agent started.";
     one(out, "fencing_preempts_total", help, number(facts.preempts))?;
     heuristics(snapshot, out)?;
+    services(snapshot, out)?;
     head(out, "frames_dropped_total", "Frames and other input that was dropped, by reason.")?;
     for drop in facts.drops {
         writeln!(out, "quorate_frames_dropped_total{{reason=\"{}\"}} {}", drop.name, drop.value)?;
@@ -180,6 +183,34 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     one(out, "memory_used_bytes", "Bytes of the arena in use.", number(memory.used))?;
     one(out, "memory_high_water_bytes", "Peak arena usage in bytes.", number(memory.high_water))?;
     one(out, "memory_resident_bytes", "Resident set of the agent.", memory.resident.map(Value::Number))
+}
+
+fn services(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    if snapshot.facts.cluster.services.is_empty() {
+        return Ok(());
+    }
+    head(out, "service_state", "The labels say in which state the service is, and on which node; always 1.")?;
+    for row in rows(snapshot) {
+        let (service, state) = (Label(row.name()), row.condition().word());
+        let owner = Label(row.owner().map_or("", |node| snapshot.name(node)));
+        writeln!(out, "quorate_service_state{{service=\"{service}\",state=\"{state}\",owner=\"{owner}\"}} 1")?;
+    }
+    let families: [Family<Row<'_>>; 4] = [
+        ("service_running", "1 if the service runs on some node.", |row| flag(row.condition() == Condition::Running)),
+        ("service_enabled", "0 if an operator has stopped the service.", |row| flag(row.is_enabled())),
+        ("service_frozen", "1 if an operator has frozen the service.", |row| flag(row.has(Flags::FROZEN))),
+        ("service_standby", "1 if a node other than its owner could run the service.", |row| {
+            flag(row.next().is_some())
+        }),
+    ];
+    for (name, help, value) in families {
+        head(out, name, help)?;
+        for row in rows(snapshot).filter(|row| row.condition() != Condition::Unknown) {
+            let Some(value) = value(&row) else { continue };
+            writeln!(out, "quorate_{name}{{service=\"{}\"}} {value}", Label(row.name()))?;
+        }
+    }
+    one(out, "drained", "1 if this node is drained.", flag(snapshot.drained().contains(snapshot.status.node)))
 }
 
 fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {

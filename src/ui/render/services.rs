@@ -89,7 +89,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.maybe_text("owner", row.owner().map(name))?;
                 json.list("holders", |list| ids(row.holders(), list))?;
                 json.maybe_text("next", row.next().map(name))?;
-                json.flag("enabled", !row.has(Flags::STOPPED))?;
+                json.flag("enabled", row.is_enabled())?;
                 json.flag("frozen", row.has(Flags::FROZEN))?;
                 json.flag("reset_used", row.has(Flags::RESET_USED))?;
                 json.maybe_text("moved_to", row.directive().moved_to.map(name))?;

@@ -95,6 +95,11 @@ impl<'a> Row<'a> {
         self.directive().flags.intersects(flags)
     }
 
+    /// False if an operator has stopped it. One that a conflict has stopped is still wanted.
+    pub fn is_enabled(&self) -> bool {
+        !self.has(Flags::STOPPED) || self.has(Flags::CONFLICT)
+    }
+
     /// A member's report on it.
     pub fn report(&self, node: NodeId) -> ServiceReport {
         self.overview.map(|overview| overview.report(self.index, node)).unwrap_or_default()
