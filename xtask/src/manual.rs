@@ -488,8 +488,9 @@ mod tests {
         let script = folder.path().join("quorate");
         fs::write(&script, file("quorate.bash")).unwrap();
         fs::write(folder.path().join("my.toml"), "").unwrap();
-        // No agent is running, so stub the node list.
-        let ask = "quorate() { [[ \"$*\" == 'cman_tool nodes -F id,name' ]] && printf '0 disk\\n1 n1\\n12 n2\\n'; }";
+        // No agent is running, so stub the lists of services and nodes.
+        let ask = "quorate() { [[ $1 == services ]] && printf 'Service\\nweb  running\\n\\nweb: frozen\\n'; \
+                   [[ \"$*\" == 'cman_tool nodes -F id,name' ]] && printf '0 disk\\n1 n1\\n12 n2\\n'; }";
         let quoted: Vec<String> = line.iter().map(|word| format!("'{word}'")).collect();
         let words = quoted.join(" ");
         let run = format!(
@@ -520,6 +521,9 @@ mod tests {
             (&["fence", ""], "n1 n2".into()),
             (&["fence", "n2", ""], "".into()),
             (&["fence", "--"], "--help --yes --timeout --socket".into()),
+            (&["service", "m"], "move".into()),
+            (&["service", "move", ""], "web".into()),
+            (&["service", "move", "web", ""], "n1 n2".into()),
             (&["config", "a"], "apply".into()),
             (&["config", "apply", ""], "my.toml quorate".into()),
             (&["config", "compile", "--output", "q"], "quorate".into()),

@@ -4,17 +4,21 @@ use std::fmt::Write as _;
 
 use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind};
 use quorate::cli::{config, pr, rhcs};
+use quorate::ui::usage;
 
 use super::{Commands, summary};
 
 /// Shell command that lists the names of the nodes, without node 0, which is the quorum disk. Prints nothing if no agent answers.
 const NODES: &str = r"quorate cman_tool nodes -F id,name 2>/dev/null | sed -n 's/^[1-9][0-9]* //p'";
+/// The same for the names of the services: the first column of their table.
+const SERVICES: &str = r"quorate services 2>/dev/null | sed -n '1d; /./!q; s/ .*//p'";
 
 /// The candidates for a word.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Value {
     Files,
     Nodes,
+    Services,
     Words(&'static [&'static str]),
     /// No candidates.
     Unknown,
@@ -32,9 +36,12 @@ fn of_option(flag: &FlagInfo<'_>) -> Option<Value> {
     })
 }
 
-/// The candidates for the first word after a command, and for all further ones.
-fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 2] {
-    match path {
+/// The candidates for the first and the second word after a command, and for all further ones.
+fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 3] {
+    let [first, more] = match path {
+        "service" => {
+            return [Value::Words(usage::of(path).map_or(&[], |usage| usage.next)), Value::Services, Value::Nodes];
+        }
         "config" => [Value::Words(&config::WORDS), Value::Files],
         "pr" => [Value::Words(&pr::WORDS), Value::Files],
         "cman_tool" => [Value::Words(&rhcs::CMAN_WORDS), Value::Unknown],
@@ -43,7 +50,8 @@ fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 2] {
             Some("node") => [Value::Nodes, Value::Unknown],
             Some(_) => [Value::Files; 2],
         },
-    }
+    };
+    [first, more, more]
 }
 
 /// The options of a command. For the legacy tools they are taken from the help text.
@@ -61,6 +69,7 @@ fn bash_value(value: Value) -> String {
     match value {
         Value::Files => "@files".into(),
         Value::Nodes => "@nodes".into(),
+        Value::Services => "@services".into(),
         Value::Words(words) => words.join(" "),
         Value::Unknown => String::new(),
     }
@@ -71,9 +80,9 @@ pub fn bash(commands: &Commands) -> String {
     let names = commands.top().map(|command| command.name).collect::<Vec<_>>().join(" ");
     let (mut options_of, mut arguments_of, mut values_of) = (String::new(), String::new(), String::new());
     for (path, command) in commands.leaves() {
-        let [first, more] = of_arguments(&path, command).map(bash_value);
+        let [first, second, more] = of_arguments(&path, command).map(bash_value);
         let _ = writeln!(options_of, "    '{path}') options='{}' ;;", options(&path, command).join(" "));
-        let _ = writeln!(arguments_of, "    '{path}') first='{first}' more='{more}' ;;");
+        let _ = writeln!(arguments_of, "    '{path}') first='{first}' second='{second}' more='{more}' ;;");
         for flag in command.flags {
             let Some(value) = of_option(flag) else { continue };
             let short = flag.short.map_or(String::new(), |letter| format!("|'{path} -{letter}'"));
@@ -89,7 +98,7 @@ pub fn bash(commands: &Commands) -> String {
         "# bash completion for quorate
 _quorate() {{
   local current=${{COMP_WORDS[COMP_CWORD]}} before=${{COMP_WORDS[COMP_CWORD-1]}}
-  local path=${{COMP_WORDS[1]}} place=2 options='' first='' more='' words=''
+  local path=${{COMP_WORDS[1]}} place=2 options='' first='' second='' more='' words=''
   COMPREPLY=()
   if [[ ' {groups} ' == *\" $path \"* ]]; then
     place=3
@@ -111,6 +120,7 @@ _quorate() {{
         case $path in
 {arguments_of}        esac
         ((COMP_CWORD == place)) && words=$first || words=$more
+        ((COMP_CWORD == place + 1)) && words=$second
       fi ;;
     esac
   fi
@@ -119,6 +129,7 @@ _quorate() {{
       # Append a slash to directories, but not to a command named like one.
       compopt -o filenames 2>/dev/null
       mapfile -t COMPREPLY < <(compgen -f -- \"$current\") ;;
+    @services) mapfile -t COMPREPLY < <(compgen -W \"$({SERVICES})\" -- \"$current\") ;;
     @nodes) mapfile -t COMPREPLY < <(compgen -W \"$({NODES})\" -- \"$current\") ;;
     *) mapfile -t COMPREPLY < <(compgen -W \"$words\" -- \"$current\") ;;
   esac
@@ -137,6 +148,7 @@ fn zsh_value(value: Value) -> String {
     match value {
         Value::Files => "_files".into(),
         Value::Nodes => "_quorate_nodes".into(),
+        Value::Services => "_quorate_services".into(),
         Value::Words(words) => format!("({})", words.join(" ")),
         Value::Unknown => " ".into(),
     }
@@ -165,8 +177,8 @@ pub fn zsh(commands: &Commands) -> String {
                 None => write!(cases, " \\\n      '{}[{text}]{value}'", flag.long),
             };
         }
-        let [first, more] = of_arguments(&path, command).map(zsh_value);
-        let _ = writeln!(cases, " \\\n      '1:argument:{first}' '*:argument:{more}' ;;");
+        let [first, second, more] = of_arguments(&path, command).map(zsh_value);
+        let _ = writeln!(cases, " \\\n      '1:argument:{first}' '2:argument:{second}' '*:argument:{more}' ;;");
     }
     let described = |list: &[&CommandInfoWithArgs]| {
         let line = |command: &&CommandInfoWithArgs| {
@@ -181,6 +193,12 @@ pub fn zsh(commands: &Commands) -> String {
     }
     format!(
         "#compdef quorate
+
+_quorate_services() {{
+  local -a names
+  names=(${{(f)\"$({SERVICES})\"}})
+  compadd -a names
+}}
 
 _quorate_nodes() {{
   local -a nodes
@@ -254,10 +272,11 @@ pub fn fish(commands: &Commands) -> String {
         }
         let arguments = of_arguments(&path, command);
         for value in
-            arguments.iter().enumerate().filter(|(at, value)| *at == 0 || **value != arguments[0]).map(|(_, v)| v)
+            arguments.iter().enumerate().filter(|(at, value)| *at == 0 || **value != arguments[at - 1]).map(|(_, v)| v)
         {
             let _ = match value {
                 Value::Files => writeln!(text, "{when} -F"),
+                Value::Services => writeln!(text, "{when} -a \"({SERVICES})\""),
                 Value::Nodes => writeln!(text, "{when} -a \"({NODES})\""),
                 Value::Words(words) => writeln!(text, "{when} -a '{}'", words.join(" ")),
                 Value::Unknown => Ok(()),
