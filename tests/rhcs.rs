@@ -287,7 +287,7 @@ fn metrics_follow_the_text_format_of_prometheus() {
 
 /// Checks the rules of the text format. HELP and TYPE of a family come once, before its samples. Samples are numbers.
 /// Only counters end in `_total`. The buckets of a histogram increase up to its count. Every family is documented.
-fn exposition(text: &str) {
+pub fn exposition(text: &str) {
     let described = std::fs::read_to_string("docs/metrics.md").unwrap();
     let mut families: Vec<String> = Vec::new();
     let mut histogram = false;

@@ -1,0 +1,350 @@
+//! What an operator reads about services in each situation, and when a command that waits is done.
+
+use std::fmt::Write;
+
+use quorate::agent::hooks::kind_of;
+use quorate::agent::journal::Journal;
+use quorate::base::directives::{Amendment, Directive, ServiceRequest, Verb};
+use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
+use quorate::base::trace::Ring;
+use quorate::base::{NodeSet, ServiceId, View};
+use quorate::cluster::event::SelfFence;
+use quorate::cluster::requests::RequestRefused;
+use quorate::cluster::services::spec::ServiceSpec;
+use quorate::cluster::services::{Overview, Reports};
+use quorate::cluster::status::{NodeStatus, Stage, Status};
+use quorate::cluster::trace::{ServiceEvent, Trace};
+use quorate::config::service::{Kind, Service, Services};
+use quorate::config::{Cluster, Node, hook, schema};
+use quorate::ui::query::Query;
+use quorate::ui::request::ServiceName;
+use quorate::ui::services::progress::{DONE, FAILED, UNDER_WAY};
+use quorate::ui::words::WithNames;
+use quorate::ui::{AgentFacts, Exit, Happening, ServiceFacts, Snapshot, answer, socket};
+use quorate::wire::ServicesReport;
+
+use crate::scene::{self, node, set};
+use crate::session::Session;
+use crate::text::{fits, golden};
+
+const WEB: &str = r#"
+[[service]]
+name = "web"
+nodes = ["my-vm1", "my-vm2", "my-vm3"]
+outside = true
+[[service.resource]]
+kind = "mount"
+device = "/dev/my-vg1/www"
+directory = "/var/www"
+[[service.resource]]
+kind = "unit"
+unit = "apache2.service"
+"#;
+
+const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
+const DAMAGED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Damaged };
+const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
+const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
+
+fn request(verb: Verb, to: Option<u8>) -> ServiceRequest {
+    let service = if verb == Verb::Drain { ServiceId::NONE } else { ServiceId::of("web") };
+    ServiceRequest { verb, service, node: to.map(node), force: false }
+}
+
+/// Five members and the service `web`, as node 1 sees them.
+struct World {
+    cluster: Cluster,
+    status: Status,
+    reports: Reports,
+    pending: Option<ServiceRequest>,
+    names: Vec<ServiceName>,
+    traces: Ring<Happening>,
+}
+
+/// A change of the world in which `web` runs on node 1.
+type Edit = fn(&mut World) -> &mut World;
+
+impl World {
+    fn new() -> World {
+        let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB;
+        let cluster = Cluster { services: schema::text::cluster(&text).unwrap().services, ..scene::cluster() };
+        let services = [ServiceReport { state: State::Stopped, ..ServiceReport::default() }; 16];
+        let report =
+            ServicesReport { view: scene::view_id(), version: 1, plan: Plan::default(), services, request: None };
+        let (status, reports) = (scene::released(), [Some(report); 64]);
+        let mut world = World { cluster, status, reports, pending: None, names: vec![], traces: Ring::new() };
+        world.is(1, State::Running);
+        world
+    }
+
+    fn and(&mut self, edit: impl FnOnce(&mut World)) -> &mut World {
+        edit(self);
+        self
+    }
+
+    fn view(&mut self) -> &mut View {
+        &mut self.status.view.as_mut().unwrap().0
+    }
+
+    fn report(&mut self, id: u8) -> &mut ServiceReport {
+        &mut self.reports[node(id).index()].as_mut().unwrap().services[0]
+    }
+
+    fn is(&mut self, id: u8, state: State) -> &mut World {
+        self.and(|w| w.report(id).state = state)
+    }
+
+    fn unable(&mut self, id: u8, failure: Failure) -> &mut World {
+        self.is(id, State::Stopped).and(|w| w.report(id).obstacle = Some(Obstacle::Failed(failure)))
+    }
+
+    fn stuck(&mut self, on_stuck: OnStuck) -> &mut World {
+        *self.report(1) = ServiceReport { state: State::Stuck, failure: Some(BUSY), on_stuck, ..*self.report(1) };
+        self
+    }
+
+    fn log(&mut self, event: ServiceEvent) -> &mut World {
+        self.and(|w| w.traces.record(90_000, Happening::Core(Trace::Service(event))))
+    }
+
+    fn agreed(&mut self, verb: Verb, to: Option<u8>) -> &mut World {
+        self.view().directives.amend(node(1), request(verb, to));
+        self.log(ServiceEvent::Amended(Amendment { serial: 0, by: node(1), request: request(verb, to) }))
+    }
+
+    fn owner_evicted(&mut self) -> &mut World {
+        self.view().members = set(&[1, 3, 4, 5]);
+        self.view().directives.set(ServiceId::of("web"), Directive { owner: Some(node(2)), ..Directive::NONE });
+        self.is(1, State::Stopped)
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&Snapshot<'_>) -> T) -> T {
+        let specs: Vec<_> = self.cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect();
+        let view = &self.status.view.as_ref().unwrap().0;
+        let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };
+        let may_request = &|request| overview.check(request);
+        let services =
+            ServiceFacts { overview: Some(overview), pending: self.pending, may_request, names: &self.names };
+        scene::with(&self.status, &self.cluster, |snapshot| {
+            look(&Snapshot { facts: &AgentFacts { services, ..*snapshot.facts }, traces: &self.traces, ..*snapshot })
+        })
+    }
+
+    fn ask(&self, line: &str) -> (Exit, String) {
+        let mut text = String::new();
+        self.look(|snapshot| answer::answer(line, snapshot, &mut text)).unwrap();
+        let (code, text) = text.strip_prefix("quorate 1 ").unwrap().split_once('\n').unwrap();
+        (Exit::from_code(code.parse().unwrap()).unwrap(), text.to_owned())
+    }
+}
+
+#[test]
+fn every_situation_is_explained() {
+    let cases: &[(&str, Edit, &[&str])] = &[
+        (
+            "all is well",
+            |w| w,
+            &[
+                "clustat",
+                "may service stop web --force",
+                "may service move web",
+                "may service restart web",
+                "may drain",
+                "may leave",
+                "service stop wbe",
+                "service move web 9",
+                "service move web 4",
+                "ack 2",
+            ],
+        ),
+        (
+            "restarted, and one standby is unable",
+            |w| w.unable(3, MISSING).and(|w| w.report(1).failure = Some(CRASHED)),
+            &[],
+        ),
+        ("no standby", |w| w.unable(3, MISSING).agreed(Verb::Drain, Some(2)), &["service move web", "may drain"]),
+        ("failed everywhere", |w| w.unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), &["clustat -s web"]),
+        ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
+        ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
+        ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),
+        (
+            "frozen",
+            |w| w.agreed(Verb::Freeze, None),
+            &["service stop web", "may drain", "may leave", "clustat -s service:web"],
+        ),
+        ("frozen, and its owner is gone", |w| w.is(1, State::Stopped).agreed(Verb::Freeze, None), &[]),
+        ("found", |w| w.is(1, State::Found).agreed(Verb::Stop, None), &[]),
+        ("conflict", |w| w.is(2, State::Found).agreed(Verb::Conflict, Some(1)), &[]),
+        ("stuck in a failover", |w| w.stuck(OnStuck::ResetOnce), &[]),
+        ("stuck in an operator's stop", |w| w.stuck(OnStuck::Ask).agreed(Verb::Stop, None), &[]),
+        ("stuck after a reset", |w| w.stuck(OnStuck::ResetOnce).agreed(Verb::Reset, Some(2)), &[]),
+        ("stuck without a standby", |w| w.stuck(OnStuck::ResetOnce).unable(2, MISSING).unable(3, MISSING), &[]),
+        (
+            "stuck, and needed for quorum",
+            |w| {
+                w.stuck(OnStuck::Reset)
+                    .and(|w| w.status.nodes[0].fence_refused = Some(RequestRefused::Votes { have: 4, need: 5 }))
+            },
+            &[],
+        ),
+        ("the owner was evicted", World::owner_evicted, &["may ack 2", "ack 2"]),
+        (
+            "no quorum",
+            |w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.quorate = false),
+            &["may service stop web", "verdict service stop web", "clustat -s web"],
+        ),
+    ];
+    let mut text = String::new();
+    for (title, edit, lines) in cases {
+        let mut world = World::new();
+        let status = edit(&mut world).ask("status").1;
+        writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
+        for line in ["services"].iter().chain(*lines) {
+            let (exit, answer) = world.ask(line);
+            write!(text, "> {line} (exit code {})\n{answer}", exit.code()).unwrap();
+        }
+    }
+    fits(&text);
+    golden("services.txt", &text);
+}
+
+#[test]
+fn programs_read_json_xml_and_metrics() {
+    let mut world = World::new();
+    world.unable(3, MISSING).agreed(Verb::Drain, Some(5)).agreed(Verb::Freeze, None);
+    let json: serde_json::Value = serde_json::from_str(&world.ask("services json").1).unwrap();
+    golden("services.json", &format!("{json:#}\n"));
+    let metrics = world.ask("metrics").1;
+    crate::rhcs::exposition(&metrics);
+    let ours: String = metrics.split_inclusive('\n').filter(|line| line.starts_with("quorate_service")).collect();
+    golden("services-xml-metrics.txt", &(world.ask("clustat -x").1 + &ours));
+}
+
+#[test]
+fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
+    fn stopped(world: &mut World) -> &mut World {
+        world.agreed(Verb::Stop, None).is(1, State::Stopped)
+    }
+    fn moving(world: &mut World) -> &mut World {
+        world.agreed(Verb::Move, Some(2)).is(1, State::Stopped)
+    }
+    fn draining(world: &mut World) -> &mut World {
+        world.agreed(Verb::Drain, Some(1))
+    }
+    let (stop, start, go) = ("service stop web", "service start web", "service move web");
+    let cases: &[(&str, Edit, Exit)] = &[
+        (stop, stopped, DONE),
+        (stop, |w| w.and(|w| w.pending = Some(request(Verb::Stop, None))), UNDER_WAY),
+        (stop, |w| stopped(w).and(|w| w.status.stage = Stage::Committed), UNDER_WAY),
+        (stop, |w| stopped(w).and(|w| w.reports[4].as_mut().unwrap().view.epoch -= 1), UNDER_WAY),
+        (stop, |w| stopped(w).is(1, State::Stopping), UNDER_WAY),
+        (stop, |w| stopped(w).is(4, State::Unknown), UNDER_WAY),
+        (stop, |w| stopped(w).stuck(OnStuck::Reset), UNDER_WAY),
+        (stop, |w| stopped(w).stuck(OnStuck::Ask), FAILED),
+        (stop, |w| stopped(w).agreed(Verb::Start, None), FAILED),
+        (stop, |w| stopped(w).and(|w| w.status.quorate = false), UNDER_WAY),
+        (
+            stop,
+            |w| {
+                w.is(1, State::Stopped)
+                    .and(|w| (w.status.quorate, w.report(1).obstacle) = (false, Some(Obstacle::StoppedHere)))
+            },
+            DONE,
+        ),
+        ("service restart web", |w| w, FAILED),
+        ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), FAILED),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED), UNDER_WAY),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), FAILED),
+        (start, |w| w.owner_evicted().agreed(Verb::Start, None), FAILED),
+        (go, |w| moving(w).is(1, State::Running), UNDER_WAY),
+        (go, |w| moving(w).is(2, State::Running), DONE),
+        (go, |w| moving(w).unable(2, MISSING).is(2, State::Unknown), UNDER_WAY),
+        (go, |w| moving(w).unable(2, MISSING), FAILED),
+        (go, |w| moving(w).is(3, State::Running).and(|w| w.report(2).give_ups = 1), FAILED),
+        ("service freeze web", |w| w.agreed(Verb::Freeze, None), DONE),
+        ("service freeze web", |w| w.agreed(Verb::Freeze, None).and(|w| w.report(1).busy = true), UNDER_WAY),
+        ("drain", draining, UNDER_WAY),
+        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Starting), UNDER_WAY),
+        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), DONE),
+        ("drain", |w| draining(w).stuck(OnStuck::ResetOnce), FAILED),
+        ("drain", |w| draining(w).agreed(Verb::Freeze, None), FAILED),
+    ];
+    for (index, (line, edit, want)) in cases.iter().enumerate() {
+        let (mut world, Query::Do(typed)) = (World::new(), Query::parse(line)) else { panic!("{line}") };
+        world.traces.record(0, Happening::Requested(typed));
+        let (exit, text) = edit(&mut world).ask(&format!("progress {line}"));
+        assert_eq!(exit, *want, "case {index}, {line}: {text}");
+    }
+}
+
+#[test]
+fn events_name_the_service_and_alarms_reach_the_hooks() {
+    let (mut world, web) = (World::new(), ServiceId::of("web"));
+    for state in [State::Found, State::Starting, State::Running, State::Stopping, State::Stuck, State::Stopped] {
+        world.log(ServiceEvent::State(web, node(2), state));
+    }
+    for failure in [BUSY, DAMAGED, CRASHED, MISSING] {
+        world.log(ServiceEvent::Failed(web, node(2), failure));
+    }
+    for verb in [Verb::Move, Verb::Drain, Verb::Reset, Verb::Conflict] {
+        world.agreed(verb, Some(2));
+    }
+    world.log(ServiceEvent::GaveUp(web, 5_000)).log(ServiceEvent::NotDone(request(Verb::Stop, None)));
+    world.log(ServiceEvent::LeaseLost).log(ServiceEvent::LeaseRenewed);
+    world.traces.record(90_000, Happening::Core(Trace::SelfFence(SelfFence::ServiceStuck(web))));
+    golden("services-events.txt", &world.ask("events").1);
+    for entry in world.traces.iter() {
+        let text = world.look(|snapshot| WithNames(snapshot, entry.what).to_string());
+        assert_eq!(text.starts_with("ALARM"), matches!(kind_of(&entry.what), Some((hook::Kind::Alarm, _))), "{text}");
+    }
+
+    let mut journal = Journal::new();
+    journal.learn_service_names(&world.cluster);
+    world.cluster.services = Services::NONE;
+    journal.learn_service_names(&world.cluster);
+    world.names = journal.service_names().to_vec();
+    assert!(world.ask("events").1.contains("Service web is stopped on my-vm2."), "a removed service keeps its name");
+}
+
+#[test]
+fn a_console_completes_names_and_asks_only_before_interruptions() {
+    World::new().look(|snapshot| {
+        let mut session = Session::new(snapshot);
+        session.type_in(
+            b"service fr\t\t\rundrain\rservice stop web\rno\rdrain\r\rservice m\tw\t\t2\ryes\rclusvcadm -R \t\ryes\r",
+        );
+        let done = session.asked.iter().filter(|query| matches!(query, Query::Do(_))).map(Query::to_string);
+        assert_eq!(
+            done.collect::<Vec<_>>(),
+            ["service freeze web", "undrain", "service move web my-vm2", "service restart web"]
+        );
+    });
+}
+
+/// All names are as long as they can be, and every node has a failure of its own for every service.
+#[test]
+fn the_answers_about_16_services_on_64_nodes_fit_their_buffer() {
+    let mut world = World::new();
+    let (row, configured) = (world.status.nodes[0].clone(), world.cluster.nodes[0].clone());
+    let name = |number: u8| format!("{number:x>32}").as_str().try_into().unwrap();
+    world.status.nodes = (1..=64).map(|id| NodeStatus { id: node(id), ..row.clone() }).collect();
+    world.cluster.nodes = (1..=64).map(|id| Node { id: node(id), name: name(id), ..configured.clone() }).collect();
+    world.view().members = NodeSet(u64::MAX);
+    let mut web = std::mem::take(&mut world.cluster.services).iter().next().unwrap();
+    web.nodes.clear();
+    web.resources[0].kind = Kind::Program("/".repeat(240).as_str().try_into().unwrap());
+    (0..16).for_each(|number| assert!(world.cluster.services.push(&Service { name: name(number), ..web.clone() })));
+    for (code, report) in (0..).zip(world.reports.iter_mut().flatten()) {
+        let obstacle = Some(Obstacle::Failed(Failure { fault: Fault::Exit(code), ..DAMAGED }));
+        report.services.fill(ServiceReport {
+            state: State::Stuck,
+            obstacle,
+            failure: Some(BUSY),
+            ..ServiceReport::default()
+        });
+    }
+    for line in ["services", "services json", "status", "metrics", "clustat -x"] {
+        let bytes = world.ask(line).1.len();
+        assert!(bytes < socket::ANSWER_BYTES_MAX, "{line}: {bytes} bytes");
+    }
+}
