@@ -142,7 +142,7 @@ Request::Ack(name) if only_releases_services(&request, snapshot) => write!(f,
         }?;
         match &request {
             Request::Leave | Request::LeaveNow => {
-                requests::evacuation(snapshot.status.node, "is stopped and STAYS DOWN: it is frozen", snapshot, f)
+                requests::evacuation(snapshot.status.node, "will be stopped and STAY DOWN: it is frozen", snapshot, f)
             }
             Request::Ack(name) => rows(snapshot)
                 .filter(|row| row.awaited() == Some(node(name).1))

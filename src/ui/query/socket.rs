@@ -209,7 +209,9 @@ mod tests {
         for line in READ.into_iter().chain(Noun::ALL.map(Noun::word)) {
             assert!(!SocketQuery::parse(line).changes(), "{line}");
         }
-        for line in CHANGE.into_iter().chain(LINES).chain(["cman_tool kill -n my-vm3", "cman_tool leave"]) {
+        for line in
+            CHANGE.into_iter().chain(LINES).chain(["cman_tool kill -n my-vm3", "cman_tool leave", "verdict drain"])
+        {
             assert!(SocketQuery::parse(line).changes(), "{line}");
         }
     }

@@ -28,7 +28,7 @@ pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
     for (nodes, obstacle) in obstacles.by_ref().take(OBSTACLES_MAX) {
         let cannot = match row.owner() {
             Some(owner) if nodes.contains(owner) => "in trouble on",
-            Some(_) => "could not move to",
+            Some(_) => "cannot fail over to",
             None => "cannot run on",
         };
         let why = WithNames(snapshot, (row.service.id(), obstacle));
@@ -96,6 +96,10 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
                 "{on} WILL BE RESET unless the stop succeeds first. `service freeze {name}` prevents that."
             )),
             Fate::Stays(why) => tell(format_args!("{on} is not reset, because {why}.")),
+            Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => tell(format_args!(
+                "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets it; \
+                 `undrain {on}`, then `service start {name}` calls the stop off."
+            )),
             Fate::Asks(why) => tell(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets it; \
                  `service start {name}` calls the stop off.",

@@ -77,7 +77,7 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
     }
     let Some(row) = rows(snapshot).find(|row| row.service.id() == request.service) else {
         let node = request.node.unwrap_or(snapshot.status.node);
-        write!(f, "{0} runs no services until `undrain {0}`, even after a reboot.", snapshot.name(node))?;
+        write!(f, "{0} will run no services until `undrain {0}`, even after a reboot.", snapshot.name(node))?;
         return evacuation(node, "is frozen, and stays there", snapshot, f);
     };
     let (name, holders) = (row.name(), row.holders());
@@ -86,18 +86,22 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
         _ if !snapshot.status.quorate => {
             return write!(
                 f,
-                "This node has no quorum: {name} is stopped here at once, and on the other nodes when quorum returns."
+                "This node has no quorum: {name} will be stopped here at once, and on the other nodes when quorum returns."
             );
         }
         (Verb::Stop, _) if holders.is_empty() => write!(f, "No node starts {name} until `service start {name}`."),
-        (Verb::Stop, _) => write!(f, "{name} is stopped on {from}, and is down until `service start {name}`."),
-        (_, to) if holders.is_empty() => write!(f, "{name} is started on {}.", to.unwrap_or("a node that can run it")),
-        (_, None) => write!(f, "{name} is stopped on {from} and started again. Its clients are interrupted."),
+        (Verb::Stop, _) => write!(f, "{name} will be stopped on {from}, and stay down until `service start {name}`."),
+        (_, to) if holders.is_empty() => {
+            write!(f, "{name} will be started on {}.", to.unwrap_or("a node that can run it"))
+        }
+        (_, None) => write!(f, "{name} will be stopped on {from} and started again, which interrupts its clients."),
         (_, Some(to)) if request.node == row.owner() => write!(f, "{name} stays on {to}."),
-        (_, Some(to)) => write!(f, "{name} is stopped on {from} and started on {to}. Its clients are interrupted."),
+        (_, Some(to)) => {
+            write!(f, "{name} will be stopped on {from} and started on {to}, which interrupts its clients.")
+        }
     }?;
     if request.force && !holders.is_empty() {
-        write!(f, " DANGER: if it cannot be stopped, {from} is reset, with everything else that runs there.")?;
+        write!(f, " DANGER: if it cannot be stopped, {from} will be reset, with everything else that runs there.")?;
     }
     Ok(())
 }
@@ -107,9 +111,9 @@ pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut F
     rows(snapshot).filter(|row| row.holders().contains(node)).try_for_each(|row| {
         let fate = match row.next() {
             _ if row.has(Flags::FROZEN) => frozen,
-            _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "is stopped",
-            Some(_) => "moves to another node, which interrupts its clients",
-            None => "is stopped and STAYS DOWN: no other node can run it",
+            _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "will be stopped",
+            Some(_) => "will move to another node, which interrupts its clients",
+            None => "will be stopped and STAY DOWN: no other node can run it",
         };
         write!(f, "\nService {} {fate}.", row.name())
     })

@@ -172,7 +172,7 @@ impl Display for WithNames<'_, ServiceEvent> {
             ServiceEvent::State(id, node, State::Stuck) => {
                 write!(
                     f,
-                    "ALARM: service {} cannot be stopped on {}. `services` says what follows.",
+                    "ALARM: service {} cannot be stopped on {}, which may be reset for it: see `services`.",
                     name(id),
                     on(node)
                 )
