@@ -50,6 +50,7 @@ mod rhcs;
 mod scsi_emu;
 mod scsi_golden;
 mod scsi_target;
+mod service_commands;
 mod service_texts;
 mod signed;
 mod standard_error;
