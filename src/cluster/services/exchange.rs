@@ -187,6 +187,9 @@ impl Services {
         let Amendment { by, request, .. } = last;
         effects.log(ServiceEvent::Amended(last));
         self.request.take_if(|(own, _)| (cx.me, *own) == (by, request));
+        if (request.verb, request.node) == (Verb::Drain, Some(cx.me)) {
+            self.supervisor.instances.iter_mut().for_each(|instance| instance.leave_to_operator(request.force));
+        }
         let Some(instance) = self.supervisor.instance(request.service) else { return Ok(()) };
         match request.verb {
             Verb::Reset if request.node == Some(cx.me) && instance.state() == State::Stuck => {

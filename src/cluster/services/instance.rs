@@ -183,9 +183,7 @@ impl Instance {
             (self.history, self.probes) = Default::default();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
         }
-        if self.state.holds() {
-            self.on_stuck = if request.force { OnStuck::Reset } else { OnStuck::Ask };
-        }
+        self.leave_to_operator(request.force);
         match request.verb {
             Verb::Stop => self.stop(None, cx, effects),
             Verb::Restart if self.state.holds() => self.stop(Some(0), cx, effects),
@@ -195,6 +193,13 @@ impl Instance {
                 self.enter(State::Starting, cx, effects);
             }
             _ => {}
+        }
+    }
+
+    /// Rule V3: an operator has caused the next stop, and decides whether it may reset the node.
+    pub fn leave_to_operator(&mut self, force: bool) {
+        if self.state.holds() {
+            self.on_stuck = if force { OnStuck::Reset } else { OnStuck::Ask };
         }
     }
 
@@ -213,7 +218,10 @@ impl Instance {
                 self.enter(State::Starting, cx, effects);
             }
             (Duty::Run, State::Running) => {
-                self.on_stuck = OnStuck::ResetOnce;
+                // During a move the owner keeps this duty until the target has probed the service.
+                if cx.view.directives.of(self.spec.id).moved_to.is_none_or(|node| node == cx.me) {
+                    self.on_stuck = OnStuck::ResetOnce;
+                }
                 if cx.now_ms - self.since_ms >= self.spec.restart_window_ms.into() {
                     self.history = History::default();
                 }
