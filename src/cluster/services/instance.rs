@@ -208,7 +208,7 @@ impl Instance {
         self.duty = duty;
         self.take_outcome(cx, effects);
         self.complete(cx, effects);
-        if !self.state.holds() {
+        if matches!(self.state, State::Stopped | State::Found) {
             self.history.pause.take_if(|(_, end_ms)| cx.now_ms >= *end_ms);
         }
         match (duty, self.state) {
