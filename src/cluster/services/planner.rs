@@ -48,6 +48,7 @@ impl Planner {
             return None;
         }
         let before = overview.plan;
+        let mut orders = before.orders;
         let waits_for_boots = self.members_are_booting(&overview, cx) && cold;
         let mut directives = cx.view.directives;
         directives.retain(|service| overview.index(service).is_some());
@@ -58,7 +59,11 @@ impl Planner {
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
             let decision = if waits { Order::Keep.into() } else { self.decide(service, &overview, cx) };
-            overview.plan.orders[service] = guard(decision.order, &mut directive, service, &overview);
+            orders[service] = guard(decision.order, &mut directive, service, &overview);
+            // The next services see the new owner. They also see one whose order is withdrawn, since it may still begin.
+            if matches!(orders[service], Order::Run(_)) {
+                overview.plan.orders[service] = orders[service];
+            }
             directives.set(spec.id, directive);
             let own = |(verb, node)| (cx.me, ServiceRequest { verb, service: spec.id, node: Some(node), force: false });
             request = request.or(decision.request.map(own));
@@ -67,7 +72,7 @@ impl Planner {
             directives.amend(by, request);
         }
         self.amended = (directives != cx.view.directives).then_some(directives);
-        (overview.plan != before).then_some(Plan { number: before.number + 1, ..overview.plan })
+        (orders != before.orders).then_some(Plan { number: before.number + 1, orders })
     }
 
     /// True while some member's system is not up yet, for at most `BOOT_WAIT_MS` after the first one was.
