@@ -16,7 +16,7 @@ use rustix::stdio::{stdin, stdout};
 use super::task::{self, Report, TEXT_BYTES_MAX, Task};
 use crate::base::limits::{OUTPUT_LINES_MAX, REMARK_BYTES_MAX};
 use crate::base::service::{Fault, Outcome};
-use crate::drv::{clock, process, program};
+use crate::drv::{clock, program};
 
 /// Bytes kept from the end of a program's output.
 const OUTPUT_BYTES_MAX: usize = 8192;
@@ -191,7 +191,6 @@ impl<'a> Context<'a> {
     /// Reads the output of a daemon for as long as it has the pipe open. Without a reader it would die of SIGPIPE.
     pub fn discard_output(&self) {
         if let Some(pipe) = self.pipe.take() {
-            process::outlive_parent();
             while matches!(read(&pipe, &mut [0; 4096]), Ok(1..) | Err(Errno::INTR)) {}
         }
     }

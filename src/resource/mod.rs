@@ -24,7 +24,7 @@ use rustix::stdio::stdin;
 
 use crate::base::service::{Operation, Outcome};
 use crate::config::service::Kind;
-use crate::drv::sys;
+use crate::drv::{process, sys};
 use context::{Context, Resource};
 use task::Task;
 
@@ -59,6 +59,8 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
         Operation::Check => resource.check(cx).map(|()| Outcome::Done),
         Operation::Stop => resource.stop(cx).map(|()| Outcome::Done),
     };
+    // From the report on, a daemon may depend on this process.
+    process::outlive_parent();
     cx.report(cx.task.op, result);
     cx.discard_output();
 }
