@@ -80,6 +80,15 @@ pub fn raise_priority() -> Result<(), Refused> {
     })
 }
 
+/// Starts a child from a thread under SCHED_RR. The thread waits until the child has called execve(2), so the child
+/// inherits the priority, and must give it up itself.
+pub fn spawn_with_priority(command: &mut std::process::Command) -> std::io::Result<std::process::Child> {
+    let _ = sys::sched_round_robin(ROUND_ROBIN_PRIORITY, true);
+    let child = command.spawn();
+    let _ = raise_priority();
+    child
+}
+
 /// Starts the thread of async-io that waits for sockets and timers when the main loop does not. It wakes the main loop, so it needs the
 /// same priority. The crate has no setting for that and starts the thread at its first use, and threads inherit the priority of their
 /// creator. Call this before any other use of smol.

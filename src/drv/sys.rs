@@ -264,6 +264,15 @@ unsafe impl<const CHUNKS: usize> GlobalAlloc for Arena<CHUNKS> {
 /// Switches the calling thread to SCHED_RR. With `inherit`, threads and processes that it starts later use it too.
 pub fn sched_round_robin(priority: i32, inherit: bool) -> io::Result<()> {
     let policy = if inherit { libc::SCHED_RR } else { libc::SCHED_RR | libc::SCHED_RESET_ON_FORK };
+    set_scheduler(policy, priority)
+}
+
+/// Switches the calling thread to the default policy.
+pub fn sched_normal() -> io::Result<()> {
+    set_scheduler(libc::SCHED_OTHER, 0)
+}
+
+fn set_scheduler(policy: i32, priority: i32) -> io::Result<()> {
     // JUSTIFICATION: rustix has no sched_setscheduler.
     // SAFETY: `param` is a valid, initialised sched_param for the length of the call, which only reads it.
     let result = unsafe {

@@ -32,6 +32,7 @@ use task::Task;
 pub fn serve() -> bool {
     let Ok(Some(task)) = task::receive::<Task>(stdin(), RecvFlags::empty()) else { return false };
     // A daemon must not depend on how the agent was started.
+    let _ = sys::sched_normal();
     sys::close_all_on_exec();
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
     let cx = &Context::new(&task);

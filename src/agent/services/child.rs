@@ -15,7 +15,7 @@ use smol::Async;
 use crate::agent::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
-use crate::drv::program;
+use crate::drv::{process, program};
 use crate::resource::task::{self, Order, Report, TEXT_BYTES_MAX, Task};
 
 /// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.
@@ -39,7 +39,8 @@ impl Child {
         let (socket, text) = (Async::new(ours)?, memfd_create(c"quorate-resource", MemfdFlags::CLOEXEC)?);
         let mut command = gate::this_binary("child");
         command.arg0("quorate").args(["--", "resource", &task.service]).process_group(0);
-        let child = command.stdin(theirs).stdout(text.try_clone()?).stderr(Stdio::null()).spawn()?;
+        let child =
+            process::spawn_with_priority(command.stdin(theirs).stdout(text.try_clone()?).stderr(Stdio::null()))?;
         Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_holder.then_some(task.lease_ms) })
     }
 
