@@ -98,29 +98,28 @@ impl Configs {
     /// Checks the operator's complete blob. Returns the settings for the core if it may be staged.
     pub fn apply(&mut self, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
         let staged = node.staged_config().version;
-        let version = blob::decode(&self.incoming).map_err(because)?.version;
-        if version <= staged {
+        let cluster = blob::decode(&self.incoming).map_err(because)?;
+        if cluster.version <= staged {
             return Err(because(format_args!(
                 "cluster.version: version {staged} is already being agreed on; use a higher version"
             )));
         }
-        let cluster = blob::decode(&self.incoming).map_err(because)?;
-        self.examine(cluster, node, running)
+        self.examine(&cluster, node, running)
     }
 
     /// Checks a complete configuration and keeps it as the next one.
-    fn examine(&mut self, cluster: Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
-        change::allowed(running, &cluster, node.id()).map_err(because)?;
-        change::secret_keys(running, &cluster).map_err(because)?;
-        programs::in_place(running, &cluster)?;
-        let settings = Settings::from_cluster(&cluster);
+    fn examine(&mut self, cluster: &Cluster, node: &Node, running: &Cluster) -> Result<Settings, Refusal> {
+        change::allowed(running, cluster, node.id()).map_err(because)?;
+        change::secret_keys(running, cluster).map_err(because)?;
+        programs::in_place(running, cluster)?;
+        let settings = Settings::from_cluster(cluster);
         if !node.may_stage(&settings) {
             return Err(because("another configuration is already being agreed on; try again when it is active"));
         }
         self.incoming.clear();
         self.refused = None;
-        encode(&cluster, &mut self.next.1)?;
-        *self.next_cluster = cluster;
+        encode(cluster, &mut self.next.1)?;
+        (*self.next_cluster).clone_from(cluster);
         self.next.0 = settings.stamp();
         Ok(settings)
     }
@@ -142,7 +141,7 @@ impl Configs {
             let mut cluster = blob::decode(&self.incoming).map_err(because)?;
             secrets::encrypt(&mut cluster, key, expected);
             if Settings::from_cluster(&cluster).stamp() == expected {
-                return self.examine(cluster, node, running);
+                return self.examine(&cluster, node, running);
             }
         }
         Err(because(
