@@ -10,7 +10,7 @@ use quorate::ui::Exit;
 static ALLOCATOR: sys::Heap<{ memory::ARENA_CHUNKS }> = sys::Heap(&memory::HEAP);
 
 /// More than the loop or a command ever uses, and a small part of what the kernel allows.
-const STACK_BYTES: usize = 512 * 1024;
+const STACK_BYTES: usize = 640 * 1024;
 
 fn main() -> ExitCode {
     process::touch_stack::<STACK_BYTES>();
