@@ -86,8 +86,11 @@ struct Arguments {
     /// change the configuration of the running cluster
     #[argh(switch)]
     applies: bool,
-    /// switch these off: lockspaces, applies, same-lun, votes, stale-keys, second-network, loss, damage, duplicates,
-    /// replays, delays, slow-disks, spikes, pauses, last-split, drift, manners
+    /// configure services in every world (by default in one of three)
+    #[argh(switch)]
+    services: bool,
+    /// switch these off: services, lockspaces, applies, same-lun, votes, stale-keys, second-network, loss, damage,
+    /// duplicates, replays, delays, slow-disks, spikes, pauses, last-split, drift, manners
     #[argh(option, from_str_fn(parse_without))]
     without: Option<Vec<Nuisance>>,
     /// draw the events of the run from this seed, and the world from --seed
@@ -142,6 +145,7 @@ impl Arguments {
             disks: self.disks,
             lockspaces: self.lockspaces,
             applies: self.applies,
+            services: self.services,
             same_lun: self.same_lun,
             faults: self.faults.clone(),
             seconds: self.seconds,
@@ -197,7 +201,7 @@ fn many(name: &str, arguments: &Arguments) -> bool {
             std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
         }
     });
-    let every_world = Overrides { watchdog: arguments.watchdog, ..Overrides::default() };
+    let every_world = Overrides { watchdog: arguments.watchdog, services: arguments.services, ..Overrides::default() };
     let mut sums = sums.into_inner().expect("no thread died");
     sums.failed.sort_unstable();
     tell_sums(&sums, begun.elapsed().as_secs_f64(), arguments.json);
@@ -264,7 +268,7 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --accident copy --watchdog --applies --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+        let given = "--chance 7 --accident copy --watchdog --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let words: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");

@@ -22,6 +22,8 @@ const OPERATORS_STREAM: u64 = 0x5157_4f52_4d00_0006;
 const SWITCH_STREAM: u64 = 0x5157_4f52_4d00_005b;
 /// Selects the seeds with a signed qdisk.
 const SIGNED_STREAM: u64 = 0x5157_4f52_4d00_005c;
+/// Selects the number of services of a seed.
+const SERVICES_STREAM: u64 = 0x5157_4f52_4d00_005d;
 /// Two clocks that are off by this much in opposite directions differ by just under 2 %, which the margins allow for.
 const DRIFT_PPM_MAX: u64 = 9_900;
 
@@ -115,6 +117,8 @@ pub struct Options {
     pub late_after_reboot: bool,
     /// The number of lockspaces that every node mounts and unmounts, 0..=8.
     pub lockspaces: u8,
+    /// The number of services in the first configuration, 0..=16.
+    pub services: u8,
     /// The mean time between two application writes.
     pub app_every: Micros,
     /// Operators change the configuration of the running cluster.
@@ -167,6 +171,7 @@ impl Options {
             pause_between_actions: 0,
             drift_ppm: 0,
             lockspaces: 0,
+            services: 0,
             no_wall_clock: false,
             late_after_reboot: false,
             app_every: 300 * MS,
@@ -204,6 +209,9 @@ impl Options {
         let draw = if fenced_by_watchdog { Options::draw_with_watchdogs } else { Options::draw_with_reservations };
         let mut options = draw(seed);
         options.lockspaces = Rng::new(seed ^ LOCKS_STREAM).pick(&[0, 1, 1, 2]);
+        if Rng::new(seed ^ SERVICES_STREAM).below(3) == 0 {
+            options.services = Options::draw_services(seed);
+        }
         let mut operators = Rng::new(seed ^ OPERATORS_STREAM);
         if operators.below(3) == 0 {
             options.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_operators()));
@@ -222,6 +230,11 @@ impl Options {
             options.faults.retain(|fault| *fault != Fault::NewImage);
         }
         options
+    }
+
+    /// The number of services of this seed, if it has any.
+    pub(crate) fn draw_services(seed: u64) -> u8 {
+        Rng::new(!seed ^ SERVICES_STREAM).pick(&[1, 1, 1, 2, 2, 2, 2, 3, 3, 4, 6, 16])
     }
 
     /// The cluster and the targets of this seed, healthy, with one vote for each node and the default timing.

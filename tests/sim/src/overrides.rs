@@ -28,7 +28,8 @@ impl fmt::Debug for Nuisance {
 }
 
 /// The features that `--without` removes.
-pub const NUISANCES: [Nuisance; 17] = [
+pub const NUISANCES: [Nuisance; 18] = [
+    Nuisance { name: "services", remove: |options| options.services = 0 },
     Nuisance { name: "lockspaces", remove: |options| options.lockspaces = 0 },
     Nuisance { name: "applies", remove: |options| options.applies = false },
     Nuisance { name: "same-lun", remove: |options| options.shares_lun = false },
@@ -70,6 +71,8 @@ pub struct Overrides {
     pub same_lun: bool,
     /// Change the configuration during the run.
     pub applies: bool,
+    /// Configure services.
+    pub services: bool,
     /// The number of lockspaces.
     pub lockspaces: Option<u8>,
     /// The number of seconds during which faults are injected.
@@ -95,6 +98,9 @@ impl Overrides {
             (options.shares_lun, options.no_wall_clock) = (true, false);
         }
         options.applies |= self.applies;
+        if self.services {
+            options.services = Options::draw_services(seed);
+        }
         if let Some(faults) = &self.faults {
             options.faults.clone_from(faults);
         }
@@ -129,6 +135,9 @@ impl fmt::Display for Overrides {
         }
         if self.applies {
             write!(f, " --applies")?;
+        }
+        if self.services {
+            write!(f, " --services")?;
         }
         if let Some(nodes) = self.nodes {
             write!(f, " --nodes {nodes}")?;

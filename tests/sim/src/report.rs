@@ -133,6 +133,8 @@ pub struct Counters {
     pub splits: BTreeMap<String, u64>,
     /// The time from the final split to the released view of one side; the maximum over several runs.
     pub split_us: Micros,
+    /// Operations on resources, incidents, and the requests that views have carried out.
+    pub services: BTreeMap<String, u64>,
     /// Self-fences by reason.
     pub self_fences: BTreeMap<&'static str, u64>,
 }
@@ -186,6 +188,9 @@ impl Counters {
         }
         for (what, times) in &other.splits {
             *self.splits.entry(what.clone()).or_default() += times;
+        }
+        for (what, times) in &other.services {
+            *self.services.entry(what.clone()).or_default() += times;
         }
         for (reason, times) in &other.self_fences {
             *self.self_fences.entry(reason).or_default() += times;
@@ -257,6 +262,7 @@ impl Counters {
             ("writes", pairs(&[("taken", self.writes_taken), ("refused", self.writes_refused)])),
             ("lockspaces", pairs(&[("started", self.lockspace_starts)])),
             ("configurations", pairs(&[("agreed", self.configs_agreed), ("taken", self.configs_taken)])),
+            ("services", self.services.iter().map(|(what, times)| (what.clone(), *times)).collect()),
             ("resets", resets),
             ("faults", faults),
             ("splits", self.splits.iter().map(|(what, times)| (what.clone(), *times)).collect()),

@@ -2,11 +2,11 @@
 
 use quorate_sim::{Options, run};
 
-/// Runs seeds on a thread with a large stack, which unoptimised builds need.
+/// Runs seeds on a thread with a large stack, which unoptimised builds need. They were recorded without services.
 fn play(seeds: impl Iterator<Item = u64> + Send + 'static) {
     let work = move || {
         for seed in seeds {
-            let report = run(Options::draw(seed));
+            let report = run(Options { services: 0, ..Options::draw(seed) });
             assert!(report.violation.is_none(), "{report}");
         }
     };
@@ -44,7 +44,7 @@ fn kept_seeds_hold() {
 /// The path of the quorum disk led to a blank disk, whose only record was the slot that this node had just written.
 #[test]
 fn a_blank_disk_with_the_own_slot_is_not_the_quorum_disk() {
-    let work = || run(Options { data_disks: 2, ..Options::draw(8300000017000003) });
+    let work = || run(Options { data_disks: 2, services: 0, ..Options::draw(8300000017000003) });
     let report = std::thread::Builder::new().stack_size(64 << 20).spawn(work).unwrap().join().unwrap();
     assert!(report.violation.is_none(), "{report}");
 }

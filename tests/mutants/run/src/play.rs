@@ -17,7 +17,7 @@ const STACK_BYTES: usize = 64 << 20;
 const NODES_MAX: u8 = 7;
 
 /// Checkers of progress, not of safety.
-const NOT_SAFETY: [&str; 3] = ["L1", "busy", "assert"];
+const NOT_SAFETY: [&str; 4] = ["L1", "L2", "busy", "assert"];
 
 /// Seeds that are tried before the directed scenarios of other rules.
 const FIRST_SEEDS: u64 = 20;
@@ -37,7 +37,7 @@ pub fn silence_panics() {
 /// A test that may kill a mutant.
 #[derive(Clone, Copy)]
 pub enum Test {
-    /// A random world.
+    /// A random world without services. Each of their rules has a scenario.
     Seed(u64),
     /// An index in `directed::ALL`.
     Scenario(usize),
@@ -113,7 +113,8 @@ fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
     match test {
         Test::Seed(seed) => {
             let overrides = Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Overrides::default() };
-            let options = Some(overrides.options(seed)).filter(|options| options.nodes <= NODES_MAX)?;
+            let options = Some(Options { services: 0, ..overrides.options(seed) })
+                .filter(|options| options.nodes <= NODES_MAX)?;
             Some(run_caught(options).violation?.checker.into())
         }
         Test::Scenario(index) => {
@@ -132,7 +133,7 @@ fn passes_on_the_original(mutant: &Mutant, test: Test) -> bool {
         Test::Seed(seed) => {
             let overrides =
                 quorate_sim::Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Default::default() };
-            quorate_sim::run_caught(overrides.options(seed)).violation.is_none()
+            quorate_sim::run_caught(quorate_sim::Options { services: 0, ..overrides.options(seed) }).violation.is_none()
         }
         Test::Scenario(index) => catch_unwind(quorate_sim::directed::ALL[index].play).is_ok(),
     }

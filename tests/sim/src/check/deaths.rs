@@ -57,6 +57,8 @@ impl Checker {
                 let twice = entry.reused || entry.second_writer;
                 seen >= incarnation && (self.condemned(who, false) || self.has_other_incarnation(who, seen) || twice)
             }
+            // Judged by `check_service_reset`, which sees the resources.
+            SelfFence::ServiceStuck(_) => true,
             // The simulated file systems never withdraw.
             SelfFence::JournalLeft(_) => false,
         };

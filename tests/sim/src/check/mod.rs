@@ -11,6 +11,7 @@
 //! | `writes` | I4: writes that the data disks accept |
 //! | `watchdogs` | I3, I4, I8 where watchdogs fence: who may write, who was reset |
 //! | `locks` | LOCKS: what kernels are told about lockspaces |
+//! | `wishes` | V6: the requests that bind a node; the other checkers of services are in `world::services` |
 //! | `deaths` | I8: why machines reset themselves |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ mod lineage;
 mod locks;
 mod views;
 mod watchdogs;
+mod wishes;
 mod words;
 mod writes;
 

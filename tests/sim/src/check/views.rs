@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate::base::directives::Amendment;
 use quorate::base::{ConfigStamp, NodeId, NodeSet, Phase, Proposal, View, ViewId};
 use quorate::cluster::Settings;
 use quorate::disk::SlotRead;
@@ -41,6 +42,10 @@ pub struct Known {
     pub withdrawn: bool,
     /// The configuration of the view that this one is based on.
     pub base: Option<ConfigStamp>,
+    /// The view that this one is based on.
+    pub parent: Option<ViewId>,
+    /// The request about services that this view carries out.
+    pub amendment: Option<Amendment>,
 }
 
 /// The sum of the votes of these nodes.
@@ -87,6 +92,8 @@ impl Checker {
             released: None,
             withdrawn: false,
             base: None,
+            parent: None,
+            amendment: None,
         };
         self.views.insert(view.id, known);
     }
@@ -102,7 +109,9 @@ impl Checker {
         if let Some(base) = &proposal.base {
             self.view_seen(now, base);
             self.check_descent(now, base, &proposal.view);
-            self.views.get_mut(&proposal.view.id).expect("just seen").base = Some(base.config);
+            let known = self.views.get_mut(&proposal.view.id).expect("just seen");
+            (known.base, known.parent) = (Some(base.config), Some(base.id));
+            known.amendment = proposal.view.directives.last.filter(|last| base.directives.last != Some(*last));
         }
         if phase == Phase::Withdrawn {
             self.withdrawn(now, proposal.view.id);
@@ -127,7 +136,7 @@ impl Checker {
     }
 
     /// The settings by which a view of this configuration is judged.
-    fn settings_of(&self, config: ConfigStamp) -> &Settings {
+    pub(super) fn settings_of(&self, config: ConfigStamp) -> &Settings {
         self.configs.get(&(config.version, config.digest)).unwrap_or(&self.settings)
     }
 

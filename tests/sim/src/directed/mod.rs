@@ -19,6 +19,9 @@ mod luns;
 mod orders;
 mod outages;
 mod paths;
+mod services;
+mod services_placement;
+mod services_plans;
 mod signed;
 mod slots;
 mod standstills;
@@ -33,6 +36,9 @@ use luns::*;
 use orders::*;
 use outages::*;
 use paths::*;
+use services::*;
+use services_placement::*;
+use services_plans::*;
 use signed::*;
 use slots::*;
 use standstills::*;
@@ -201,6 +207,48 @@ macro_rules! each_directed_scenario {
             u10_member_whose_writes_are_refused_resets,
             u11_pause_does_not_shorten_the_wait_for_an_abort,
             f65_coordinator_that_registers_again_needs_a_new_view,
+            v1_first_start_follows_the_release_within_50_ms,
+            v1_start_that_hangs_is_stopped_before_the_next,
+            v1_move_waits_for_a_slow_start,
+            v1_order_is_withdrawn_before_another_is_given,
+            v1_overtaken_report_is_ignored,
+            v2_renamed_service_waits_for_its_old_name,
+            v2_changed_service_is_stopped_by_its_old_definition,
+            v2_reordered_services_keep_running,
+            v2_new_view_voids_orders_and_reports,
+            v3_stuck_service_resets_one_node_only,
+            v3_typed_stop_resets_only_with_force,
+            v3_drain_resets_no_node,
+            v3_shutdown_and_configuration_reset_no_node,
+            v3_no_reset_that_would_do_harm,
+            v3_no_reset_without_quorum,
+            v4_service_found_on_one_node_is_kept,
+            v4_service_found_during_a_pause_is_adopted,
+            v4_service_on_two_nodes_is_stopped_on_both,
+            v5_owner_without_quorum_keeps_its_service,
+            v5_address_is_withdrawn_before_the_takeover,
+            v5_late_list_of_keys_renews_no_lease,
+            v5_outside_service_waits_for_its_evicted_owner,
+            v5_outside_service_does_not_wait_after_a_shutdown,
+            v6_stop_outlives_all_nodes_that_knew_of_it,
+            v6_freeze_halts_an_older_start,
+            v6_frozen_service_is_left_alone,
+            v6_stop_without_quorum_holds,
+            v6_restart_happens_once_per_request,
+            place_service_fails_back_only_if_configured,
+            place_no_failback_after_a_failure,
+            place_move_holds_until_the_service_ends_there,
+            place_services_are_spread_after_a_cold_start,
+            place_rivals_stay_apart,
+            place_new_rivals_are_separated,
+            place_drain_outlasts_a_reboot,
+            place_restarts_come_before_a_move,
+            place_pauses_grow,
+            place_unfit_node_is_skipped,
+            place_outage_of_the_owner_moves_the_service,
+            place_outage_of_all_moves_nothing,
+            place_short_outage_of_everything_restarts_nothing,
+            place_rival_waits_until_an_order_is_withdrawn,
         }
     };
 }

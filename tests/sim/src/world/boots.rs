@@ -53,6 +53,7 @@ impl World {
         machine.power = Power::On;
         self.machines[node] = machine;
         self.arm_watchdog(node);
+        self.boot_host(node);
         self.counters.boots += 1;
         self.tell(|| format!("n{}: boots (boot {})", node + 1, boot + 1));
         self.start_applications(node);

@@ -89,6 +89,7 @@ impl World {
             _ => {}
         }
         self.change(&mut settings);
+        self.change_services(&mut settings);
         self.publish(settings, previous);
         let node = self.configs.rng.below(self.machines.len() as u64) as usize;
         self.hand_over(node, self.configs.known.len() - 1, 0);

@@ -69,6 +69,12 @@ pub(super) enum Due {
     Settle,
     /// A configuration reaches an agent.
     Config { node: usize, boot: u32, number: usize },
+    /// An operation on a resource of this machine may have ended.
+    Host(usize),
+    /// All resources are polled and checked.
+    ServicesTick,
+    /// The next incident of a service.
+    Incident,
     /// A fault ends.
     Mend(Mend),
     /// The later part of a placed deviation.
@@ -130,6 +136,9 @@ impl World {
             Due::NoRouter(silence) => self.no_router(silence),
             Due::Forge { until } => self.forge(until),
             Due::Nemesis => self.inject_next_fault(),
+            Due::Host(node) => self.poll_host(node),
+            Due::ServicesTick => self.tick_services(),
+            Due::Incident => self.inject_incident(),
             Due::Apply => self.apply_next_config(),
             Due::Settle => self.poll_configs(),
             Due::Config { node, boot, number } => self.receive_config(node, boot, number),

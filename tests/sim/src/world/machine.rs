@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
+use quorate::base::directives::ServiceRequest;
+use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
 use quorate::base::{Incarnation, NodeId, Phase, PrKey, SpaceError, SpaceName, View};
-use quorate::cluster::event::{Op, Score, SelfFence};
+use quorate::cluster::event::{Op, Score, SelfFence, System};
 use quorate::cluster::status::Status;
-use quorate::cluster::trace::Trace;
+use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::cluster::{Action, Event, Node, Settings};
 use quorate::disk::{DiskError, Image, Slot};
 use quorate::scsi::{PrOutcome, PrReply, TYPE_WERO};
@@ -15,6 +17,7 @@ use quorate::wire::{Message, Opened};
 use super::boots::Word;
 use super::kernel::Kernel;
 use super::net::{Datagram, Wire};
+use super::services::Host;
 use super::watchdog::Wdt;
 use super::{CLUSTER, DataDisk, Due, World, node_id};
 use crate::clock::Clock;
@@ -37,6 +40,9 @@ pub(super) enum Input {
     SpaceOnline(SpaceName),
     SpaceOffline(SpaceName),
     SpaceDone(Op, Result<(), SpaceError>),
+    System(System),
+    ServiceRequest(ServiceRequest),
+    ResourceDone(Op, Outcome),
 }
 
 /// An action that waits to be performed.
@@ -81,6 +87,7 @@ pub(super) struct Machine {
     /// The gate has opened in this boot.
     pub marked: bool,
     pub kernel: Kernel,
+    pub host: Host,
     pub score: u16,
     /// When the heuristics last succeeded.
     pub passed_ms: Option<u64>,
@@ -140,6 +147,7 @@ impl Machine {
             clock: Clock::new(0, 0, 0),
             incarnation: Incarnation::NONE,
             kernel: Kernel::default(),
+            host: Host::default(),
             todo: VecDeque::new(),
             inbox: VecDeque::new(),
             wake_at: Micros::MAX,
@@ -194,6 +202,7 @@ impl World {
         machine.inbox.clear();
         machine.gate_open = false;
         let kernel = std::mem::take(&mut machine.kernel);
+        machine.host = Host::default();
         machine.died = self.now;
         let (boot, who) = (machine.boot, machine.incarnation_id());
         self.checker.incarnation_ended(who);
@@ -367,6 +376,9 @@ impl World {
             Input::SpaceOnline(name) => Event::SpaceOnline(*name),
             Input::SpaceOffline(name) => Event::SpaceOffline { name: *name, failed: false },
             Input::SpaceDone(op, result) => Event::SpaceDone { op: *op, result: *result },
+            Input::System(system) => Event::System(*system),
+            Input::ServiceRequest(request) => Event::ServiceRequest(*request),
+            Input::ResourceDone(op, outcome) => Event::ResourceDone { op: *op, outcome: *outcome },
         };
         let who = (node_id(node), machine.incarnation);
         if let Input::PrDone(disk, _, outcome) = &input
@@ -391,6 +403,7 @@ impl World {
             machine.todo.push_front(Todo { action, checked: false });
         }
         self.actions = Some(actions);
+        self.host_stepped(node, &input);
         if let Input::QdiskRead(_, Ok(image)) = input {
             self.images.push(image);
         }
@@ -431,6 +444,7 @@ impl World {
                     }
                 }
                 Trace::Preempted { .. } => self.counters.preempts += 1,
+                Trace::Service(ServiceEvent::Amended(amendment)) => self.check_amendment(node, amendment),
                 _ => {}
             }
         }
@@ -493,6 +507,9 @@ impl World {
             Action::Pr { disk, op, command, .. } => self.pr_issue(node, disk, op, in_time, command),
             Action::Space { op, name, command } => self.space_command(node, op, name, command),
             Action::Disconnect { op, cluster, incarnations } => self.disconnect(node, op, cluster, &incarnations),
+            Action::Resource { op, service, resource, operation, timeout_ms } => {
+                self.begin_operation(node, op, (service, resource), operation, timeout_ms);
+            }
             Action::OpenGate { view } => {
                 self.tell(|| format!("n{}: gate opens under {view}", node + 1));
                 let who = self.machines[node].incarnation_id();
@@ -550,6 +567,9 @@ impl World {
         };
         let ours: Vec<bool> = self.disks.iter().map(ours).collect();
         self.checker.self_fenced(self.now, who, why, |disk| there[usize::from(disk)], |disk| ours[usize::from(disk)]);
+        if let SelfFence::ServiceStuck(service) = why {
+            self.check_service_reset(node, service);
+        }
         *self.counters.self_fences.entry(reason(why)).or_default() += 1;
         self.kill(node, "self-fence");
     }
@@ -574,6 +594,7 @@ fn reason(why: SelfFence) -> &'static str {
         SelfFence::RegisterUnknown { .. } => "register unknown",
         SelfFence::Clone => "clone",
         SelfFence::JournalLeft(_) => "journal left",
+        SelfFence::ServiceStuck(_) => "service stuck",
         SelfFence::Overtaken(_) => "overtaken",
     }
 }

@@ -15,6 +15,7 @@
 //! | `app` | applications that write while their gate is open |
 //! | `watchdog` | watchdogs, where they fence |
 //! | `kernel` | the lockspaces in the kernels |
+//! | `services` | services: their resources, their operators and their checkers |
 //! | `nemesis` | injects faults and heals them |
 //! | `accidents`, `copies` | single accidents that must reset nobody; a copy of a running machine |
 //! | `operators`, `switch` | actions of operators; the failure of the switch that connects all nodes |
@@ -28,6 +29,7 @@ use std::rc::Rc;
 use quorate::base::limits::NODES_MAX;
 use quorate::base::{ClusterId, NodeId, NodeSet};
 use quorate::cluster::event::QdiskSettings;
+use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::{Actions, Settings};
 use quorate::config::{Demand, Fencing, Timing};
 use quorate::disk::Image;
@@ -61,6 +63,7 @@ mod pr_io;
 mod qdisk_hands;
 mod qdisk_io;
 mod recordings;
+mod services;
 mod strangers;
 mod switch;
 mod watchdog;
@@ -72,6 +75,7 @@ use net::Net;
 use pr_io::PrFlight;
 use qdisk_io::QdiskFlight;
 pub use recordings::Recording;
+pub use services::{Call, Defect, Resource, service_spec};
 
 /// The id of the simulated cluster.
 pub const CLUSTER: ClusterId = ClusterId(25554);
@@ -128,6 +132,7 @@ pub struct World {
     options: Options,
     settings: Settings,
     configs: configs::Configs,
+    services: services::Services,
     machines: Vec<Machine>,
     net: Net,
     qdisk: Qdisk,
@@ -173,10 +178,16 @@ const SESSION: Nexus = 1 << 16;
 impl World {
     /// Creates a world whose machines boot within the first second.
     pub fn new(options: Options) -> World {
+        let specs = services::draw_specs(&options);
+        World::with_services(options, &specs)
+    }
+
+    /// The same with these services in place of random ones.
+    pub fn with_services(options: Options, specs: &[ServiceSpec]) -> World {
         let mut rng = Rng::new(options.seed);
         let nodes = usize::from(options.nodes);
         assert!((2..=NODES_MAX).contains(&nodes), "2 to 64 nodes");
-        let settings = settings_of(&options);
+        let settings = settings_of(&options, specs);
         let make = Make {
             persists: options.target_persists,
             aborts: options.target_aborts,
@@ -225,6 +236,7 @@ impl World {
             placing: None,
             checker: Checker::new(settings.clone()),
             configs: configs::Configs::new(&settings, options.seed),
+            services: services::Services::new(options.seed),
             counters: Counters::default(),
             log: Vec::new(),
             told: VecDeque::new(),
@@ -236,7 +248,9 @@ impl World {
         if world.options.qdisk_adopted {
             world.checker.qdisk_adopted(uuid);
         }
+        world.tell_services(specs);
         world.set_up();
+        world.set_up_services();
         world
     }
 
@@ -284,7 +298,9 @@ impl World {
         }
         self.check_rewound_members();
         self.counters.heal_us = self.now - healed;
+        self.check_services_recover();
         self.final_split();
+        self.check_services_recover();
         self.finish()
     }
 
@@ -336,7 +352,8 @@ impl World {
     /// past.
     fn check_budget(&mut self) {
         let nodes = self.machines.len() as u64;
-        let allowed = (100 + 20 * nodes) * nodes * (self.now / S + 1);
+        let services = self.settings.services.len() as u64;
+        let allowed = (100 + 20 * nodes + 20 * services) * nodes * (self.now / S + 1);
         if self.counters.steps > allowed {
             let text = format!("{} core steps in {} s, {allowed} allowed", self.counters.steps, self.now / S);
             self.checker.fail("busy", self.now, text);
@@ -400,7 +417,7 @@ fn node_id(index: usize) -> NodeId {
 }
 
 /// The core's settings that correspond to these options.
-fn settings_of(options: &Options) -> Settings {
+fn settings_of(options: &Options, specs: &[ServiceSpec]) -> Settings {
     let mut votes = [0; NODES_MAX];
     let mut nodes = NodeSet::EMPTY;
     for (index, votes) in votes.iter_mut().enumerate().take(usize::from(options.nodes)) {
@@ -435,6 +452,6 @@ fn settings_of(options: &Options) -> Settings {
             drain_ms: if options.target_aborts && !options.aborts_holders_only { 0 } else { 3_000 },
         },
         wait_for_all: options.wait_for_all,
-        services: Default::default(),
+        services: specs.iter().cloned().collect(),
     }
 }

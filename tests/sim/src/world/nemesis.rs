@@ -310,6 +310,7 @@ impl World {
             }
         }
         self.restore_config();
+        self.repair_resources();
         for node in 0..self.machines.len() {
             // The operator completes the rollout: one image on all machines.
             let other = |version| version != self.settings.config_version && !self.options.applies;

@@ -30,6 +30,7 @@ impl World {
         }
         machine.gate_open = false;
         let boot = machine.boot;
+        self.shut_down(node_id(node));
         self.tell(|| format!("n{}: stops its workload in order to leave", node + 1));
         self.queue.push(self.now + 20 * MS, Due::Leave { node, boot, since: self.now });
     }
@@ -49,7 +50,7 @@ impl World {
             return;
         }
         self.unmount_all(node);
-        let writes = self.writes.values().any(|flight| flight.is_of(node));
+        let writes = self.writes.values().any(|flight| flight.is_of(node)) || !self.services_are_stopped(node_id(node));
         let machine = &mut self.machines[node];
         if !writes && machine.kernel.spaces.is_empty() {
             machine.asked_to_leave = true;

@@ -286,6 +286,8 @@ impl World {
             Action::Pr { .. } => Some(Output::Pr),
             Action::Space { .. } | Action::Disconnect { .. } => Some(Output::Space),
             Action::OpenGate { .. } => Some(Output::Gate),
+            // Explored worlds have no services.
+            Action::Resource { .. } => None,
             Action::SelfFence(_) | Action::Left(_) => Some(Output::Reset),
         };
         // Messages into a cut link have no effect.
@@ -325,6 +327,7 @@ fn brief(action: &Action) -> String {
         Action::QdiskWrite { slot, .. } => format!("slot, promised {}", slot.promised),
         Action::QdiskRead { .. } => "reads the qdisk".to_string(),
         Action::QdiskRepair { .. } => "repairs the qdisk".to_string(),
+        Action::Resource { operation, .. } => format!("{operation:?} of a resource"),
         Action::EvictionWrite { eviction, .. } => format!("eviction of {}", eviction.victim),
         Action::Pr { disk, command, .. } => format!("disk {disk} <- {command:?}"),
         Action::Space { name, command, .. } => format!("lockspace {name}: {}", super::kernel::brief(command)),

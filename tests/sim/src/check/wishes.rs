@@ -1,0 +1,53 @@
+//! V6: the requests that bind a node. They are derived from the history of its view, not from the flags in that view.
+//!
+//! A history ends where a quorum has forgotten its views (B4), and that of a service also at a configuration without it.
+
+use quorate::base::directives::Verb;
+use quorate::base::{NodeId, ServiceId, ViewId};
+use quorate::cluster::services::spec::ServiceSpec;
+
+use super::{Checker, Known};
+
+/// The requests in force for one service on one node.
+pub(crate) struct Wishes {
+    pub stopped: bool,
+    pub frozen: bool,
+    pub drained: bool,
+    /// The resets that were ordered since an operator last started the service.
+    pub resets: usize,
+}
+
+impl Checker {
+    /// A view and the views from which it descends, the newest first.
+    pub(crate) fn ancestors(&self, view: ViewId) -> impl Iterator<Item = &Known> {
+        let parent = |known: &&Known| self.views.get(&known.parent.filter(|parent| *parent < known.view.id)?);
+        std::iter::successors(self.views.get(&view), parent)
+    }
+
+    /// The same views with their definitions of a service, for as long as they have one.
+    pub(crate) fn history_of(&self, view: ViewId, service: ServiceId) -> impl Iterator<Item = (ViewId, &ServiceSpec)> {
+        self.ancestors(view).map_while(move |known| {
+            let spec = self.settings_of(known.view.config).services.iter().find(|spec| spec.id == service)?;
+            Some((known.view.id, spec))
+        })
+    }
+
+    pub(crate) fn wishes(&self, view: ViewId, service: ServiceId, node: NodeId) -> Wishes {
+        let requests = self.history_of(view, service).filter_map(|(id, _)| Some(self.views[&id].amendment?.request));
+        let relevant = requests.filter(|request| match request.service {
+            ServiceId::NONE => request.node == Some(node),
+            named => named == service,
+        });
+        let verbs: Vec<Verb> = relevant.map(|request| request.verb).collect();
+        let since = |ends: &[Verb], wanted: Verb| {
+            verbs.iter().take_while(|verb| !ends.contains(verb)).filter(|verb| **verb == wanted).count()
+        };
+        let starts = [Verb::Start, Verb::Restart, Verb::Move];
+        Wishes {
+            stopped: since(&starts, Verb::Stop) + since(&starts, Verb::Conflict) > 0,
+            frozen: since(&[Verb::Thaw], Verb::Freeze) > 0,
+            drained: since(&[Verb::Undrain], Verb::Drain) > 0,
+            resets: since(&starts, Verb::Reset),
+        }
+    }
+}

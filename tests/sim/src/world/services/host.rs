@@ -1,0 +1,243 @@
+//! The resources on one machine, and the agent's operations on them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate::base::service::{Fault, Operation, Outcome};
+use quorate::base::{NodeId, NodeSet, ServiceId, ViewId};
+use quorate::cluster::event::{Op, System};
+use quorate::cluster::services::spec::ServiceSpec;
+
+use super::progress::Reasons;
+use super::specs::{is_endpoint, resources_of};
+use super::{Call, Defect, Resource};
+use crate::queue::{MS, Micros, S};
+use crate::world::machine::{Input, Power};
+use crate::world::{Due, World, node_id};
+
+const EIO: Fault = Fault::Errno(5);
+
+/// A resource that may be active. A start that has failed or timed out can take effect at any later time, so this
+/// lasts from the beginning of a start to the end of a successful stop.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Held {
+    pub works: bool,
+    /// The service and the view under which the agent started it; `None` if it was started by hand.
+    pub origin: Option<(ServiceId, ViewId)>,
+}
+
+/// An operation in flight.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Job {
+    op: Op,
+    service: ServiceId,
+    resource: Resource,
+    pub operation: Operation,
+    /// When it ends unless it hangs.
+    ready: Micros,
+    deadline: Micros,
+}
+
+/// The operating system of a machine in one boot.
+#[derive(Debug, Clone, Default)]
+pub struct Host {
+    pub(super) held: BTreeMap<Resource, Held>,
+    pub(super) jobs: Vec<Job>,
+    /// The resources whose last operation was a stop that failed.
+    pub(super) stuck: BTreeSet<Resource>,
+    /// The configuration by which the agent finds a service's resources.
+    pub(super) specs: Vec<ServiceSpec>,
+    version: u32,
+    /// When the system has finished booting.
+    up_at: Micros,
+    pub(super) shutting_down: bool,
+    /// The machine reboots when its services are stopped, and at this time at the latest.
+    pub(super) reboot_by: Option<Micros>,
+    /// The state of the system that an agent was told last, and the number of that agent's start.
+    told: Option<(System, u32)>,
+    pub(super) reasons: Reasons,
+}
+
+impl Host {
+    pub(super) fn holds_part_of(&self, spec: &ServiceSpec) -> bool {
+        self.held.range(resources_of(spec)).next().is_some()
+    }
+
+    pub(super) fn runs(&self, spec: &ServiceSpec) -> bool {
+        resources_of(spec).all(|resource| self.held.get(&resource).is_some_and(|held| held.works))
+    }
+}
+
+impl World {
+    pub(in crate::world) fn boot_host(&mut self, node: usize) {
+        if self.has_incidents() {
+            let length = self.services.rng.magnitude(100 * MS, 25 * S);
+            self.delay_system(node_id(node), length);
+        }
+    }
+
+    /// The operating system of a node that has just booted is up after this time.
+    pub fn delay_system(&mut self, node: NodeId, by: Micros) {
+        self.machines[node.index()].host.up_at = self.now + by;
+    }
+
+    /// The node's operating system begins to shut down.
+    pub fn shut_down(&mut self, node: NodeId) {
+        self.machines[node.index()].host.shutting_down = true;
+    }
+
+    /// Whether a node that shuts down need not wait for its services any longer.
+    pub fn services_are_stopped(&self, node: NodeId) -> bool {
+        let machine = &self.machines[node.index()];
+        let knows = machine.host.told == Some((System::ShuttingDown, machine.boot));
+        !self.has_services() || (knows && machine.node.as_ref().is_some_and(|core| core.services_are_stopped()))
+    }
+
+    /// The agent's work after a step of the core.
+    pub(in crate::world) fn host_stepped(&mut self, node: usize, input: &Input) {
+        if !self.has_services() {
+            return;
+        }
+        let machine = &mut self.machines[node];
+        let Some(core) = &machine.node else { return };
+        if ![0, machine.host.version].contains(&core.supervised_version()) {
+            assert_eq!(core.supervised_version(), core.settings().config_version, "the agent has no other");
+            (machine.host.version, machine.host.specs) = (core.supervised_version(), core.settings().services.to_vec());
+        }
+        self.note_reasons(node, input);
+    }
+
+    /// Carries out `Action::Resource`.
+    pub(in crate::world) fn begin_operation(
+        &mut self,
+        node: usize,
+        op: Op,
+        (service, index): (ServiceId, u8),
+        operation: Operation,
+        timeout_ms: u32,
+    ) {
+        let machine = &self.machines[node];
+        let spec = machine.host.specs.iter().find(|spec| spec.id == service).expect("a configured service").clone();
+        let resource = resources_of(&spec).nth(index.into()).expect("a configured resource");
+        let view = machine.node.as_ref().and_then(|core| core.followed()).expect("a member").0.id;
+        let is_up = machine.marked && self.now >= machine.host.up_at;
+        if !is_up || machine.host.jobs.iter().any(|job| job.service == service && !job.operation.only_reads()) {
+            self.fail_service("V1", format!("n{}: {operation:?} of resource {resource} comes too early", node + 1));
+        }
+        let call = Call { at: self.now, node: node_id(node), resource, operation };
+        self.services.calls.push(call);
+        if !operation.only_reads() {
+            self.count_service(if operation == Operation::Start { "starts" } else { "stops" });
+            self.tell(|| format!("n{}: {operation:?} resource {resource} of {service:?} (op {op})", node + 1));
+        }
+        self.check_call(call, &spec, view);
+        self.check_reason(call, service, view);
+        let slow = self.has_defect(node, resource, Defect::Slow);
+        let ready =
+            self.now + if slow { self.services.rng.between(S, 4 * S) } else { self.services.rng.between(MS, 40 * MS) };
+        self.queue.push(ready, Due::Host(node));
+        let host = &mut self.machines[node].host;
+        host.jobs.retain(|job| job.service != service);
+        host.jobs.push(Job {
+            op,
+            service,
+            resource,
+            operation,
+            ready,
+            deadline: self.now + u64::from(timeout_ms) * MS,
+        });
+        if operation == Operation::Start {
+            host.stuck.remove(&resource);
+            host.held.insert(resource, Held { works: false, origin: Some((service, view)) });
+            self.check_holders();
+        }
+    }
+
+    /// Tells the agent the state of its system, and the results of its operations.
+    pub(in crate::world) fn poll_host(&mut self, node: usize) {
+        let reboot_by = self.machines[node].host.reboot_by;
+        if reboot_by.is_some_and(|by| self.now >= by || self.services_are_stopped(node_id(node))) {
+            return self.kill(node, "shutdown");
+        }
+        while self.machines[node].power == Power::On
+            && self.machines[node].node.is_some()
+            && let Some(input) = self.next_system_state(node).or_else(|| self.next_result(node))
+        {
+            self.give(node, self.machines[node].boot, input);
+        }
+    }
+
+    fn next_system_state(&mut self, node: usize) -> Option<Input> {
+        let machine = &mut self.machines[node];
+        let system = match machine.host.shutting_down {
+            true => System::ShuttingDown,
+            false if self.now >= machine.host.up_at => System::Up,
+            false => return None,
+        };
+        let told = (system, machine.boot);
+        (machine.host.told.replace(told) != Some(told)).then_some(Input::System(system))
+    }
+
+    fn next_result(&mut self, node: usize) -> Option<Input> {
+        let mut ready = self.machines[node].host.jobs.iter().filter(|job| self.now >= job.ready);
+        let (Job { op, service, resource, operation, .. }, outcome) = ready.find_map(|job| {
+            let timeout = (self.now >= job.deadline).then_some(Outcome::Failed(Fault::TimedOut));
+            Some((*job, self.outcome(node, job).or(timeout)?))
+        })?;
+        let host = &mut self.machines[node].host;
+        host.jobs.retain(|job| job.op != op);
+        match (operation, outcome) {
+            (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = true),
+            (Operation::Stop, Outcome::Done) => _ = (host.held.remove(&resource), host.stuck.remove(&resource)),
+            (Operation::Stop, _) => _ = host.stuck.insert(resource),
+            _ => {}
+        }
+        if let Outcome::Failed(fault) = outcome
+            && operation != Operation::Probe
+        {
+            host.reasons.failed(service, fault);
+            self.count_service(format!("failed {operation:?}s").to_lowercase());
+        }
+        Some(Input::ResourceDone(op, outcome))
+    }
+
+    /// The result of an operation if it ended now; `None` while it hangs.
+    fn outcome(&self, node: usize, job: &Job) -> Option<Outcome> {
+        use Operation::{Check, Probe, Start, Stop};
+        let has = |defect| self.has_defect(node, job.resource, defect);
+        let held = self.machines[node].host.held.get(&job.resource);
+        let endpoint = is_endpoint(job.resource);
+        let disk = &self.disks[0];
+        let path = &disk.paths[node];
+        let fault = match job.operation {
+            operation if has(Defect::Hangs(operation)) => return None,
+            operation if has(Defect::Fails(operation)) => Fault::Exit(1),
+            Probe if held.is_some() => return Some(Outcome::Found),
+            Probe | Start | Check if endpoint && has(Defect::NoLink) => Fault::NoLink,
+            // The initiator queues commands while it has no session.
+            Start | Check | Stop if !endpoint && (path.unplugged || path.hung_until > self.now) => return None,
+            Start | Check if !endpoint && (disk.unmapped_until > self.now || path.errors == 1_000_000) => EIO,
+            Start if !endpoint && !disk.target.lets_write(disk.nexuses[node]) => EIO,
+            Check if !held.is_some_and(|held| held.works) || (endpoint && !self.has_lease(node)) => Fault::NotRunning,
+            _ => return Some(Outcome::Done),
+        };
+        Some(Outcome::Failed(fault))
+    }
+
+    /// The agent withdraws its addresses while this is false.
+    pub(super) fn has_lease(&self, node: usize) -> bool {
+        let machine = &self.machines[node];
+        machine.node.as_ref().is_some_and(|core| machine.clock.ms(self.now) < core.service_lease_ms())
+    }
+
+    /// The machines on which this resource may be active.
+    pub fn holders_of(&self, resource: Resource) -> NodeSet {
+        let holders = self.machines.iter().filter(|machine| machine.host.held.contains_key(&resource));
+        holders.map(|machine| node_id(machine.index)).collect()
+    }
+
+    /// The machines that answer clients on this address.
+    pub fn answering(&self, address: Resource) -> NodeSet {
+        let answers = |node: usize| self.machines[node].host.held[&address].works && self.has_lease(node);
+        self.holders_of(address).iter().filter(|node| answers(node.index())).collect()
+    }
+}

@@ -1,0 +1,169 @@
+//! Faults of resources, shutdowns, and the requests of operators. They come on top of the faults of `nemesis`.
+
+use quorate::base::directives::{ServiceRequest, Verb};
+use quorate::base::service::Operation;
+use quorate::base::{NodeId, NodeSet, ServiceId};
+
+use super::Resource;
+use super::host::Held;
+use super::specs::resources_of;
+use crate::queue::{MS, Micros, S};
+use crate::rng::Rng;
+use crate::world::machine::{Input, Power};
+use crate::world::{Due, World, node_id};
+
+/// A shutdown waits this long for the services.
+const SHUTDOWN: Micros = 15 * S;
+
+/// A lasting fault of a resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Defect {
+    /// Every operation takes seconds.
+    Slow,
+    /// This operation fails.
+    Fails(Operation),
+    /// This operation does not end.
+    Hangs(Operation),
+    /// The network of an address has no carrier.
+    NoLink,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct ActiveDefect {
+    defect: Defect,
+    nodes: NodeSet,
+    resource: Resource,
+    until: Micros,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Incident {
+    Defect(Defect),
+    /// A resource ends by itself.
+    Death,
+    /// A resource ends by itself, and cannot be cleaned up.
+    Wedge,
+    StartByHand,
+    Shutdown,
+    Request(Verb),
+}
+
+/// Each seed has a random subset of the incidents.
+pub(super) fn draw_incidents(rng: &mut Rng) -> Vec<Incident> {
+    use Verb::{Ack, Drain, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
+    let mut all = vec![Incident::Wedge, Incident::Shutdown];
+    all.extend([Defect::Slow, Defect::NoLink].map(Incident::Defect));
+    for operation in [Operation::Probe, Operation::Start, Operation::Check, Operation::Stop] {
+        all.extend([Defect::Fails(operation), Defect::Hangs(operation)].map(Incident::Defect));
+    }
+    all.retain(|_| rng.below(3) == 0);
+    for verbs in
+        [&[Stop, Start, Start][..], &[Freeze, Thaw, Thaw], &[Drain, Undrain], &[Move, Move], &[Restart], &[Ack]]
+    {
+        if rng.coin() {
+            all.extend(verbs.iter().copied().map(Incident::Request));
+        }
+    }
+    // After a start by hand less can be checked, so most seeds do without.
+    all.extend((rng.below(5) == 0).then_some(Incident::StartByHand));
+    all.push(Incident::Death);
+    all
+}
+
+impl World {
+    /// Lets the next incident happen and schedules another.
+    pub(in crate::world) fn inject_incident(&mut self) {
+        if !self.has_incidents() {
+            return;
+        }
+        let rng = &mut self.services.rng;
+        self.queue.push(self.now + rng.between(1, 2 * self.services.incident_every), Due::Incident);
+        let [node, other] = [(); 2].map(|()| node_id(rng.below(self.machines.len() as u64) as usize));
+        let specs = &self.machines[node.index()].host.specs;
+        let Some(spec) = specs.get(rng.below(specs.len() as u64) as usize) else { return };
+        let (service, resource) = (spec.id, rng.pick(&resources_of(spec).collect::<Vec<_>>()));
+        let (incident, length) = (rng.pick(&self.services.incidents), rng.magnitude(500 * MS, 64 * S));
+        let holders = self.holders_of(resource);
+        let nodes = self.services.rng.pick(&[holders, holders, NodeSet::of(node), self.settings.nodes]);
+        self.tell(|| format!("*** {incident:?} ({node}, resource {resource} on {nodes}, {} ms)", length / MS));
+        match incident {
+            // The address of the same service, if it has one.
+            Incident::Defect(Defect::NoLink) => self.add_defect(Defect::NoLink, nodes, resource | 3, length),
+            Incident::Defect(defect) => self.add_defect(defect, nodes, resource, length),
+            Incident::Death => self.end_resource(resource),
+            Incident::Wedge => {
+                self.add_defect(Defect::Fails(Operation::Stop), nodes, resource, length);
+                self.end_resource(resource);
+            }
+            Incident::StartByHand => self.start_by_hand(node, resource),
+            Incident::Shutdown if self.now + SHUTDOWN + S < self.options.faults_for => {
+                self.count_service("shutdowns");
+                self.shut_down(node);
+                self.machines[node.index()].host.reboot_by.get_or_insert(self.now + SHUTDOWN);
+            }
+            Incident::Shutdown => {}
+            Incident::Request(verb) => self.type_request(node, verb, service, other),
+        }
+    }
+
+    fn type_request(&mut self, by: NodeId, verb: Verb, service: ServiceId, other: NodeId) {
+        let force = matches!(verb, Verb::Stop | Verb::Restart | Verb::Move) && self.services.rng.below(6) == 0;
+        let (service, node) = match verb {
+            // Operators confirm only the truth.
+            Verb::Ack => (ServiceId::NONE, self.settings.nodes.iter().find(|node| !self.is_on(*node))),
+            Verb::Drain | Verb::Undrain => (ServiceId::NONE, Some(other)),
+            Verb::Start | Verb::Move => (service, self.services.rng.coin().then_some(other)),
+            _ => (service, None),
+        };
+        self.request_service(by, ServiceRequest { verb, service, node, force });
+    }
+
+    /// An operator of node `by` makes a request. Returns whether the node accepts it.
+    pub fn request_service(&mut self, by: NodeId, request: ServiceRequest) -> bool {
+        let machine = &self.machines[by.index()];
+        if machine.power != Power::On {
+            return false;
+        }
+        // The agent answers from the state after a step.
+        self.give(by.index(), machine.boot, Input::Tick);
+        let machine = &self.machines[by.index()];
+        let accepted =
+            machine.power == Power::On && machine.node.as_ref().is_some_and(|core| core.may_request(request).is_ok());
+        if accepted {
+            self.services.typed.push((by, request));
+            self.tell(|| format!("{by}: operator requests {request:?}"));
+            self.give(by.index(), self.machines[by.index()].boot, Input::ServiceRequest(request));
+        }
+        accepted
+    }
+
+    /// Gives a resource a defect on these nodes for a while. A reboot does not cure it.
+    pub fn add_defect(&mut self, defect: Defect, nodes: NodeSet, resource: Resource, length: Micros) {
+        self.services.defects.retain(|active| self.now < active.until);
+        self.services.defects.push(ActiveDefect { defect, nodes, resource, until: self.now + length });
+    }
+
+    pub(super) fn has_defect(&self, node: usize, resource: Resource, defect: Defect) -> bool {
+        let mut here = self.services.defects.iter().filter(|active| active.nodes.contains(node_id(node)));
+        here.any(|active| (active.resource, active.defect) == (resource, defect) && self.now < active.until)
+    }
+
+    /// The resource stops working wherever it is active.
+    pub fn end_resource(&mut self, resource: Resource) {
+        let active = self.machines.iter_mut().filter_map(|machine| machine.host.held.get_mut(&resource));
+        active.for_each(|held| held.works = false);
+    }
+
+    /// Somebody starts a resource without the agent.
+    pub fn start_by_hand(&mut self, node: NodeId, resource: Resource) {
+        self.count_service("starts by hand");
+        self.services.meddled = true;
+        self.machines[node.index()].host.held.entry(resource).or_insert(Held { works: true, origin: None });
+    }
+
+    /// Ends all defects, and stops the resources that were started by hand.
+    pub fn repair_resources(&mut self) {
+        self.services.defects.clear();
+        self.machines.iter_mut().for_each(|machine| machine.host.held.retain(|_, held| held.origin.is_some()));
+    }
+}

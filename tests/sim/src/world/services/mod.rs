@@ -1,0 +1,109 @@
+//! Services that fail over. They have a random stream of their own, and a world without them has no event of theirs.
+//!
+//! | file | content |
+//! |---|---|
+//! | `specs` | the services of a seed, and their changes |
+//! | `host` | the resources on one machine, and the agent's operations on them |
+//! | `incidents` | faults of resources, shutdowns, and operators |
+//! | `safety` | V1 to V6, judged by the resources that are really active |
+//! | `progress` | MOVE: nothing is stopped without a reason; L2: every service that can run does run |
+
+use quorate::base::NodeId;
+use quorate::base::directives::ServiceRequest;
+use quorate::base::service::Operation;
+
+use super::{Due, World};
+use crate::queue::{MS, Micros, S};
+use crate::rng::Rng;
+
+mod host;
+mod incidents;
+mod progress;
+mod safety;
+mod specs;
+
+pub(super) use host::Host;
+pub use incidents::Defect;
+pub(super) use specs::draw_specs;
+pub use specs::{Resource, service_spec};
+
+/// Hanging operations and leases are polled at this interval.
+const TICK: Micros = 100 * MS;
+
+/// An operation that an agent has begun.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Call {
+    /// When it began.
+    pub at: Micros,
+    /// The agent's node.
+    pub node: NodeId,
+    /// The resource.
+    pub resource: Resource,
+    /// The operation.
+    pub operation: Operation,
+}
+
+/// The state that belongs to no single machine.
+#[derive(Debug, Clone)]
+pub(super) struct Services {
+    rng: Rng,
+    /// The incidents of this run, and the mean time between two.
+    incidents: Vec<incidents::Incident>,
+    incident_every: Micros,
+    defects: Vec<incidents::ActiveDefect>,
+    calls: Vec<Call>,
+    /// The accepted requests of all operators.
+    typed: Vec<(NodeId, ServiceRequest)>,
+    /// Somebody has started a resource by hand.
+    meddled: bool,
+}
+
+impl Services {
+    pub fn new(seed: u64) -> Services {
+        let mut rng = Rng::new(seed ^ 0x5157_4f52_4d00_005f);
+        Services {
+            incidents: incidents::draw_incidents(&mut rng),
+            incident_every: rng.magnitude(500 * MS, 16 * S),
+            rng,
+            defects: Vec::new(),
+            calls: Vec::new(),
+            typed: Vec::new(),
+            meddled: false,
+        }
+    }
+}
+
+impl World {
+    /// Whether the first configuration has services. Only then do later ones have any.
+    pub(super) fn has_services(&self) -> bool {
+        !self.settings.services.is_empty()
+    }
+
+    /// Whether resources and operators act at random now.
+    fn has_incidents(&self) -> bool {
+        self.faults_on && self.options.accident.is_none()
+    }
+
+    pub(super) fn set_up_services(&mut self) {
+        if self.has_services() {
+            self.count_service("worlds");
+            self.queue.push(0, Due::ServicesTick);
+            self.queue.push(S, Due::Incident);
+        }
+    }
+
+    pub(super) fn tick_services(&mut self) {
+        self.queue.push(self.now + TICK, Due::ServicesTick);
+        (0..self.machines.len()).for_each(|node| self.poll_host(node));
+        self.check_holders();
+    }
+
+    fn count_service(&mut self, what: impl Into<String>) {
+        *self.counters.services.entry(what.into()).or_default() += 1;
+    }
+
+    /// All operations on resources so far.
+    pub fn calls(&self) -> &[Call] {
+        &self.services.calls
+    }
+}

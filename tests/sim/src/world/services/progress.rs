@@ -1,0 +1,158 @@
+//! MOVE: no service is stopped without a reason. L2: after all faults have ended, every service that can run does run.
+
+use std::collections::BTreeMap;
+
+use quorate::base::directives::{Flags, ServiceRequest, Verb};
+use quorate::base::limits::DATA_DISKS_MAX;
+use quorate::base::service::{Fault, Operation};
+use quorate::base::{NodeId, ServiceId, View, ViewId};
+use quorate::cluster::Node;
+use quorate::cluster::services::spec::ServiceSpec;
+
+use super::Call;
+use super::safety::{is_listed, rivals};
+use super::specs::resources_of;
+use crate::queue::{MS, Micros, S};
+use crate::world::machine::Input;
+use crate::world::{World, node_id};
+
+/// The bound of L2: a slow boot, a round of probes, a reset that was already decided, and some timeouts.
+const RUNS_WITHIN: Micros = 120 * S;
+/// The longest pause after a node has given a service up. It extends the bound.
+const PAUSE_MAX: Micros = 320 * S;
+
+/// The reasons that one machine has had to stop services.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Reasons {
+    /// For each service, the last view under which there was one. An order may be delayed for as long as its view
+    /// lasts, so only a start under another view ends a reason.
+    by_service: BTreeMap<u16, Option<ViewId>>,
+    view: Option<ViewId>,
+    link_was_down: bool,
+    /// When each data disk last answered; `None` after an error.
+    answered_ms: [Option<u64>; DATA_DISKS_MAX],
+}
+
+impl Reasons {
+    fn note(&mut self, service: ServiceId) {
+        self.by_service.insert(service.0, self.view);
+    }
+
+    /// A start, a check or a stop has failed.
+    pub fn failed(&mut self, service: ServiceId, fault: Fault) {
+        self.link_was_down |= fault == Fault::NoLink;
+        self.note(service);
+    }
+}
+
+impl World {
+    /// Records the reasons that a node has after a step.
+    pub(super) fn note_reasons(&mut self, node: usize, input: &Input) {
+        let mut reasons = std::mem::take(&mut self.machines[node].host.reasons);
+        let machine = &self.machines[node];
+        if let Some(core) = machine.node.as_ref().filter(|_| machine.marked)
+            && let Some((view, _)) = core.followed()
+        {
+            let patience_ms = u64::from(self.settings.timing.io_timeout_ms) / 2;
+            let silent = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| machine.stepped_ms - at_ms > patience_ms);
+            let no_disk = reasons.answered_ms[..self.settings.data_disks.into()].iter().any(silent);
+            let for_all = no_disk || !self.has_lease(node) || view.directives.drained.contains(core.id());
+            reasons.view = Some(view.id);
+            let unwanted = machine.host.specs.iter().filter(|spec| for_all || self.is_unwanted(core, view, spec));
+            unwanted.for_each(|spec| reasons.note(spec.id));
+        }
+        if let Input::PrDone(disk, _, outcome) = input {
+            reasons.answered_ms[usize::from(*disk)] = outcome.is_ok().then_some(machine.stepped_ms);
+        }
+        self.machines[node].host.reasons = reasons;
+    }
+
+    /// Whether an operator or the configuration wants the service stopped on this node.
+    fn is_unwanted(&self, core: &Node, view: &View, started: &ServiceSpec) -> bool {
+        let (me, specs) = (core.id(), &core.settings().services);
+        let same = |spec: &&ServiceSpec| spec.id == started.id && resources_of(spec) == resources_of(started);
+        let Some(spec) = specs.iter().find(same) else { return true };
+        let directive = view.directives.of(spec.id);
+        let mut preferred = spec.nodes.iter().take_while(|node| **node != me);
+        let fails_back = spec.failback && preferred.any(|node| view.members.contains(*node));
+        directive.flags.contains(Flags::STOPPED)
+            || view
+                .directives
+                .last
+                .is_some_and(|last| (last.request.verb, last.request.service) == (Verb::Restart, spec.id))
+            || directive.moved_to.map_or(fails_back, |node| node != me)
+            || !is_listed(spec, me)
+            || (self.rivals_may_meet() && rivals(specs, spec.id).next().is_some())
+    }
+
+    /// MOVE. Every move and every restart begins with a stop.
+    pub(super) fn check_reason(&mut self, call: Call, service: ServiceId, view: ViewId) {
+        let excused = self.services.meddled || self.has_typed_stop(call.node, service);
+        let host = &mut self.machines[call.node.index()].host;
+        match (call.operation, host.reasons.by_service.get(&service.0)) {
+            (Operation::Start, Some(under)) if *under != Some(view) => _ = host.reasons.by_service.remove(&service.0),
+            (Operation::Stop, None) if !(excused || host.shutting_down || host.reasons.link_was_down) => {
+                self.fail_service("MOVE", format!("{} stops {service:?} without a reason", call.node));
+            }
+            _ => {}
+        }
+    }
+
+    /// L2. Operators only thaw services, since a frozen one may stay in any state.
+    pub(in crate::world) fn check_services_recover(&mut self) {
+        if !self.has_services() || !self.converged() || self.counters.restores > 0 {
+            return;
+        }
+        let bound = self.now + RUNS_WITHIN + PAUSE_MAX.min(self.now);
+        while self.checker.violation.is_none() {
+            let view = self.view_of(node_id(0)).map(|(view, _)| view).filter(|_| self.converged());
+            let unsettled = |spec: &&ServiceSpec| view.is_none_or(|view| !self.has_recovered(spec, &view));
+            let services: Vec<ServiceId> =
+                self.settings.services.iter().filter(unsettled).map(|spec| spec.id).collect();
+            if services.is_empty() || self.waits_for_operator() {
+                return;
+            }
+            if self.now >= bound {
+                let text = format!("{services:?} did not recover{}", self.describe_service(services[0]));
+                return self.checker.fail("L2", self.now, text);
+            }
+            let frozen =
+                |id: &ServiceId| view.is_some_and(|view| view.directives.of(*id).flags.contains(Flags::FROZEN));
+            if let Some(service) = services.into_iter().find(frozen) {
+                self.request_service(
+                    node_id(0),
+                    ServiceRequest { verb: Verb::Thaw, service, node: None, force: false },
+                );
+            }
+            self.run_to(self.now + 500 * MS);
+            self.admit_all();
+        }
+    }
+
+    /// Whether the service runs on one node that may run it, or on none if there is no such node.
+    fn has_recovered(&self, spec: &ServiceSpec, view: &View) -> bool {
+        let host = |node: NodeId| &self.machines[node.index()].host;
+        let flags = view.directives.of(spec.id).flags;
+        let allowed =
+            |node| !flags.contains(Flags::STOPPED) && is_listed(spec, node) && !view.directives.drained.contains(node);
+        let apart = |node| !rivals(&self.settings.services, spec.id).any(|rival| host(node).holds_part_of(rival));
+        let idle = |node| host(node).stuck.is_empty() && host(node).jobs.iter().all(|job| job.operation.only_reads());
+        let holders: Vec<NodeId> = view.members.iter().filter(|node| host(*node).holds_part_of(spec)).collect();
+        match holders[..] {
+            _ if flags.contains(Flags::FROZEN) || !view.members.iter().all(idle) => false,
+            [] => !view.members.iter().any(|node| allowed(node) && apart(node)),
+            [owner] => allowed(owner) && host(owner).runs(spec),
+            _ => false,
+        }
+    }
+
+    fn describe_service(&self, service: ServiceId) -> String {
+        let line = |core: &Node| {
+            let overview = core.service_overview()?;
+            let (me, index) = (core.id(), overview.index(service)?);
+            let (order, directive) = (overview.plan.orders[index], overview.directive(index));
+            Some(format!("\n    {me}: {order:?}, {directive:?}, {:?}", overview.report(index, me)))
+        };
+        self.machines.iter().filter_map(|machine| line(machine.node.as_ref()?)).collect()
+    }
+}

@@ -1,0 +1,174 @@
+//! V1 to V6, judged by the resources that are really active, the keys on the targets, and the requests that operators
+//! have typed. No report or plan of the core is consulted.
+
+use quorate::base::directives::{Amendment, Verb};
+use quorate::base::service::Operation;
+use quorate::base::{NodeId, ServiceId, ViewId};
+use quorate::cluster::services::spec::ServiceSpec;
+
+use super::specs::{is_endpoint, resources_of};
+use super::{Call, Resource};
+use crate::fault::Fault;
+use crate::queue::MS;
+use crate::world::{World, node_id};
+
+/// A resource that an agent has started.
+#[derive(Clone, Copy)]
+struct Claim {
+    resource: Resource,
+    node: NodeId,
+    service: ServiceId,
+    view: ViewId,
+}
+
+/// The services from which this one has to stay apart.
+pub(super) fn rivals(specs: &[ServiceSpec], service: ServiceId) -> impl Iterator<Item = &ServiceSpec> {
+    let own = specs.iter().position(|spec| spec.id == service);
+    let apart =
+        move |one: usize, other: usize| specs[one].apart_from.contains(other) || specs[other].apart_from.contains(one);
+    (0..specs.len()).filter(move |other| own.is_some_and(|own| apart(own, *other))).map(|other| &specs[other])
+}
+
+pub(super) fn is_listed(spec: &ServiceSpec, node: NodeId) -> bool {
+    spec.nodes.is_empty() || spec.nodes.contains(&node)
+}
+
+impl World {
+    /// A snapshot brings back resources that were stopped, so nothing is promised after a restore. A quorum disk that
+    /// lies leaves only V1, which rests on the data disks.
+    pub(super) fn fail_service(&mut self, rule: &'static str, text: String) {
+        if self.counters.restores == 0 && (!self.checker.qdisk_lied || rule == "V1") {
+            self.checker.fail(rule, self.now, text);
+        }
+    }
+
+    /// Checks every resource that the agents of two machines hold.
+    pub(super) fn check_holders(&mut self) {
+        let mut claims = Vec::new();
+        for machine in &self.machines {
+            for (&resource, held) in &machine.host.held {
+                let node = node_id(machine.index);
+                claims.extend(held.origin.map(|(service, view)| Claim { resource, node, service, view }));
+            }
+        }
+        claims.sort_by_key(|claim| claim.resource);
+        for (index, one) in claims.iter().enumerate() {
+            for other in claims[index + 1..].iter().take_while(|other| other.resource == one.resource) {
+                if let Some((rule, text)) = self.judge_overlap(*one, *other) {
+                    let Claim { node, resource, .. } = one;
+                    self.fail_service(rule, format!("{node} and {} hold resource {resource}, and {text}", other.node));
+                }
+            }
+        }
+    }
+
+    fn judge_overlap(&self, one: Claim, other: Claim) -> Option<(&'static str, &'static str)> {
+        let nodes = [one.node, other.node];
+        let has_both = |disk| nodes.iter().all(|node| self.keys(disk).contains(&self.key_of(*node)));
+        if self.options.watchdog.is_some() || (0..self.disks.len()).any(has_both) {
+            return Some(("V1", "neither is fenced"));
+        }
+        // A view records the owner under the service's name, so a new name or a lost history forgets it.
+        let remembers = |new: Claim, old: Claim| {
+            self.checker
+                .history_of(new.view, new.service)
+                .take_while(|(_, spec)| spec.outside)
+                .any(|(id, _)| id == old.view)
+        };
+        if one.service == other.service && (remembers(one, other) || remembers(other, one)) {
+            return Some(("OUTSIDE", "both machines are on"));
+        }
+        let answers = |node: &NodeId| self.answering(one.resource).contains(*node) && !self.escapes_lease(*node);
+        (is_endpoint(one.resource) && nodes.iter().all(answers)).then_some(("V5", "both answer clients"))
+    }
+
+    /// The exceptions of V5: a clock that jumps, a paused machine until its lease has ended by its own clock, and an
+    /// evicted node that has not lost its quorum yet.
+    fn escapes_lease(&self, node: NodeId) -> bool {
+        let lease = 2 * u64::from(self.settings.timing.disk_interval_ms) * MS;
+        let paused = self.is_paused(node) || self.now < self.machines[node.index()].well_since + 2 * lease;
+        let fenced = !self.keys(0).contains(&self.key_of(node));
+        self.counters.faults.contains_key(&Fault::ClockJump) || paused || (fenced && self.has_quorum(node))
+    }
+
+    fn has_quorum(&self, node: NodeId) -> bool {
+        self.status_of(node).is_some_and(|status| status.quorate)
+    }
+
+    /// Checks an operation that a node begins under this view.
+    pub(super) fn check_call(&mut self, call: Call, spec: &ServiceSpec, view: ViewId) {
+        let Call { node, resource, operation, .. } = call;
+        if operation == Operation::Probe {
+            return;
+        }
+        let (starts, stops) = (operation == Operation::Start, operation == Operation::Stop);
+        let (host, all) = (&self.machines[node.index()].host, resources_of(spec));
+        let wishes = self.checker.wishes(view, spec.id, node);
+        let local_stop = stops && (host.shutting_down || self.has_typed_stop(node, spec.id));
+        let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| spec);
+        let released = self.checker.views.get(&view).is_some_and(|known| known.released.is_some());
+        let beside_rival = || rivals(&host.specs, spec.id).any(|rival| host.holds_part_of(rival));
+        let later_held = || host.held.range(resource + 1..all.end).any(|(_, held)| held.origin.is_some());
+        let rules = [
+            ("V1", starts && !(all.start..resource).all(|below| host.held.contains_key(&below)), "out of order"),
+            ("V1", stops && later_held(), "out of order"),
+            ("V2", starts && configured.map(resources_of) != Some(all.clone()), "by an outdated configuration"),
+            ("V1", starts && !released, "before the release"),
+            ("V5", starts && !self.has_quorum(node), "without quorum"),
+            ("V6", starts && wishes.stopped, "although the service was stopped"),
+            ("V6", starts && wishes.drained, "although the node was drained"),
+            ("V6", wishes.frozen && !local_stop, "although the service was frozen"),
+            ("PLACE", starts && configured.is_some_and(|spec| !is_listed(spec, node)), "although it is not listed"),
+            ("PLACE", starts && !self.rivals_may_meet() && beside_rival(), "beside a rival"),
+        ];
+        if let Some((rule, _, text)) = rules.into_iter().find(|(_, broken, _)| *broken) {
+            self.fail_service(rule, format!("{node} begins {operation:?} of resource {resource} {text}"));
+        }
+    }
+
+    /// Services that have to stay apart can share a node only after a new configuration or a start by hand.
+    pub(super) fn rivals_may_meet(&self) -> bool {
+        self.services.meddled || !self.checker.configs.is_empty()
+    }
+
+    /// Without quorum such a stop takes effect on this node, and no view shows it.
+    pub(super) fn has_typed_stop(&self, node: NodeId, service: ServiceId) -> bool {
+        self.services.typed.iter().any(|(by, typed)| (*by, typed.verb, typed.service) == (node, Verb::Stop, service))
+    }
+
+    /// A node logs that its view has carried out its request. That must not happen more often than it was typed.
+    pub(in crate::world) fn check_amendment(&mut self, node: usize, Amendment { by, request, .. }: Amendment) {
+        let Some((view, _)) = self.view_of(by).filter(|_| by.index() == node) else { return };
+        self.count_service(format!("`{:?}`", request.verb).to_lowercase());
+        let key = (by, request.verb, request.service);
+        let typed = self.services.typed.iter().filter(|(by, typed)| (*by, typed.verb, typed.service) == key).count();
+        let amendments = self.checker.ancestors(view.id).filter_map(|known| known.amendment);
+        let done = amendments.filter(|done| (done.by, done.request.verb, done.request.service) == key).count();
+        match request.verb {
+            Verb::Conflict if !self.services.meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
+            Verb::Conflict | Verb::Reset => {}
+            _ if done > typed => {
+                self.fail_service("V6", format!("{request:?}: typed {typed} times, done {done} times"))
+            }
+            _ => {}
+        }
+    }
+
+    /// V3: a node resets itself because of this service.
+    pub(in crate::world) fn check_service_reset(&mut self, node: usize, service: ServiceId) {
+        let Some((view, _)) = self.view_of(node_id(node)) else { return };
+        let host = &self.machines[node].host;
+        let spec = host.specs.iter().find(|spec| spec.id == service);
+        let wishes = self.checker.wishes(view.id, service, node_id(node));
+        let forced = self.services.typed.iter().any(|(_, typed)| typed.service == service && typed.force);
+        let rules = [
+            (spec.is_none_or(|spec| host.stuck.range(resources_of(spec)).next().is_none()), "no stop has failed"),
+            (wishes.frozen, "it is frozen"),
+            (!forced && (wishes.stopped || wishes.drained), "an operator has caused the stop"),
+            (!forced && wishes.resets > 1, "another node was reset for it before"),
+        ];
+        if let Some((_, text)) = rules.into_iter().find(|(broken, _)| *broken) {
+            self.fail_service("V3", format!("n{} resets itself for {service:?}, although {text}", node + 1));
+        }
+    }
+}
