@@ -40,6 +40,9 @@ const FOR_SYSTEMS: &[Need] = &[
     need("/usr/bin/qemu-img", "qemu-utils"),
 ];
 
+/// Required by the tests of resources.
+const FOR_RESOURCES: &[Need] = &[need("/usr/sbin/mke2fs", "e2fsprogs"), need("/usr/bin/ip", "iproute2")];
+
 /// Required by the userspace targets.
 const FOR_ISTGT: &[Need] = &[need("/usr/sbin/istgt", "istgt")];
 const FOR_TGT: &[Need] = &[need("/usr/sbin/tgtd", "tgt")];
@@ -51,6 +54,11 @@ const fn need(path: &'static str, package: &'static str) -> Need {
 /// Ensures that images can be built.
 pub fn ensure_for_images() -> Result<()> {
     ensure(FOR_IMAGES)
+}
+
+/// Ensures that the tests of resources can run.
+pub fn ensure_for_resources() -> Result<()> {
+    ensure(FOR_RESOURCES)
 }
 
 /// Ensures that disks can be converted.

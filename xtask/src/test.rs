@@ -34,7 +34,7 @@ struct Part {
 }
 
 const PARTS: [Part; 12] = [
-    Part { name: "packages", what: "the Debian packages that the VMs need", run: packages },
+    Part { name: "packages", what: "the Debian packages that the tests need", run: packages },
     Part { name: "format", what: "rustfmt changes nothing", run: format },
     Part { name: "lint", what: "clippy finds nothing", run: lint },
     Part { name: "no_std", what: "the core builds without std and without a heap", run: no_std },
@@ -82,6 +82,7 @@ impl Test {
 }
 
 fn packages() -> Result<()> {
+    debian::ensure_for_resources()?;
     debian::ensure_for_vms(Kind::Lio)
 }
 
