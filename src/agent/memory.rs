@@ -8,10 +8,10 @@ use crate::drv::reset;
 use crate::drv::sys::Arena;
 use crate::ui::Exit;
 
-/// Size of the arena: 1.25 MiB in chunks. Unused pages cost no memory. A node with a GFS2 uses at most 1073 KiB. The C library needs 32 KiB
+/// Size of the arena: 1.5 MiB in chunks. Unused pages cost no memory. A node uses about 1.2 MiB. The C library needs 32 KiB
 /// for each directory being read, which several threads may do at the same time.
-pub const ARENA_CHUNKS: usize = 640;
-const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 5 << 18);
+pub const ARENA_CHUNKS: usize = 768;
+const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 3 << 19);
 
 /// The heap of the process.
 pub static HEAP: Arena<ARENA_CHUNKS> = Arena::new();

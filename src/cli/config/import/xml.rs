@@ -6,7 +6,7 @@ use quick_xml::errors::IllFormedError;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Error, Reader};
 
-/// Memory budget for elements, in bytes. 64 nodes with two fence devices each need 300 KiB of the 1280 KiB heap.
+/// Memory budget for elements, in bytes. 64 nodes with two fence devices each need 300 KiB of the heap.
 const KEPT_BYTES_MAX: usize = 512 * 1024;
 /// Overhead per element and attribute in bytes, excluding its text.
 const BOOKS_BYTES: usize = 128;
