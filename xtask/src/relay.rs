@@ -1,10 +1,11 @@
 //! The path from a VM's initiator to a disk of the target: a TCP relay in the harness that can be slowed down, held,
 //! cut, and made to fail.
 //!
-//! It understands only the necessary parts of iSCSI (RFC 7143): the length of a PDU, and the LUN and block in a SCSI
-//! command. The relay does not fabricate errors. It changes the command to name a nonexistent block or LUN, and the
-//! target itself refuses it.
+//! It understands only the necessary parts of iSCSI (RFC 7143): the length of a PDU, the LUN and block in a SCSI
+//! command, and the status of a write. The relay does not fabricate errors. It changes the command to name a
+//! nonexistent block or LUN, and the target itself refuses it.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -18,6 +19,8 @@ use anyhow::{Context, Result};
 const HEADER_BYTES: usize = 48;
 /// The opcode of a SCSI command (11.3), without the immediate bit.
 const SCSI_COMMAND: u8 = 0x01;
+/// The opcode of a SCSI response (11.4).
+const SCSI_RESPONSE: u8 = 0x21;
 /// The offsets of LUN and CDB in a SCSI command (11.3).
 const LUN_AT: usize = 8;
 const CDB_AT: usize = 32;
@@ -74,6 +77,10 @@ struct State {
     sessions: u32,
     /// Both ends of every connection, so that they can be closed from outside.
     connections: Vec<[TcpStream; 2]>,
+    /// When each unanswered write was passed to the target, by its task tag.
+    open_writes: HashMap<[u8; 4], Instant>,
+    /// The same for the writes that succeeded.
+    accepted_writes: Vec<Instant>,
 }
 
 impl Relay {
@@ -81,7 +88,14 @@ impl Relay {
     pub fn start(target: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").context("no port for a path to a disk")?;
         let address = listener.local_addr()?;
-        let state = State { path: Path::Good, closed: false, sessions: 0, connections: Vec::new() };
+        let state = State {
+            path: Path::Good,
+            closed: false,
+            sessions: 0,
+            connections: Vec::new(),
+            open_writes: HashMap::new(),
+            accepted_writes: Vec::new(),
+        };
         let shared = Arc::new(Shared { target: target.into(), state: Mutex::new(state), changed: Condvar::new() });
         let theirs = Arc::clone(&shared);
         let acceptor = std::thread::spawn(move || theirs.accept(&listener));
@@ -97,6 +111,11 @@ impl Relay {
     /// another name if a connection is closed, or if a reply takes more than about 15 seconds.
     pub fn sessions(&self) -> u32 {
         self.shared.state().sessions
+    }
+
+    /// When the target received each of the writes that it accepted.
+    pub fn accepted_writes(&self) -> Vec<Instant> {
+        self.shared.state().accepted_writes.clone()
     }
 
     /// Changes the state of the path.
@@ -128,6 +147,18 @@ impl Drop for Relay {
 }
 
 impl State {
+    /// Matches writes with their responses.
+    fn track(&mut self, pdu: &[u8]) {
+        let tag = [pdu[16], pdu[17], pdu[18], pdu[19]];
+        // SBC-4: WRITE (6), (10), (12) and (16).
+        if is_command(pdu) && matches!(pdu[CDB_AT], 0x0a | 0x2a | 0xaa | 0x8a) {
+            self.open_writes.insert(tag, Instant::now());
+        } else if pdu[0] == SCSI_RESPONSE {
+            let completed_with_good_status = pdu[2..4] == [0, 0];
+            self.accepted_writes.extend(self.open_writes.remove(&tag).filter(|_| completed_with_good_status));
+        }
+    }
+
     fn close(&mut self) {
         for end in self.connections.drain(..).flatten() {
             // Fails if the other end has closed the connection already.
@@ -178,28 +209,24 @@ impl Shared {
         Ok(())
     }
 
-    fn carry_commands(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+    fn carry_commands(&self, from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
         let mut pdu = vec![0; HEADER_BYTES];
         loop {
-            pdu.resize(HEADER_BYTES, 0);
-            from.read_exact(&mut pdu)?;
-            pdu.resize(HEADER_BYTES + rest_bytes(&pdu), 0);
-            from.read_exact(&mut pdu[HEADER_BYTES..])?;
+            read_pdu(from, &mut pdu)?;
             let path = self.passed(is_command(&pdu))?;
             spoil(&mut pdu, path);
+            self.state().track(&pdu);
             to.write_all(&pdu)?;
         }
     }
 
-    fn carry_answers(&self, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
-        let mut bytes = vec![0; 0x1_0000];
+    fn carry_answers(&self, from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
+        let mut pdu = vec![0; HEADER_BYTES];
         loop {
-            let count = from.read(&mut bytes)?;
-            if count == 0 {
-                return Ok(());
-            }
+            read_pdu(from, &mut pdu)?;
+            self.state().track(&pdu);
             self.passed(false)?;
-            to.write_all(&bytes[..count])?;
+            to.write_all(&pdu)?;
         }
     }
 
@@ -223,6 +250,13 @@ impl Shared {
             };
         }
     }
+}
+
+fn read_pdu(mut from: &TcpStream, pdu: &mut Vec<u8>) -> io::Result<()> {
+    pdu.resize(HEADER_BYTES, 0);
+    from.read_exact(pdu)?;
+    pdu.resize(HEADER_BYTES + rest_bytes(pdu), 0);
+    from.read_exact(&mut pdu[HEADER_BYTES..])
 }
 
 fn is_command(pdu: &[u8]) -> bool {
@@ -296,10 +330,25 @@ mod tests {
             assert!(arrives(&target, in_time), "{path}");
         }
         relay.set(Path::Hang);
-        target.write_all(b"answer").unwrap();
+        target.write_all(&[0; HEADER_BYTES]).unwrap();
         assert!(!arrives(&initiator, soon));
         relay.set(Path::Good);
         assert!(arrives(&initiator, in_time));
+    }
+
+    #[test]
+    fn only_writes_with_good_status_count_as_accepted() {
+        let (relay, mut initiator, mut target) = open();
+        // A read, a write with a reservation conflict, and a write that succeeds.
+        for (operation, status, accepted) in [(0x28, 0, 0), (0x2a, 0x18, 0), (0x2a, 0, 1)] {
+            let mut pdu = command(operation);
+            initiator.write_all(&pdu).unwrap();
+            target.read_exact(&mut pdu).unwrap();
+            pdu[..4].copy_from_slice(&[SCSI_RESPONSE, 0x80, 0, status]);
+            target.write_all(&pdu).unwrap();
+            initiator.read_exact(&mut pdu).unwrap();
+            assert_eq!(relay.accepted_writes().len(), accepted);
+        }
     }
 
     #[test]
