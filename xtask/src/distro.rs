@@ -4,7 +4,6 @@
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use fs_err as fs;
@@ -12,7 +11,7 @@ use fs_err as fs;
 use crate::board::Board;
 use crate::config::Config;
 use crate::paths::RunDir;
-use crate::{deb, debian, paths, process, toolbox};
+use crate::{deb, debian, kernel, paths, process, toolbox};
 
 /// The tool that makes the initramfs.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -51,6 +50,31 @@ pub const SERVES: &str = "lab: the service behind the mount runs";
 
 /// A small system with a login, and all that is needed to mount a GFS2.
 const PACKAGES: &str = "systemd-sysv,udev,kmod,iproute2,linux-image-amd64,initramfs-tools,busybox,zstd,gfs2-utils,dbus";
+/// The initramfs is made here but boots on another machine.
+const ADD_DRACUT: &str = r#"
+mkdir -p /etc/dracut.conf.d
+echo 'hostonly="no"' > /etc/dracut.conf.d/lab.conf
+apt-get install -y --no-install-recommends dracut
+dracut --quiet --regenerate-all --force
+"#;
+/// These systems boot often, so their initramfs has only the board's drivers. Timers would disturb measurements. The
+/// console shows informational messages too, because mounts are among them.
+const ADD_SERVERS: &str = r"
+printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d
+chmod +x /usr/sbin/policy-rc.d
+apt-get install -y --no-install-recommends lvm2 apache2 postgresql curl procps psmisc \
+    pacemaker pacemaker-cli-utils corosync resource-agents fence-agents sg3-utils
+rm /usr/sbin/policy-rc.d
+systemctl disable apache2 postgresql pacemaker corosync e2scrub_reap
+systemctl mask timers.target getty.target
+echo 'kernel.printk = 7' > /etc/sysctl.d/lab.conf
+printf '127.0.0.1 localhost\n10.0.0.1 node1\n10.0.0.2 node2\n' > /etc/hosts
+echo MODULES=list > /etc/initramfs-tools/conf.d/lab
+printf '%s\n' virtio_pci virtio_blk virtio_net virtio_scsi sd_mod crc32c_generic ext4 >> /etc/initramfs-tools/modules
+update-initramfs -u
+";
+/// The administrator's systemd units.
+const UNITS: &str = "etc/systemd/system";
 /// Space for the system, and for the logs in an overlay.
 const DISK_MIB: u32 = 2048;
 
@@ -71,104 +95,128 @@ const SERVICE_UNIT: &str = "[Unit]\nDescription=Service on the shared storage\nR
 /// Installs Debian with this cluster's configuration, and with the file system of this label in /etc/fstab.
 pub fn install(tool: Tool, config: &Config, label: &str, board: &Board, run: &RunDir) -> Result<Installed> {
     debian::ensure_for_systems()?;
-    let package = deb::package()?;
-    let base = base(tool)?;
-    let started = Instant::now();
-    let scratch = tempfile::tempdir_in(run.files())?;
-    let tree = scratch.path().join("debian");
-    fs::create_dir(&tree)?;
-    process::run(Command::new("tar").arg("-C").arg(&tree).arg("-xf").arg(&base))?;
-    let initrd = one_of(&tree.join("boot"), "initrd.img-")?;
-    let without = fs::metadata(&initrd)?.len();
-
-    fs::copy(&package, tree.join("quorate.deb"))?;
-    inside(&tree, "dpkg --install /quorate.deb && rm /quorate.deb")?;
-    let file = |path: &str, mode: u32, text: &[u8]| -> Result<()> {
-        let path = tree.join(path);
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(&path, text)?;
-        Ok(fs::set_permissions(&path, PermissionsExt::from_mode(mode))?)
-    };
-    file("etc/quorate/config", 0o600, &config.blob()?)?;
-    if let Some(watchdog) = &board.watchdog {
-        let modules = fs::read_to_string(tree.join("etc/quorate/modules"))?;
-        file("etc/quorate/modules", 0o644, format!("{modules}{}\n", watchdog.module).as_bytes())?;
-    }
-    inside(&tree, "/usr/lib/quorate/refresh-initramfs")?;
-    let with = fs::metadata(&initrd)?.len();
-
-    let fstab = format!(
-        "/dev/vda / ext4 defaults 0 1\n\
-         LABEL={label} {MOUNT_POINT} gfs2 noatime,_netdev,nofail,x-systemd.requires=quorate-released.target 0 0\n"
-    );
-    file("etc/fstab", 0o644, fstab.as_bytes())?;
-    fs::create_dir_all(tree.join(MOUNT_POINT.trim_start_matches('/')))?;
-    file("usr/local/sbin/lab-shell", 0o755, SHELL.replace("@READY@", toolbox::READY).as_bytes())?;
+    let tree = Tree::unpack(&base(tool)?, run)?;
+    tree.add_agent(config, board)?;
+    let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-released.target";
+    tree.run(&format!("mkdir {MOUNT_POINT} && echo 'LABEL={label} {MOUNT_POINT} gfs2 {options} 0 0' >> /etc/fstab"))?;
     let service = SERVICE_UNIT.replace("@MOUNT@", MOUNT_POINT).replace("@SERVED@", SERVED).replace("@SERVES@", SERVES);
-    let units = "etc/systemd/system";
-    for (name, text) in [("lab-shell.service", SHELL_UNIT), ("lab-served.service", &service)] {
-        file(&format!("{units}/{name}"), 0o644, text.as_bytes())?;
-        let wants = tree.join(units).join("multi-user.target.wants");
-        fs::create_dir_all(&wants)?;
-        symlink(format!("/{units}/{name}"), wants.join(name))?;
-    }
-    // The shell uses the console.
-    symlink("/dev/null", tree.join(units).join("serial-getty@ttyS0.service"))?;
-
-    let installed = Installed {
-        kernel: run.file("debian.vmlinuz"),
-        initrd: run.file("debian.initrd"),
-        root: run.file("debian.root"),
-        initrd_bytes: (with, without),
-    };
-    fs::copy(one_of(&tree.join("boot"), "vmlinuz-")?, &installed.kernel)?;
-    fs::copy(&initrd, &installed.initrd)?;
-    let mut make = Command::new("/sbin/mke2fs");
-    make.args(["-q", "-t", "ext4", "-d"]).arg(&tree).arg(&installed.root).arg(format!("{DISK_MIB}M"));
-    process::run(&mut make)?;
-    eprintln!("created a disk with Debian, {} and the package in {:.0?}", tool.name(), started.elapsed());
-    Ok(installed)
+    tree.add_unit("lab-served.service", &service)?;
+    tree.into_disk(run)
 }
 
-/// A fresh system without our package, kept as an archive.
+/// The files of a system that is being installed.
+pub struct Tree {
+    root: PathBuf,
+    plain_initrd_bytes: u64,
+    _scratch: tempfile::TempDir,
+}
+
+impl Tree {
+    /// A system with LVM, Apache, PostgreSQL and Pacemaker. No server is enabled.
+    pub fn with_servers(run: &RunDir) -> Result<Self> {
+        debian::ensure_for_systems()?;
+        let tree = Self::unpack(&cached("servers", |tree| extend(tree, ADD_SERVERS))?, run)?;
+        tree.add_unit("lab-second-shell.service", &SHELL_UNIT.replace("ttyS0", "ttyS1"))?;
+        Ok(tree)
+    }
+
+    fn unpack(archive: &Path, run: &RunDir) -> Result<Self> {
+        let scratch = tempfile::tempdir_in(run.files())?;
+        let root = scratch.path().join("debian");
+        untar(archive, &root)?;
+        let plain_initrd_bytes = fs::metadata(one_of(&root.join("boot"), "initrd.img-")?)?.len();
+        let tree = Self { root, plain_initrd_bytes, _scratch: scratch };
+        tree.add_file("etc/fstab", 0o644, "/dev/vda / ext4 defaults 0 1\n")?;
+        tree.add_file("usr/local/sbin/lab-shell", 0o755, SHELL.replace("@READY@", toolbox::READY))?;
+        tree.add_unit("lab-shell.service", SHELL_UNIT)?;
+        // The shell uses the console.
+        symlink("/dev/null", tree.root.join(UNITS).join("serial-getty@ttyS0.service"))?;
+        Ok(tree)
+    }
+
+    /// Installs our package and the configuration, and puts both into the initramfs.
+    pub fn add_agent(&self, config: &Config, board: &Board) -> Result<()> {
+        fs::copy(deb::package()?, self.root.join("quorate.deb"))?;
+        self.run("dpkg --install /quorate.deb && rm /quorate.deb")?;
+        self.add_file("etc/quorate/config", 0o600, config.blob()?)?;
+        if let Some(watchdog) = &board.watchdog {
+            self.run(&format!("echo {} >> /etc/quorate/modules", watchdog.module))?;
+        }
+        self.run("/usr/lib/quorate/refresh-initramfs")
+    }
+
+    /// Writes a file. Its path is relative to the root.
+    pub fn add_file(&self, path: &str, mode: u32, contents: impl AsRef<[u8]>) -> Result<()> {
+        let path = self.root.join(path);
+        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::write(&path, contents)?;
+        Ok(fs::set_permissions(&path, PermissionsExt::from_mode(mode))?)
+    }
+
+    /// Adds a unit that is started at every boot.
+    fn add_unit(&self, name: &str, text: &str) -> Result<()> {
+        self.add_file(&format!("{UNITS}/{name}"), 0o644, text)?;
+        let wants = self.root.join(UNITS).join("multi-user.target.wants");
+        fs::create_dir_all(&wants)?;
+        Ok(symlink(format!("/{UNITS}/{name}"), wants.join(name))?)
+    }
+
+    /// Runs a shell command in the system.
+    pub fn run(&self, line: &str) -> Result<()> {
+        inside(&self.root, line)
+    }
+
+    /// Writes the disk.
+    pub fn into_disk(self, run: &RunDir) -> Result<Installed> {
+        let (kernel, initrd, root) = (run.file("debian.vmlinux"), run.file("debian.initrd"), run.file("debian.root"));
+        kernel::unpack(&one_of(&self.root.join("boot"), "vmlinuz-")?, &kernel)?;
+        let initrd_bytes = fs::copy(one_of(&self.root.join("boot"), "initrd.img-")?, &initrd)?;
+        let mut make = Command::new("/sbin/mke2fs");
+        process::run(make.args(["-q", "-t", "ext4", "-d"]).arg(&self.root).arg(&root).arg(format!("{DISK_MIB}M")))?;
+        Ok(Installed { kernel, initrd, root, initrd_bytes: (initrd_bytes, self.plain_initrd_bytes) })
+    }
+}
+
+/// The archive of a fresh system without our package.
 fn base(tool: Tool) -> Result<PathBuf> {
+    cached(tool.name(), |tree| match tool {
+        Tool::InitramfsTools => {
+            let mut command = Command::new("/usr/sbin/debootstrap");
+            command.args(["--variant=minbase", &format!("--include={PACKAGES}"), &suite()?]);
+            process::run(command.arg(tree).arg(debian::mirror()))
+        }
+        Tool::Dracut => extend(tree, ADD_DRACUT),
+    })
+}
+
+/// Unpacks the smallest system, and runs a script in it that installs more.
+fn extend(tree: &Path, script: &str) -> Result<()> {
+    untar(&base(Tool::InitramfsTools)?, tree)?;
+    fs::copy("/etc/resolv.conf", tree.join("etc/resolv.conf"))?;
+    inside(tree, &format!("set -e; export DEBIAN_FRONTEND=noninteractive; apt-get update; {script}"))
+}
+
+fn untar(archive: &Path, tree: &Path) -> Result<()> {
+    fs::create_dir(tree)?;
+    process::run(Command::new("tar").args(["--numeric-owner", "-C"]).arg(tree).arg("-xf").arg(archive))
+}
+
+fn suite() -> Result<String> {
     let release = fs::read_to_string("/etc/os-release")?;
     let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
-    let suite = suite.context("/etc/os-release has no VERSION_CODENAME; only Debian can install another Debian")?;
-    let archive =
-        |tool: Tool| -> Result<PathBuf> { Ok(paths::cache()?.join(format!("debian-{suite}-{}.tar", tool.name()))) };
-    let wanted = archive(tool)?;
+    Ok(suite.context("/etc/os-release has no VERSION_CODENAME; only Debian can install another Debian")?.into())
+}
+
+/// The archive of the system that `create` installs. It is kept in the cache under this name.
+fn cached(name: &str, create: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let wanted = paths::cache()?.join(format!("debian-{}-{name}.tar", suite()?));
     if wanted.exists() {
         return Ok(wanted);
     }
+    eprintln!("installing Debian with {name}; it is cached for later runs");
     let scratch = tempfile::tempdir_in(paths::cache()?)?;
     let tree = scratch.path().join("debian");
-    match tool {
-        Tool::InitramfsTools => {
-            eprintln!("installing Debian {suite} with debootstrap; it is cached for later runs");
-            let mut command = Command::new("/usr/sbin/debootstrap");
-            command
-                .args(["--variant=minbase", &format!("--include={PACKAGES}"), suite])
-                .arg(&tree)
-                .arg(debian::mirror());
-            process::run(&mut command)?;
-        }
-        Tool::Dracut => {
-            let other = base(Tool::InitramfsTools)?;
-            fs::create_dir(&tree)?;
-            process::run(Command::new("tar").arg("-C").arg(&tree).arg("-xf").arg(other))?;
-            fs::copy("/etc/resolv.conf", tree.join("etc/resolv.conf"))?;
-            let conf = tree.join("etc/dracut.conf.d");
-            fs::create_dir_all(&conf)?;
-            // The initramfs is made here but boots on another machine.
-            fs::write(conf.join("lab.conf"), "hostonly=\"no\"\n")?;
-            inside(
-                &tree,
-                "export DEBIAN_FRONTEND=noninteractive && apt-get update && \
-                 apt-get install -y --no-install-recommends dracut && dracut --quiet --regenerate-all --force",
-            )?;
-        }
-    }
+    create(&tree)?;
     inside(&tree, "apt-get clean && rm -rf /var/lib/apt/lists/*")?;
     // Renamed only when complete.
     let packed = scratch.path().join("tar");

@@ -90,7 +90,7 @@ fn modules(tree: &Path) -> Result<PathBuf> {
 ///
 /// An emulated processor would need seconds to unpack Debian's xz or zstd at every boot. QEMU can start the bare ELF
 /// file through its PVH note.
-fn unpack(bzimage: &Path, vmlinux: &Path) -> Result<()> {
+pub fn unpack(bzimage: &Path, vmlinux: &Path) -> Result<()> {
     let image = fs::read(bzimage)?;
     let payload = payload(&image).with_context(|| format!("{} is not a bzImage with a payload", bzimage.display()))?;
     // The payload ends with its uncompressed length, which is not part of the stream.
