@@ -33,7 +33,19 @@ impl Config {
         if !path.is_file() {
             bail!("there is no configuration at {}; the configurations are in configs/", path.display());
         }
-        let mut written = fs::read_to_string(&path)?;
+        let written = fs::read_to_string(&path)?;
+        Self::parse(path, written)
+    }
+
+    /// Reads a configuration with these `[[service]]` tables in place of its own, which must be at its end.
+    pub fn load_with_services(name: &str, services: &str) -> Result<Self> {
+        let path = board::named_file("configs", name);
+        let written = fs::read_to_string(&path)?;
+        let cluster = written.split_once("[[service]]").map_or(written.as_str(), |(cluster, _)| cluster);
+        Self::parse(path, format!("{cluster}{services}"))
+    }
+
+    fn parse(path: PathBuf, mut written: String) -> Result<Self> {
         let example = hex(EXAMPLE_KEY);
         if written.contains(&example) {
             written = written.replace(&example, &own_key()?);

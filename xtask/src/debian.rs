@@ -25,6 +25,7 @@ const FOR_VMS: &[Need] = &[
     need("/usr/lib/x86_64-linux-gnu/qemu/block-iscsi.so", "qemu-block-extra"),
     need("/bin/busybox", "busybox-static"),
     need("/usr/bin/sg_persist", "sg3-utils"),
+    need("/sbin/mke2fs", "e2fsprogs"),
 ];
 
 /// Required for the disk formats that qemu-img converts to.

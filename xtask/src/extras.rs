@@ -81,6 +81,12 @@ impl Extras {
         self
     }
 
+    /// Adds a script.
+    pub fn with_script(mut self, path: &str, text: &'static str) -> Self {
+        self.add(path, 0o755, Contents::Text(text));
+        self
+    }
+
     /// Adds LVM, the device mapper, and the tools that create and check a GFS2.
     pub fn with_storage_tools(mut self) -> Result<Self> {
         self.modules.push("dm_mod".into());

@@ -1,5 +1,6 @@
 //! A cluster of VMs on shared disks, for scenarios and for manual use.
 
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -11,6 +12,7 @@ use crate::board::{Board, Format};
 use crate::config::Config;
 use crate::distro::Installed;
 use crate::extras::Extras;
+use crate::gateway::{self, Gateway};
 use crate::image::Bake;
 use crate::kernel::Kernel;
 use crate::line::Line;
@@ -192,7 +194,7 @@ impl Lab {
         let target = Target::start(options.target, layout, &place)?;
         eprintln!("target {} is ready at {} after {:.1?}", options.target, target.portal, started.elapsed());
         let ids: Vec<u8> = (1..=options.nodes + u8::from(options.copy_of.is_some())).collect();
-        let switch = Switch::start(&run, &ids)?;
+        let switch = Switch::start(&run, &[&ids[..], &[gateway::PORT]].concat())?;
         let describe = |name: &str, kernel: &Kernel, initrd: &Path, words: &[String], disks: &[Disk]| {
             let mut vm = Vm::describe(name, &board, kernel, initrd, words, accelerator, &run);
             attach_disks(&mut vm, &board, disks);
@@ -212,6 +214,7 @@ impl Lab {
                 (Some(system), _) => {
                     let host = format!("systemd.hostname={name}");
                     let mut vm = Vm::describe_system(&name, &board, system, &[host], accelerator, &run)?;
+                    vm.add_line(&run.socket(&format!("{name}.shell")));
                     attach_disks(&mut vm, &board, &disks);
                     vm
                 }
@@ -295,6 +298,24 @@ impl Lab {
     /// The number of sessions that a node has had with a disk. Each new session is a new I_T nexus.
     pub fn sessions(&self, node: u8, which: Which) -> Result<u32> {
         Ok(self.wire(node, which)?.relay.sessions())
+    }
+
+    /// The nodes whose writes the data disk has accepted since then, in their order. Consecutive writes of a node count
+    /// once.
+    pub fn writers(&self, since: Instant) -> Result<Vec<u8>> {
+        let mut writes = Vec::new();
+        for (id, _) in self.nodes() {
+            let accepted = self.wire(id, Which::Data)?.relay.accepted_writes();
+            writes.extend(accepted.into_iter().filter(|at| *at >= since).map(|at| (at, id)));
+        }
+        writes.sort_unstable();
+        writes.dedup_by_key(|(_, id)| *id);
+        Ok(writes.into_iter().map(|(_, id)| id).collect())
+    }
+
+    /// Lets this machine connect to a server in the nodes' network.
+    pub fn gateway(&self, server: SocketAddrV4) -> Result<Gateway> {
+        Gateway::start(&self.run, server)
     }
 
     /// Detaches a disk from a running node.

@@ -16,6 +16,7 @@ mod esp;
 mod explore;
 mod extras;
 mod fuzz;
+mod gateway;
 mod image;
 mod kernel;
 mod lab;

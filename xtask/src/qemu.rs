@@ -170,13 +170,7 @@ impl Vm {
 
     /// Adds the node's network card, connected to the switch.
     pub fn add_switched_nic(&mut self, board: &Board, node: u8, run: &RunDir) {
-        let (nic, port) = switch::socket_paths(run, node);
-        let backend = format!(
-            "dgram,id=wire,local.type=unix,local.path={},remote.type=unix,remote.path={}",
-            nic.display(),
-            port.display()
-        );
-        self.add(&["-netdev", &backend]);
+        self.add(&["-netdev", &switch::backend(run, node)]);
         if let Some(device) = &board.network.device {
             self.add(&["-device", &format!("{device},netdev=wire,id=nic,mac={}", switch::mac(node))]);
         }

@@ -35,8 +35,18 @@ struct Shared {
 }
 
 /// The socket paths of a port: QEMU's, and the switch's.
-pub fn socket_paths(run: &RunDir, node: u8) -> (PathBuf, PathBuf) {
+fn socket_paths(run: &RunDir, node: u8) -> (PathBuf, PathBuf) {
     (run.socket(&format!("net{node}")), run.socket(&format!("port{node}")))
+}
+
+/// QEMU's network back end for a port. Its id is `wire`.
+pub fn backend(run: &RunDir, node: u8) -> String {
+    let (nic, port) = socket_paths(run, node);
+    format!(
+        "dgram,id=wire,local.type=unix,local.path={},remote.type=unix,remote.path={}",
+        nic.display(),
+        port.display()
+    )
 }
 
 /// The MAC address of a node, as in configs/five-node.toml: QEMU's prefix, zeros, and the node id.

@@ -63,11 +63,14 @@ struct Up {
 /// gfs2: the file system on five nodes with many faults, without the loss of an acknowledged record; gfs2-short: a
 /// selection of it with three nodes. uefi: three nodes whose firmware boots them from a VHDX. debian: three nodes with
 /// Debian, installed by debootstrap, with a GFS2 in /etc/fstab that waits for the gate. pr: random reservation
-/// commands, compared with the target model, without any agent.
+/// commands, compared with the target model, without any agent. services: Apache on two nodes with Debian, with every
+/// kind of fault; services-postgres: PostgreSQL with random faults, without the loss of a commit; services-pacemaker:
+/// the same Apache under Pacemaker and under quorate; services-short: a failover and a move in our own image.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "run")]
 struct Scenario {
-    /// five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian or pr
+    /// five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, pr, services,
+    /// services-postgres, services-pacemaker or services-short
     #[argh(positional)]
     which: Which,
     /// target: lio (default), istgt or tgt
@@ -82,22 +85,22 @@ struct Scenario {
     /// leave the VMs running afterwards, and accept commands
     #[argh(switch)]
     keep: bool,
-    /// qdisk and gfs2 only: run only this trial; can be repeated
+    /// qdisk, gfs2, services and services-pacemaker only: run only this trial; can be repeated
     #[argh(option)]
     only: Vec<String>,
-    /// split, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
+    /// split, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
     #[argh(option, default = "10")]
     rounds: u32,
     /// gfs2 only: number of nodes, 3 to 5 (default: 5)
     #[argh(option, default = "5")]
     nodes: u8,
-    /// pr and gfs2 only: random seed for commands or faults (default: 1)
+    /// pr, gfs2 and services-postgres only: random seed for commands or faults (default: 1)
     #[argh(option, default = "1")]
     seed: u64,
     /// pr only: number of commands (default: 4000)
     #[argh(option, default = "4000")]
     commands: u32,
-    /// gfs2 only: duration of the random faults in minutes (default: 15)
+    /// gfs2 and services-postgres only: duration of the random faults in minutes (default: 15)
     #[argh(option, default = "15")]
     minutes: u32,
     /// gfs2 only: lock for the file to which all nodes append, flock (default) or posix (fcntl)

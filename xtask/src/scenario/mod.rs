@@ -11,6 +11,7 @@ mod pr;
 mod qdisk;
 mod rounds;
 mod same_lun;
+mod services;
 mod split;
 mod steps;
 mod story;
@@ -55,6 +56,14 @@ pub enum Which {
     Uefi,
     /// Three nodes with Debian.
     Debian,
+    /// A web server that fails over between two nodes with Debian.
+    Services,
+    /// The same with PostgreSQL and random faults.
+    ServicesPostgres,
+    /// The same web server under Pacemaker, for comparison.
+    ServicesPacemaker,
+    /// A small web server that fails over between two nodes with our own image.
+    ServicesShort,
     /// Random reservation commands, compared with the target model.
     Pr,
 }
@@ -76,9 +85,13 @@ impl std::str::FromStr for Which {
             "gfs2-short" => Ok(Self::Gfs2Short),
             "uefi" => Ok(Self::Uefi),
             "debian" => Ok(Self::Debian),
+            "services" => Ok(Self::Services),
+            "services-postgres" => Ok(Self::ServicesPostgres),
+            "services-pacemaker" => Ok(Self::ServicesPacemaker),
+            "services-short" => Ok(Self::ServicesShort),
             "pr" => Ok(Self::Pr),
             _ => Err(format!(
-                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian and pr"
+                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, services, services-postgres, services-pacemaker, services-short and pr"
             )),
         }
     }
@@ -92,17 +105,17 @@ pub struct Run {
     pub kvm: bool,
     /// Leave the VMs running afterwards, and accept commands.
     pub keep: bool,
-    /// Run only these trials of `Qdisk` or `Gfs2`; all if empty.
+    /// Run only these trials of `Qdisk`, `Gfs2`, `Services` or `ServicesPacemaker`; all if empty.
     pub only: Vec<String>,
-    /// The number of rounds of `Split`, and of some trials of `Gfs2`.
+    /// The number of rounds of `Split` and `ServicesPacemaker`, and of some trials of `Gfs2`.
     pub rounds: u32,
     /// The number of nodes of `Gfs2`.
     pub nodes: u8,
-    /// The random seed for the commands of `Pr` and the faults of `Gfs2`.
+    /// The random seed for the commands of `Pr` and the faults of `Gfs2` and `ServicesPostgres`.
     pub seed: u64,
     /// The number of commands of `Pr`.
     pub commands: u32,
-    /// The duration of the random faults of `Gfs2` in minutes.
+    /// The duration of the random faults of `Gfs2` and `ServicesPostgres` in minutes.
     pub minutes: u32,
     /// The lock that the workers of `Gfs2` use.
     pub lock: Lock,
@@ -115,6 +128,8 @@ impl Run {
     pub fn run(self) -> Result<()> {
         match self.which {
             Which::Gfs2 => gfs2::check_names(&self.only)?,
+            Which::Services => services::web::check_names(&self.only)?,
+            Which::ServicesPacemaker => services::pacemaker::check_names(&self.only)?,
             _ => qdisk::check_names(&self.only)?,
         }
         ensure!(self.rounds > 0, "--rounds must be at least 1");
@@ -133,6 +148,10 @@ impl Run {
             Which::Uefi => self.installed(&mut story),
             Which::Input => input::run(&self, &mut story),
             Which::Debian => debian::run(&self, &mut story),
+            Which::Services => services::web::run(&self, &mut story),
+            Which::ServicesPostgres => services::postgres::run(&self, &mut story),
+            Which::ServicesPacemaker => services::pacemaker::run(&self, &mut story),
+            Which::ServicesShort => services::short::run(&self, &mut story),
             Which::Pr => pr::run(&self, &mut story),
         };
         story.table();

@@ -1,7 +1,7 @@
 //! `cargo xtask split`: repeats the split that qdiskd could not decide. Five agents run with default timing, and all
 //! parts of the split network reach the quorum disk and the data disk. Exactly one part may survive.
 
-mod draw;
+pub mod draw;
 mod report;
 mod round;
 

@@ -1,0 +1,158 @@
+//! Two nodes with Debian, one service, and its client.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
+
+use super::client::Client;
+use super::{DONE_WITHIN, NODES, other};
+use crate::scenario::story::Story;
+use crate::scenario::watch::Watch;
+use crate::{console, wait};
+
+/// The data disk, whatever the kernel has named it.
+pub const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";
+/// The logical volume of the service.
+pub const VOLUME: &str = "/dev/shared/data";
+/// A shell that does not reply within this time may not be running yet, and has then lost the command.
+const GLANCE_WITHIN: Duration = Duration::from_secs(2);
+
+pub struct Stage<'a> {
+    pub watch: Watch<'a>,
+    pub client: Client,
+    pub service: &'static str,
+    /// The mount point of the volume.
+    pub directory: &'static str,
+    /// The name of the server's processes.
+    pub daemon: &'static str,
+}
+
+impl Stage<'_> {
+    /// Runs a command on a node's second serial line, where the kernel does not interrupt the output. Returns whether
+    /// it succeeded, and the output.
+    pub fn shell(&self, id: u8, line: &str, within: Duration) -> Result<(bool, String)> {
+        static COMMANDS: AtomicU32 = AtomicU32::new(0);
+        let mark = format!("@{}@", COMMANDS.fetch_add(1, Ordering::Relaxed));
+        let mut stream = UnixStream::connect(self.watch.lab.socket(&format!("node{id}.shell")))?;
+        stream.set_read_timeout(Some(within))?;
+        // A terminal would make programs use colours and pagers. The quotes keep an echo of the line from matching.
+        let typed = format!("\necho {mark}'<'; {{ ({line}); echo {mark}'>'$?; }} 2>&1 | cat\n");
+        stream.write_all(typed.as_bytes())?;
+        let mut said = String::new();
+        for bytes in BufReader::new(stream).split(b'\n') {
+            let text = console::text(&bytes.with_context(|| format!("`{line}` does not end on node {id}:\n{said}"))?);
+            if let Some((rest, status)) = text.split_once(&format!("{mark}>")) {
+                return Ok((status == "0", (said + rest).trim_end().to_owned()));
+            }
+            said = if text.ends_with(&format!("{mark}<")) { String::new() } else { said + &text + "\n" };
+        }
+        bail!("node {id} was switched off during `{line}`")
+    }
+
+    /// The output of a command that must succeed.
+    pub fn output(&self, id: u8, line: &str) -> Result<String> {
+        let (succeeded, said) = self.shell(id, line, DONE_WITHIN)?;
+        ensure!(succeeded, "`{line}` failed on node {id}:\n{said}");
+        Ok(said)
+    }
+
+    /// Runs a command and prints it with its output. Returns whether it succeeded.
+    pub fn attempt(&self, story: &Story, id: u8, line: &str) -> Result<bool> {
+        story.did(format_args!("node{id}# {line}"));
+        let (succeeded, said) = self.shell(id, line, DONE_WITHIN)?;
+        story.saw(said);
+        Ok(succeeded)
+    }
+
+    /// The same for a command that must succeed.
+    pub fn run(&self, story: &Story, id: u8, line: &str) -> Result<()> {
+        ensure!(self.attempt(story, id, line)?, "`{line}` failed on node {id}");
+        Ok(())
+    }
+
+    /// Waits until a command succeeds on a node, which may still be booting or about to be reset.
+    pub fn wait_for(&self, id: u8, line: &str) -> Result<()> {
+        // The pause leaves the guest's processor to the work that is being waited for.
+        let paced = format!("{line} || ! sleep 1");
+        wait::until(&format!("`{line}` to succeed on node {id}"), DONE_WITHIN, || {
+            let done = self.shell(id, "true", GLANCE_WITHIN).and_then(|_| self.shell(id, &paced, 10 * GLANCE_WITHIN));
+            Ok(matches!(done, Ok((true, _))).then_some(()))
+        })
+    }
+
+    /// One of the agent's reports.
+    pub fn report(&self, id: u8, noun: &str) -> Result<Value> {
+        let (_, said) = self.shell(id, &format!("quorate {noun} --json"), DONE_WITHIN)?;
+        serde_json::from_str(&said).with_context(|| format!("no report `{noun}` from node {id}:\n{said}"))
+    }
+
+    /// Waits until both nodes are members and accept services.
+    pub fn wait_ready(&self) -> Result<()> {
+        let ready = "quorate status --json | grep -q '\"nodes\":2' && systemctl -q is-active quorate-services";
+        // An evicted node may answer before it knows, so the first node is asked again after the second.
+        [1, 2, 1].into_iter().try_for_each(|id| self.wait_for(id, ready))
+    }
+
+    /// Waits until the service runs. Checks that the owner's kernel has the file system, and that the other one has
+    /// neither that nor the address.
+    pub fn owner(&self) -> Result<u8> {
+        self.client.wait_answer()?;
+        let owner = wait::until("a running service", DONE_WITHIN, || {
+            let report = self.report(1, "services")?;
+            let service = &report["services"][0];
+            Ok(NODES.into_iter().find(|id| service["state"] == "running" && service["owner"] == format!("node{id}")))
+        })?;
+        ensure!(self.has_mounted(owner)?, "node {owner} is the owner, but has not mounted the volume");
+        ensure!(!self.has_mounted(other(owner))?, "TWO MOUNTS: both kernels have the file system");
+        ensure!(!self.has_address(other(owner))?, "the owner is node {owner}, but the other node has the address");
+        Ok(owner)
+    }
+
+    /// Whether the kernel has the file system, in any mount namespace.
+    pub fn has_mounted(&self, id: u8) -> Result<bool> {
+        Ok(self.output(id, "echo /sys/fs/ext4/*")?.contains("dm-"))
+    }
+
+    pub fn has_address(&self, id: u8) -> Result<bool> {
+        Ok(self.output(id, "ip -brief address")?.contains(&super::ADDRESS.to_string()))
+    }
+
+    /// Creates group, volume and file system on the empty disk. `fill` runs while that is mounted on /mnt.
+    pub fn create_volume(&self, story: &Story, fill: &str) -> Result<()> {
+        let disk = self.output(1, &format!("readlink -f {DISK}"))?;
+        let commands = [
+            &format!("vgcreate --setautoactivation n shared {disk}"),
+            "lvcreate --name data --extents 100%FREE shared",
+            &format!("mkfs.ext4 -q {VOLUME} && mount {VOLUME} /mnt"),
+            fill,
+            "umount /mnt && vgchange --activate n shared",
+        ];
+        commands.into_iter().try_for_each(|line| self.run(story, 1, line))
+    }
+
+    /// Waits for the cluster, gives the service its volume, and starts it.
+    pub fn set_up(&self, story: &mut Story, fill: &str) -> Result<()> {
+        story.step("two nodes boot with an empty disk", |story| {
+            self.wait_ready()?;
+            self.attempt(story, 1, "quorate services")?;
+            self.run(story, 1, &format!("quorate service stop {} --yes", self.service))
+        })?;
+        story.step("the volume is created, and the service starts", |story| {
+            self.create_volume(story, fill)?;
+            self.run(story, 1, &format!("quorate service start {}", self.service))?;
+            self.run(story, self.owner()?, "quorate services")
+        })
+    }
+
+    /// Stops the service and checks its file system on this machine.
+    pub fn check_file_system(&self, story: &Story) -> Result<()> {
+        self.run(story, 1, &format!("quorate service stop {} --yes", self.service))?;
+        // LVM puts the first volume 1 MiB into the disk.
+        let volume = format!("{}?offset={}", self.watch.lab.data_file().path.display(), 1 << 20);
+        crate::process::run(std::process::Command::new("/sbin/e2fsck").args(["-f", "-n", &volume]))
+    }
+}

@@ -1,0 +1,141 @@
+//! Apache with its pages on a volume group, through every kind of fault. docs/web-server.md follows this run.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, Result, ensure};
+
+use super::client::{Client, PAGE};
+use super::fault::Fault;
+use super::stage::Stage;
+use super::{CONFIG, NODES, on_debian, other};
+use crate::config::Config;
+use crate::scenario::Run;
+use crate::scenario::story::Story;
+use crate::scenario::watch::Watch;
+
+/// The duration of a measurement of idle cost.
+const IDLE_S: u64 = 30;
+
+#[derive(Clone, Copy)]
+enum Trial {
+    ByHand,
+    Idle,
+    Fault(Fault),
+}
+
+const TRIALS: [(&str, Trial); 14] = [
+    ("by-hand", Trial::ByHand),
+    ("move", Trial::Fault(Fault::Move)),
+    ("daemon", Trial::Fault(Fault::Daemon)),
+    ("pause", Trial::Fault(Fault::Pause)),
+    ("kill", Trial::Fault(Fault::Kill)),
+    ("network", Trial::Fault(Fault::Network)),
+    ("disk", Trial::Fault(Fault::Disk)),
+    ("holder", Trial::Fault(Fault::Holder)),
+    ("container", Trial::Fault(Fault::Container)),
+    ("drain", Trial::Fault(Fault::Drain)),
+    ("reboot", Trial::Fault(Fault::Reboot)),
+    ("agent", Trial::Fault(Fault::Agent)),
+    ("blackout", Trial::Fault(Fault::Blackout)),
+    ("idle", Trial::Idle),
+];
+
+/// Fails if one of these is not the name of a trial.
+pub fn check_names(names: &[String]) -> Result<()> {
+    let known = TRIALS.map(|(name, _)| name);
+    for name in names {
+        ensure!(known.contains(&name.as_str()), "there is no trial `{name}`; the trials are {}", known.join(", "));
+    }
+    Ok(())
+}
+
+/// Runs the selected trials.
+pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    serve(run, story, |story, stage| {
+        for (_, trial) in
+            TRIALS.iter().filter(|(name, _)| run.only.is_empty() || run.only.iter().any(|only| only == name))
+        {
+            match trial {
+                Trial::ByHand => story.step("the other node refuses a start by hand", |story| by_hand(story, stage)),
+                Trial::Idle => story.step("the cost of an idle service", |story| idle(story, stage)),
+                Trial::Fault(fault) => story.step(fault.description(), |story| fault.run(story, stage).map(drop)),
+            }?;
+        }
+        story.step("the file system has no errors", |story| stage.check_file_system(story))
+    })
+}
+
+/// Sets up the cluster and the web server, and runs a scenario on them.
+pub(super) fn serve(
+    run: &Run,
+    story: &mut Story,
+    scenario: impl FnOnce(&mut Story, &Stage<'_>) -> Result<()>,
+) -> Result<()> {
+    on_debian(
+        run,
+        story,
+        Config::load(CONFIG)?,
+        80,
+        // Debian enables the unit, and an administrator may forget that.
+        |tree, config, board| tree.run("systemctl -q enable apache2").and_then(|()| tree.add_agent(config, board)),
+        |story, watch, server| {
+            let stage = stage(watch, server);
+            stage.set_up(story, &write_page())?;
+            scenario(story, &stage)
+        },
+    )
+}
+
+pub(super) fn stage(watch: Watch<'_>, server: SocketAddr) -> Stage<'_> {
+    Stage { watch, client: Client::of_page(server), service: "web", directory: "/var/www", daemon: "apache2" }
+}
+
+/// The command that fills the new file system.
+pub(super) fn write_page() -> String {
+    format!("mkdir /mnt/html && echo '{PAGE}' > /mnt/html/index.html")
+}
+
+fn by_hand(story: &Story, stage: &Stage<'_>) -> Result<()> {
+    let id = other(stage.owner()?);
+    for line in ["systemctl start apache2", "vgchange --activate y shared"] {
+        ensure!(!stage.attempt(story, id, line)?, "node {id} is not the owner, but `{line}` succeeded");
+    }
+    stage.output(id, "! pgrep -x apache2 && ! test -e /dev/dm-0").map(drop)
+}
+
+fn idle(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
+    let owner = stage.owner()?;
+    let running = cpu_ms_per_minute(stage, owner)?;
+    stage.run(story, owner, "quorate service stop web --yes")?;
+    let stopped = cpu_ms_per_minute(stage, owner)?;
+    stage.run(story, owner, "quorate service start web")?;
+    story.saw(format_args!("CPU ms a minute of [agent, its children, systemd], on the owner and on the other node"));
+    story.saw(format_args!("running: {running:?}\nstopped: {stopped:?}"));
+    let more = |node: usize| running[node].iter().sum::<i64>() - stopped[node].iter().sum::<i64>();
+    let mut arena_kib = 0;
+    for id in NODES {
+        let memory = &stage.report(id, "status")?["memory"];
+        story.saw(format_args!("memory of node {id}: {memory}"));
+        arena_kib = arena_kib.max(memory["high_water"].as_u64().context("no high water mark")? / 1024);
+    }
+    story.figure(format_args!("CPU ms a minute: owner {:+}, other {:+}; arena {arena_kib} KiB", more(0), more(1)));
+    Ok(())
+}
+
+/// The processor time of the agent, of its children, and of systemd, which answers them: on the owner and on the other
+/// node.
+fn cpu_ms_per_minute(stage: &Stage<'_>, owner: u8) -> Result<[[i64; 3]; 2]> {
+    let read = "awk '{ print $14 + $15, $16 + $17 }' /proc/$agent/stat /proc/1/stat";
+    let line = format!("agent=$(pgrep -of ^@quorate); {read}; sleep {IDLE_S}; {read}");
+    let measure = |id: u8| -> Result<[i64; 3]> {
+        let said = stage.output(id, &line)?;
+        let ticks = said.split_whitespace().map(str::parse).collect::<Result<Vec<i64>, _>>()?;
+        ensure!(ticks.len() == 8, "expected eight numbers:\n{said}");
+        // A tick is 10 ms.
+        Ok([0, 1, 2].map(|at| (ticks[at + 4] - ticks[at]) * 10 * 60 / IDLE_S as i64))
+    };
+    std::thread::scope(|scope| {
+        let on_other = scope.spawn(|| measure(other(owner)));
+        Ok([measure(owner)?, on_other.join().expect("the measurement does not panic")?])
+    })
+}
