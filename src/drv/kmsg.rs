@@ -65,7 +65,8 @@ impl Lines {
     /// excess.
     pub fn put(&self, line: &str) {
         let mut record = heapless::String::<LINE_BYTES_MAX>::new();
-        let _ = record.push_str(PRIORITY).and_then(|()| record.push_str(without_time(line)));
+        // Without a newline the kernel waits for a continuation, and shows the line only when the next one arrives.
+        let _ = [PRIORITY, without_time(line), "\n"].into_iter().try_for_each(|part| record.push_str(part));
         let _ = rustix::io::write(&self.device, record.as_bytes());
     }
 }
@@ -85,6 +86,13 @@ fn message(record: &[u8]) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_is_written_with_its_end() {
+        let (reader, writer) = io::pipe().unwrap();
+        Lines { device: writer.into() }.put("text");
+        assert_eq!(io::read_to_string(reader).unwrap(), format!("{PRIORITY}text\n"));
+    }
 
     #[test]
     fn the_time_of_a_line_is_removed() {
