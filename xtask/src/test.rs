@@ -45,7 +45,11 @@ const PARTS: [Part; 12] = [
     Part { name: "model", what: "every state of a few small models", run: model },
     Part { name: "binary", what: "the static binary, and its size", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
-    Part { name: "vm", what: "clusters of VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short)", run: vm },
+    Part {
+        name: "vm",
+        what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short)",
+        run: vm,
+    },
 ];
 
 impl Test {
@@ -155,7 +159,8 @@ fn loopback() -> Result<()> {
 
 fn vm() -> Result<()> {
     this(&["vm", "run", "smoke"])?;
-    this(&["vm", "run", "gfs2-short", "--lock", "posix"])
+    this(&["vm", "run", "gfs2-short", "--lock", "posix"])?;
+    this(&["vm", "run", "services-short"])
 }
 
 fn cargo(words: &[&str]) -> Result<()> {

@@ -34,15 +34,15 @@
         </instance_attributes>
         <operations><op id="mount-monitor" name="monitor" interval="20s"/></operations>
       </primitive>
-      <primitive id="unit" class="systemd" type="apache2">
-        <operations><op id="unit-monitor" name="monitor" interval="60s"/></operations>
-      </primitive>
       <primitive id="address" class="ocf" provider="heartbeat" type="IPaddr2">
         <instance_attributes id="address-parameters">
           <nvpair id="address-ip" name="ip" value="10.0.0.50"/>
           <nvpair id="address-prefix" name="cidr_netmask" value="24"/>
         </instance_attributes>
         <operations><op id="address-monitor" name="monitor" interval="10s"/></operations>
+      </primitive>
+      <primitive id="unit" class="systemd" type="apache2">
+        <operations><op id="unit-monitor" name="monitor" interval="60s"/></operations>
       </primitive>
     </group>
   </resources>

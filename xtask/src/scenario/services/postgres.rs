@@ -30,11 +30,11 @@ device = "/dev/shared/data"
 directory = "/var/lib/postgresql"
 remove = ["15/main/postmaster.pid"]
 [[service.resource]]
-kind = "unit"
-unit = "postgresql@15-main.service"
-[[service.resource]]
 kind = "address"
 address = "10.0.0.50/24"
+[[service.resource]]
+kind = "unit"
+unit = "postgresql@15-main.service"
 "#;
 
 /// The index is not unique, so that a row that exists twice is found by the check and not refused by the server.

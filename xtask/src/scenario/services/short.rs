@@ -79,6 +79,10 @@ fn steps(story: &mut Story, watch: &Watch<'_>, client: &Client) -> Result<()> {
     story.step("it boots again: the service stays", |_| {
         lab.node(first)?.boot()?;
         watch.together(&NODES)?;
+        wait::until("the node to accept the service", DONE_WITHIN, || {
+            let report = lab.node(second)?.report("services", ANSWER_WITHIN)?;
+            Ok(report["services"][0]["next"].is_string().then_some(()))
+        })?;
         client.wait_answer()?;
         check_writers(lab, begun, &[first, second])
     })?;

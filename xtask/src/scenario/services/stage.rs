@@ -97,14 +97,15 @@ impl Stage<'_> {
         [1, 2, 1].into_iter().try_for_each(|id| self.wait_for(id, ready))
     }
 
-    /// Waits until the service runs. Checks that the owner's kernel has the file system, and that the other one has
-    /// neither that nor the address.
+    /// Waits until the service runs and could move. Checks that the owner's kernel has the file system, and that the
+    /// other one has neither that nor the address.
     pub fn owner(&self) -> Result<u8> {
         self.client.wait_answer()?;
-        let owner = wait::until("a running service", DONE_WITHIN, || {
+        let owner = wait::until("a running service with a node to go to", DONE_WITHIN, || {
             let report = self.report(1, "services")?;
             let service = &report["services"][0];
-            Ok(NODES.into_iter().find(|id| service["state"] == "running" && service["owner"] == format!("node{id}")))
+            let settled = service["state"] == "running" && service["next"].is_string();
+            Ok(NODES.into_iter().find(|id| settled && service["owner"] == format!("node{id}")))
         })?;
         ensure!(self.has_mounted(owner)?, "node {owner} is the owner, but has not mounted the volume");
         ensure!(!self.has_mounted(other(owner))?, "TWO MOUNTS: both kernels have the file system");
@@ -138,6 +139,7 @@ impl Stage<'_> {
     pub fn set_up(&self, story: &mut Story, fill: &str) -> Result<()> {
         story.step("two nodes boot with an empty disk", |story| {
             self.wait_ready()?;
+            self.wait_for(1, "quorate services | grep -q 'node2.*no such device'")?;
             self.attempt(story, 1, "quorate services")?;
             self.run(story, 1, &format!("quorate service stop {} --yes", self.service))
         })?;
