@@ -12,7 +12,7 @@ use quorate::heuristics::Tracker;
 use quorate::ui::console::{Console, OUTPUT_BYTES};
 use quorate::ui::password::Secret;
 use quorate::ui::query::{Query, SocketQuery};
-use quorate::ui::{AgentFacts, Form, Happening, Memory, Noun, Pace, Snapshot, answer, socket, usage};
+use quorate::ui::{AgentFacts, Form, Happening, Memory, Noun, Pace, ServiceFacts, Snapshot, answer, socket, usage};
 
 use crate::input::Input;
 use crate::values::node_id;
@@ -53,7 +53,12 @@ pub fn with_snapshot<T>(
         mounts,
         spaces,
         plocks,
-        services: quorate::ui::ServiceFacts::NONE,
+        services: ServiceFacts {
+            overview: node.service_overview(),
+            pending: node.pending_service_request(),
+            may_request: &|request| node.may_request(request),
+            ..ServiceFacts::NONE
+        },
         leaving: None,
         departures: node.departures(),
         request_pending: false,

@@ -6,7 +6,7 @@
 
 use quorate::base::view::Incarnations;
 use quorate::base::{Change, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
-use quorate::cluster::event::Score;
+use quorate::cluster::event::{Score, System};
 use quorate::cluster::{Boot, Event, Node, Settings};
 use quorate::config::{Cluster, Demand, check, defaults};
 use quorate::disk::{DiskError, HeaderFacts, HeaderFault, SlotRead, Standing};
@@ -18,13 +18,18 @@ use quorate::wire::{EvictionRequest, Heartbeat, Message};
 use crate::console::{cluster, with_snapshot};
 use crate::driver::Driver;
 use crate::input::Input;
-use crate::values::{self, node_id};
+use crate::services;
+use crate::values::{self, SERVICES, node_id};
 
 /// The approximate number of steps per input. Longer sequences are not found by random search.
 const STEPS_MAX: u32 = 800;
 
 /// Runs a script of events on one node of a cluster, which the script also describes.
 pub fn core(bytes: &[u8]) {
+    play(bytes);
+}
+
+fn play(bytes: &[u8]) -> Driver {
     let mut input = Input::new(bytes);
     let cluster = chosen(&mut input);
     let settings = Settings::from_cluster(&cluster);
@@ -44,6 +49,7 @@ pub fn core(bytes: &[u8]) {
         event(&mut input, &mut driver);
     }
     shown(&driver, &cluster);
+    driver
 }
 
 fn chosen(input: &mut Input<'_>) -> Cluster {
@@ -66,6 +72,9 @@ fn chosen(input: &mut Input<'_>) -> Cluster {
     if is(5) {
         chosen.nodes[0].votes = 0;
     }
+    if is(6) {
+        chosen.services = services::configured();
+    }
     if check::cluster(&chosen).is_err() {
         chosen.nodes[0].votes = 1;
     }
@@ -74,6 +83,9 @@ fn chosen(input: &mut Input<'_>) -> Cluster {
 }
 
 fn event(input: &mut Input<'_>, driver: &mut Driver) {
+    if input.skip(SERVICES) {
+        return service_event(input, driver);
+    }
     let peer = peer(input, driver);
     let disk = usize::from(input.u8()) % driver.targets.len();
     match input.below(24) {
@@ -170,6 +182,22 @@ fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
             let view = change(input).view;
             let (version, spaces) = (u32::from(input.u8()), values::space_reports(input));
             driver.hear(peer, &Message::Spaces { view, version, spaces });
+        }
+    }
+}
+
+/// Events of the node's system, operator and resources, and reports of members.
+fn service_event(input: &mut Input<'_>, driver: &mut Driver) {
+    match input.below(8) {
+        0 => driver.step(Event::System(input.pick(&[System::Up, System::Booting, System::ShuttingDown]))),
+        1 => driver.step(Event::ServiceRequest(services::request(input))),
+        2..=4 => driver.finish_resource(services::outcome(input)),
+        _ => {
+            let followed = driver.node.service_overview().map(|overview| (overview.view.id, overview.plan));
+            let (view, plan) = followed.unwrap_or((ViewId::ZERO, Default::default()));
+            let others = driver.node.settings().nodes.without(NodeSet::of(driver.node.id()));
+            let report = services::report(input, view, driver.steps, plan);
+            others.without(values::nodes(input)).iter().for_each(|peer| driver.hear(peer, &Message::Services(report)));
         }
     }
 }
@@ -285,7 +313,7 @@ fn successor(input: &mut Input<'_>, driver: &Driver, from: NodeId, term: Term, b
         qdisk_uuid: 1,
         config: driver.node.settings().stamp(),
         config_before: quorate::base::ConfigStamp::NONE,
-        directives: quorate::base::Directives::NONE,
+        directives: values::directives(input),
     }
 }
 
@@ -336,4 +364,13 @@ fn shown(driver: &Driver, cluster: &Cluster) {
             assert_eq!(json["kind"], noun.word());
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    /// Random search does not find the way to a released view with services by itself.
+    #[test]
+    fn the_seed_for_services_starts_resources() {
+        assert!(super::play(&crate::seeds::services()).starts >= 4);
+    }
 }

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use quorate::base::limits::{DATA_DISKS_MAX, FRAME_BYTES_MAX};
+use quorate::base::service::{Operation, Outcome};
 use quorate::base::trace::Ring;
-use quorate::base::{Incarnation, NodeId, NodeSet, Nonce, SpaceError};
+use quorate::base::{Incarnation, NodeId, NodeSet, Nonce, ServiceId, SpaceError};
 use quorate::cluster::event::{Op, Repair};
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Action, Actions, Event, Node};
@@ -49,6 +50,10 @@ pub struct Driver {
     commands: [Option<PrCommand>; DATA_DISKS_MAX],
     /// The command to the kernel's lockspaces; there is only one at a time.
     space_op: Option<Op>,
+    /// The operations on resources, oldest first.
+    resource_ops: VecDeque<(ServiceId, Operation, Op)>,
+    /// The number of resources that were started.
+    pub starts: u32,
     op_max: Op,
     gates: u32,
     fenced: bool,
@@ -73,6 +78,8 @@ impl Driver {
             qdisk_job: None,
             commands: [None; DATA_DISKS_MAX],
             space_op: None,
+            resource_ops: VecDeque::new(),
+            starts: 0,
             op_max: 0,
             gates: 0,
             fenced: false,
@@ -135,6 +142,14 @@ impl Driver {
                 assert!(waiting.is_none(), "two commands in flight on one disk");
                 *waiting = Some(*command);
                 self.pr_ops[usize::from(*disk)] = *op;
+                self.begins(*op);
+            }
+            Action::Resource { op, service, operation, .. } => {
+                assert_eq!(self.gates, 1, "an operation on a resource while the gate is shut");
+                self.resource_ops.retain(|(of, replaced, _)| of != service || !replaced.only_reads());
+                assert!(self.resource_ops.iter().all(|(of, ..)| of != service), "a start or a stop is replaced");
+                self.resource_ops.push_back((*service, *operation, *op));
+                self.starts += u32::from(*operation == Operation::Start);
                 self.begins(*op);
             }
             Action::OpenGate { .. } => {
@@ -207,6 +222,13 @@ impl Driver {
         let Some(op) = self.space_op.take() else { return false };
         self.step(Event::SpaceDone { op, result });
         true
+    }
+
+    /// Completes the oldest operation on a resource, if there is one.
+    pub fn finish_resource(&mut self, outcome: Outcome) {
+        if let Some((.., op)) = self.resource_ops.pop_front() {
+            self.step(Event::ResourceDone { op, outcome });
+        }
     }
 
     /// Completes the pending command on a data disk with this outcome, or with that of the target. Returns false if

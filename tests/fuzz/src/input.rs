@@ -40,6 +40,11 @@ impl<'a> Input<'a> {
         self.0.first().copied().unwrap_or_default()
     }
 
+    /// Consumes the next byte if it is this one.
+    pub fn skip(&mut self, byte: u8) -> bool {
+        self.0.strip_prefix(&[byte]).inspect(|rest| self.0 = rest).is_some()
+    }
+
     pub fn u16(&mut self) -> u16 {
         u16::from_le_bytes(self.array())
     }
@@ -59,6 +64,11 @@ impl<'a> Input<'a> {
     /// A number from 0 to `bound - 1`, made of one byte.
     pub fn below(&mut self, bound: u8) -> u8 {
         self.u8() % bound
+    }
+
+    /// One of the entries, chosen by one byte.
+    pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
+        from[usize::from(self.u8()) % from.len()]
     }
 
     /// A position in data of this length; 0 if it is empty.

@@ -18,6 +18,7 @@ mod input;
 mod record;
 mod reply;
 pub mod seeds;
+mod services;
 mod signature;
 mod target;
 mod values;

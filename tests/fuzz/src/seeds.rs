@@ -7,6 +7,7 @@ use quorate::config::blob;
 use quorate::config::schema::text;
 
 use crate::frame::SCRIPT;
+use crate::values::SERVICES;
 
 /// An input with its name.
 pub type Seed = (String, Vec<u8>);
@@ -66,7 +67,10 @@ pub fn seeds(target: &str) -> Vec<Seed> {
                 nexus 2 key - attention 2a/05\nend\n";
             vec![named("state", text.as_bytes()), named("script", &[text.as_bytes(), &ramp(200)].concat())]
         }
-        "core" => (0u8..8).map(|number| (format!("incarnation-{number}"), incarnation(number))).collect(),
+        "core" => {
+            let services = [named("services", &services())];
+            (0u8..8).map(|number| (format!("incarnation-{number}"), incarnation(number))).chain(services).collect()
+        }
         _ => vec![(String::from("ramp"), ramp(255))],
     }
 }
@@ -152,6 +156,25 @@ fn incarnation(number: u8) -> Vec<u8> {
                 6 => bytes.extend([3].iter().chain([0xf7, 0, round & 1, 0, 0].repeat(4).iter())),
                 _ => {}
             }
+        }
+    }
+    bytes
+}
+
+/// Node 1 of two forms a view by the quorum disk and starts services. Then its peer appears and reports.
+pub(crate) fn services() -> Vec<u8> {
+    const DISKS: [u8; 12] = [1, 0, 16, 1, 0, 12, 1, 0, 16, 1, 0, 12];
+    const HALF_A_SECOND: [u8; 4] = [1, 0, 2, 50];
+    let mut bytes = vec![0, 0b100_0000, 1, 1, 0, 0, SERVICES, 0, 0];
+    for round in 0..48 {
+        bytes.extend(DISKS.iter().chain(&HALF_A_SECOND));
+        if round >= 24 {
+            bytes.extend([SERVICES, 2, 0].repeat(2));
+        }
+        if round >= 36 {
+            // A heartbeat, and a report that all services are stopped.
+            bytes.extend([1, 0, 4, 0, 0xb0, 0, 0, 0]);
+            bytes.extend([SERVICES, 5].iter().chain(&[0; 9]));
         }
     }
     bytes

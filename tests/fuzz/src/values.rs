@@ -4,17 +4,21 @@
 use quorate::base::limits::{NODES_MAX, SPACES_MAX};
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal, SpaceError, SpaceName,
-    Stay, Stays, Term, View, ViewId,
+    Change, ClusterId, ConfigStamp, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal,
+    SpaceError, SpaceName, Stay, Stays, Term, View, ViewId,
 };
 use quorate::disk::{Eviction, Slot, Standing};
 use quorate::scsi::{Capabilities, Held, Port, PrCommand, PrError, PrReply, Registrant};
 use quorate::wire::{EvictionRequest, Heartbeat, Message, SpaceOrder, SpaceReport};
 
 use crate::input::Input;
+use crate::services;
 
 /// The cluster of the golden files.
 pub const CLUSTER: ClusterId = ClusterId(0x63d2);
+
+/// In a script, this byte announces a value or an event of services.
+pub const SERVICES: u8 = 0xd3;
 
 pub fn node_id(id: u8) -> NodeId {
     NodeId::new(id).expect("1..=64")
@@ -81,8 +85,13 @@ pub fn view(input: &mut Input<'_>) -> View {
         qdisk_uuid: u128::from(input.u8() % 4),
         config: quorate::base::ConfigStamp { version: 1, digest: 0 },
         config_before: quorate::base::ConfigStamp::NONE,
-        directives: quorate::base::Directives::NONE,
+        directives: directives(input),
     }
+}
+
+/// Consumes input only after a rare byte, so that inputs from before services keep their meaning.
+pub fn directives(input: &mut Input<'_>) -> Directives {
+    if input.skip(SERVICES) { services::directives(input) } else { Directives::NONE }
 }
 
 pub fn proposal(input: &mut Input<'_>) -> Proposal {
@@ -118,6 +127,10 @@ pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
 }
 
 pub fn message(input: &mut Input<'_>) -> Message {
+    if input.skip(SERVICES) {
+        let (view, version) = (view_id(input), input.u32());
+        return Message::Services(services::report(input, view, version, Default::default()));
+    }
     match input.below(11) {
         0 => Message::Heartbeat(heartbeat(input)),
         1 => Message::Prepare { term: term(input) },
