@@ -88,6 +88,9 @@ impl Fault {
         story.saw(format_args!("node {taker} answers the client"));
         let evicts = matches!(self, Self::Pause | Self::Kill | Self::Network | Self::Agent);
         let start_after_ms = evicts.then(|| start_after_ms(&stage.report(taker, "events")?)).transpose()?;
+        if self == Self::Kill {
+            stage.run(story, taker, "quorate events | tail -n 14")?;
+        }
         self.repair(story, stage, old, &marks)?;
         stage.wait_ready()?;
 

@@ -57,6 +57,8 @@ const FAULTS: [Fault; 12] = {
 };
 /// After this time the client gives up its connection.
 const COMMIT_WITHIN: Duration = Duration::from_secs(2);
+/// Each attempt costs a recovering server a process.
+const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 
 /// Injects faults for the given time, then checks the database.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
@@ -100,6 +102,9 @@ fn inserter(server: SocketAddr) -> Client {
         let connection = kept.take().or_else(|| Connection::open(server, COMMIT_WITHIN).ok());
         *kept =
             connection.filter(|connection| connection.query(&format!("INSERT INTO numbers VALUES ({number})")).is_ok());
+        if kept.is_none() {
+            std::thread::sleep(RECONNECT_AFTER);
+        }
         kept.is_some()
     })
 }

@@ -153,8 +153,8 @@ impl Stage<'_> {
     /// Stops the service and checks its file system on this machine.
     pub fn check_file_system(&self, story: &Story) -> Result<()> {
         self.run(story, 1, &format!("quorate service stop {} --yes", self.service))?;
-        // LVM puts the first volume 1 MiB into the disk.
-        let volume = format!("{}?offset={}", self.watch.lab.data_file().path.display(), 1 << 20);
+        let start = self.output(1, "pvs --foreign --noheadings --nosuffix --units b --options pe_start")?;
+        let volume = format!("{}?offset={}", self.watch.lab.data_file().path.display(), start.trim());
         crate::process::run(std::process::Command::new("/sbin/e2fsck").args(["-f", "-n", &volume]))
     }
 }

@@ -106,33 +106,37 @@ fn by_hand(story: &Story, stage: &Stage<'_>) -> Result<()> {
 fn idle(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let owner = stage.owner()?;
     let running = cpu_ms_per_minute(stage, owner)?;
-    stage.run(story, owner, "quorate service stop web --yes")?;
-    let stopped = cpu_ms_per_minute(stage, owner)?;
-    stage.run(story, owner, "quorate service start web")?;
+    // A stopped service is still probed; a frozen one is left alone.
+    stage.run(story, owner, "quorate service freeze web")?;
+    let frozen = cpu_ms_per_minute(stage, owner)?;
+    stage.run(story, owner, "quorate service thaw web")?;
     story.saw(format_args!("CPU ms a minute of [agent, its children, systemd], on the owner and on the other node"));
-    story.saw(format_args!("running: {running:?}\nstopped: {stopped:?}"));
-    let more = |node: usize| running[node].iter().sum::<i64>() - stopped[node].iter().sum::<i64>();
+    story.saw(format_args!("running: {running:?}\nfrozen:  {frozen:?}"));
+    let [own, others] = running.map(|[_, children, systemd]| children + systemd);
     let mut arena_kib = 0;
     for id in NODES {
         let memory = &stage.report(id, "status")?["memory"];
         story.saw(format_args!("memory of node {id}: {memory}"));
         arena_kib = arena_kib.max(memory["high_water"].as_u64().context("no high water mark")? / 1024);
     }
-    story.figure(format_args!("CPU ms a minute: owner {:+}, other {:+}; arena {arena_kib} KiB", more(0), more(1)));
+    story.figure(format_args!("checks {own} and probes {others} ms of CPU a minute, arena {arena_kib} KiB"));
     Ok(())
 }
 
 /// The processor time of the agent, of its children, and of systemd, which answers them: on the owner and on the other
 /// node.
 fn cpu_ms_per_minute(stage: &Stage<'_>, owner: u8) -> Result<[[i64; 3]; 2]> {
-    let read = "awk '{ print $14 + $15, $16 + $17 }' /proc/$agent/stat /proc/1/stat";
+    // Fields of proc_pid_stat(5): 4 is the parent, 14 and 15 are the own time, 16 and 17 that of children that ended.
+    let read = "cat /proc/[0-9]*/stat 2>/dev/null | awk -v agent=$agent '{ own[$1] = $14 + $15 } \
+                $1 == agent { children += $16 + $17 } $4 == agent { children += own[$1] } \
+                END { print own[agent], children, own[1] }'";
     let line = format!("agent=$(pgrep -of ^@quorate); {read}; sleep {IDLE_S}; {read}");
     let measure = |id: u8| -> Result<[i64; 3]> {
         let said = stage.output(id, &line)?;
         let ticks = said.split_whitespace().map(str::parse).collect::<Result<Vec<i64>, _>>()?;
-        ensure!(ticks.len() == 8, "expected eight numbers:\n{said}");
+        ensure!(ticks.len() == 6, "expected six numbers:\n{said}");
         // A tick is 10 ms.
-        Ok([0, 1, 2].map(|at| (ticks[at + 4] - ticks[at]) * 10 * 60 / IDLE_S as i64))
+        Ok([0, 1, 2].map(|at| (ticks[at + 3] - ticks[at]) * 10 * 60 / IDLE_S as i64))
     };
     std::thread::scope(|scope| {
         let on_other = scope.spawn(|| measure(other(owner)));
