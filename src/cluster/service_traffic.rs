@@ -49,6 +49,7 @@ impl Node {
             quorate: self.is_quorate(),
             gate_open: self.gate.is_some(),
             disks_ok: self.disks.iter().all(DataDisk::usable),
+            disks_lost: !self.disks.is_empty() && !self.disks.iter().any(DataDisk::usable),
             leased: self.now_ms < self.service_lease_ms(),
             endpoints_free: self.now_ms >= self.takeover_ms(),
             resettable: stuck.iter().filter(can_spare).collect(),
@@ -112,7 +113,7 @@ impl Node {
         fenced_ms + TAKEOVER_INTERVALS * self.disk_interval_ms()
     }
 
-    /// The two times that clients would notice. Checks and probes can wait for the next heartbeat.
+    /// The next end of the lease or takeover of an address. Checks and probes can wait for the next heartbeat.
     pub(super) fn services_deadline_ms(&self) -> Option<u64> {
         let times_ms = self.services.holds_any().then(|| [self.takeover_ms(), self.service_lease_ms()])?;
         times_ms.into_iter().filter(|time_ms| *time_ms > self.now_ms).min()

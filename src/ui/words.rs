@@ -404,6 +404,7 @@ impl Display for Plain<Errno> {
             libc::EPERM | libc::EACCES => "not allowed; the agent must run as root, with all capabilities",
             libc::ENOENT | libc::ENODEV | libc::ENXIO | libc::ENOMEDIUM => "not found",
             libc::EIO | libc::EREMOTEIO => "input/output error",
+            libc::EROFS => "read-only file system",
             libc::EBADE => "reservation conflict",
             libc::ENOEXEC => "wrong executable format",
             libc::ENOMEM | libc::ENOBUFS | libc::EAGAIN => "out of memory or processes",

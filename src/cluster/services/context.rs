@@ -28,6 +28,8 @@ pub struct Context<'a> {
     pub gate_open: bool,
     /// All data disks answer.
     pub disks_ok: bool,
+    /// None does, so those of every service are among them.
+    pub disks_lost: bool,
     /// No other node can have taken over this node's services (rule V5).
     pub leased: bool,
     /// The leases of all evicted nodes have expired, so they have withdrawn their addresses and ports.
@@ -38,7 +40,7 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     /// May resources be started? All nodes outside the view are fenced then, and this one is not known to be.
-    pub(super) fn is_active(&self) -> bool {
+    pub(super) fn may_start(&self) -> bool {
         self.released && self.quorate
     }
 }

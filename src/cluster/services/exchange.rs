@@ -15,7 +15,7 @@ use crate::wire::ServicesReport;
 
 /// Timeout of an operator's request.
 const REQUEST_MS: u64 = 30_000;
-/// A new report is repeated for this many heartbeats. After that it is repeated once in as many.
+/// A changed report is sent with each of five heartbeats, and then with every fifth.
 const REPEATS: u8 = 5;
 
 /// Everything that one node knows and decides about services.
@@ -30,7 +30,7 @@ pub struct Services {
     supervisor: Supervisor,
     reports: Reports,
     /// No report has shown a service as held yet.
-    cold: bool,
+    first_start: bool,
     /// The request of this node's operator, and when it expires.
     request: Option<(ServiceRequest, u64)>,
     /// When this node's report is sent next, and how often it has been since it changed.
@@ -54,7 +54,7 @@ impl Services {
             planner: Planner::default(),
             supervisor: Supervisor::default(),
             reports: [None; NODES_MAX],
-            cold: true,
+            first_start: true,
             request: None,
             send_ms: 0,
             sent: 0,
@@ -100,6 +100,7 @@ impl Services {
     pub fn stop_here(&mut self, service: ServiceId) {
         if let Some(instance) = self.supervisor.instance(service) {
             instance.stopped_here = true;
+            self.request.take_if(|(earlier, _)| earlier.service == service);
         }
     }
 
@@ -149,11 +150,12 @@ impl Services {
             self.supervisor.poll(&self.plan, self.system, cx, effects);
             self.update_report(cx);
             let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
-            self.cold = self.cold && (0..cx.specs.len()).all(|service| overview.holders(service).is_empty());
+            self.first_start =
+                self.first_start && (0..cx.specs.len()).all(|service| overview.holders(service).is_empty());
             if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() {
                 return Ok(());
             }
-            match self.planner.poll(overview, self.cold, cx) {
+            match self.planner.poll(overview, self.first_start, cx) {
                 Some(plan) => self.plan = plan,
                 None => return Ok(()),
             }

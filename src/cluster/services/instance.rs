@@ -132,14 +132,14 @@ impl Instance {
         self.state
     }
 
-    /// The report on this service. `of_node`: why this node can run no service at all. It does not probe then.
-    pub fn report(&self, of_node: Option<Obstacle>) -> ServiceReport {
+    /// The report on this service. `node_obstacle`: why this node can run no service at all. It does not probe then.
+    pub fn report(&self, node_obstacle: Option<Obstacle>) -> ServiceReport {
         let failed = self.history.pause.map(|(failure, _)| failure).or(self.unfit).map(Obstacle::Failed);
-        let probing = self.state == State::Stopped && self.probes.ended_ms.is_none() && of_node.is_none();
+        let probing = self.state == State::Stopped && self.probes.ended_ms.is_none() && node_obstacle.is_none();
         ServiceReport {
             state: if probing { State::Unknown } else { self.state },
             busy: self.is_busy(),
-            obstacle: of_node.or(self.stopped_here.then_some(Obstacle::StoppedHere)).or(failed),
+            obstacle: node_obstacle.or(self.stopped_here.then_some(Obstacle::StoppedHere)).or(failed),
             failure: self.history.last,
             give_ups: self.history.give_ups,
             on_stuck: self.on_stuck,
@@ -177,9 +177,10 @@ impl Instance {
 
     /// Handles an operator's request about this service, which a view has carried out.
     pub fn requested(&mut self, request: ServiceRequest, cx: &Context<'_>, effects: &mut dyn Effects) {
-        self.stopped_here = false;
+        // Any other request was made before the local stop was known.
+        self.stopped_here &= request.verb != Verb::Stop;
         if matches!(request.verb, Verb::Start | Verb::Move | Verb::Restart | Verb::Thaw) {
-            // The operator may have repaired something, or started it by hand.
+            // The operator may have repaired something, or started it by hand: forget the failures, and probe again.
             (self.history, self.probes) = Default::default();
             self.in_flight.take_if(|in_flight| in_flight.operation.only_reads());
         }
@@ -204,7 +205,7 @@ impl Instance {
     }
 
     /// Advances the state by the result of the last operation, and by the duty.
-    pub fn poll(&mut self, duty: Duty, of_node: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub fn poll(&mut self, duty: Duty, node_obstacle: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.duty = duty;
         self.take_outcome(cx, effects);
         self.complete(cx, effects);
@@ -213,7 +214,7 @@ impl Instance {
         }
         match (duty, self.state) {
             (Duty::Stop, _) => self.stop(None, cx, effects),
-            (Duty::Run, State::Stopped | State::Found) if self.report(of_node).obstacle.is_none() => {
+            (Duty::Run, State::Stopped | State::Found) if self.report(node_obstacle).obstacle.is_none() => {
                 (self.started, self.was_here) = (0, false);
                 self.enter(State::Starting, cx, effects);
             }
@@ -252,7 +253,13 @@ impl Instance {
     // ---- operations --------------------------------------------------------------------------------------------------
 
     /// Begins the next operation if one is due. `urgent`: a placement may depend on this node's probes.
-    pub fn drive(&mut self, of_node: Option<Obstacle>, urgent: bool, cx: &Context<'_>, effects: &mut dyn Effects) {
+    pub fn drive(
+        &mut self,
+        node_obstacle: Option<Obstacle>,
+        urgent: bool,
+        cx: &Context<'_>,
+        effects: &mut dyn Effects,
+    ) {
         if self.in_flight.is_some() || self.duty == Duty::Freeze {
             return;
         }
@@ -261,7 +268,7 @@ impl Instance {
             State::Unknown | State::Stopped | State::Found => {
                 let every_ms = if urgent { URGENT_PROBE_MS } else { PROBE_MS };
                 let due = self.probes.ended_ms.is_none_or(|ended_ms| cx.now_ms - ended_ms >= every_ms);
-                (Operation::Probe, (due && of_node.is_none()).then_some(self.probes.next))
+                (Operation::Probe, (due && node_obstacle.is_none()).then_some(self.probes.next))
             }
             State::Starting => {
                 let waits = self.spec.resources[usize::from(self.started)].endpoint && !cx.endpoints_free;
@@ -278,7 +285,7 @@ impl Instance {
         let timeout_ms = match operation {
             Operation::Probe | Operation::Check => spec.check_timeout_ms,
             Operation::Start => spec.start_ms,
-            Operation::Stop if cx.disks_ok => spec.stop_ms,
+            Operation::Stop if !cx.disks_lost => spec.stop_ms,
             // A daemon that waits for a dead disk will not end, however long it is given.
             Operation::Stop => spec.stop_ms.min(cx.timing.io_timeout_ms),
         };
@@ -323,6 +330,8 @@ impl Instance {
                 }
             }
             (Operation::Check, Some(_)) if excused || self.duty == Duty::Freeze => {}
+            // With several addresses, the first one without a link stands for all.
+            (Operation::Check, Some(Failure { fault: Fault::NoLink, .. })) if self.unfit.is_some() => {}
             (_, Some(failure)) => self.failed(failure, excused, cx, effects),
         }
     }
@@ -330,7 +339,9 @@ impl Instance {
     fn probed(&mut self, found: bool, failure: Option<Failure>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.probes.failure = self.probes.failure.or(failure);
         self.probes.next += 1;
-        if !found && self.probes.next < self.count() {
+        // A start elsewhere may be waiting for this round, so it ends with its first timeout.
+        let hangs = failure.is_some_and(|failure| failure.fault == Fault::TimedOut);
+        if !found && !hangs && self.probes.next < self.count() {
             return;
         }
         if let Some(failure) = self.probes.failure.filter(|failure| self.unfit != Some(*failure)) {
@@ -350,8 +361,7 @@ impl Instance {
 
     /// Handles a failed start, check or stop.
     fn failed(&mut self, failure: Failure, excused: bool, cx: &Context<'_>, effects: &mut dyn Effects) {
-        let repeated =
-            self.unfit == Some(failure) || (self.state == State::Stuck && self.history.last == Some(failure));
+        let repeated = self.state == State::Stuck && self.history.last == Some(failure);
         if !repeated {
             effects.log(ServiceEvent::Failed(self.spec.id, cx.me, failure));
         }
@@ -363,6 +373,9 @@ impl Instance {
         match failure.operation {
             Operation::Stop if excused || self.state != State::Stopping => {}
             Operation::Stop => self.enter(State::Stuck, cx, effects),
+            Operation::Start if excused && self.state == State::Starting => {
+                self.stop(Some(failure.resource), cx, effects)
+            }
             // The service keeps running until another node has a link.
             Operation::Check if failure.fault == Fault::NoLink => self.unfit = Some(failure),
             Operation::Check if history.restarts < self.spec.restarts => {
@@ -384,6 +397,7 @@ fn is_excused(operation: Operation, cx: &Context<'_>) -> bool {
     match operation {
         Operation::Check => !cx.disks_ok || !cx.leased,
         Operation::Stop => !cx.quorate,
-        Operation::Probe | Operation::Start => false,
+        Operation::Start => !cx.disks_ok,
+        Operation::Probe => false,
     }
 }

@@ -12,6 +12,10 @@
 //! - The planner makes the next plan only when every member has reported for the present one. It names a new owner
 //!   only if the present plan names none, and no other member holds the service.
 //! - Both happen only under a released view, so all nodes that do not report are fenced.
+//!
+//! A move, step by step: a view records the target. All other members probe the service again, and are `Unknown`
+//! meanwhile, so the owner keeps its order to run. If the target can run the service, the next plan says stop. When the
+//! owner has stopped it, the plan after that names the target.
 
 mod context;
 mod exchange;
@@ -23,4 +27,4 @@ mod supervisor;
 
 pub use context::{Context, Effects};
 pub use exchange::Services;
-pub use overview::{Overview, Reports, ServiceRefused};
+pub use overview::{Overview, Reports, ServiceRefused, Spared};

@@ -4,7 +4,7 @@
 use super::spec::ServiceSpec;
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
-use crate::base::service::{Obstacle, Order, Plan, ServiceReport, State};
+use crate::base::service::{Obstacle, OnStuck, Order, Plan, ServiceReport, State};
 use crate::base::{NodeId, NodeSet, ServiceId, View};
 use crate::wire::ServicesReport;
 
@@ -43,6 +43,17 @@ pub enum ServiceRefused {
     NotAwaited,
 }
 
+/// Why a node that cannot stop a service is not reset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spared {
+    /// An operator, a new configuration or a shutdown has caused the stop.
+    PlannedStop,
+    /// A reset was ordered for this service before.
+    ResetUsed,
+    /// The node holds a frozen service, which would not be started again.
+    HoldsFrozen,
+}
+
 impl Overview<'_> {
     /// The index of a service.
     pub fn index(&self, service: ServiceId) -> Option<usize> {
@@ -74,6 +85,25 @@ impl Overview<'_> {
     /// The members that cannot say yet whether they hold any.
     pub fn unsure(&self, service: usize) -> NodeSet {
         self.view.members.iter().filter(|node| self.report(service, *node).state == State::Unknown).collect()
+    }
+
+    /// The members that hold resources of the service, or are unsure.
+    pub(super) fn may_hold(&self, service: usize) -> NodeSet {
+        self.holders(service).union(self.unsure(service))
+    }
+
+    /// Rule V3: why a node that cannot stop the service is not reset without `--force`, even if another could take over.
+    pub fn spared(&self, service: usize, node: NodeId) -> Option<Spared> {
+        let has = |service, flags| self.directive(service).flags.intersects(flags);
+        let is_fault = |obstacle| matches!(obstacle, Obstacle::NoDisk | Obstacle::Failed(_));
+        let planned = has(service, Flags::STOPPED) || !self.obstacle(service, node).is_none_or(is_fault);
+        if planned || self.report(service, node).on_stuck == OnStuck::Ask {
+            Some(Spared::PlannedStop)
+        } else if has(service, Flags::RESET_USED) {
+            Some(Spared::ResetUsed)
+        } else {
+            self.others_on(service, node).any(|other| has(other, Flags::FROZEN)).then_some(Spared::HoldsFrozen)
+        }
     }
 
     /// The members that cannot stop some service.
@@ -119,10 +149,12 @@ impl Overview<'_> {
         })
     }
 
-    /// The best node for the service, other than those that hold it.
+    /// The best node for the service, other than those that hold it. By weight: the one that an operator has chosen,
+    /// the one that ran it until a change of the configuration, the one with the fewest failures, the earliest in
+    /// `nodes`, the one with the fewest services.
     pub fn best(&self, service: usize) -> Option<NodeId> {
         let moved_to = self.directive(service).moved_to;
-        let free = self.view.members.without(self.holders(service)).without(self.unsure(service));
+        let free = self.view.members.without(self.may_hold(service));
         free.iter().filter(|node| self.obstacle(service, *node).is_none()).min_by_key(|&node| {
             let ServiceReport { was_here, give_ups, .. } = self.report(service, node);
             let load = self.others_on(service, node).count();

@@ -37,9 +37,9 @@ impl From<Order> for Decision {
 }
 
 impl Planner {
-    /// Returns the next plan, if there is one. `cold`: this node has never seen a service run.
-    pub fn poll(&mut self, mut overview: Overview<'_>, cold: bool, cx: &Context<'_>) -> Option<Plan> {
-        if !cx.is_active() {
+    /// Returns the next plan, if there is one. `first_start`: this node has never seen a service run.
+    pub fn poll(&mut self, mut overview: Overview<'_>, first_start: bool, cx: &Context<'_>) -> Option<Plan> {
+        if !cx.may_start() {
             self.trouble_since_ms = Default::default();
             return None;
         }
@@ -47,11 +47,14 @@ impl Planner {
         if !overview.behind().is_empty() || self.amended.is_some() {
             return None;
         }
+        let mut directives = pruned(&overview);
+        if directives != cx.view.directives {
+            self.amended = Some(directives);
+            return None;
+        }
         let before = overview.plan;
         let mut orders = before.orders;
-        let waits_for_boots = self.members_are_booting(&overview, cx) && cold;
-        let mut directives = cx.view.directives;
-        directives.retain(|service| overview.index(service).is_some());
+        let waits_for_boots = self.members_are_booting(&overview, cx) && first_start;
         let mut request = operators_request(&overview);
         for (service, spec) in cx.specs.iter().enumerate() {
             let mut directive = overview.directive(service);
@@ -59,7 +62,10 @@ impl Planner {
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
             let decision = if waits { Order::Keep.into() } else { self.decide(service, &overview, cx) };
-            orders[service] = guard(decision.order, &mut directive, service, &overview);
+            let wanted = decision.order;
+            let may_run =
+                !withdraws(before.orders[service], wanted) && record_owner(wanted, &mut directive, service, &overview);
+            orders[service] = if may_run || wanted == Order::Stop { wanted } else { Order::Keep };
             // The next services see the new owner. They also see one whose order is withdrawn, since it may still begin.
             if matches!(orders[service], Order::Run(_)) {
                 overview.plan.orders[service] = orders[service];
@@ -87,8 +93,9 @@ impl Planner {
 
     /// Drops the parts of a directive that no longer apply.
     fn expire(&self, directive: &mut Directive, service: usize, overview: &Overview<'_>, cx: &Context<'_>) {
-        let open = overview.holders(service).union(overview.unsure(service));
-        directive.moved_to.take_if(|node| !open.contains(*node) && overview.obstacle(service, *node).is_some());
+        directive
+            .moved_to
+            .take_if(|node| !overview.may_hold(service).contains(*node) && overview.obstacle(service, *node).is_some());
         if self.up_since_ms.is_some_and(|up_ms| cx.now_ms - up_ms >= RESET_FORGOTTEN_MS) {
             directive.flags -= Flags::RESET_USED;
         }
@@ -97,18 +104,14 @@ impl Planner {
     fn decide(&mut self, service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
         let flags = overview.directive(service).flags;
         let holders = overview.holders(service);
-        let stopped = flags.contains(Flags::STOPPED);
         let lasting_trouble = self.has_lasting_trouble(service, overview, cx);
         if flags.contains(Flags::FROZEN) {
             return Order::Keep.into();
         }
-        let Some(holder) = holders.first() else {
-            let free = !stopped && overview.unsure(service).is_empty();
-            return overview.best(service).filter(|_| free).map_or(Order::Keep, Order::Run).into();
-        };
+        let Some(holder) = holders.first() else { return place(service, overview).into() };
         let request = holders.iter().find(|node| resets(service, *node, lasting_trouble, overview, cx));
         let request = request.map(|node| (Verb::Reset, node));
-        let unwanted = stopped || overview.barred(service, holder).is_some();
+        let unwanted = flags.contains(Flags::STOPPED) || overview.barred(service, holder).is_some();
         let found = overview.report(service, holder).state == State::Found;
         let order = if holders.count() > 1 {
             // Rule V4. The view records the conflict first, or the next coordinator would start the service again.
@@ -116,6 +119,9 @@ impl Planner {
                 return Decision { order: Order::Keep, request: Some((Verb::Conflict, holder)) };
             }
             Order::Stop
+        } else if overview.report(service, holder).obstacle == Some(Obstacle::OldConfig) {
+            // Rule V2: it holds an earlier definition, which says nothing about who holds the new one's resources.
+            Order::Keep
         } else if found && (unwanted || !overview.unsure(service).is_empty()) {
             // Somebody has started it by hand, perhaps for a repair.
             Order::Keep
@@ -159,45 +165,51 @@ fn has_better_place(service: usize, owner: NodeId, overview: &Overview<'_>) -> b
 /// Rule V3: is this node to be reset because it cannot stop the service?
 fn resets(service: usize, node: NodeId, lasting_trouble: bool, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
     let report = overview.report(service, node);
-    let has = |service, flags| overview.directive(service).flags.intersects(flags);
-    let by_operator = || {
-        has(service, Flags::STOPPED)
-            || overview.barred(service, node).is_some()
-            || matches!(report.obstacle, Some(Obstacle::ShuttingDown | Obstacle::StoppedHere))
-    };
-    // A frozen service would not be started again.
-    let holds_frozen = || overview.others_on(service, node).any(|other| has(other, Flags::FROZEN));
-    let allowed = || match report.on_stuck {
-        OnStuck::Reset => true,
-        OnStuck::Ask => false,
-        OnStuck::ResetOnce => lasting_trouble && !has(service, Flags::RESET_USED) && !by_operator() && !holds_frozen(),
-    };
+    let allowed = || report.on_stuck == OnStuck::Reset || (lasting_trouble && overview.spared(service, node).is_none());
     report.state == State::Stuck && allowed() && cx.resettable.contains(node)
 }
 
-/// Returns the order that may be given now in place of the wanted one, and keeps the directive's `owner` up to date.
-fn guard(wanted: Order, directive: &mut Directive, service: usize, overview: &Overview<'_>) -> Order {
-    let no_start = if wanted == Order::Stop { Order::Stop } else { Order::Keep };
-    let before = overview.plan.orders[service];
-    // Rule V1: the node of the last order may begin at any time, until it has answered for a plan without that order.
-    if matches!(before, Order::Run(_)) && wanted != before {
-        return no_start;
-    }
+/// The order for a service that no member holds. This is the fail-over, and also the first start.
+fn place(service: usize, overview: &Overview<'_>) -> Order {
+    let stopped = overview.directive(service).flags.contains(Flags::STOPPED);
+    let free = !stopped && overview.unsure(service).is_empty();
+    overview.best(service).filter(|_| free).map_or(Order::Keep, Order::Run)
+}
+
+/// Rule V1: does the last order have to be withdrawn first? Its node may begin at any time, until it has answered for
+/// a plan without that order.
+fn withdraws(before: Order, wanted: Order) -> bool {
+    matches!(before, Order::Run(_)) && wanted != before
+}
+
+/// Rule V5 for `outside`: keeps the directive's `owner` up to date. True if the view already records the owner that the
+/// order names, so that every later coordinator knows whom to wait for.
+fn record_owner(wanted: Order, directive: &mut Directive, service: usize, overview: &Overview<'_>) -> bool {
     if !overview.specs[service].outside {
         directive.owner = None;
-        return wanted;
-    }
-    if overview.awaited(service).is_some() {
-        return no_start;
+        return true;
     }
     match wanted {
-        Order::Run(node) if directive.owner == Some(node) => return wanted,
-        // The view records the owner before it starts, so that every later coordinator knows whom to wait for.
+        _ if overview.awaited(service).is_some() => {}
+        Order::Run(node) if directive.owner == Some(node) => return true,
         Order::Run(node) => directive.owner = Some(node),
-        Order::Keep | Order::Stop => {
-            let open = overview.holders(service).union(overview.unsure(service));
-            directive.owner.take_if(|owner| !open.contains(*owner));
+        Order::Keep | Order::Stop => _ = directive.owner.take_if(|owner| !overview.may_hold(service).contains(*owner)),
+    }
+    false
+}
+
+/// The view's directives without those of services that are no longer configured. One with `outside` may only have been
+/// renamed, so those that have no recorded owner inherit its owner.
+fn pruned(overview: &Overview<'_>) -> Directives {
+    let [mut kept, mut dropped] = [overview.view.directives; 2];
+    kept.retain(|service| overview.index(service).is_some());
+    dropped.retain(|service| overview.index(service).is_none());
+    let evicted = dropped.owners().without(overview.view.members);
+    if let Some(owner) = evicted.first().or(dropped.owners().first()) {
+        for spec in overview.specs.iter().filter(|spec| spec.outside) {
+            let directive = kept.of(spec.id);
+            kept.set(spec.id, Directive { owner: directive.owner.or(Some(owner)), ..directive });
         }
     }
-    no_start
+    kept
 }

@@ -60,7 +60,7 @@ impl ServiceSpec {
     }
 
     /// True if both have the same name and the same resources, so that a running one can become the other.
-    pub(super) fn is_same(&self, other: &ServiceSpec) -> bool {
+    pub(super) fn is_unchanged(&self, other: &ServiceSpec) -> bool {
         let identity = |spec: &ServiceSpec| (spec.id, spec.resources_digest, spec.resources.len());
         identity(self) == identity(other)
     }

@@ -8,7 +8,7 @@ use super::spec::ServiceSpec;
 use crate::base::ServiceId;
 use crate::base::directives::Flags;
 use crate::base::limits::SERVICES_MAX;
-use crate::base::service::{Obstacle, Order, Plan, ServiceReport};
+use crate::base::service::{Obstacle, Order, Plan, ServiceReport, State};
 use crate::cluster::event::System;
 use crate::cluster::trace::ServiceEvent;
 
@@ -44,13 +44,14 @@ impl Supervisor {
         let abandons = self.poll_lease(cx, effects);
         for instance in &mut self.instances {
             // `None` if the view's configuration has changed or removed the service.
-            let order = cx.specs.iter().position(|spec| spec.is_same(&instance.spec)).map(|index| plan.orders[index]);
+            let order =
+                cx.specs.iter().position(|spec| spec.is_unchanged(&instance.spec)).map(|index| plan.orders[index]);
             let duty = match order {
                 _ if system == System::ShuttingDown || instance.stopped_here => Duty::Stop,
                 _ if is_frozen(instance.spec.id, cx) => Duty::Freeze,
                 _ if abandons => Duty::Stop,
                 None | Some(Order::Stop) => Duty::Stop,
-                Some(Order::Run(owner)) if owner == cx.me && cx.is_active() => Duty::Run,
+                Some(Order::Run(owner)) if owner == cx.me && cx.may_start() => Duty::Run,
                 Some(Order::Run(_) | Order::Keep) => Duty::Keep,
             };
             match order {
@@ -80,7 +81,7 @@ impl Supervisor {
 
     /// Switches to the view's configuration once no outdated service is held any more.
     fn follow_config(&mut self, cx: &Context<'_>) {
-        let is_outdated = |instance: &Instance| !cx.specs.iter().any(|spec| spec.is_same(&instance.spec));
+        let is_outdated = |instance: &Instance| !cx.specs.iter().any(|spec| spec.is_unchanged(&instance.spec));
         if self.config_version == cx.view.config.version
             || self.instances.iter().any(|instance| instance.state().holds() && is_outdated(instance))
         {
@@ -90,7 +91,7 @@ impl Supervisor {
         self.instances.retain(|instance| cx.specs.iter().any(|spec| spec.id == instance.spec.id));
         for spec in cx.specs {
             match self.instance(spec.id) {
-                Some(instance) if instance.spec.is_same(spec) => instance.spec.clone_from(spec),
+                Some(instance) if instance.spec.is_unchanged(spec) => instance.spec.clone_from(spec),
                 Some(instance) => {
                     let old = core::mem::replace(instance, Instance::new(spec));
                     (instance.was_here, instance.stopped_here) = (old.was_here, old.stopped_here);
@@ -105,9 +106,11 @@ impl Supervisor {
     /// one, whatever their names, so its state is `Unknown` until those are stopped. An unchanged one shares none: the
     /// configuration that had both would have been refused.
     pub fn report(&self, spec: &ServiceSpec) -> ServiceReport {
-        match self.instances.iter().find(|instance| instance.spec.is_same(spec)) {
-            Some(instance) => instance.report(self.obstacle),
-            None => ServiceReport { obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() },
+        match self.instances.iter().find(|instance| instance.spec.id == spec.id) {
+            Some(instance) if instance.spec.is_unchanged(spec) => instance.report(self.obstacle),
+            // The outdated definition is stuck or frozen, and an operator has to see that.
+            Some(old) if matches!(old.state(), State::Stuck | State::Running) => old.report(Some(Obstacle::OldConfig)),
+            _ => ServiceReport { obstacle: Some(Obstacle::OldConfig), ..ServiceReport::default() },
         }
     }
 }

@@ -2,11 +2,12 @@
 
 use core::fmt::{self, Arguments, Write};
 
-use super::row::{Condition, Row, rows};
+use super::row::{Condition, Row};
 use crate::base::NodeId;
 use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, OnStuck, State};
 use crate::cluster::requests::RequestRefused;
+use crate::cluster::services::Spared;
 use crate::cluster::status::Stage;
 use crate::ui::words::WithNames;
 use crate::ui::words::services::{remedy, some_nodes};
@@ -129,6 +130,11 @@ fn directive(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     if let Some(node) = row.directive().moved_to {
         tell(format_args!("moved to {} by an operator, for as long as it can run there.", row.snapshot.name(node)))?;
     }
+    let preferred = row.service.nodes.iter().take_while(|node| row.owner().is_some_and(|owner| owner != **node));
+    if let Some(node) = preferred.copied().find(|node| row.service.failback && row.report(*node).give_ups > 0) {
+        let node = row.snapshot.name(node);
+        tell(format_args!("does not fail back to {node}, where it has failed, until `service start {name}`."))?;
+    }
     if row.has(Flags::RESET_USED) {
         tell(format_args!(
             "a node was reset because it could not stop it, and no second one will be. Remove the cause, then \
@@ -154,10 +160,6 @@ pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
     let status = row.snapshot.status;
     let refused = status.nodes.iter().find(|other| other.id == node).and_then(|node| node.fence_refused);
     let report = row.report(node);
-    let by_operator = report.on_stuck == OnStuck::Ask
-        || row.has(Flags::STOPPED)
-        || matches!(row.obstacle(node), Some(Obstacle::NotListed | Obstacle::Drained))
-        || matches!(report.obstacle, Some(Obstacle::ShuttingDown | Obstacle::StoppedHere));
     if !status.quorate {
         Fate::Stays("it has no quorum")
     } else if row.has(Flags::FROZEN) {
@@ -166,15 +168,13 @@ pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
         Fate::Stays("the cluster would lose quorum without it")
     } else if report.on_stuck == OnStuck::Reset {
         Fate::Reset
-    } else if by_operator {
-        Fate::Asks("this stop is not a failover")
-    } else if row.has(Flags::RESET_USED) {
-        Fate::Asks("a node was already reset for this service")
-    } else if row.next().is_none() {
-        Fate::Asks("no other node could take over")
-    } else if rows(row.snapshot).any(|other| other.has(Flags::FROZEN) && other.holders().contains(node)) {
-        Fate::Asks("it runs a frozen service")
     } else {
-        Fate::Reset
+        match row.spared(node) {
+            Some(Spared::PlannedStop) => Fate::Asks("this stop is not a failover"),
+            Some(Spared::ResetUsed) => Fate::Asks("a node was already reset for this service"),
+            Some(Spared::HoldsFrozen) => Fate::Asks("it runs a frozen service"),
+            None if row.next().is_none() => Fate::Asks("no other node could take over"),
+            None => Fate::Reset,
+        }
     }
 }

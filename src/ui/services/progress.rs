@@ -45,7 +45,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
         return say(UNDER_WAY, "Waiting for the cluster to agree; see `status`.");
     }
     let Some(request) = carried_out(command, asked, snapshot) else {
-        return say(FAILED, "The cluster did not agree on the request in time; see `status`.");
+        return say(FAILED, "The cluster has not agreed on the request in time, but still may; see `status`.");
     };
     // Rule V6: until every member has reported, one may still act on an older order.
     let all_know = services.overview.is_some_and(|overview| overview.behind().is_empty());
@@ -96,6 +96,7 @@ fn of_service(request: ServiceRequest, row: &Row<'_>) -> Exit {
         Verb::Thaw => DONE,
         Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => FAILED,
         Verb::Stop => done_if(row.nodes_with(|report| report.state != State::Stopped).is_empty()),
+        _ if request.node.zip(row.directive().moved_to).is_some_and(|(asked, now)| asked != now) => FAILED,
         _ => of_start(row, request.node),
     }
 }
@@ -133,7 +134,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     }
     let progress = |row: &Row<'_>| match row.report(node).state {
         state if !(drain && state.holds()) => {
-            if of_start(row, None) == UNDER_WAY {
+            if of_start(row, None) == UNDER_WAY || (row.condition() == Condition::Starting && !row.has(Flags::FROZEN)) {
                 UNDER_WAY
             } else {
                 DONE

@@ -3,7 +3,7 @@
 use crate::base::directives::{Directive, Flags};
 use crate::base::service::{Obstacle, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
-use crate::cluster::services::Overview;
+use crate::cluster::services::{Overview, Spared};
 use crate::config::service::Service;
 use crate::ui::facts::Snapshot;
 
@@ -134,6 +134,11 @@ impl<'a> Row<'a> {
     /// The evicted owner for which it waits.
     pub fn awaited(&self) -> Option<NodeId> {
         self.current()?.awaited(self.index)
+    }
+
+    /// Why the node is not reset if it cannot stop it.
+    pub fn spared(&self, node: NodeId) -> Option<Spared> {
+        self.current()?.spared(self.index, node)
     }
 
     /// Why the node cannot run it.

@@ -124,7 +124,7 @@ impl Display for WithNames<'_, (ServiceId, Obstacle)> {
             }
             Obstacle::Booting => "still booting; if this persists, see `status` and quorate-services.service there",
             Obstacle::ShuttingDown => "shutting down or leaving, or quorate-services.service was stopped",
-            Obstacle::OldConfig => "still stopping a service of the previous configuration; see `events` there",
+            Obstacle::OldConfig => "a service of the previous configuration is still active; see `events` there, thaw it if it is frozen, or `fence` that node if it is stuck",
             Obstacle::StoppedHere => "stopped there by an operator while it had no quorum",
             Obstacle::NoDisk => "a data disk does not answer; see `keys` there",
             Obstacle::Failed(failure) => {
@@ -172,7 +172,7 @@ impl Display for WithNames<'_, ServiceEvent> {
             ServiceEvent::State(id, node, State::Stuck) => {
                 write!(
                     f,
-                    "ALARM: service {} cannot be stopped on {}, which may be reset for it: see `services`.",
+                    "ALARM: service {} cannot be stopped on {}. `services` says whether that node will be reset.",
                     name(id),
                     on(node)
                 )

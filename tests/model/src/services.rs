@@ -221,6 +221,7 @@ impl World {
             quorate: true,
             gate_open: true,
             disks_ok: true,
+            disks_lost: false,
             leased: true,
             endpoints_free: true,
             resettable: view.members,

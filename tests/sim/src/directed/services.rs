@@ -436,3 +436,58 @@ pub(super) fn v6_restart_happens_once_per_request() {
     stays(&mut world, 10 * S);
     assert_eq!(times(&world, Start, GROUP).len(), 3);
 }
+
+/// V6: a move that was typed just before quorum was lost does not undo a later stop.
+pub(super) fn v6_stop_without_quorum_outlasts_older_requests() {
+    let mut world = running_in(Options::calm(3, false), &[web(&[2, 3])]);
+    cut_all(&mut world, true);
+    assert!(world.request_service(node(1), request(Verb::Move, 3)));
+    wait(&mut world, 3 * S);
+    assert!(world.request_service(node(2), request(Verb::Stop, 0)));
+    wait(&mut world, 3 * S);
+    cut_all(&mut world, false);
+    stays(&mut world, 20 * S);
+}
+
+/// V3: the stop of an outdated definition can be forced like any other.
+pub(super) fn v3_changed_service_resets_only_with_force() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.keep_off(node(2));
+    world.add_defect(Defect::Hangs(Stop), set(&[2]), MOUNT, FOREVER);
+    reconfigure(&mut world, |settings| settings.services[0] = service_spec(WEB, MOUNT..ADDRESS + 1));
+    expect_resets(&mut world, 0);
+    carry_out(&mut world, ServiceRequest { force: true, ..request(Verb::Restart, 0) });
+    expect_resets(&mut world, 1);
+}
+
+/// V3: a move that a new `apart_from` causes is the operator's, too.
+pub(super) fn v3_new_rival_resets_no_node() {
+    let mut world = running(&[db(&[2]), web(&[2, 3])]);
+    world.add_defect(Defect::Hangs(Stop), set(&[2]), MOUNT, FOREVER);
+    reconfigure(&mut world, |settings| settings.services[1].apart_from.set(0, true));
+    expect_resets(&mut world, 0);
+    assert!(times(&world, Stop, MOUNT).len() > 1);
+}
+
+/// V5: another name does not end the wait for an evicted owner.
+pub(super) fn v5_renamed_outside_service_waits_too() {
+    let mut world = running(&[ServiceSpec { outside: true, ..web(&[2, 3]) }]);
+    world.power_off(node(2));
+    stays(&mut world, 10 * S);
+    reconfigure(&mut world, |settings| settings.services[0].id = ServiceId(9));
+    stays(&mut world, 10 * S);
+    assert_eq!(led_by(&world, node(1)).unwrap().config.version, 2);
+    command(&mut world, Verb::Ack, 2);
+    arrives(&mut world, 3);
+}
+
+/// V3: the disk that is lost may not be the service's, so a slow stop is not cut short.
+pub(super) fn v3_stop_keeps_its_time_while_a_disk_answers() {
+    let mut spec = web(&[2, 3]);
+    spec.resources[DAEMON as usize].stop_ms = 60_000;
+    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[spec]);
+    world.add_defect(Defect::Hangs(Stop), set(&[2]), DAEMON, FOREVER);
+    world.unplug_disk(node(2), 1, true);
+    expect_resets(&mut world, 0);
+    assert_eq!(times(&world, Stop, DAEMON).len(), 1);
+}

@@ -68,6 +68,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
             quorate: true,
             gate_open: true,
             disks_ok: true,
+            disks_lost: false,
             leased: true,
             endpoints_free: true,
             resettable: NodeSet::EMPTY,
