@@ -165,8 +165,8 @@ impl Resource for Mount<'_> {
                 return Ok(());
             }
             if !cx.may_retry() {
-                let holder = users::holder(&device::number(&path).unwrap_or_default(), self.directory);
-                return Err(cx.fault(Fault::Busy, format_args!("{} is kept in use by {holder}", self.directory)));
+                let user = users::describe_remaining(&device::number(&path).unwrap_or_default(), self.directory);
+                return Err(cx.fault(Fault::Busy, format_args!("{} is kept in use by {user}", self.directory)));
             }
             signal = (cx.elapsed_ms() >= GRACE_MS.min(cx.limit_ms() / 4)).then_some(Signal::KILL);
         }

@@ -40,7 +40,7 @@ pub struct Task {
     pub check_ms: u32,
     /// When the agent kills the process, by CLOCK_BOOTTIME.
     pub deadline_ms: u64,
-    /// The first `Order::Lease`.
+    /// The first `ToLessee::Lease`.
     pub lease_ms: u64,
     /// Name of this node.
     pub node: String<NAME_BYTES_MAX>,
@@ -52,9 +52,9 @@ pub struct Task {
     pub shutting_down: bool,
 }
 
-/// A message to the holder of an address or a port: the process that has started it.
+/// A message to the lessee of an address or a port: the process that has started it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub enum Order {
+pub enum ToLessee {
     /// Answer clients until this time of CLOCK_BOOTTIME.
     Lease(u64),
     /// Carry out a check with this number.

@@ -64,7 +64,7 @@ pub fn in_other_namespace(number: &str) -> Option<String> {
 }
 
 /// Describes what keeps a file system in use although its users were killed.
-pub fn holder(number: &str, directory: &str) -> String {
+pub fn describe_remaining(number: &str, directory: &str) -> String {
     let path_in = |file: &Path| {
         let text = read(file);
         let mut paths = text.lines().filter_map(|line| line.split_ascii_whitespace().next());

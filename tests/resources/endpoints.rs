@@ -28,27 +28,27 @@ fn has(address: &str) -> bool {
 }
 
 fn start(rig: &Rig) -> Running {
-    let holder = rig.begin(Start);
-    holder.expect(Done);
-    holder
+    let lessee = rig.begin(Start);
+    lessee.expect(Done);
+    lessee
 }
 
 fn follows_its_lease(rig: &Rig, exists: &dyn Fn() -> bool) {
     rig.expect(Probe, Done);
     rig.expect(Check, Failed(NotRunning));
-    let mut holder = start(rig);
+    let mut lessee = start(rig);
     assert!(exists());
-    holder.lease(0);
-    holder.check(Done);
+    lessee.lease(0);
+    lessee.check(Done);
     assert!(!exists());
-    holder.lease(LONG_MS);
+    lessee.lease(LONG_MS);
     wait_until("it is back", exists);
-    holder.lease(200);
+    lessee.lease(200);
     wait_until("it ends without a word from the agent", || !exists());
-    holder.lease(LONG_MS);
+    lessee.lease(LONG_MS);
     wait_until("it is back", exists);
-    drop(holder.socket);
-    holder.process.0.wait().unwrap();
+    drop(lessee.socket);
+    lessee.process.0.wait().unwrap();
     assert!(!exists(), "the agent is gone");
 }
 
@@ -59,7 +59,7 @@ fn an_address_moves(net: &str, prefix: u8) {
     let misdirect = || sh(&format!("ip -n client neighbour replace {address} dev v1 lladdr 2:0:0:0:0:9 nud stale"));
     let is_directed = || sh(&format!("ip -n client neighbour show {address}")).contains(MAC);
     misdirect();
-    let holder = start(&rig);
+    let lessee = start(&rig);
     wait_until("the client is told", is_directed);
     assert!(sh(&format!("ip route get {net}51")).contains(&format!("src {net}1 ")));
     assert!(!sh("ip -6 route").contains("expires"));
@@ -78,23 +78,23 @@ fn an_address_moves(net: &str, prefix: u8) {
     }
 
     sh("ip -n client link set v1 down");
-    holder.check(Failed(NoLink));
+    lessee.check(Failed(NoLink));
     sh("ip -n client link set v1 up");
-    holder.check(Done);
-    drop(holder);
+    lessee.check(Done);
+    drop(lessee);
     rig.expect(Probe, Found);
     rig.expect(Stop, Done);
     assert!(!has(&address) && has(&format!("{net}1")));
 
-    let holder = start(&rig);
-    holder.lease(1_500);
-    holder.check(Done);
-    drop(holder);
-    wait_until("the kernel removes the address of a killed holder", || !has(&address));
+    let lessee = start(&rig);
+    lessee.lease(1_500);
+    lessee.check(Done);
+    drop(lessee);
+    wait_until("the kernel removes the address of a killed lessee", || !has(&address));
 
-    let holder = start(&rig);
+    let lessee = start(&rig);
     sh("ip link delete v0");
-    holder.check(Failed(NoLink));
+    lessee.check(Failed(NoLink));
     rig.expect(Stop, Done);
     rig.expect(Probe, Failed(NoLink));
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 use quorate::base::service::{Operation, Outcome};
 use quorate::config::service::Kind;
 use quorate::drv::clock::boottime_ms;
-use quorate::resource::task::{self, Order, Report, TEXT_BYTES_MAX, Task};
+use quorate::resource::task::{self, Report, TEXT_BYTES_MAX, Task, ToLessee};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};
 
@@ -136,13 +136,13 @@ impl Running {
     }
 
     pub fn lease(&self, for_ms: u32) {
-        task::send(self.socket.as_fd(), &Order::Lease(boottime_ms() + u64::from(for_ms))).unwrap();
+        task::send(self.socket.as_fd(), &ToLessee::Lease(boottime_ms() + u64::from(for_ms))).unwrap();
     }
 
-    /// Asks a holder. It has carried out all earlier orders when this returns.
+    /// Asks a lessee. It has carried out all earlier messages when this returns.
     #[track_caller]
     pub fn check(&self, want: Outcome) {
-        task::send(self.socket.as_fd(), &Order::Check(2)).unwrap();
+        task::send(self.socket.as_fd(), &ToLessee::Check(2)).unwrap();
         self.expect(want);
     }
 }

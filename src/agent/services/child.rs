@@ -16,7 +16,7 @@ use crate::agent::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
 use crate::drv::{process, program};
-use crate::resource::task::{self, Order, Report, TEXT_BYTES_MAX, Task};
+use crate::resource::task::{self, Report, TEXT_BYTES_MAX, Task, ToLessee};
 
 /// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.
 pub struct Child {
@@ -31,7 +31,7 @@ pub struct Child {
 pub struct Killed(Pid);
 
 impl Child {
-    pub fn spawn(task: &Task, is_holder: bool) -> io::Result<Child> {
+    pub fn spawn(task: &Task, is_lessee: bool) -> io::Result<Child> {
         // A group exists until its orphans are reaped, and the init of a container may never do that.
         set_child_subreaper(Some(getpid()))?;
         let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -41,22 +41,22 @@ impl Child {
         command.arg0("quorate").args(["--", "resource", &task.service]).process_group(0);
         let child =
             process::spawn_with_priority(command.stdin(theirs).stdout(text.try_clone()?).stderr(Stdio::null()))?;
-        Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_holder.then_some(task.lease_ms) })
+        Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_lessee.then_some(task.lease_ms) })
     }
 
-    pub fn is_holder(&self) -> bool {
+    pub fn is_lessee(&self) -> bool {
         self.lease_ms.is_some()
     }
 
-    pub fn order(&self, order: Order) -> Result<(), Errno> {
-        task::send(self.socket.as_fd(), &order)
+    pub fn send(&self, message: ToLessee) -> Result<(), Errno> {
+        task::send(self.socket.as_fd(), &message)
     }
 
-    /// Passes the lease on to a holder: at once if it has shrunk, otherwise when a quarter of it is used up.
+    /// Passes the lease on to a lessee: at once if it has shrunk, otherwise when a quarter of it is used up.
     pub fn renew(&mut self, lease_ms: u64, now_ms: u64) {
         let Some(sent_ms) = self.lease_ms else { return };
         let (has_ms, gets_ms) = (sent_ms.saturating_sub(now_ms), lease_ms.saturating_sub(now_ms));
-        if (gets_ms < has_ms || has_ms < gets_ms - gets_ms / 4) && self.order(Order::Lease(lease_ms)).is_ok() {
+        if (gets_ms < has_ms || has_ms < gets_ms - gets_ms / 4) && self.send(ToLessee::Lease(lease_ms)).is_ok() {
             self.lease_ms = Some(lease_ms);
         }
     }
@@ -65,7 +65,7 @@ impl Child {
     pub fn outcome(&self, op: Op) -> Result<Option<Outcome>, Errno> {
         loop {
             match task::receive::<Report>(self.socket.as_fd(), RecvFlags::DONTWAIT)? {
-                // A holder has answered an abandoned check.
+                // A lessee has answered an abandoned check.
                 Some(report) if report.op != op => {}
                 report => return Ok(report.map(|report| report.outcome)),
             }

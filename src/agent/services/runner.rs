@@ -1,4 +1,4 @@
-//! The processes of one service: at most one operation, the holders of its endpoints, and those that were killed.
+//! The processes of one service: at most one operation, the lessees of its endpoints, and those that were killed.
 
 use std::task::Context;
 
@@ -11,7 +11,7 @@ use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::base::{CRC32C, ServiceId};
 use crate::cluster::event::Op;
-use crate::resource::task::{Order, TEXT_BYTES_MAX, Task};
+use crate::resource::task::{TEXT_BYTES_MAX, Task, ToLessee};
 
 /// Killed probes and checks that may hang at a time. Further ones time out without a process.
 const ABANDONED_MAX: usize = 4;
@@ -35,9 +35,9 @@ pub struct Runner {
     job: Option<Job>,
     /// `None` while the job waits. Then whether it was handed to a process.
     begun: Option<Result<(), Errno>>,
-    /// By resource: the process of the job, or a holder.
+    /// By resource: the process of the job, or a lessee.
     children: [Option<Child>; RESOURCES_MAX],
-    /// Starts, stops and holders. No start or stop begins before they are gone, so each resource has one at most.
+    /// Starts, stops and lessees. No start or stop begins before they are gone, so each resource has one at most.
     killed: Vec<Killed, RESOURCES_MAX>,
     /// Probes and checks.
     abandoned: Vec<Killed, ABANDONED_MAX>,
@@ -54,7 +54,7 @@ impl Runner {
     pub fn submit(&mut self, job: Job) {
         self.abandon();
         if !job.operation.only_reads() {
-            // A holder would bring its endpoint back.
+            // A lessee would bring its endpoint back.
             self.kill(job);
         }
         (self.job, self.begun) = (Some(job), None);
@@ -62,19 +62,19 @@ impl Runner {
 
     /// Drops the probe or the check in flight.
     pub fn abandon(&mut self) {
-        if let Some(job) = self.job.take().filter(|job| !self.has_holder(job.resource)) {
+        if let Some(job) = self.job.take().filter(|job| !self.has_lessee(job.resource)) {
             self.kill(job);
         }
     }
 
-    fn has_holder(&self, resource: usize) -> bool {
-        self.children[resource].as_ref().is_some_and(Child::is_holder)
+    fn has_lessee(&self, resource: usize) -> bool {
+        self.children[resource].as_ref().is_some_and(Child::is_lessee)
     }
 
     /// Kills the process group of the job's resource. `ready` has made sure that there is room.
     fn kill(&mut self, job: Job) {
         let Some(child) = self.children[job.resource].take() else { return };
-        let _ = match job.operation.only_reads() && !child.is_holder() {
+        let _ = match job.operation.only_reads() && !child.is_lessee() {
             true => self.abandoned.push(child.kill()),
             false => self.killed.push(child.kill()),
         };
@@ -98,7 +98,7 @@ impl Runner {
     /// Begins the job that is ready. There is no task if the configuration no longer has its resource.
     pub fn begin(&mut self, job: Job, task: Option<Task>) {
         self.begun = Some(match (&mut self.children[job.resource], task) {
-            (Some(holder), _) => holder.order(Order::Check(job.op)),
+            (Some(lessee), _) => lessee.send(ToLessee::Check(job.op)),
             (place, Some(task)) => Child::spawn(&task, task.kind.is_endpoint() && job.operation == Operation::Start)
                 .map(|child| *place = Some(child))
                 .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO)),
@@ -128,7 +128,7 @@ impl Runner {
         if self.is_news(job, outcome, text) {
             text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).for_each(log);
         }
-        match (job.operation, outcome, self.has_holder(job.resource)) {
+        match (job.operation, outcome, self.has_lessee(job.resource)) {
             (Operation::Start, Outcome::Done, true) | (Operation::Check, _, true) => {}
             // The group may contain a daemon.
             (Operation::Start, Outcome::Done, false) => self.children[job.resource] = None,
@@ -152,7 +152,7 @@ impl Runner {
         self.job.is_some_and(|job| !job.operation.only_reads())
     }
 
-    /// True if this child, which has ended, must not be reaped yet. A dead holder is forgotten: its next check fails.
+    /// True if this child, which has ended, must not be reaped yet. A dead lessee is forgotten: its next check fails.
     pub fn keeps(&mut self, pid: Pid) -> bool {
         let is_it = |child: &Option<Child>| child.as_ref().is_some_and(|child| child.pid == pid);
         let Some(resource) = self.children.iter().position(is_it) else { return false };
