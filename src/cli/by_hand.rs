@@ -79,9 +79,9 @@ pub struct LeaveCommand {
     /// leave even if the others lose quorum, or cannot be asked
     #[argh(switch)]
     pub now: bool,
-    /// seconds to wait (default 100)
-    #[argh(option, default = "100")]
-    pub timeout: u64,
+    /// seconds to wait (default: until the agent has left or given up)
+    #[argh(option)]
+    pub timeout: Option<u64>,
     /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
@@ -151,7 +151,8 @@ impl LeaveCommand {
     }
 
     fn wait(&self, socket: Option<&str>, tool: &'static str) -> Result<Exit, Failure> {
-        let patience = Patience::new(tool, self.timeout);
+        // The agent limits every step, and only it knows how long the services may take.
+        let patience = Patience::new(tool, self.timeout.unwrap_or(u64::MAX));
         loop {
             match socket::fetch(socket, SocketQuery::Left) {
                 Ok((Exit::Ok, exiting)) => {

@@ -195,9 +195,7 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     if !options.has('w') {
         return ask(socket, if now { "leave now" } else { "leave" });
     }
-    // Without -t there is no limit.
-    let (timeout, socket) = (timeout_s.unwrap_or(u64::MAX), socket.map(str::to_owned));
-    waited(LeaveCommand { yes: true, now, timeout, socket }.run_as(TOOL))
+    waited(LeaveCommand { yes: true, now, timeout: timeout_s, socket: socket.map(str::to_owned) }.run_as(TOOL))
 }
 
 #[cfg(test)]
