@@ -17,7 +17,7 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; `run` PROGRAM ARGUMENT...; or `resource` SERVICE, which gets an operation from the agent
+    /// output; `run` PROGRAM ARGUMENT...; or `resource`, which gets an operation from the agent
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }
@@ -43,8 +43,7 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
-            // The name is there for ps(1).
-            ["resource", _] if resource::serve() => return Exit::Ok,
+            ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,
         };
         tell(last);

@@ -99,13 +99,14 @@ fn a_daemon_survives_its_start_and_inherits_nothing() {
         script("/run/daemon", "read go </run/go; seq 500000 && touch /run/written");
         let shows =
             "{ ls /proc/self/fd; cat /proc/self/oom_score_adj; cut -d' ' -f41 /proc/self/stat; } >/run/inherited";
-        script("/run/on-start", &format!("{shows}; /run/daemon &"));
+        script("/run/on-start", &format!("{shows}; cat /proc/$PPID/cmdline >/run/parent; /run/daemon &"));
         let _leaked = rustix::io::dup(std::io::stderr()).unwrap();
         lab.start(1).wait_line("Service web is running");
         // The agent is dead by now.
         sh("timeout 60 sh -c 'echo >/run/go'");
         wait_until("the daemon has written its output", || exists("/run/written"));
         assert_eq!(read("/run/inherited"), "0\n1\n2\n3\n0\n0", "3 is the directory that ls reads");
+        assert!(read("/run/parent").ends_with("resource\0"), "`pgrep -f web` must not find the operation");
     });
 }
 

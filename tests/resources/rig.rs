@@ -111,7 +111,7 @@ impl Rig {
         task::send(socket.as_fd(), &task).unwrap();
         let lines = memfd_create("lines", MemfdFlags::CLOEXEC).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["child", "resource", "web"]).env("OCF_ROOT", "/run/ocf");
+        command.args(["child", "resource"]).env("OCF_ROOT", "/run/ocf");
         let process = Background(command.stdin(theirs).stdout(lines.try_clone().unwrap()).spawn().unwrap());
         Running { process, socket, lines }
     }

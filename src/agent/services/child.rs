@@ -38,7 +38,8 @@ impl Child {
         task::send(ours.as_fd(), task)?;
         let (socket, text) = (Async::new(ours)?, memfd_create(c"quorate-resource", MemfdFlags::CLOEXEC)?);
         let mut command = gate::this_binary("child");
-        command.arg0("quorate").args(["--", "resource", &task.service]).process_group(0);
+        // The name of the service is no argument, because `pgrep -f NAME` in a script would find it.
+        command.arg0("quorate").args(["--", "resource"]).process_group(0);
         let child =
             process::spawn_with_priority(command.stdin(theirs).stdout(text.try_clone()?).stderr(Stdio::null()))?;
         Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_lessee.then_some(task.lease_ms) })
