@@ -29,6 +29,7 @@ const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_CACHEINFO: u16 = 6;
 const IFA_FLAGS: u16 = 8;
+const IFA_F_SECONDARY: u8 = 1;
 const IFA_F_NODAD: u8 = 2;
 const IFA_F_DEPRECATED: u8 = 0x20;
 const IFA_F_PERMANENT: u8 = 0x80;
@@ -57,9 +58,8 @@ pub fn add_address(index: u32, ip: IpAddr, prefix: u8) -> io::Result<()> {
 /// Adds an address or renews it. The kernel removes it after `valid_s`. `routes`: add the route to its network too.
 pub fn lease_address(index: u32, ip: IpAddr, prefix: u8, valid_s: u32, routes: bool) -> io::Result<()> {
     let mut request = address_request(index, ip, prefix);
-    // A deprecated IPv6 address is not chosen as the source of new connections (RFC 6724, 5).
-    let preferred_s = if ip.is_ipv4() { valid_s } else { 0 };
-    attribute(&mut request, IFA_CACHEINFO, [preferred_s, valid_s, 0, 0].map(u32::to_ne_bytes).as_flattened());
+    // A deprecated IPv6 address is not chosen as the source of new connections (RFC 6724, 5). With IPv4 it is only a mark.
+    attribute(&mut request, IFA_CACHEINFO, [0, valid_s, 0, 0].map(u32::to_ne_bytes).as_flattened());
     let flags = u32::from(IFA_F_NODAD) | if routes { 0 } else { IFA_F_NOPREFIXROUTE };
     attribute(&mut request, IFA_FLAGS, &flags.to_ne_bytes());
     exchange(&finish(request))
@@ -89,10 +89,10 @@ pub struct Assigned {
     pub ip: IpAddr,
     /// Its prefix length.
     pub prefix: u8,
-    /// It has no lifetime.
-    pub permanent: bool,
-    /// Its preferred lifetime is over.
-    pub deprecated: bool,
+    /// It has a lifetime and is deprecated, as `lease_address` leaves it.
+    pub leased: bool,
+    /// The interface has an earlier IPv4 address in the same network.
+    pub secondary: bool,
 }
 
 /// All interfaces of this network namespace.
@@ -115,8 +115,9 @@ pub fn addresses() -> io::Result<Vec<Assigned>> {
             AF_INET => IpAddr::from(*bytes.first_chunk::<4>()?),
             _ => IpAddr::from(*bytes.first_chunk::<16>()?),
         };
-        let (permanent, deprecated) = (flags & IFA_F_PERMANENT != 0, flags & IFA_F_DEPRECATED != 0);
-        Some(Assigned { index: u32_at(message, 4)?, ip, prefix, permanent, deprecated })
+        let leased = flags & (IFA_F_PERMANENT | IFA_F_DEPRECATED) == IFA_F_DEPRECATED;
+        let secondary = ip.is_ipv4() && flags & IFA_F_SECONDARY != 0;
+        Some(Assigned { index: u32_at(message, 4)?, ip, prefix, leased, secondary })
     })
 }
 

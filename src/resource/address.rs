@@ -16,6 +16,8 @@ use crate::drv::rtnetlink::{self, Assigned};
 const PAUSES_MS: [u64; 4] = [100, 400, 1_000, 2_000];
 /// The kernel may remove an address slightly before its lifetime ends.
 const EARLY_MS: u64 = 100;
+/// Index of `lo` in every network namespace.
+const LOOPBACK: u32 = 1;
 
 /// See `Kind::Address`.
 pub struct Address<'a> {
@@ -55,10 +57,24 @@ impl<'a> Address<'a> {
         rtnetlink::links().map_err(|error| self.cannot("find an interface for", error, cx))
     }
 
+    /// True for a copy of the address that the service may take over and remove. Any other belongs to the node.
+    fn is_movable(&self, own: &Assigned) -> bool {
+        own.ip == self.ip && (own.leased || (own.secondary && !self.is_for_direct_return(own)))
+    }
+
+    /// Behind a load balancer with direct return, every node has the address on `lo`.
+    fn is_for_direct_return(&self, own: &Assigned) -> bool {
+        own.index == LOOPBACK && self.interface != Some("lo")
+    }
+
     /// The interface for the address, and the prefix length with which it is on that network already.
     fn choose(&self, cx: &Context<'_>) -> Result<(Interface, Option<u8>), Fault> {
         let assigned = self.assigned(cx)?;
-        let is_near = |own: &&Assigned| own.ip != self.ip && !own.deprecated && in_network(self.ip, own.ip, own.prefix);
+        if assigned.iter().any(|own| own.ip == self.ip && !self.is_movable(own) && !self.is_for_direct_return(own)) {
+            let why = format_args!("{} is this node's own address; give the service another", self.ip);
+            return Err(cx.fault(Fault::Misconfigured, why));
+        }
+        let is_near = |own: &&Assigned| own.ip != self.ip && !own.leased && in_network(self.ip, own.ip, own.prefix);
         let prefix_of = |index| assigned.iter().filter(is_near).find(|own| own.index == index).map(|own| own.prefix);
         let links = self.links(cx)?.into_iter().filter(|link| link.carrier);
         let places = links.map(|link| (prefix_of(link.card.index), link.card));
@@ -91,8 +107,18 @@ impl<'a> Address<'a> {
         }
     }
 
+    /// Removes the address if the node's own was added behind it, because the first is the source of connections.
+    fn give_way(&self, index: u32, cx: &Context<'_>) -> Result<(), Fault> {
+        let is_near =
+            |own: &Assigned| (own.index, own.prefix) == (index, self.prefix) && in_network(self.ip, own.ip, own.prefix);
+        match self.assigned(cx)?.iter().any(|own| is_near(own) && own.secondary && !own.leased) {
+            true => self.remove(&|own| !own.secondary, cx),
+            false => Ok(()),
+        }
+    }
+
     fn remove(&self, which: &dyn Fn(&Assigned) -> bool, cx: &Context<'_>) -> Result<(), Fault> {
-        for own in self.assigned(cx)?.iter().filter(|own| own.ip == self.ip && which(own)) {
+        for own in self.assigned(cx)?.iter().filter(|own| self.is_movable(own) && which(own)) {
             if let Some(link) = self.links(cx)?.iter().find(|link| link.card.index == own.index) {
                 self.spare_secondaries(&link.card);
             }
@@ -104,8 +130,8 @@ impl<'a> Address<'a> {
 
 impl Endpoint for Address<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        // Among emulated nodes, an address with a lifetime is that of an owner on the same machine.
-        match self.assigned(cx)?.iter().any(|own| own.ip == self.ip && (own.permanent || !cx.task.emulated)) {
+        // Among emulated nodes, a leased address is that of an owner on the same machine.
+        match self.assigned(cx)?.iter().any(|own| self.is_movable(own) && !(own.leased && cx.task.emulated)) {
             true => Ok(Outcome::Found),
             false => self.choose(cx).map(|_| Outcome::Done),
         }
@@ -113,6 +139,7 @@ impl Endpoint for Address<'_> {
 
     fn hold(&mut self, left_ms: u64, cx: &Context<'_>) -> Result<(), Fault> {
         let held = self.held.take().map_or_else(|| self.prepare(cx), Ok)?;
+        self.give_way(held.claim.card.index, cx)?;
         let valid_s = (left_ms + EARLY_MS).div_ceil(1_000) as u32;
         match rtnetlink::lease_address(held.claim.card.index, self.ip, self.prefix, valid_s, held.routes) {
             Ok(()) => self.held = Some(held),

@@ -2,12 +2,12 @@
 
 use std::net::{TcpListener, TcpStream};
 
-use quorate::base::service::Fault::{Busy, NoLink, NotRunning};
+use quorate::base::service::Fault::{Busy, Misconfigured, NoLink, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::config::service::Kind;
 
-use super::rig::{LONG_MS, Rig, Running, isolated, sh};
+use super::rig::{LONG_MS, Rig, Running, isolated, sh, text};
 use crate::process::wait_until;
 
 const MAC: &str = "02:00:00:00:00:01";
@@ -114,9 +114,47 @@ fn an_address_does_not_take_that_of_the_node_with_it() {
     isolated(|| {
         let rig = network("10.0.0.", 24);
         sh("echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries
-            ip address flush dev v0; ip address add 10.0.0.50/24 dev v0; ip address add 10.0.0.1/24 dev v0");
+            ip address flush dev v0; ip address add 10.0.0.50/24 dev v0 valid_lft 600 preferred_lft 0
+            ip address add 10.0.0.1/24 dev v0");
         rig.expect(Stop, Done);
         assert!(has("10.0.0.1") && !has("10.0.0.50"));
+    });
+}
+
+#[test]
+fn an_address_of_the_node_is_neither_taken_nor_removed() {
+    isolated(|| {
+        let rig = network("10.0.0.", 24);
+        // The first is as from DHCP.
+        sh("ip address add 10.1.0.1/24 dev v0 valid_lft 600 preferred_lft 600; ip address add fd00::1/24 dev v0");
+        for own in ["10.0.0.1", "10.1.0.1", "fd00::1"] {
+            let typo =
+                Rig::new(Kind::Address { address: own.parse().unwrap(), prefix: 24, interface: Some(text("v0")) });
+            typo.expect(Probe, Failed(Misconfigured));
+            typo.expect(Start, Failed(Misconfigured));
+            typo.expect(Stop, Done);
+            assert!(has(own));
+        }
+        sh("ip address add 10.0.0.50/32 dev lo");
+        rig.expect(Probe, Done);
+        sh("ip address add 10.0.0.50/24 dev v0");
+        rig.expect(Probe, Found);
+        drop(start(&rig));
+        rig.expect(Stop, Done);
+        assert!(has("10.0.0.50") && !sh("ip address show v0").contains("10.0.0.50"));
+    });
+}
+
+#[test]
+fn addresses_give_way_when_that_of_the_node_returns() {
+    isolated(|| {
+        let other = Rig::new(Kind::Address { address: [10, 0, 0, 60].into(), prefix: 24, interface: None });
+        let lessees = [start(&network("10.0.0.", 24)), start(&other)];
+        for change in ["flush", "add 10.0.0.1/24"] {
+            sh(&format!("ip address {change} dev v0"));
+            lessees.iter().for_each(|lessee| lessee.check(Done));
+        }
+        assert!(sh("ip route get 10.0.0.51").contains("src 10.0.0.1 ") && has("10.0.0.50") && has("10.0.0.60"));
     });
 }
 
