@@ -247,6 +247,8 @@ pub struct MountTable(File);
 
 /// One line of the mount table.
 pub struct MountLine<'a> {
+    /// Identifies the mount among those of all namespaces.
+    pub id: &'a str,
     /// As the kernel writes it, with some characters escaped as a backslash and three octal digits.
     directory: &'a str,
     /// Type of the file system.
@@ -307,12 +309,12 @@ impl MountTable {
 /// `36 35 98:0 /root /directory rw,noatime master:1 - gfs2 /dev/sda rw`: Documentation/filesystems/proc.rst, 3.5.
 fn parse(line: &str) -> Option<MountLine<'_>> {
     let mut fields = line.split(' ');
-    let (number, directory, flags) = (fields.nth(2)?, fields.nth(1)?, fields.next()?);
+    let (id, number, directory, flags) = (fields.next()?, fields.nth(1)?, fields.nth(1)?, fields.next()?);
     let mut fields = fields.skip_while(|field| *field != "-");
     let (kind, source, options) =
         (fields.nth(1)?, fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
     let read_only = flags.starts_with("ro") || options.split(',').any(|option| matches!(option, "ro" | "emergency_ro"));
-    Some(MountLine { directory, kind, number, source, read_only })
+    Some(MountLine { id, directory, kind, number, source, read_only })
 }
 
 impl MountLine<'_> {

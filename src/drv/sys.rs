@@ -350,6 +350,24 @@ pub fn drop_block_cache(device: BorrowedFd<'_>) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// FITHAW: undoes fsfreeze(8) for the file system of this file. False if it was not frozen.
+pub fn thaw(file: BorrowedFd<'_>) -> bool {
+    // JUSTIFICATION: rustix has no wrapper; the number is _IOWR('X', 120, int) of linux/fs.h.
+    // SAFETY: the kernel ignores the argument.
+    unsafe { libc::ioctl(file.as_raw_fd(), 0xc004_5878_u32 as _, 0) == 0 }
+}
+
+/// SIOCUNIXFILE: the file that a Unix socket is bound to, opened with O_PATH.
+pub fn bound_file(socket: BorrowedFd<'_>) -> Option<std::os::fd::OwnedFd> {
+    rustix::net::sockopt::socket_domain(socket).ok().filter(|family| *family == rustix::net::AddressFamily::UNIX)?;
+    // JUSTIFICATION: rustix has no wrapper; the number is that of linux/un.h.
+    // SAFETY: for a Unix socket the request takes no argument, and returns a new descriptor.
+    unsafe {
+        let file = libc::ioctl(socket.as_raw_fd(), 0x89e0, 0);
+        (file >= 0).then(|| std::os::fd::FromRawFd::from_raw_fd(file))
+    }
+}
+
 /// Keeps all descriptors above standard error from the programs that this process starts. No effect before Linux 5.11.
 pub fn close_all_on_exec() {
     // JUSTIFICATION: rustix has no close_range.

@@ -10,6 +10,7 @@ mod endpoint;
 mod file_system;
 mod lvm;
 mod mount;
+mod mount_point;
 mod ocf;
 mod port;
 mod program;
@@ -39,7 +40,7 @@ pub fn serve() -> bool {
     match &task.kind {
         Kind::Lvm(group) => operate(&lvm::Group(group), cx),
         Kind::Mount { device, directory, file_system, options, remove } => {
-            let directory = &mount::real_path(directory);
+            let directory = &mount_point::resolve(directory);
             operate(&mount::Mount { device, directory, file_system, options, remove }, cx);
         }
         Kind::Address { address, prefix, interface } => {

@@ -2,17 +2,18 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
-use rustix::mount::UnmountFlags;
 use rustix::process::Signal;
 
 use super::context::{Context, Resource};
-use super::{device, file_system, users};
+use super::{device, file_system, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::drv::mount::{self, MountTable};
+use crate::drv::sys;
 
 /// How long a start waits for udev to create the device and to close it.
 const SETTLE_MS: u64 = 2_000;
@@ -31,17 +32,33 @@ pub struct Mount<'a> {
 
 /// A line of the mount table.
 struct Mounted {
+    id: String,
     number: String,
     source: PathBuf,
     directory: String,
     read_only: bool,
     /// False for another file system that was mounted on top of ours or inside it.
     is_ours: bool,
+    /// Another file system that is also mounted outside ours, as after `mount --rbind /dev`.
+    is_borrowed: bool,
 }
 
-/// The path without symbolic links.
-pub fn real_path(path: &str) -> String {
-    fs::canonicalize(path).map_or_else(|_| path.into(), |real| real.to_string_lossy().into_owned())
+impl Mounted {
+    fn root(&self) -> Option<OwnedFd> {
+        mount_point::root(&self.directory, &self.id)
+    }
+
+    fn contains(&self, inner: &Mounted) -> bool {
+        inner.directory != self.directory && Path::new(&inner.directory).starts_with(&self.directory)
+    }
+
+    /// The writers of a frozen file system cannot be killed, and it keeps its device even when it is unmounted.
+    fn thaw(&self, cx: &Context<'_>) {
+        let Some(root) = self.root() else { return };
+        if File::open(mount_point::path_of(&root)).is_ok_and(|file| sys::thaw(file.as_fd())) {
+            cx.note(format_args!("ended the fsfreeze of {}", self.directory));
+        }
+    }
 }
 
 impl Mount<'_> {
@@ -49,6 +66,7 @@ impl Mount<'_> {
     fn mounts(&self, cx: &Context<'_>) -> Result<Vec<Mounted>, Fault> {
         let wanted = device::find(self.device).and_then(|path| device::number(&path));
         let mut found: Vec<Mounted> = Vec::new();
+        let mut outside: Vec<String> = Vec::new();
         let listed = MountTable::open().and_then(|table| {
             table.each(&mut |line| {
                 let (source, directory) = (Path::new(line.source), line.directory());
@@ -62,16 +80,42 @@ impl Mount<'_> {
                         });
                 let is_ours = is_ours && directory != "/" && !device::is_foreign(source, cx);
                 if is_ours || found.iter().any(|outer| Path::new(&directory).starts_with(&outer.directory)) {
-                    let (number, read_only) = (line.number.into(), line.read_only);
-                    found.push(Mounted { number, source: source.into(), directory, read_only, is_ours });
+                    let (id, number, source, read_only) =
+                        (line.id.into(), line.number.into(), source.into(), line.read_only);
+                    found.push(Mounted { id, number, source, directory, read_only, is_ours, is_borrowed: false });
+                } else {
+                    outside.push(line.number.into());
                 }
             })
         });
+        for mounted in &mut found {
+            mounted.is_borrowed = !mounted.is_ours && outside.contains(&mounted.number);
+        }
         listed.map(|()| found).map_err(|error| cx.cannot("read", "the mount table", error))
     }
 
-    fn in_place(&self, cx: &Context<'_>) -> Result<Option<Mounted>, Fault> {
-        Ok(self.mounts(cx)?.into_iter().find(|mounted| mounted.is_ours && mounted.directory == self.directory))
+    /// The mount of the device that the directory leads to, and its root.
+    fn in_place(&self, cx: &Context<'_>) -> Result<Option<(Mounted, OwnedFd)>, Fault> {
+        for mounted in self.mounts(cx)?.into_iter().rev() {
+            if mounted.is_ours && mounted.directory == self.directory {
+                let root = mounted.root();
+                if root.is_none() {
+                    cx.note(format_args!("another mount covers {}", self.directory));
+                }
+                return Ok(root.map(|root| (mounted, root)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn create_directory(&self, cx: &Context<'_>) -> Result<OwnedFd, Fault> {
+        mount_point::create(self.directory).map_err(|errno| match errno {
+            Errno::LOOP => {
+                let why = format_args!("{} has a symbolic link that not only root can change", self.directory);
+                cx.fault(Fault::Misconfigured, why)
+            }
+            _ => cx.cannot("create", self.directory, errno.into()),
+        })
     }
 
     /// Checks that nothing is in the way of mounting the device, and returns the type of its file system.
@@ -85,10 +129,10 @@ impl Mount<'_> {
     }
 
     /// Deletes a file. The service's user controls the symbolic links on the way, so none may lead out.
-    fn remove(&self, path: &str) -> io::Result<()> {
+    fn remove(root: &OwnedFd, path: &str) -> io::Result<()> {
         let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
         let (flags, inside) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::BENEATH | ResolveFlags::NO_XDEV);
-        let folder = rustix::fs::openat2(File::open(self.directory)?, folder, flags, Mode::empty(), inside);
+        let folder = rustix::fs::openat2(root, folder, flags, Mode::empty(), inside);
         match folder.and_then(|folder| rustix::fs::unlinkat(folder, name, AtFlags::empty())) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(errno) => Err(errno.into()),
@@ -115,7 +159,7 @@ impl Resource for Mount<'_> {
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if let Some(mounted) = self.in_place(cx)? {
+        if let Some((mounted, _)) = self.in_place(cx)? {
             // Nothing is removed, because a daemon may be using it.
             return device::require_fenced(&mounted.source, cx);
         }
@@ -124,25 +168,27 @@ impl Resource for Mount<'_> {
         let path = device::find(self.device).ok_or(Fault::NoDevice)?;
         let kind = self.inspect(&path, cx)?;
         file_system::repair(&path.to_string_lossy(), kind, cx)?;
-        fs::create_dir_all(self.directory).map_err(|error| cx.cannot("create", self.directory, error))?;
+        let directory = self.create_directory(cx)?;
+        let target = mount_point::path_of(&directory);
         let (flags, data) = mount::split(kind, self.options);
-        rustix::mount::mount(&path, self.directory, kind, flags, data.as_deref()).map_err(|errno| match errno {
+        rustix::mount::mount(&path, target.as_str(), kind, flags, data.as_deref()).map_err(|errno| match errno {
             Errno::NODEV => cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")),
             Errno::INVAL => cx.fault(Fault::Misconfigured, format_args!("wrong `type` or `options`; see dmesg")),
             Errno::UCLEAN | Errno::BADMSG => Fault::Damaged,
             _ => cx.cannot("mount", self.device, errno.into()),
         })?;
+        let (_, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
         let mut paths = self.remove.split('\0').filter(|path| !path.is_empty());
-        paths.try_for_each(|path| self.remove(path).map_err(|error| cx.cannot("remove", path, error)))
+        paths.try_for_each(|path| Self::remove(&root, path).map_err(|error| cx.cannot("remove", path, error)))
     }
 
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        let mounted = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
+        let (mounted, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
         if mounted.read_only && !self.options.split(',').any(|option| option == "ro") {
             return Err(cx.cannot("write to", self.directory, Errno::ROFS.into()));
         }
         // ext4 and xfs refuse this call once they have shut down. It needs no access to the disk.
-        match rustix::fs::getxattr(self.directory, "user.quorate", &mut [0u8; 0]) {
+        match rustix::fs::getxattr(mount_point::path_of(&root).as_str(), "user.quorate", &mut [0u8; 0]) {
             Err(Errno::IO) => Err(cx.cannot("read", self.directory, Errno::IO.into())),
             _ => Ok(()),
         }
@@ -154,12 +200,7 @@ impl Resource for Mount<'_> {
         let Some(path) = named.or_else(|| mounts.first().map(|mounted| mounted.source.clone())) else { return Ok(()) };
         let mut signal = Some(Signal::TERM);
         loop {
-            for Mounted { number, directory, .. } in mounts.iter().rev() {
-                let unmounted = rustix::mount::unmount(directory.as_str(), UnmountFlags::NOFOLLOW);
-                if let (Err(Errno::BUSY), Some(signal)) = (unmounted, signal) {
-                    users::signal(number, directory, signal, cx);
-                }
-            }
+            unmount_all(&mounts, signal, cx);
             mounts = self.mounts(cx)?;
             if mounts.is_empty() && is_free(&path) {
                 return Ok(());
@@ -169,6 +210,27 @@ impl Resource for Mount<'_> {
                 return Err(cx.fault(Fault::Busy, format_args!("{} is kept in use by {user}", self.directory)));
             }
             signal = (cx.elapsed_ms() >= GRACE_MS.min(cx.limit_ms() / 4)).then_some(Signal::KILL);
+        }
+    }
+}
+
+/// Tries each mount once, from the inside out, and signals the users of those that are busy.
+fn unmount_all(mounts: &[Mounted], signal: Option<Signal>, cx: &Context<'_>) {
+    for (index, mounted) in mounts.iter().enumerate().rev() {
+        let Mounted { number, directory, .. } = mounted;
+        if mounted.is_ours {
+            mounted.thaw(cx);
+        }
+        // Unmounting something inside a borrowed mount would propagate to the original.
+        if mounts[..index].iter().any(|outer| outer.is_borrowed && outer.contains(mounted)) {
+            continue;
+        }
+        if mounted.is_borrowed && mounts[index..].iter().any(|inner| mounted.contains(inner)) {
+            users::detach_everywhere(&mounts[0].number, number, directory);
+        } else if mounted.root().is_some()
+            && let (Err(Errno::BUSY), Some(signal)) = (mount_point::unmount(directory), signal)
+        {
+            users::signal(number, directory, signal, cx);
         }
     }
 }

@@ -1,12 +1,17 @@
-//! Finds the users of a mounted file system. This only reads /proc and /sys, because the file system may hang.
+//! Finds the users of a mounted file system. The search does not access it, because it may hang.
 
 use std::fs;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
+use rustix::process::{
+    Pid, PidfdFlags, PidfdGetfdFlags, Signal, getpid, getppid, kill_process, pidfd_getfd, pidfd_open,
+};
 
 use super::context::Context;
+use super::mount_point;
 use crate::drv::mount::{self, MountTable};
+use crate::drv::sys;
 
 /// A process, with its directory in /proc.
 struct Process(Pid, PathBuf);
@@ -27,13 +32,34 @@ impl Process {
         fs::read_link(self.1.join("ns/mnt")).ok() == fs::read_link("/proc/self/ns/mnt").ok()
     }
 
-    /// True if its mount namespace has the device with this number mounted: on `directory`, or anywhere.
-    fn has_mounted(&self, number: &str, directory: Option<&str>) -> bool {
-        let mut found = false;
-        let _ = MountTable::of(&self.1).and_then(|table| {
-            table.each(&mut |line| found |= line.number == number && directory.is_none_or(|path| line.is_on(path)))
+    /// The id of a mount of the device with this number in its namespace: on `directory`, or anywhere.
+    fn mount_of(&self, number: &str, directory: Option<&str>) -> Option<String> {
+        let mut found = None;
+        let _ = MountTable::of(&self.1).ok()?.each(&mut |line| {
+            if line.number == number && directory.is_none_or(|path| line.is_on(path)) {
+                found = Some(line.id.into());
+            }
         });
         found
+    }
+
+    fn uses(&self, directory: &str) -> bool {
+        let mut files = fs::read_dir(self.1.join("fd")).into_iter().flatten().flatten();
+        mount::use_of(&self.1, directory).is_some()
+            || files.any(|file| self.bound_path(&file).is_some_and(|path| path.starts_with(directory)))
+    }
+
+    /// Where a Unix socket is bound. /proc/net/unix only has the name given to bind(2), which may be relative.
+    fn bound_path(&self, file: &fs::DirEntry) -> Option<PathBuf> {
+        fs::read_link(file.path()).ok()?.to_str()?.strip_prefix("socket:")?;
+        // Copying a network socket would give it the traffic class of this process.
+        let mut protocol = [0u8; 32];
+        rustix::fs::getxattr(file.path(), "system.sockprotoname", &mut protocol).ok()?;
+        protocol.strip_prefix(b"UNIX")?;
+        let process = pidfd_open(self.0, PidfdFlags::empty()).ok()?;
+        let socket = pidfd_getfd(process, file.file_name().to_str()?.parse().ok()?, PidfdGetfdFlags::empty()).ok()?;
+        let bound = sys::bound_file(socket.as_fd())?;
+        fs::read_link(mount_point::path_of(&bound)).ok()
     }
 }
 
@@ -43,9 +69,9 @@ fn read(path: &Path) -> String {
 
 /// Signals the processes that use the device with this number on this directory, and names them in the log.
 pub fn signal(number: &str, directory: &str, signal: Signal, cx: &Context<'_>) {
-    for process in Process::all().filter(|process| mount::use_of(&process.1, directory).is_some()) {
+    for process in Process::all().filter(|process| process.uses(directory)) {
         // In a container the same path may be another file system.
-        if !process.shares_namespace() && !process.has_mounted(number, Some(directory)) {
+        if !process.shares_namespace() && process.mount_of(number, Some(directory)).is_none() {
             continue;
         }
         let name = process.name();
@@ -57,9 +83,19 @@ pub fn signal(number: &str, directory: &str, signal: Signal, cx: &Context<'_>) {
     }
 }
 
+/// Detaches a tree of mounts from every namespace that has the outer file system. This must not propagate, and so
+/// each sandboxed daemon would keep its copy.
+pub fn detach_everywhere(outer_number: &str, number: &str, directory: &str) {
+    for process in Process::all().filter(|process| process.mount_of(outer_number, None).is_some()) {
+        if let Some(id) = process.mount_of(number, Some(directory)) {
+            let _ = mount_point::detach(&process.1, directory, &id);
+        }
+    }
+}
+
 /// A process in another mount namespace that has the device with this number mounted.
 pub fn in_other_namespace(number: &str) -> Option<String> {
-    let holds = |process: &Process| !process.shares_namespace() && process.has_mounted(number, None);
+    let holds = |process: &Process| !process.shares_namespace() && process.mount_of(number, None).is_some();
     Process::all().find(holds).map(|process| process.name())
 }
 

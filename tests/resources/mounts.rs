@@ -1,7 +1,10 @@
 //! An ext4 on a loop device, which stands for a data disk.
 
 use std::fs::File;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::ExitStatusExt;
+use std::process::Command;
 
 use quorate::base::service::Fault::{Busy, Damaged, Errno, Misconfigured, NoDevice, NotFenced, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
@@ -127,6 +130,51 @@ fn a_device_is_examined_before_it_is_mounted() {
         rig.expect(Probe, Failed(NoDevice));
         rig.task.dependent = true;
         rig.expect(Probe, Done);
+    });
+}
+
+#[test]
+fn only_links_of_root_lead_to_a_mount_point() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        sh("cd /run; mkdir -m 755 etc app; ln -s app/link/new www; ln -s ../etc app/link");
+        for opening in ["chown 1 app", "chmod 775 app", "chown -h 1 www"] {
+            sh(&format!("cd /run; {opening}"));
+            assert!(rig.expect(Start, Failed(Misconfigured)).contains("symbolic link"));
+            assert!(!exists("/run/etc/new"));
+            sh("cd /run; chown -h 0 app www; chmod 755 app");
+        }
+        rig.expect(Start, Done);
+        assert!(exists("/run/etc/new/lost+found"));
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn a_stop_spares_the_originals_of_what_is_bound_inside() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        sh("cd /run; mount --make-shared .; for d in dev dev/shm; do mkdir $d; mount -t tmpfs none $d; done");
+        let _sandboxed = Background::sleep("exec unshare --mount --propagation slave sleep 600");
+        rig.expect(Start, Done);
+        sh("cd /run; touch dev/shm/precious; mkdir www/dev; mount --rbind dev www/dev");
+        rig.expect(Stop, Done);
+        assert!(exists("/run/dev/shm/precious"));
+    });
+}
+
+#[test]
+fn a_mount_is_stopped_although_it_is_covered_frozen_and_has_a_socket() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        rig.expect(Start, Done);
+        sh("ln -s www /run/alias");
+        let socket = OwnedFd::from(UnixListener::bind("/run/alias/socket").unwrap());
+        let _server = Background(Command::new("sleep").arg("600").stdin(socket).spawn().unwrap());
+        sh("fsfreeze --freeze /run/www; mount -t tmpfs none /run/www");
+        assert_eq!(rig.expect(Check, Failed(NotRunning)), "another mount covers /run/www");
+        let lines = rig.expect(Stop, Done);
+        assert!(lines.contains("fsfreeze") && lines.contains("(sleep), which uses"), "{lines}");
     });
 }
 

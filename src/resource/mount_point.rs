@@ -1,0 +1,112 @@
+//! Paths of mount points. A service's user may own a directory on the way, and swap it for a symbolic link at any time.
+//! So each path is opened without following links, and the system calls get the descriptor.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, mkdirat, openat2};
+use rustix::io::Errno;
+use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change};
+use rustix::process::{chroot, fchdir};
+use rustix::thread::move_into_link_name_space;
+
+/// The kernel's limit for the symbolic links in one path.
+const LINKS_MAX: u8 = 40;
+
+/// Resolves the symbolic links that only root can have placed. The others stay, and `open` refuses them.
+pub fn resolve(path: &str) -> String {
+    let (mut real, mut links_left) = (PathBuf::new(), LINKS_MAX);
+    walk(&mut real, Path::new(path), &mut links_left);
+    real.to_string_lossy().into_owned()
+}
+
+fn walk(real: &mut PathBuf, path: &Path, links_left: &mut u8) {
+    for name in path.iter().filter(|name| *name != ".") {
+        if name == ".." {
+            real.pop();
+            continue;
+        }
+        real.push(name);
+        if !is_controlled_by_root(real) {
+            *links_left = 0;
+        } else if let (1.., Ok(target)) = (*links_left, fs::read_link(&real)) {
+            *links_left -= 1;
+            real.pop();
+            walk(real, &target, links_left);
+        }
+    }
+}
+
+fn is_controlled_by_root(path: &Path) -> bool {
+    // In a sticky directory, others cannot replace what belongs to root.
+    let is_closed = |mode| mode & (libc::S_IWGRP | libc::S_IWOTH) == 0 || mode & libc::S_ISVTX != 0;
+    fs::symlink_metadata(path).is_ok_and(|file| file.uid() == 0 && (file.is_symlink() || is_closed(file.mode())))
+}
+
+/// Fails with ELOOP if there is a symbolic link on the way.
+fn open(path: &str) -> Result<OwnedFd, Errno> {
+    openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS)
+}
+
+/// The parent directory, and the last name.
+fn split(path: &str) -> (&str, &str) {
+    let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+    (if parent.is_empty() { "/" } else { parent }, name)
+}
+
+/// Opens a directory, after creating it and its parents where they are missing.
+pub fn create(path: &str) -> Result<OwnedFd, Errno> {
+    let (parent, name) = split(path);
+    match open(path) {
+        Err(Errno::NOENT) => match mkdirat(create(parent)?, name, Mode::from_raw_mode(0o755)) {
+            Ok(()) | Err(Errno::EXIST) => open(path),
+            Err(errno) => Err(errno),
+        },
+        result => result,
+    }
+}
+
+/// A path that leads to the open file, whatever happens to its name.
+pub fn path_of(file: &OwnedFd) -> String {
+    format!("/proc/self/fd/{}", file.as_raw_fd())
+}
+
+fn is_in_mount(file: &OwnedFd, id: &str) -> bool {
+    let facts = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).unwrap_or_default();
+    facts.lines().any(|line| line.strip_prefix("mnt_id:").map(str::trim) == Some(id))
+}
+
+/// The root of the mount with this id. `None` if the path leads elsewhere, as when another mount covers it.
+pub fn root(path: &str, id: &str) -> Option<OwnedFd> {
+    open(path).ok().filter(|root| is_in_mount(root, id))
+}
+
+/// Unmounts by way of the parent, because a descriptor of the mount itself would keep it busy.
+pub fn unmount(path: &str) -> Result<(), Errno> {
+    let (parent, name) = split(path);
+    let parent = open(parent)?;
+    rustix::mount::unmount(format!("{}/{name}", path_of(&parent)).as_str(), UnmountFlags::NOFOLLOW)
+}
+
+/// Detaches a mount and all inside it from the namespace of a process. Their originals elsewhere stay mounted.
+pub fn detach(process: &Path, path: &str, id: &str) -> io::Result<()> {
+    let namespace = File::open(process.join("ns/mnt"))?;
+    let (flags, inside) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::NO_SYMLINKS | ResolveFlags::IN_ROOT);
+    let top = openat2(File::open(process.join("root"))?, path, flags, Mode::empty(), inside)?;
+    if !is_in_mount(&top, id) {
+        return Err(Errno::BUSY.into());
+    }
+    let (home, root) = (File::open("/proc/self/ns/mnt")?, open("/")?);
+    move_into_link_name_space(namespace.as_fd(), None)?;
+    let detached = fchdir(&top)
+        .and_then(|()| mount_change(".", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC))
+        .and_then(|()| rustix::mount::unmount(".", UnmountFlags::DETACH));
+    if move_into_link_name_space(home.as_fd(), None).and_then(|()| fchdir(root)).and_then(|()| chroot(".")).is_err() {
+        // What this process would see from here proves nothing. Without a report, the stop has failed.
+        std::process::exit(1);
+    }
+    Ok(detached?)
+}
