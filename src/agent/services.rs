@@ -97,6 +97,10 @@ impl Resources {
         let Some((job, runner)) = ready.min_by_key(|(job, _)| job.op) else { return };
         let task = self.services.get(runner.service).and_then(|service| {
             let resource = service.resources.get(job.resource)?;
+            let mounts = service.resources[..job.resource].iter().filter_map(|earlier| match &earlier.kind {
+                Kind::Mount { device, directory, .. } => Some([device.clone(), directory.clone()]),
+                _ => None,
+            });
             Some(Task {
                 op: job.op,
                 operation: job.operation,
@@ -104,6 +108,9 @@ impl Resources {
                 service: service.name.clone(),
                 resource: job.resource as u8,
                 dependent: service.resources[..job.resource].iter().any(|earlier| !earlier.kind.is_endpoint()),
+                mounts: mounts.collect(),
+                active: runner.active[job.resource],
+                outside: service.outside,
                 check_ms: resource.check_ms,
                 deadline_ms: job.deadline_ms,
                 lease_ms,

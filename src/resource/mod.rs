@@ -59,7 +59,10 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
         Operation::Probe => resource.probe(cx),
         Operation::Start => resource.start(cx).map(|()| Outcome::Done),
         Operation::Check => resource.check(cx).map(|()| Outcome::Done),
-        Operation::Stop => resource.stop(cx).map(|()| Outcome::Done),
+        Operation::Stop => {
+            mount::thaw_earlier(cx);
+            resource.stop(cx).map(|()| Outcome::Done)
+        }
     };
     // From the report on, a daemon may depend on this process.
     process::outlive_parent();

@@ -214,6 +214,25 @@ impl Resource for Mount<'_> {
     }
 }
 
+/// The earlier mounts of the service; `None` for one that is not in its place.
+fn earlier(cx: &Context<'_>) -> impl Iterator<Item = Option<Mounted>> {
+    cx.task.mounts.iter().filter_map(|[device, directory]| {
+        let directory = &mount_point::resolve(directory);
+        let mount = Mount { device, directory, file_system: "", options: "", remove: "" };
+        Some(mount.in_place(cx).ok()?.map(|(mounted, _)| mounted))
+    })
+}
+
+/// True if the files of an earlier mount of the service are out of reach.
+pub fn is_earlier_missing(cx: &Context<'_>) -> bool {
+    earlier(cx).any(|mounted| mounted.is_none())
+}
+
+/// Thaws the earlier mounts of the service, so that a daemon that writes to them can end.
+pub fn thaw_earlier(cx: &Context<'_>) {
+    earlier(cx).flatten().for_each(|mounted| mounted.thaw(cx));
+}
+
 /// Tries each mount once, from the inside out, and signals the users of those that are busy.
 fn unmount_all(mounts: &[Mounted], signal: Option<Signal>, cx: &Context<'_>) {
     for (index, mounted) in mounts.iter().enumerate().rev() {

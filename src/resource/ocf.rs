@@ -11,6 +11,7 @@ const ROOT: &str = "/usr/lib/ocf";
 /// The agents keep their state here. It must be empty after a boot.
 const STATE: &str = "/run/resource-agents";
 
+const ERR_GENERIC: u8 = 1;
 const ERR_ARGS: u8 = 2;
 const ERR_INSTALLED: u8 = 5;
 const ERR_CONFIGURED: u8 = 6;
@@ -76,6 +77,10 @@ impl Script for Agent<'_> {
             Err(Fault::Exit(RUNNING_PROMOTED | DEGRADED | DEGRADED_PROMOTED)) => Ok(()),
             result => result,
         }
+    }
+
+    fn crashed(&self) -> Option<Fault> {
+        Some(Fault::Exit(ERR_GENERIC))
     }
 
     fn is_missing(&self) -> bool {

@@ -1,6 +1,7 @@
 //! The logic that OCF agents and init scripts share.
 
 use super::context::{Context, Resource};
+use super::mount;
 use crate::base::service::{Fault, Outcome};
 
 /// A program that manages a resource.
@@ -9,6 +10,10 @@ pub trait Script {
     fn act(&self, action: &str, cx: &Context<'_>) -> Result<(), Fault>;
     /// `Ok` if the resource is running, and `NotRunning` if it is known to be stopped.
     fn status(&self, cx: &Context<'_>) -> Result<(), Fault>;
+    /// The result of `status` after a crash, if the script then needs a `stop` before the next `start`.
+    fn crashed(&self) -> Option<Fault> {
+        None
+    }
     /// True if the script does not exist, and no earlier resource will provide it.
     fn is_missing(&self) -> bool {
         false
@@ -24,6 +29,8 @@ impl Resource for Scripted<'_> {
             Ok(()) => Ok(Outcome::Found),
             Err(Fault::NotRunning) => Ok(Outcome::Done),
             Err(fault) if self.0.is_missing() => Err(fault),
+            Err(fault) if cx.task.active && !is_left_to_mount(cx) => Err(fault),
+            Err(fault) if self.0.crashed() == Some(fault) => Ok(Outcome::Done),
             // The program or its configuration may be on a file system that only the owner has mounted.
             Err(Fault::NotInstalled | Fault::Misconfigured | Fault::Exit(..128)) if cx.task.dependent => {
                 Ok(Outcome::Done)
@@ -33,6 +40,11 @@ impl Resource for Scripted<'_> {
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
+        if self.0.crashed().is_some_and(|crashed| self.0.status(cx) == Err(crashed)) {
+            // The start shows whether this has helped.
+            let _ = self.0.act("stop", cx);
+        }
+        cx.forget();
         self.0.act("start", cx)
     }
 
@@ -45,7 +57,12 @@ impl Resource for Scripted<'_> {
         let stopped = self.0.act("stop", cx);
         loop {
             match self.0.status(cx) {
-                Err(Fault::NotRunning | Fault::NotInstalled | Fault::Misconfigured) => return Ok(()),
+                Err(Fault::NotRunning) => return Ok(()),
+                Err(_) if is_left_to_mount(cx) => return Ok(()),
+                // A script in this state has started nothing, but it may have been in order when it did.
+                Err(fault @ (Fault::NotInstalled | Fault::Misconfigured)) => {
+                    return if cx.task.active { Err(fault) } else { Ok(()) };
+                }
                 Err(_) => return stopped,
                 Ok(()) => stopped?,
             }
@@ -54,4 +71,10 @@ impl Resource for Scripted<'_> {
             }
         }
     }
+}
+
+/// True if a script that cannot tell its status counts as stopped, because its file system is missing. The stop of that
+/// mount still proves that nothing uses the disk. It proves nothing about a daemon that writes elsewhere.
+fn is_left_to_mount(cx: &Context<'_>) -> bool {
+    !(cx.task.active && cx.task.outside) && mount::is_earlier_missing(cx)
 }

@@ -12,7 +12,7 @@ use rustix::net::{RecvFlags, SendFlags};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX};
+use crate::base::limits::{DATA_DISKS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, RESOURCES_MAX};
 use crate::base::service::{Operation, Outcome};
 use crate::config::service::Kind;
 
@@ -36,6 +36,12 @@ pub struct Task {
     pub resource: u8,
     /// An earlier resource of the service may provide its device or its files.
     pub dependent: bool,
+    /// Device and directory of the earlier mounts of the service.
+    pub mounts: Vec<[String<PATH_BYTES_MAX>; 2], RESOURCES_MAX>,
+    /// It was started or found on this node, and has not been shown to be stopped since.
+    pub active: bool,
+    /// See `Service::outside`.
+    pub outside: bool,
     /// Time between two checks.
     pub check_ms: u32,
     /// When the agent kills the process, by CLOCK_BOOTTIME.

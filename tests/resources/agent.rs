@@ -160,6 +160,20 @@ fn a_check_that_hangs_delays_no_stop_and_retries_are_logged_once() {
 }
 
 #[test]
+fn a_script_that_breaks_while_its_daemon_runs_has_not_stopped_it() {
+    isolated(|| {
+        let lab = lab(&[Resource { check_ms: 60_000, ..program() }]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        sh("echo 'exit 6' | tee /run/on-stop /run/on-status");
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        agent.wait_line("cannot be stopped");
+        sh("rm /run/on-stop /run/on-status");
+        wait_until("the stop is retried", || !exists("/run/my-vm1"));
+    });
+}
+
+#[test]
 fn a_service_is_stopped_by_the_configuration_that_started_it() {
     isolated(|| {
         let lab = lab(&[program(), resource(Kind::Port(80))]);

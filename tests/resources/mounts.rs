@@ -6,7 +6,7 @@ use std::os::unix::net::UnixListener;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 
-use quorate::base::service::Fault::{Busy, Damaged, Errno, Misconfigured, NoDevice, NotFenced, NotRunning};
+use quorate::base::service::Fault::{Busy, Damaged, Errno, Exit, Misconfigured, NoDevice, NotFenced, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::config::service::Kind;
@@ -175,6 +175,24 @@ fn a_mount_is_stopped_although_it_is_covered_frozen_and_has_a_socket() {
         assert_eq!(rig.expect(Check, Failed(NotRunning)), "another mount covers /run/www");
         let lines = rig.expect(Stop, Done);
         assert!(lines.contains("fsfreeze") && lines.contains("(sleep), which uses"), "{lines}");
+    });
+}
+
+#[test]
+fn a_script_without_its_file_system_leaves_the_proof_to_the_mount() {
+    isolated(|| {
+        let (mount, _disk) = formatted("");
+        let mut rig = Rig::new(Kind::Program(text("/run/init")));
+        rig.task.mounts.push([text("/run/disk"), text("/run/www")]).unwrap();
+        (rig.task.active, rig.task.data) = (true, mount.task.data.clone());
+        script("/run/init", "exit 4");
+        mount.expect(Start, Done);
+        sh("fsfreeze --freeze /run/www");
+        assert_eq!(rig.expect(Stop, Failed(Exit(4))), "ended the fsfreeze of /run/www");
+        sh("umount /run/www");
+        rig.expect(Stop, Done);
+        rig.task.outside = true;
+        rig.expect(Stop, Failed(Exit(4)));
     });
 }
 

@@ -59,6 +59,19 @@ fn a_resource_agent_gets_its_environment_and_speaks_its_codes() {
     });
 }
 
+#[test]
+fn a_resource_agent_cleans_up_after_a_crash_before_it_starts() {
+    isolated(|| {
+        let mut rig = Rig::new(Kind::Agent { agent: text("lab:thing"), parameters: text("") });
+        script("/run/ocf/resource.d/lab/thing", "echo $1 >>/run/calls; [ $1 != monitor ]");
+        rig.expect(Probe, Done);
+        rig.expect(Start, Done);
+        assert_eq!(read("/run/calls"), "monitor\nmonitor\nstop\nstart");
+        rig.task.active = true;
+        rig.expect(Probe, Failed(Exit(1)));
+    });
+}
+
 const SYSTEMCTL: &str = r#"
 own=$(sed -n s/AssertPathExists=//p /run/systemd/system.control/$5.d/*.conf)
 [ -e "$own" ] && may=may || may=barred

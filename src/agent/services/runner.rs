@@ -32,6 +32,8 @@ pub struct Job {
 #[derive(Default)]
 pub struct Runner {
     pub service: ServiceId,
+    /// By resource: see `Task::active`.
+    pub active: [bool; RESOURCES_MAX],
     job: Option<Job>,
     /// `None` while the job waits. Then whether it was handed to a process.
     begun: Option<Result<(), Errno>>,
@@ -133,6 +135,11 @@ impl Runner {
             // The group may contain a daemon.
             (Operation::Start, Outcome::Done, false) => self.children[job.resource] = None,
             _ => self.kill(job),
+        }
+        match (job.operation, outcome) {
+            (_, Outcome::Failed(_)) => {}
+            (Operation::Probe | Operation::Stop, Outcome::Done) => self.active[job.resource] = false,
+            _ => self.active[job.resource] = true,
         }
         self.job = None;
         Some((job.op, outcome))
