@@ -43,10 +43,12 @@ impl Process {
         found
     }
 
-    fn uses(&self, directory: &str) -> bool {
+    fn uses(&self, number: &str, directory: &str) -> bool {
         let mut files = fs::read_dir(self.1.join("fd")).into_iter().flatten().flatten();
-        mount::use_of(&self.1, directory).is_some()
-            || files.any(|file| self.bound_path(&file).is_some_and(|path| path.starts_with(directory)))
+        let has_path = mount::use_of(&self.1, directory).is_some()
+            || files.any(|file| self.bound_path(&file).is_some_and(|path| path.starts_with(directory)));
+        // In a container the same path may be another file system.
+        has_path && (self.shares_namespace() || self.mount_of(number, Some(directory)).is_some())
     }
 
     /// Where a Unix socket is bound. /proc/net/unix only has the name given to bind(2), which may be relative.
@@ -69,11 +71,7 @@ fn read(path: &Path) -> String {
 
 /// Signals the processes that use the device with this number on this directory, and names them in the log.
 pub fn signal(number: &str, directory: &str, signal: Signal, cx: &Context<'_>) {
-    for process in Process::all().filter(|process| process.uses(directory)) {
-        // In a container the same path may be another file system.
-        if !process.shares_namespace() && process.mount_of(number, Some(directory)).is_none() {
-            continue;
-        }
+    for process in Process::all().filter(|process| process.uses(number, directory)) {
         let name = process.name();
         if [Some(Pid::INIT), Some(getpid()), getppid()].contains(&Some(process.0)) {
             cx.note(format_args!("{name} uses {directory}, and must not be killed"));
@@ -116,6 +114,8 @@ pub fn describe_remaining(number: &str, directory: &str) -> String {
         }
     }
     let namespace = || in_other_namespace(number).map(|name| format!("the mount namespace of {name}"));
-    let found = mount::users(directory, 1).pop().or_else(namespace);
+    let user = Process::all().find(|process| process.uses(number, directory)).map(|process| process.name());
+    // With a limit of 0, this lists only the mounts inside.
+    let found = mount::users(directory, 0).pop().or(user).or_else(namespace);
     found.unwrap_or_else(|| "the kernel, or by a process that has outlasted `umount -l`".into())
 }
