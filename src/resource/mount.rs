@@ -246,9 +246,7 @@ fn unmount_all(mounts: &[Mounted], signal: Option<Signal>, cx: &Context<'_>) {
         }
         if mounted.is_borrowed && mounts[index..].iter().any(|inner| mounted.contains(inner)) {
             users::detach_everywhere(&mounts[0].number, number, directory);
-        } else if mounted.root().is_some()
-            && let (Err(Errno::BUSY), Some(signal)) = (mount_point::unmount(directory), signal)
-        {
+        } else if let (Err(Errno::BUSY), Some(signal)) = (mount_point::unmount(directory, &mounted.id), signal) {
             users::signal(number, directory, signal, cx);
         }
     }

@@ -85,7 +85,11 @@ pub fn root(path: &str, id: &str) -> Option<OwnedFd> {
 }
 
 /// Unmounts by way of the parent, because a descriptor of the mount itself would keep it busy.
-pub fn unmount(path: &str) -> Result<(), Errno> {
+pub fn unmount(path: &str, id: &str) -> Result<(), Errno> {
+    // Another mount may cover it. A stale NFS mount cannot be opened, but can be unmounted.
+    if open(path).is_ok_and(|top| !is_in_mount(&top, id)) {
+        return Err(Errno::XDEV);
+    }
     let (parent, name) = split(path);
     let parent = open(parent)?;
     rustix::mount::unmount(format!("{}/{name}", path_of(&parent)).as_str(), UnmountFlags::NOFOLLOW)
