@@ -136,7 +136,7 @@ impl Checker {
     }
 
     /// The settings by which a view of this configuration is judged.
-    pub(super) fn settings_of(&self, config: ConfigStamp) -> &Settings {
+    pub(crate) fn settings_of(&self, config: ConfigStamp) -> &Settings {
         self.configs.get(&(config.version, config.digest)).unwrap_or(&self.settings)
     }
 
@@ -228,11 +228,19 @@ impl Checker {
                     after && known.view.holds_qdisk && newer(known).is_some_and(|newer| elsewhere(&newer.view))
                 });
         match newer(known) {
-            Some(newer) if !gap => {
+            Some(newer) if !gap && !self.are_rival_histories(view, &newer.view) => {
                 Err(("I1", format!("although it was proposed after the release of {}", newer.view.id)))
             }
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// A documented limit: without a qdisk, nodes that boot from images of different age may each begin a history under
+    /// their own votes. These quorums need not overlap, and only the keys on the data disks decide between them.
+    fn are_rival_histories(&self, one: &View, other: &View) -> bool {
+        let root = |view: &View| self.ancestors(view.id).last().map(|known| known.view.id);
+        let votes = |view: &View| self.settings_of(view.config).votes;
+        self.settings.qdisk.is_none() && votes(one) != votes(other) && root(one) != root(other)
     }
 
     /// Finds a node for which an earlier released view knows a higher incarnation, or condemns the one that is a member

@@ -475,7 +475,10 @@ impl World {
             // A node whose key was preempted by an outside initiator has to reset anyway.
             let registered = self.options.watchdog.is_some()
                 || self.disks.iter().all(|disk| disk.target.keys().any(|other| other == key));
-            if well && registered && view.condemns(who.0, who.1) && !self.checker.requested_evictions.contains(&who) {
+            // A removed node that runs alone from an old image is evicted when the configured nodes return.
+            let wanted = self.checker.settings_of(view.config).nodes.contains(who.0)
+                && !self.checker.requested_evictions.contains(&who);
+            if well && registered && wanted && view.condemns(who.0, who.1) {
                 let text = format!("view {} evicts {}, which has been healthy for at least 5 s", view.id, who.0);
                 self.checker.fail("I8", self.now, text);
             }
