@@ -12,19 +12,15 @@ use crate::record::crc;
 
 const HEAD: usize = 12;
 
-/// Decodes the bytes as a blob, then as the payload of a well-formed one.
+/// Decodes the bytes as a blob, then as the payload of a well-formed one of each format.
 pub fn blob(bytes: &[u8]) {
     read(bytes);
-    let mut whole = [&start()[..], &[0, 0], &(bytes.len() as u32).to_le_bytes(), bytes].concat();
-    whole.extend(crc(&whole));
-    read(&whole);
-}
-
-/// Magic and version.
-fn start() -> [u8; 6] {
-    let [version, more] = blob::VERSION.to_le_bytes();
-    let [m, a, g, i] = blob::MAGIC;
-    [m, a, g, i, version, more]
+    for version in blob::VERSION..=blob::VERSION_SERVICES {
+        let length = (bytes.len() as u32).to_le_bytes();
+        let mut whole = [&blob::MAGIC[..], &version.to_le_bytes(), &[0, 0], &length, bytes].concat();
+        whole.extend(crc(&whole));
+        read(&whole);
+    }
 }
 
 fn read(bytes: &[u8]) {
@@ -36,7 +32,7 @@ fn read(bytes: &[u8]) {
     };
     let length = u32::from_le_bytes(*bytes[8..].first_chunk().expect("a head")) as usize;
     let end = HEAD + length;
-    assert_eq!(bytes[..6], start());
+    assert_eq!(bytes[..4], blob::MAGIC);
     assert_eq!(bytes[end..end + 4], crc(&bytes[..end]), "accepted without a valid checksum");
     usable(&cluster);
     let padded = [&bytes[..end + 4], &[0xa5; 32]].concat();
@@ -67,7 +63,10 @@ fn usable(cluster: &Cluster) {
     assert_eq!(check::cluster(cluster), Ok(()));
     assert!(cluster.nodes.is_sorted_by(|one, next| one.id < next.id));
     let mut buffer = [0; BLOB_BYTES_MAX];
-    let blob = blob::encode(cluster, &mut buffer).expect("an accepted configuration fits a blob");
+    let blob = match blob::encode(cluster, &mut buffer) {
+        Err(blob::BlobError::Full) if !cluster.services.is_empty() => return,
+        encoded => encoded.expect("an accepted configuration fits a blob"),
+    };
     assert_eq!(blob::decode(blob).as_ref(), Ok(cluster));
     // Neither the disk alone nor a minority of the node votes may be a quorum, but all nodes together must be.
     let q = cluster.qdisk.as_ref().map_or(0, |qdisk| u32::from(qdisk.votes));

@@ -119,8 +119,9 @@ fn configs() -> Vec<(String, String)> {
         // Comments are of no use to a fuzzer.
         text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect::<Vec<_>>().join("\n")
     };
-    let mut seeds =
-        ["five-node", "embedded"].map(|name| (name.to_string(), plain(text(&format!("{name}.toml"))))).to_vec();
+    let mut seeds = ["five-node", "embedded", "web-service"]
+        .map(|name| (name.to_string(), plain(text(&format!("{name}.toml")))))
+        .to_vec();
     let kinds = [
         "kind = \"tcp\"\ntarget = \"[fd00::1]:22\"\ntimeout_ms = 500",
         "kind = \"link\"\ntarget = \"eth0\"",
