@@ -237,6 +237,15 @@ fn cluster_conf_samples_are_imported() {
     }
 }
 
+#[test]
+fn an_imported_address_gets_the_prefix_of_the_nodes_network() {
+    let conf = r#"<cluster name="c"><clusternodes><clusternode name="a" nodeid="1"/></clusternodes>
+        <rm><service name="s"><ip address="10.0.3.9"/><ip address="10.0.4.9"/></service></rm></cluster>"#;
+    let given = Given { address: &["a=10.0.0.1:5405/22".into()], ..Given::default() };
+    let toml = quorate::cli::config::import(&mut conf.as_bytes(), &given).unwrap().toml;
+    assert!(toml.contains("10.0.3.9/22") && toml.contains("10.0.4.9/24"), "{toml}");
+}
+
 /// With the values that cluster.conf lacks, the walkthrough's cluster becomes that of configs/five-node.toml.
 #[test]
 fn the_walkthrough_becomes_the_five_node_cluster() {

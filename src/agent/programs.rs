@@ -61,13 +61,9 @@ fn check_services(running: &Cluster, next: &Cluster, folder: &Path, file: &Path)
     refusal.map_or(Ok(()), Err)
 }
 
-/// The name under which a resource must be listed, if it can run code. A mount can, by covering a system directory.
+/// The name under which a resource must be listed. A program in the folder need not be.
 fn needs_approval<'a>(kind: &'a Kind, folder: &Path) -> Option<&'a str> {
-    match kind {
-        Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) => None,
-        Kind::Mount { directory: name, .. } | Kind::Unit(name) | Kind::Agent { agent: name, .. } => Some(name),
-        Kind::Program(words) => words.split('\0').next().filter(|program| !is_in(folder, program)),
-    }
+    kind.approval().filter(|name| !(matches!(kind, Kind::Program(_)) && is_in(folder, name)))
 }
 
 /// Reads the list of allowed resources, and returns its length in bytes. A missing file is an empty list.

@@ -51,9 +51,11 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
         Some(top) => return Err(wrong(top.line, &format_args!("it begins with <{}> instead of <cluster>", top.name))),
         None => return Err(wrong(1, &"it has no <cluster> element")),
     }
-    let mut import = Import { elements: &elements, given, out: String::new(), notes: Vec::new(), blank: Vec::new() };
+    let mut import =
+        Import { elements: &elements, given, out: String::new(), notes: Vec::new(), blank: Vec::new(), summary: None };
     import.all()?;
-    let Import { out: toml, mut notes, blank, .. } = import;
+    let Import { out: toml, mut notes, blank, summary, .. } = import;
+    notes.extend(summary);
     if !blank.is_empty() {
         notes.push(format!("To fill in: {}.", blank.join(", ")));
     }
@@ -122,6 +124,8 @@ struct Import<'a> {
     notes: Vec<String>,
     /// Values that the user has to fill in.
     blank: Vec<String>,
+    /// How many services were converted.
+    summary: Option<String>,
 }
 
 /// A node that is being converted.

@@ -140,7 +140,27 @@ pub enum Kind {
     Port(u16),
 }
 
+/// Do the two addresses agree in their first `prefix` bits?
+pub fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
+    let common_bits = match (ip, network) {
+        (IpAddr::V4(ip), IpAddr::V4(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
+        (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    common_bits >= prefix.into()
+}
+
 impl Kind {
+    /// The name under which a node must allow the resource, if it can run code. A mount can, by covering a system
+    /// directory.
+    pub fn approval(&self) -> Option<&str> {
+        match self {
+            Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) => None,
+            Kind::Mount { directory: name, .. } | Kind::Unit(name) | Kind::Agent { agent: name, .. } => Some(name),
+            Kind::Program(words) => words.split('\0').next(),
+        }
+    }
+
     /// `kind` in the configuration.
     pub const fn word(&self) -> &'static str {
         match self {

@@ -1,18 +1,25 @@
 //! Converts the services in the `rm` section, which configured rgmanager.
 
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use super::xml::Element;
 use super::{Import, Node, place};
 use crate::base::limits::RESOURCES_MAX;
 use crate::config::defaults;
-use crate::config::service::PREFERRED_MAX;
+use crate::config::device::is_multipath;
+use crate::config::service::{PREFERRED_MAX, in_network};
 use crate::config::show::Text;
+use crate::ui::words::Count;
 
 /// rgmanager started the children of a service in this order, and then all others in the order of the file.
 const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport", "nfsclient", "ip", "smb", "script"];
 /// The same for the children of a file system.
 const FILE_SYSTEM_ORDER: [&str; 3] = ["fs", "clusterfs", "nfsexport"];
+
+/// rgmanager's waits were often a few seconds. Here a stop that takes longer than its limit may reset the node.
+const WAIT_S_MIN: i64 = 60;
+const WAIT_S_MAX: i64 = 3600;
 
 /// A service that is being converted.
 struct Service<'a> {
@@ -64,6 +71,12 @@ impl<'a> Import<'a> {
             }
         }
         services.iter().for_each(|service| self.service(service, &services, nodes));
+        let all = self.children(rm).filter(|element| element.name == "service");
+        let all: usize = all.map(|element| 1 + element.more).sum();
+        if all > 0 {
+            let converted = services.iter().filter(|service| service.withheld.is_none()).count();
+            self.summary = Some(format!("{converted} of {} converted.", Count(all, "service")));
+        }
     }
 
     fn children(&self, parent: &'a Element) -> impl Iterator<Item = &'a Element> + use<'a> {
@@ -129,6 +142,12 @@ impl<'a> Import<'a> {
             "fs" => {
                 let device =
                     get("device")?.replace("LABEL=", "/dev/disk/by-label/").replace("UUID=", "/dev/disk/by-uuid/");
+                if is_multipath(&device) {
+                    self.note_once(&format!(
+                        "{device} is a multipath device, which reservations cannot fence; give each node one path to the \
+                         disk and name that, or write fencing.method = \"watchdog\"."
+                    ));
+                }
                 let directory = get("mountpoint")?.trim_end_matches('/');
                 table(
                     "mount",
@@ -143,8 +162,7 @@ impl<'a> Import<'a> {
             "ip" => {
                 let mut address = get("address")?.to_owned();
                 if let Ok(ip) = address.parse() {
-                    self.note_once("An ip without a prefix length got /24, or /64 with IPv6; correct it if the network has another.");
-                    address = format!("{address}/{}", defaults::prefix(ip));
+                    address = format!("{address}/{}", self.prefix(ip));
                 }
                 table("address", &[("address", Some(&address)), ("interface", get("prefer_interface"))])
             }
@@ -153,11 +171,26 @@ impl<'a> Import<'a> {
         })
     }
 
+    /// The prefix length of the nodes' network that contains this address, or else the default.
+    fn prefix(&mut self, ip: IpAddr) -> u8 {
+        let known = self.given.address.iter().find_map(|given| {
+            let (node, prefix) = given.split_once('=')?.1.split_once('/')?;
+            let node = node.parse().or_else(|_| node.parse().map(|socket: SocketAddr| socket.ip())).ok()?;
+            prefix.parse().ok().filter(|prefix| in_network(ip, node, *prefix))
+        });
+        known.unwrap_or_else(|| {
+            self.note_once(
+                "An ip without a prefix length got /24, or /64 with IPv6; correct it if the network has another.",
+            );
+            defaults::prefix(ip)
+        })
+    }
+
     /// The defaults are those of rgmanager's agents.
     fn daemon(&mut self, element: &Element) -> Option<String> {
         let get = |attribute| element.get(attribute);
         let file = |default| get("config_file").unwrap_or(default);
-        let keys = match element.name.as_str() {
+        let mut keys = match element.name.as_str() {
             "apache" => {
                 let file = below(get("server_root").unwrap_or("/etc/httpd"), file("conf/httpd.conf"));
                 self.agent(
@@ -191,6 +224,11 @@ impl<'a> Import<'a> {
         self.note_once(
             "rgmanager made daemons listen on the service's addresses; now their own configuration must say so.",
         );
+        for (attribute, key) in [("startup_wait", "start_ms"), ("shutdown_wait", "stop_ms")] {
+            if let Some(seconds) = self.number(element, attribute).filter(|seconds| *seconds > 0) {
+                keys += &format!("\n{key} = {}", seconds.clamp(WAIT_S_MIN, WAIT_S_MAX) * 1000);
+            }
+        }
         Some(keys)
     }
 
@@ -266,7 +304,8 @@ impl<'a> Import<'a> {
         }
         if let Some(why) = &service.withheld {
             self.notes.push(format!("Written as a comment: {}, because {why}.", place(element, "name")));
-            for line in self.out.split_off(start).lines() {
+            let text = self.out.split_off(start);
+            for line in format!("\nA comment, because {why}.{text}").lines() {
                 self.out += if line.is_empty() { "" } else { "# " };
                 self.line(line);
             }
