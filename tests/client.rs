@@ -142,7 +142,7 @@ Nothing was done.
     let in_force = format!("quorate 1 0\nConfiguration {} is in force here.\n", Settings::from_cluster(&both).stamp());
     let answers: [&'static [u8]; 2] = [shown, in_force].map(|text| text.leak().as_bytes());
     for (text, warns) in [(&other, false), (&only_key, true)] {
-        write("drop.toml", text);
+        write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
         let (name, server) = serve_all("apply-drop", answers.to_vec());
         let (_, _, err) = quorate_in(&folder, &["config", "apply", "drop.toml", "--socket", &name]);
         server.join().unwrap();

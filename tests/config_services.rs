@@ -9,7 +9,7 @@ use quorate::config::{Cluster, blob, show};
 use crate::apply::apply;
 use crate::config_commands::{quorate, write};
 use crate::folder::Folder;
-use crate::lab::Lab;
+use crate::lab::{Lab, tolerate_stalls};
 use crate::text::unwrapped;
 
 const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']\nfailback = true\napart_from = ['db']\n\
@@ -130,7 +130,10 @@ fn the_most_services_pass_every_command() {
 #[test]
 fn the_most_services_are_changed_in_a_running_cluster() {
     let services = |stop_ms| cluster(&most_services(2, 34, stop_ms)).services;
-    let lab = Lab::new("most-services", 2, |cluster| cluster.services = services(5000));
+    let lab = Lab::new("most-services", 2, |cluster| {
+        cluster.services = services(5000);
+        tolerate_stalls(cluster);
+    });
     let _agents = lab.start_all();
     let (code, said) = apply(&lab, &Cluster { version: 2, services: services(6000), ..lab.cluster.clone() }, "120");
     assert!(code == Some(0) && said.contains("service[s15].resource[8].stop_ms: 5000 -> 6000"), "{said}");
@@ -139,6 +142,21 @@ fn the_most_services_are_changed_in_a_running_cluster() {
         cluster("[[service]]\nname = 'new'\nresource = [{ kind = 'unit', unit = 'no-such.service' }]").services;
     let (code, said) = apply(&lab, &Cluster { version: 3, services, ..lab.cluster.clone() }, "120");
     assert!(code == Some(5) && said.contains("/etc/quorate/allowed: `unit no-such.service`"), "{said}");
+}
+
+#[test]
+fn apply_tells_what_has_become_of_the_services() {
+    let lab = Lab::new("apply-services", 2, tolerate_stalls);
+    // As an init script, this always says that its daemon is not running.
+    let script = "[[service]]\nname = 'a'\nresource = [{ kind = 'program', program = '/bin/false' }]";
+    let with =
+        |version, services: &str| Cluster { version, services: cluster(services).services, ..lab.cluster.clone() };
+    lab.write_config("config", &with(1, script));
+    let _agents = lab.start_all();
+    let (code, _, said) = lab.quorate(1, &["config", "apply", &lab.write_config("same", &with(1, ""))]);
+    assert!(code == Some(5) && unwrapped(&said).contains("needs a higher version"), "before it asks: {said}");
+    let (code, said) = apply(&lab, &with(2, &script.replace("'a'", "'b'")), "120");
+    assert!(code == Some(1) && said.contains("program /bin/false did not start (exit code 1)"), "{said}");
 }
 
 #[test]
@@ -158,10 +176,12 @@ fn likely_mistakes_get_a_warning() {
         cluster.services.iter().flat_map(|service| warnings(&service, &cluster)).collect::<Vec<_>>()
     };
     assert!(told(EVERY_KEY).is_empty());
+    assert!(told(&EVERY_KEY.replace("fd00::50/64', interface = 'eth1'", "fd01::50/64'")).is_empty());
     for (old, new, warning) in [
         ("'my-vm2', ", "", "cannot fail over"),
         ("group = 'g'", "group = 'g', check_timeout_ms = 5000", "raise check_timeout_ms"),
         ("group = 'g'", "group = 'other'", "group = \"g\" before the mount"),
+        ("fd00::50/64', interface = 'eth1'", "fd00::50/64'", "check it for a typo"),
         ("a@b", "postgresql", "name the instance"),
         ("{ kind = 'lvm'", "{ kind = 'unit', unit = 'x.service' }, { kind = 'lvm'", "starts before a mount"),
         ("'d='", "'password=x'", "keep passwords in a file"),

@@ -3,10 +3,10 @@
 use std::fs;
 
 use quorate::config::hook::Kinds;
-use quorate::config::{Hook, schema};
+use quorate::config::{Cluster, Hook, schema};
 use serde_json::Value;
 
-use crate::lab::Lab;
+use crate::lab::{Lab, tolerate_stalls};
 use crate::process::{wait_for, wait_until};
 use crate::text::unwrapped;
 
@@ -40,6 +40,7 @@ struct Operator(Lab);
 impl Operator {
     fn new() -> Operator {
         let mut lab = Lab::new("service-commands", 3, |cluster| cluster.qdisk = None);
+        tolerate_stalls(&mut lab.cluster);
         let [web, hook] = [WEB, HOOK].map(|text| text.replace("FOLDER", lab.folder.to_str().unwrap()));
         let text = fs::read_to_string("configs/five-node.toml").unwrap() + &web;
         lab.cluster.services = schema::text::cluster(&text).unwrap().services;
@@ -100,6 +101,7 @@ fn an_operator_uses_every_command() {
     });
     own_commands(&operator);
     commands_of_rhcs(&operator);
+    new_configuration(&operator);
     failures(&operator);
 
     // Node 3 cannot stop it and is reset. With `outside`, the service then waits for an operator.
@@ -137,7 +139,8 @@ fn own_commands(operator: &Operator) {
     operator.types("service stop web -y", 0, "Service web is stopped.").finds_it_on(&[]);
     operator.waits_for_hook("service-stopped web my-vm2");
     operator.types("service start web", 0, "is running on my-vm1.").finds_it_on(&[1]);
-    operator.types("drain -y", 0, "my-vm1 is drained").finds_it_on(&[2]);
+    operator.types("drain -y", 0, "runs no service. Service web is running on my-vm2.").finds_it_on(&[2]);
+    operator.types("nodes", 0, "Local, drained").types("services", 0, "web running my-vm2 (for ");
     operator.types("service move web 1 -y", 1, "cannot run on my-vm1: drained");
     operator.types("undrain my-vm1", 0, "may run services again").finds_it_on(&[2]);
 }
@@ -152,6 +155,19 @@ fn commands_of_rhcs(operator: &Operator) {
     operator.types("clusvcadm -d db", 252, "...Service does not exist");
     operator.types("clusvcadm -d web", 0, "Local machine disabling service:web...Success").finds_it_on(&[]);
     operator.types("clustat -s web", 119, "service:web (none) disabled");
+}
+
+fn new_configuration(operator: &Operator) {
+    operator.types("service start web", 0, "is running on my-vm1.");
+    for (version, first) in [(2, 2), (3, 1)] {
+        let mut next = Cluster { version, ..operator.0.cluster.clone() };
+        let mut web = std::mem::take(&mut next.services).iter().next().unwrap();
+        web.nodes.swap(0, usize::from(first) - 1);
+        web.failback = true;
+        assert!(next.services.push(&web));
+        let line = format!("config apply --yes {}", operator.0.write_config("next", &next));
+        operator.types(&line, 0, &format!("Service web is running on my-vm{first}.")).finds_it_on(&[first]);
+    }
 }
 
 /// Leaves the service stuck on node 3.

@@ -103,6 +103,10 @@ impl World {
         self
     }
 
+    fn outdated(&mut self) -> &mut World {
+        self.and(|w| w.report(1).obstacle = Some(Obstacle::OldConfig))
+    }
+
     fn log(&mut self, event: ServiceEvent) -> &mut World {
         self.and(|w| w.traces.record(90_000, Happening::Core(Trace::Service(event))))
     }
@@ -123,8 +127,13 @@ impl World {
         let view = &self.status.view.as_ref().unwrap().0;
         let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };
         let may_request = &|request| overview.check(request);
-        let services =
-            ServiceFacts { overview: Some(overview), pending: self.pending, may_request, names: &self.names };
+        let services = ServiceFacts {
+            overview: Some(overview),
+            pending: self.pending,
+            may_request,
+            busy_resource: &|_| Some(1),
+            names: &self.names,
+        };
         scene::with(&self.status, &self.cluster, |snapshot| {
             look(&Snapshot { facts: &AgentFacts { services, ..*snapshot.facts }, traces: &self.traces, ..*snapshot })
         })
@@ -174,7 +183,24 @@ fn every_situation_is_explained() {
         ),
         ("frozen, and its owner is gone", |w| w.is(1, State::Stopped).agreed(Verb::Freeze, None), &[]),
         ("found", |w| w.is(1, State::Found).agreed(Verb::Stop, None), &[]),
-        ("conflict", |w| w.is(2, State::Found).agreed(Verb::Conflict, Some(1)), &[]),
+        (
+            "conflict",
+            |w| w.is(2, State::Found).agreed(Verb::Conflict, Some(1)),
+            &["service move web", "service restart web"],
+        ),
+        ("a long start", |w| w.is(1, State::Starting), &["settled web"]),
+        ("a move has failed", |w| w.agreed(Verb::Move, Some(2)).unable(2, MISSING), &["progress service move web 2"]),
+        (
+            "stuck in a drain",
+            |w| {
+                w.stuck(OnStuck::Ask)
+                    .agreed(Verb::Drain, Some(1))
+                    .and(|w| w.report(1).failure = Some(Failure { resource: 1, ..BUSY }))
+            },
+            &["progress drain"],
+        ),
+        ("the old definition is stuck", |w| w.stuck(OnStuck::Ask).outdated(), &["settled web"]),
+        ("the old definition is frozen", |w| w.agreed(Verb::Freeze, None).outdated(), &["settled web"]),
         ("stuck in a failover", |w| w.stuck(OnStuck::ResetOnce), &[]),
         ("stuck in an operator's stop", |w| w.stuck(OnStuck::Ask).agreed(Verb::Stop, None), &[]),
         ("stuck after a reset", |w| w.stuck(OnStuck::ResetOnce).agreed(Verb::Reset, Some(2)), &[]),
@@ -199,6 +225,7 @@ fn every_situation_is_explained() {
         let mut world = World::new();
         let status = edit(&mut world).ask("status").1;
         writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
+        text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
         for line in ["services"].iter().chain(*lines) {
             let (exit, answer) = world.ask(line);
             write!(text, "> {line} (exit code {})\n{answer}", exit.code()).unwrap();
@@ -259,7 +286,8 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         (go, |w| moving(w).is(1, State::Running), UNDER_WAY),
         (go, |w| moving(w).is(2, State::Running), DONE),
         (go, |w| moving(w).unable(2, MISSING).is(2, State::Unknown), UNDER_WAY),
-        (go, |w| moving(w).unable(2, MISSING), FAILED),
+        (go, |w| moving(w).unable(2, MISSING), UNDER_WAY),
+        (go, |w| moving(w).unable(2, MISSING).is(1, State::Running), FAILED),
         (go, |w| moving(w).is(3, State::Running).and(|w| w.report(2).give_ups = 1), FAILED),
         ("service freeze web", |w| w.agreed(Verb::Freeze, None), DONE),
         ("service freeze web", |w| w.agreed(Verb::Freeze, None).and(|w| w.report(1).busy = true), UNDER_WAY),

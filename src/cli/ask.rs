@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use crate::ui::Exit;
-use crate::ui::socket::{Failure, exchange};
+use crate::ui::socket::{DEADLINE, Failure, exchange};
 
 /// Asks the agent and prints its answer, on standard error if the request failed. Returns the exit code. `quiet` prints nothing.
 pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
@@ -22,7 +22,7 @@ pub(super) fn ask_as(tool: &str, socket: Option<&str>, request: &str, quiet: boo
 }
 
 fn ask_for(socket: Option<&str>, request: &str, quiet: bool) -> Result<Exit, Failure> {
-    exchange(socket, request, &mut |exit, text| {
+    exchange(socket, request, DEADLINE, &mut |exit, text| {
         // A closed pipe ends the output, and is not an error.
         match exit {
             _ if quiet => true,

@@ -38,8 +38,8 @@ pub const WORDS: [&str; 8] = ["check", "compile", "show", "diff", "import", "app
 /// Path of the configuration in an image.
 const INSTALLED: &str = "/etc/quorate/config";
 
-/// Check a configuration, compile it to the blob that an agent reads, show one, compare two, import an RHCS cluster.conf, or
-/// hash a console password.
+/// Check a configuration, compile it to the blob that an agent reads, apply it to the running cluster, show one,
+/// compare two, import an RHCS cluster.conf, or hash a console password.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(
     subcommand,
@@ -47,7 +47,7 @@ const INSTALLED: &str = "/etc/quorate/config";
     example = "quorate config check FILE.toml --after OLD\nquorate config compile FILE.toml -o BLOB\nquorate config show [BLOB] | --running\nquorate config diff OLD NEW\nquorate config apply FILE.toml; quorate config status\nquorate config password\nquorate config import cluster.conf -o FILE.toml --address n1=10.0.0.1/24 --data lun:0",
     error_code(
         1,
-        "diff: they differ; apply: not confirmed, or in force but its heuristics fail; status: one is staged and not in force yet"
+        "diff: they differ; apply: not confirmed, or in force but its heuristics or services fail; status: one is staged and not in force yet"
     ),
     error_code(3, "show --running, apply, status: no agent"),
     error_code(
@@ -93,7 +93,7 @@ pub struct ConfigCommand {
     /// apply: do not ask
     #[argh(switch)]
     pub yes: bool,
-    /// apply: seconds to wait until it is in force (default 60)
+    /// apply: seconds to wait until it is in force (default 60), and then for its services (default 300)
     #[argh(option)]
     pub timeout: Option<u64>,
 }
@@ -308,6 +308,7 @@ fn say(what: impl Display) {
     print(&wrapped(what));
 }
 
-fn complain(what: impl Display) {
+/// Writes to standard error, within 80 columns.
+pub(super) fn complain(what: impl Display) {
     eprint!("{}", wrapped(what));
 }

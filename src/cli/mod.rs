@@ -35,7 +35,7 @@ use argh::FromArgs;
 
 use crate::base::nearest::nearest;
 use crate::ui::options::{AgentCommand, PayloadCommand};
-use crate::ui::{Exit, Noun};
+use crate::ui::{Exit, Noun, usage};
 use command::{Arguments, Command};
 
 /// Parses the command line and runs the command. `agent` and `payload` run the agent and its payload writer.
@@ -59,7 +59,7 @@ pub fn main(
         return code;
     }
     if let Some(unknown) = unknown_command(&words) {
-        eprintln!("quorate: {unknown}");
+        config::complain(format_args!("quorate: {unknown}"));
         return Exit::Usage.into();
     }
     // Arguments after `child` belong to another program.
@@ -135,6 +135,10 @@ pub fn main(
 
 /// The message for an unknown command, which is shorter than argh's list of all commands.
 fn unknown_command(words: &[&str]) -> Option<String> {
+    let typed = words[..words.len().min(2)].join(" ");
+    if let Some(meant) = usage::synonym(&typed) {
+        return Some(format!("There is no command `{typed}`; did you mean `{meant}`?"));
+    }
     let commands = || <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name);
     let unknown = |word: &str, of: &str, known: &[&str]| {
         let wrong = !word.starts_with('-') && word != "help" && !known.contains(&word);
@@ -169,6 +173,16 @@ mod tests {
             (&["config", "check", "chekc"], None),
             (&["pr", "kesy", "/dev/sda"], Some("There is no command `pr kesy`; did you mean `pr keys`?")),
             (&["defragment"], Some("There is no command `defragment`; `quorate --help` lists all commands.")),
+            (
+                &["service", "unfreeze", "web"],
+                Some("There is no command `service unfreeze`; did you mean `service thaw`?"),
+            ),
+            (&["service", "list"], Some("There is no command `service list`; did you mean `services`?")),
+            (&["services", "web"], Some("There is no command `services web`; did you mean `services`?")),
+            (&["move", "web", "n2"], Some("There is no command `move web`; did you mean `service move`?")),
+            (&["service", "move", "web"], None),
+            (&["services", "json"], None),
+            (&["services", "help"], None),
             (&["status", "--jsn"], None),
             (&["--help"], None),
             (&["help"], None),

@@ -2,7 +2,8 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::by_hand::{Patience, confirm, end, submit};
+use super::by_hand::{Patience, confirm, submit};
+use super::config::complain;
 use crate::ui::exit::Exit;
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};
@@ -11,7 +12,7 @@ use crate::ui::socket::{self, Failure};
 use crate::ui::usage::{self, Misuse};
 
 /// Default time to wait, in seconds.
-const DONE_WITHIN_S: u64 = 300;
+pub(super) const DONE_WITHIN_S: u64 = 300;
 
 /// Start, stop, restart, move, freeze or thaw a service, from any member. Asks first if clients may be interrupted, and
 /// returns when it is done. Exit code 1: refused, failed or stuck; 7: timed out, but the request stands.
@@ -96,7 +97,12 @@ fn run(tool: &'static str, words: &[&str], socket: Option<&str>, sure: bool, tim
         print!("{}", carry_out(tool, command, socket, timeout_s)?);
         Ok(Exit::Ok)
     });
-    end(tool, done)
+    done.unwrap_or_else(|(exit, why)| {
+        // The agent has wrapped its own texts.
+        let gap = if why.contains('\n') { '\n' } else { ' ' };
+        complain(format_args!("{tool}:{gap}{why}"));
+        exit
+    })
 }
 
 fn parse(words: &[&str]) -> Result<ServiceCommand, Failure> {
@@ -114,13 +120,17 @@ pub(super) fn carry_out(
     timeout_s: u64,
 ) -> Result<String, Failure> {
     submit(socket, Request::Service(command))?;
-    let patience = Patience::new(tool, timeout_s);
+    wait(&SocketQuery::Progress(command), socket, &Patience::new(tool, timeout_s))
+}
+
+/// Repeats a query about progress until the answer is final.
+pub(super) fn wait(query: &SocketQuery<'_>, socket: Option<&str>, patience: &Patience) -> Result<String, Failure> {
     loop {
-        match socket::fetch(socket, SocketQuery::Progress(command)) {
+        match socket::fetch(socket, query) {
             Ok((DONE, text)) => return Ok(text),
             // The agent may be briefly starved of CPU.
             Ok((UNDER_WAY, text)) | Err((Exit::Timeout, text)) => patience.go_on(text.trim_end())?,
-            Ok((exit, text)) => return Err((exit, format!("not done. {}", text.trim_end()))),
+            Ok((exit, text)) => return Err((exit, format!("Not done. {}", text.trim_end()))),
             Err(failure) => return Err(failure),
         }
     }

@@ -125,6 +125,11 @@ impl Node {
         self.services.overview(&self.settings.services).filter(|overview| overview.view.config == self.config)
     }
 
+    /// The resource of a service that this node is starting or stopping.
+    pub fn busy_resource(&self, service: ServiceId) -> Option<u8> {
+        self.services.busy_resource(service)
+    }
+
     /// The version of the configuration that defines the resources in `Action::Resource`. It only ever changes to that
     /// of the active configuration.
     pub fn supervised_version(&self) -> u32 {

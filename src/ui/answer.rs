@@ -54,6 +54,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::Reached(goal) => reached(goal, snapshot, out),
         SocketQuery::Fenced(node, ms) => fenced(&node, ms, snapshot, out),
         SocketQuery::Progress(command) => progress::answer(&command, snapshot, out),
+        SocketQuery::Settled(name) => progress::settled(name, snapshot, out),
         SocketQuery::Verdict(command) => {
             let (code, words) = rgmanager::verdict(&command, snapshot);
             head(Exit::Ok, out)?;

@@ -75,14 +75,21 @@ pub struct ServiceFacts<'a> {
     pub pending: Option<ServiceRequest>,
     /// Asks the core whether it would accept a request.
     pub may_request: &'a dyn Fn(ServiceRequest) -> Result<ServiceRequest, ServiceRefused>,
+    /// Asks the core which resource of a service this node is starting or stopping.
+    pub busy_resource: &'a dyn Fn(ServiceId) -> Option<u8>,
     /// The names of services, including those that recent configurations have removed.
     pub names: &'a [ServiceName],
 }
 
 impl ServiceFacts<'_> {
     /// The facts of a cluster without services.
-    pub const NONE: ServiceFacts<'static> =
-        ServiceFacts { overview: None, pending: None, may_request: &|_| Err(ServiceRefused::Unknown), names: &[] };
+    pub const NONE: ServiceFacts<'static> = ServiceFacts {
+        overview: None,
+        pending: None,
+        may_request: &|_| Err(ServiceRefused::Unknown),
+        busy_resource: &|_| None,
+        names: &[],
+    };
 }
 
 impl fmt::Debug for ServiceFacts<'_> {

@@ -67,8 +67,17 @@ pub type Failure = (Exit, std::string::String);
 
 /// Asks the agent, and returns the exit code and the text of its answer.
 pub fn fetch(socket: Option<&str>, request: impl Display) -> Result<(Exit, std::string::String), Failure> {
+    fetch_within(socket, request, DEADLINE)
+}
+
+/// The same with another deadline for the answer.
+pub fn fetch_within(
+    socket: Option<&str>,
+    request: impl Display,
+    deadline: Duration,
+) -> Result<(Exit, std::string::String), Failure> {
     let mut bytes = std::vec::Vec::new();
-    let exit = exchange(socket, &request.to_string(), &mut |_, text| {
+    let exit = exchange(socket, &request.to_string(), deadline, &mut |_, text| {
         bytes.extend_from_slice(text);
         true
     })?;
@@ -79,6 +88,7 @@ pub fn fetch(socket: Option<&str>, request: impl Display) -> Result<(Exit, std::
 pub fn exchange(
     socket: Option<&str>,
     request: &str,
+    deadline: Duration,
     take: &mut dyn FnMut(Exit, &[u8]) -> bool,
 ) -> Result<Exit, Failure> {
     if request.len() >= REQUEST_BYTES_MAX {
@@ -103,10 +113,10 @@ pub fn exchange(
                 ))?)
             }
         };
-    let until = Instant::now() + DEADLINE;
+    let until = Instant::now() + deadline;
     let stream = connect(&path)?;
     let failed = |error: Errno| match error {
-        Errno::AGAIN => hung(&path),
+        Errno::AGAIN => hung(&path, deadline),
         error => (Exit::NoAgent, format!("lost the connection to the agent at {}: {error}", path.display())),
     };
     rustix::net::send(&stream, format!("{request}\n").as_bytes(), SendFlags::NOSIGNAL).map_err(failed)?;
@@ -164,7 +174,7 @@ fn connect(path: &Path) -> Result<OwnedFd, Failure> {
             Exit::Permission,
             format!("only root, the agent's user and [console] read_group may ask the agent at {at}"),
         ),
-        Errno::AGAIN => hung(path),
+        Errno::AGAIN => hung(path, DEADLINE),
         error => (Exit::NoAgent, format!("cannot reach the agent at {at}: {error}")),
     };
     let stream = try_connect(path, SocketFlags::empty()).map_err(failed)?;
@@ -176,8 +186,8 @@ fn connect(path: &Path) -> Result<OwnedFd, Failure> {
     Err((Exit::Permission, format!("{at} belongs to user {}, neither root nor you; not trusted", server.as_raw())))
 }
 
-fn hung(path: &Path) -> Failure {
-    let seconds = DEADLINE.as_secs();
+fn hung(path: &Path, deadline: Duration) -> Failure {
+    let seconds = deadline.as_secs();
     (Exit::Timeout, format!("the agent at {} did not answer within {seconds} s; is it stopped?", path.display()))
 }
 

@@ -138,11 +138,33 @@ pub fn of(word: &str) -> Option<&'static Usage> {
     WORDS.iter().find(|usage| usage.word == word)
 }
 
+/// The command for a line that is not a typo, but uses the words of another cluster manager or omits one.
+pub fn synonym(line: &str) -> Option<&'static str> {
+    const ACTIONS: [(&str, &[&str]); 6] = [
+        ("service start", &["start", "enable"]),
+        ("service stop", &["stop", "disable"]),
+        ("service restart", &["restart"]),
+        ("service move", &["move", "relocate", "migrate"]),
+        ("service freeze", &["freeze", "unmanage"]),
+        ("service thaw", &["thaw", "unfreeze", "manage"]),
+    ];
+    let action = |word| ACTIONS.iter().find(|(_, words)| words.contains(&word)).map(|(command, _)| *command);
+    let mut words = line.split_ascii_whitespace();
+    match (words.next()?, words.next()) {
+        ("service", Some("status" | "list" | "show")) => Some("services"),
+        ("service", Some(word)) => action(word).filter(|command| !command.ends_with(word)),
+        ("services", Some(word)) if !word.starts_with('-') && nearest(word, ["json", "help"].into_iter()).is_none() => {
+            action(word).or(Some("services"))
+        }
+        (word, _) => action(word),
+    }
+}
+
 /// The closest match for a mistyped command. `shell`: the line was typed on a console.
 pub fn meant(line: &str, shell: bool) -> Option<&'static str> {
     let first = line.split_ascii_whitespace().next()?;
     let words = WORDS.iter().filter(|usage| shell || usage.kind != Kind::Console).map(|usage| usage.word);
-    nearest(first, words).filter(|word| *word != first)
+    synonym(line).or_else(|| nearest(first, words)).filter(|word| *word != first)
 }
 
 /// Writes the list of commands. `shell`: for a console.
@@ -161,6 +183,9 @@ impl Display for Misuse<'_> {
         match *takes {
             "" => write!(f, "Usage: {word}, without arguments")?,
             takes => write!(f, "Usage: {word} {takes}")?,
+        }
+        if let Some(command) = synonym(line) {
+            return write!(f, "; did you mean `{command}`?");
         }
         // Single letters are too short to guess which option was meant.
         let words = next.iter().copied().filter(|next| !next.starts_with('-'));

@@ -19,6 +19,11 @@ const DISK_BYTES: u64 = 64 << 20;
 /// The last byte of an address is the number of the lab times this, plus the node.
 const NODES_MAX: u8 = 4;
 
+/// For tests that start many processes: on a busy machine these can stall an agent for more than the lab's one second.
+pub fn tolerate_stalls(cluster: &mut Cluster) {
+    (cluster.timing.suspect, cluster.timing.join_wait_ms) = (40, 10_000);
+}
+
 /// A directory with the configuration and the disks, which other users can enter. It is removed when this is dropped.
 pub struct Lab {
     pub folder: PathBuf,

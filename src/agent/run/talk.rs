@@ -75,6 +75,7 @@ impl Agent {
                     overview: node.service_overview(),
                     pending: node.pending_service_request(),
                     may_request: &|request| node.may_request(request),
+                    busy_resource: &|service| node.busy_resource(service),
                     names: journal.service_names(),
                 },
                 leaving: leaving.facts(),

@@ -3,8 +3,13 @@
 use std::io::{BufRead, IsTerminal};
 use std::time::{Duration, Instant};
 
-use super::super::ask;
-use super::{ConfigCommand, complain, differences, file, load_and_warn, preview, say, warn_of_mistakes};
+use super::super::by_hand::Patience;
+use super::super::{ask, service};
+use super::preview::affected;
+use super::services::approvals;
+use super::{
+    ConfigCommand, complain, differences, file, load_and_warn, preview, say, version_stands, warn_of_mistakes,
+};
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
 use crate::config::Cluster;
@@ -20,6 +25,10 @@ use crate::ui::words::Count;
 /// Chunk size in bytes. A hex-encoded chunk must fit in one request.
 const PIECE_BYTES: usize = 100;
 const EVERY: Duration = Duration::from_millis(250);
+/// A member that lacks the configuration for this long has probably refused it.
+const REFUSED_AFTER: Duration = Duration::from_secs(3);
+/// A large configuration takes a hundred requests, and one slow answer on a busy machine must not abort them.
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 const TIMEOUT_S: u64 = 60;
 
 impl ConfigCommand {
@@ -32,12 +41,18 @@ impl ConfigCommand {
         let nodes = Count(cluster.nodes.len(), "node");
         say(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
         warn_of_mistakes(path, cluster);
+        let (mut services, mut lines) = (Vec::new(), String::new());
         match self.running(cluster) {
             Ok(running) => {
+                if let Some(why) = version_stands(&running, cluster, true) {
+                    return Err((Exit::Config, format!("{}: {why}", path.display())));
+                }
                 tell_differences(&running, cluster);
                 // An agent of an earlier release has no services, and does not know the query.
                 let present = if running.services.is_empty() { String::new() } else { self.fetch("services json")? };
                 preview(&running, cluster, &present).iter().for_each(say);
+                services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
+                lines = approvals(&running, cluster);
                 tell_removed(&running, cluster);
                 if running.previous_key.is_some() && running.previous_key != cluster.previous_key {
                     complain(
@@ -54,7 +69,27 @@ impl ConfigCommand {
             return Ok(Exit::No);
         }
         self.hand_over(&blob)?;
-        self.follow(Settings::from_cluster(cluster).stamp())
+        match self.follow(Settings::from_cluster(cluster).stamp(), &lines)? {
+            Exit::Ok => self.follow_services(&services),
+            exit => Ok(exit),
+        }
+    }
+
+    /// Waits until each of these services runs or has failed.
+    fn follow_services(&self, names: &[String]) -> Result<Exit, Failure> {
+        let patience = Patience::new("quorate config", self.timeout.unwrap_or(service::DONE_WITHIN_S));
+        let mut failure: Option<Failure> = None;
+        for name in names {
+            match service::wait(&SocketQuery::Settled(name), self.socket.as_deref(), &patience) {
+                Ok(text) => say(text.trim_end()),
+                // One service can hold up several others.
+                Err(new) if failure.as_ref() == Some(&new) => {}
+                Err(new) => complain(&failure.insert(new).1),
+            }
+        }
+        let why = "the configuration is in force, but not all services run as it says. To correct it or to go back, \
+                   apply one with a higher version.";
+        failure.map_or(Ok(Exit::Ok), |(exit, _)| Err((exit, why.into())))
     }
 
     pub(super) fn status(&self) -> Result<Exit, Failure> {
@@ -64,7 +99,7 @@ impl ConfigCommand {
     }
 
     fn fetch(&self, request: &str) -> Result<String, Failure> {
-        match socket::fetch(self.socket.as_deref(), request)? {
+        match socket::fetch_within(self.socket.as_deref(), request, ANSWER_WITHIN)? {
             // `config status` answers `No` while another configuration is staged.
             (Exit::Ok | Exit::No, text) => Ok(text),
             (exit, why) => Err((exit, why.trim_end().to_owned())),
@@ -106,7 +141,7 @@ impl ConfigCommand {
     }
 
     fn tell(&self, request: SocketQuery<'_>) -> Result<(), Failure> {
-        match socket::fetch(self.socket.as_deref(), request)? {
+        match socket::fetch_within(self.socket.as_deref(), request, ANSWER_WITHIN)? {
             (Exit::Ok, _) => Ok(()),
             (exit, why) => Err((exit, format!("refused: {}", why.trim_end()))),
         }
@@ -120,9 +155,11 @@ impl ConfigCommand {
         self.tell(SocketQuery::ConfigApply)
     }
 
-    /// Reports the progress until the configuration is in force here.
-    fn follow(&self, config: ConfigStamp) -> Result<Exit, Failure> {
+    /// Reports the progress until the configuration is in force here. `approvals`: the lines that it may need in
+    /// each node's list of allowed resources.
+    fn follow(&self, config: ConfigStamp, approvals: &str) -> Result<Exit, Failure> {
         let until = Instant::now() + Duration::from_secs(self.timeout.unwrap_or(TIMEOUT_S));
+        let mut hint_at = (!approvals.is_empty()).then(|| until.min(Instant::now() + REFUSED_AFTER));
         let mut told = String::new();
         loop {
             let (exit, text) = match socket::fetch(self.socket.as_deref(), SocketQuery::InForce(config)) {
@@ -141,7 +178,14 @@ impl ConfigCommand {
                 Exit::Device => return Ok(Exit::No),
                 exit => return Err((exit, format!("configuration {config} was replaced by another one"))),
             }
-            if Instant::now() >= until {
+            let now = Instant::now();
+            if told.contains("still missing") && hint_at.take_if(|at| now >= *at).is_some() {
+                complain(format_args!(
+                    "They have probably refused it; `quorate config status` there shows why. Every node needs these \
+                     lines in /etc/quorate/allowed:{approvals}"
+                ));
+            }
+            if now >= until {
                 complain(
                     "Gave up waiting. The agents continue: the configuration comes into force as soon as all members have it. If one \
                      refuses it, `quorate config status` on that node shows why.",

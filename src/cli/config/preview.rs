@@ -8,6 +8,10 @@ use crate::config::service::Service;
 struct Present<'a>(&'a str);
 
 impl<'a> Present<'a> {
+    fn of(json: &'a str) -> Present<'a> {
+        Present(json.split_once("\"services\":").unwrap_or_default().1)
+    }
+
     /// A name or flag of a service, unless it is null. Names need no escapes, so a search replaces a JSON parser.
     fn get(self, service: &Service, key: &str) -> Option<&'a str> {
         let (_, object) = self.0.split_once(&format!("\"name\":\"{}\"", service.name))?;
@@ -18,7 +22,7 @@ impl<'a> Present<'a> {
 
 /// One sentence for each service that the change affects. `json` is the agent's answer to `services json`.
 pub fn preview(running: &Cluster, next: &Cluster, json: &str) -> Vec<String> {
-    let present = Present(json.split_once("\"services\":").unwrap_or_default().1);
+    let present = Present::of(json);
     let mut lines = Vec::new();
     for old in running.services.iter().filter(|old| next.services.get(old.id()).is_none()) {
         lines.push(match present.get(&old, "owner") {
@@ -26,17 +30,22 @@ pub fn preview(running: &Cluster, next: &Cluster, json: &str) -> Vec<String> {
             None => format!("Service {} will be removed.", old.name),
         });
     }
-    for (index, new) in next.services.iter().enumerate() {
-        let effect = match running.services.get(new.id()) {
-            Some(old) => effect(&old, &new, index, next, present),
-            None => Some("will be started".into()),
-        };
-        lines.extend(effect.map(|effect| format!("Service {} {effect}.", new.name)));
-    }
+    lines.extend(affected(running, next, json).map(|(name, effect)| format!("Service {name} {effect}.")));
     if lines.is_empty() && running.services != next.services {
         lines.push("No running service will be stopped or moved.".into());
     }
     lines
+}
+
+/// The name of each service that the change starts, restarts or moves, and the effect on it.
+pub(super) fn affected(running: &Cluster, next: &Cluster, json: &str) -> impl Iterator<Item = (String, String)> {
+    next.services.iter().enumerate().filter_map(move |(index, new)| {
+        let effect = match running.services.get(new.id()) {
+            Some(old) => effect(&old, &new, index, next, Present::of(json))?,
+            None => "will be started".into(),
+        };
+        Some((new.name.to_string(), effect))
+    })
 }
 
 /// The effect on a service that both configurations have. `index` is its position in the next one.

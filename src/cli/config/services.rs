@@ -1,7 +1,7 @@
 //! The services in `quorate config check`: a summary of each, and warnings about valid settings that are probably
 //! mistakes.
 
-use crate::config::service::{Kind, Resource, Service};
+use crate::config::service::{Kind, Resource, Service, in_network};
 use crate::config::{Cluster, device};
 
 /// The resources of a service and its nodes, in one sentence.
@@ -10,6 +10,18 @@ pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
     let nodes: Vec<&str> = service.nodes.iter().filter_map(|id| Some(cluster.node(*id)?.name.as_str())).collect();
     let nodes = if nodes.is_empty() { "any node".into() } else { nodes.join(", else ") };
     format!("Service {}: {}; on {nodes}", service.name, kinds.join(", "))
+}
+
+/// The lines that the new resources need in /etc/quorate/allowed, each after a line break.
+pub(super) fn approvals(running: &Cluster, next: &Cluster) -> String {
+    let mut lines = String::new();
+    for service in next.services.iter() {
+        let is_new = |kind: &&Kind| !running.services.iter().any(|old| old.kinds().any(|old| old == *kind));
+        for kind in service.kinds().filter(is_new) {
+            lines.extend(kind.approval().map(|name| format!("\n    {} {name}", kind.word())));
+        }
+    }
+    lines
 }
 
 /// The warnings about a service.
@@ -36,6 +48,15 @@ pub fn warnings(service: &Service, cluster: &Cluster) -> Vec<String> {
                     warn(format_args!(
                         "nothing keeps other nodes from activating {device}; add a resource with kind = \"lvm\" and \
                          group = \"{group}\" before the mount"
+                    ));
+                }
+            }
+            Kind::Address { address, prefix, interface } if interface.is_none() => {
+                let mut known = cluster.nodes.iter().flat_map(|node| &node.addresses);
+                if !known.any(|known| in_network(known.ip, *address, *prefix)) {
+                    warn(format_args!(
+                        "no [[node]] has an address in the network of {address}/{prefix}; check it for a typo, or name \
+                         its `interface`"
                     ));
                 }
             }

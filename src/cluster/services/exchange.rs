@@ -66,6 +66,11 @@ impl Services {
         Some(Overview { view: self.view.as_ref()?, specs, reports: &self.reports, plan: self.plan })
     }
 
+    /// The resource of a service that this node is starting or stopping.
+    pub fn busy_resource(&self, service: ServiceId) -> Option<u8> {
+        self.supervisor.instances.iter().find(|instance| instance.spec.id == service)?.busy_resource()
+    }
+
     /// The directives for the successor of this view, if the planner needs them changed.
     pub fn amended(&self, view: ViewId) -> Option<Directives> {
         self.planner.amended.filter(|_| self.view.as_ref().is_some_and(|followed| followed.id == view))

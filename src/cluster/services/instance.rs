@@ -147,6 +147,11 @@ impl Instance {
         }
     }
 
+    /// The resource that is being started or stopped.
+    pub fn busy_resource(&self) -> Option<u8> {
+        self.in_flight.filter(|_| self.is_busy()).map(|in_flight| in_flight.resource)
+    }
+
     fn is_busy(&self) -> bool {
         self.in_flight.is_some_and(|in_flight| !in_flight.operation.only_reads())
     }

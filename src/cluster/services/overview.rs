@@ -35,6 +35,8 @@ pub enum ServiceRefused {
     Pending,
     /// The service is frozen.
     Frozen,
+    /// The service was active on several nodes, and only a start may end its stop.
+    Conflict,
     /// The named node cannot run the service.
     Cannot(NodeId, Obstacle),
     /// No other node can run the service.

@@ -27,6 +27,8 @@ pub enum SocketQuery<'a> {
     Left,
     /// How far has this request about services come?
     Progress(ServiceCommand),
+    /// Has the configuration in force taken effect on this service?
+    Settled(&'a str),
     /// Would this request be accepted? The answer has the number and the words of `clusvcadm`.
     Verdict(ServiceCommand),
     /// The names of the services.
@@ -98,6 +100,8 @@ impl<'a> SocketQuery<'a> {
                     }
                 } else if let Some(command) = line.strip_prefix("progress ") {
                     SocketQuery::Progress(service_command(command)?)
+                } else if let Some(name) = line.strip_prefix("settled ") {
+                    SocketQuery::Settled(name)
                 } else if let Some(command) = line.strip_prefix("verdict ") {
                     SocketQuery::Verdict(service_command(command)?)
                 } else if let Some(directory) = line.strip_prefix("mount ") {
@@ -132,7 +136,7 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::InForce(_) => false,
-            SocketQuery::Progress(_) | SocketQuery::ServiceNames => false,
+            SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceNames => false,
         }
     }
 }
@@ -154,6 +158,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Reached(goal) => write!(f, "wait {goal}"),
             SocketQuery::Fenced(node, ms) => write!(f, "fenced {} {ms}", node.as_str()),
             SocketQuery::Progress(command) => write!(f, "progress {command}"),
+            SocketQuery::Settled(name) => write!(f, "settled {name}"),
             SocketQuery::Verdict(command) => write!(f, "verdict {command}"),
             SocketQuery::ServiceNames => f.write_str("service-names"),
             SocketQuery::Left => f.write_str("leaving"),
@@ -173,7 +178,7 @@ mod tests {
     use crate::ui::noun::{Form, Noun};
     use crate::ui::request::LINES;
 
-    const READ: [&str; 24] = [
+    const READ: [&str; 25] = [
         "status",
         "nodes json",
         "metrics",
@@ -192,6 +197,7 @@ mod tests {
         "leaving",
         "events since 7",
         "progress service move web 2",
+        "settled web",
         "service-names",
         // A refused line changes nothing. Its answer has the reason.
         "",
@@ -218,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_query_is_sent_as_the_line_that_it_is_parsed_from() {
-        for line in READ[..19].iter().chain(&CHANGE).chain(&LINES).copied() {
+        for line in READ[..20].iter().chain(&CHANGE).chain(&LINES).copied() {
             assert_eq!(SocketQuery::parse(line).to_string(), line);
         }
         for line in [

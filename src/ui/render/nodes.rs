@@ -84,7 +84,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             Some(_) => write!(out, " {:>10}", MaybeAge(node.slot_ms_ago))?,
             None => write!(out, " {:>10}", "-")?,
         }
-        writeln!(out, " {}{}", words(snapshot, node), lack(snapshot, node))?;
+        let drained = if snapshot.drained().contains(node.id) { ", drained" } else { "" };
+        writeln!(out, " {}{}{drained}", words(snapshot, node), lack(snapshot, node))?;
     }
     if let Some(qdisk) = &status.qdisk {
         write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, snapshot.qdisk_device(), qdisk.votes, "-", "-")?;

@@ -6,8 +6,8 @@ use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::services::notes::{self, OBSTACLES_MAX};
 use super::super::services::row::{Condition, rows};
-use super::super::words::WithNames;
 use super::super::words::services::obstacle_kind;
+use super::super::words::{Age, WithNames};
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::directives::Flags;
@@ -20,7 +20,9 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     for row in rows(snapshot) {
         let owner = row.owner().map_or("-", |node| snapshot.name(node));
         let frozen = if row.has(Flags::FROZEN) { " (frozen)" } else { "" };
-        writeln!(out, "{:width$}  {:8}  {owner}{frozen}", row.name(), row.condition().word())?;
+        write!(out, "{:width$}  {:8}  {owner}{frozen}", row.name(), row.condition().word())?;
+        row.age_ms().iter().try_for_each(|ms| write!(out, "  (for {})", Age(*ms)))?;
+        writeln!(out)?;
     }
     let out = &mut Paragraph { out, begun: false };
     if !snapshot.status.quorate {
@@ -53,6 +55,15 @@ impl Write for Paragraph<'_> {
         }
         self.out.write_str(text)
     }
+}
+
+/// The second line of `status`, if a service is known not to run.
+pub(super) fn down_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let mut down = rows(snapshot).filter(|row| !matches!(row.condition(), Condition::Running | Condition::Unknown));
+    let Some(first) = down.next() else { return Ok(()) };
+    write!(out, "Services NOT running: {} ({})", first.name(), first.condition().word())?;
+    down.try_for_each(|row| write!(out, ", {} ({})", row.name(), row.condition().word()))?;
+    writeln!(out, "; see `services`")
 }
 
 /// The line in `status`, if there are services.
@@ -100,7 +111,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                         list.object("", |json| {
                             json.list("nodes", |list| ids(nodes, list))?;
                             json.text("kind", obstacle_kind(obstacle))?;
-                            json.text("text", WithNames(snapshot, (row.service.id(), obstacle)))
+                            json.text("text", WithNames(snapshot, (row.service.id(), nodes, obstacle)))
                         })
                     })
                 })

@@ -20,6 +20,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let gone = facts.leaving == Some(Leaving::Gone);
     let member = snapshot.members().contains(status.node) && !gone;
     gate::verdict(snapshot, out)?;
+    super::services::down_line(snapshot, out)?;
     if status.waiting_for != Waiting::Nothing && !gone {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }

@@ -3,14 +3,14 @@
 use core::fmt::{self, Arguments, Write};
 
 use super::row::{Condition, Row};
-use crate::base::NodeId;
 use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, OnStuck, State};
+use crate::base::{NodeId, ServiceId};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::Spared;
 use crate::cluster::status::Stage;
-use crate::ui::words::WithNames;
 use crate::ui::words::services::{remedy, some_nodes};
+use crate::ui::words::{Plain, WithNames};
 
 /// At most this many different obstacles are shown for a service, so that the answer fits its buffer.
 pub const OBSTACLES_MAX: usize = 6;
@@ -32,7 +32,7 @@ pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
             Some(_) => "cannot fail over to",
             None => "cannot run on",
         };
-        let why = WithNames(snapshot, (row.service.id(), obstacle));
+        let why = WithNames(snapshot, (row.service.id(), nodes, obstacle));
         writeln!(out, "{name}: {cannot} {}: {why}.", some_nodes(snapshot, nodes))?;
     }
     match obstacles.next() {
@@ -82,12 +82,20 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     }
     let Some(node) = row.nodes_in(State::Stuck).first().or(row.owner()) else { return Ok(()) };
     let (report, on) = (row.report(node), row.snapshot.name(node));
+    let outdated = row.outdated().contains(node);
     if let Some(failure) = report.failure.filter(|failure| row.obstacle(node) != Some(Obstacle::Failed(*failure))) {
-        let what = WithNames(row.snapshot, (row.service.id(), failure));
+        // The resources of the previous definition are known only by their numbers.
+        let (id, of) = if outdated { (ServiceId::NONE, ", as configured before") } else { (row.service.id(), "") };
+        let what = WithNames(row.snapshot, (id, failure));
         let head = if report.state == State::Stuck { "STUCK" } else { "last failure" };
-        tell(format_args!("{head} on {on}: {what}; {}.", remedy(failure)))?;
+        tell(format_args!("{head} on {on}{of}: {what}; {}.", remedy(row.snapshot, id, failure)))?;
     }
     match report.state {
+        State::Starting | State::Stopping if node == row.snapshot.status.node => {
+            let busy = (row.snapshot.facts.services.busy_resource)(row.service.id());
+            let Some(resource) = busy.and_then(|at| row.service.resources.get(usize::from(at))) else { return Ok(()) };
+            tell(format_args!("waiting for {}.", Plain(&resource.kind)))
+        }
         State::Found => tell(format_args!(
             "active on {on}, where the cluster has not started it. `service start {name}` adopts it, and \
              `service stop {name}` stops it."
@@ -97,12 +105,13 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
                 "{on} WILL BE RESET unless the stop succeeds first. `service freeze {name}` prevents that."
             )),
             Fate::Stays(why) => tell(format_args!("{on} is not reset, because {why}.")),
+            Fate::Asks(why) if outdated => tell(format_args!("{on} keeps trying, and is not reset, because {why}.")),
             Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => tell(format_args!(
-                "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets it; \
+                "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets the machine {on}; \
                  `undrain {on}`, then `service start {name}` calls the stop off."
             )),
             Fate::Asks(why) => tell(format_args!(
-                "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets it; \
+                "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets the machine {on}; \
                  `service start {name}` calls the stop off.",
                 if row.has(Flags::STOPPED) { "stop" } else { "restart" }
             )),
@@ -127,7 +136,7 @@ fn directive(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     } else if row.has(Flags::FROZEN) {
         tell(format_args!("frozen: not checked, started, stopped or failed over until `service thaw {name}`."))?;
     }
-    if let Some(node) = row.directive().moved_to {
+    if let Some(node) = row.directive().moved_to.filter(|node| row.report(*node).state == State::Running) {
         tell(format_args!("moved to {} by an operator, for as long as it can run there.", row.snapshot.name(node)))?;
     }
     let preferred = row.service.nodes.iter().take_while(|node| row.owner().is_some_and(|owner| owner != **node));

@@ -8,7 +8,7 @@ use super::requests::resolve;
 use super::row::{Condition, Row, rows};
 use crate::base::NodeId;
 use crate::base::directives::{Flags, ServiceRequest, Verb};
-use crate::base::service::{Obstacle, State};
+use crate::base::service::{Obstacle, Order, State};
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::ui::exit::Exit;
@@ -25,6 +25,8 @@ pub const DONE: Exit = Exit::Ok;
 pub const FAILED: Exit = Exit::No;
 /// The answer until then.
 pub const UNDER_WAY: Exit = Exit::Timeout;
+
+const UNCONFIRMED: &str = "Waiting for all members to confirm; see `status`.";
 
 /// Answers a client that waits for this command.
 pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
@@ -47,15 +49,50 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
     let Some(request) = carried_out(command, asked, snapshot) else {
         return say(FAILED, "The cluster has not agreed on the request in time, but still may; see `status`.");
     };
-    // Rule V6: until every member has reported, one may still act on an older order.
-    let all_know = services.overview.is_some_and(|overview| overview.behind().is_empty());
-    if !(all_know && status.quorate && status.stage == Stage::Released) {
-        return say(UNDER_WAY, "Waiting for all members to confirm; see `status`.");
+    if !all_know(snapshot) {
+        return say(UNDER_WAY, UNCONFIRMED);
     }
     match row {
         Some(row) => tell(of_service(request, &row), &row, out),
         None => of_node(request.verb == Verb::Drain, request.node.unwrap_or(status.node), snapshot, out),
     }
+}
+
+/// Answers a client that waits until a new configuration has taken effect on this service.
+pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let out = &mut Wrap::new(out, 4);
+    let mut say = |exit, text: &str| head(exit, out).and_then(|()| writeln!(out, "{text}"));
+    let Some(row) = Row::named(snapshot, name) else {
+        return say(FAILED, "The configuration has no such service any more.");
+    };
+    if !all_know(snapshot) {
+        return say(UNDER_WAY, UNCONFIRMED);
+    }
+    if !row.outdated().is_empty() {
+        let holds_old = |other: &Row<'_>| !other.outdated().intersection(other.holders()).is_empty();
+        return match rows(snapshot).filter(holds_old).find(|other| other.has(Flags::FROZEN) || stays_stuck(other)) {
+            Some(blocker) => tell(FAILED, &blocker, out),
+            None => tell(UNDER_WAY, &row, out),
+        };
+    }
+    let makes_room =
+        |other: Row<'_>| other.order() == Order::Stop && !other.holders().is_empty() && !stays_stuck(&other);
+    let exit = match of_start(&row, None) {
+        _ if !row.is_enabled() || row.has(Flags::FROZEN) => DONE,
+        // The coordinator may still move it.
+        DONE if row.owner().map(Order::Run) != Some(row.order()) || !row.nodes_in(State::Unknown).is_empty() => {
+            UNDER_WAY
+        }
+        FAILED if rows(snapshot).any(makes_room) => UNDER_WAY,
+        exit => exit,
+    };
+    tell(exit, &row, out)
+}
+
+/// Rule V6: until every member has reported, one may still act on an older order.
+fn all_know(snapshot: &Snapshot<'_>) -> bool {
+    let reported = snapshot.facts.services.overview.is_some_and(|overview| overview.behind().is_empty());
+    reported && snapshot.status.quorate && snapshot.status.stage == Stage::Released
 }
 
 /// Is this a stop that takes effect on this node alone?
@@ -97,6 +134,8 @@ fn of_service(request: ServiceRequest, row: &Row<'_>) -> Exit {
         Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => FAILED,
         Verb::Stop => done_if(row.nodes_with(|report| report.state != State::Stopped).is_empty()),
         _ if request.node.zip(row.directive().moved_to).is_some_and(|(asked, now)| asked != now) => FAILED,
+        // If the named node fails, the operator needs to know where the service ends up.
+        _ if of_start(row, None) == UNDER_WAY => UNDER_WAY,
         _ => of_start(row, request.node),
     }
 }
@@ -118,7 +157,9 @@ fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Exit {
         FAILED
     } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
         DONE
-    } else if row.nodes_with(|report| report.give_ups == 0).iter().filter(is_target).any(may_run) {
+    } else if row.condition() == Condition::Stopping
+        || row.nodes_with(|report| report.give_ups == 0).iter().filter(is_target).any(may_run)
+    {
         UNDER_WAY
     } else {
         FAILED
@@ -145,13 +186,19 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
     };
     for exit in [FAILED, UNDER_WAY] {
         if let Some(row) = rows(snapshot).find(|row| progress(row) == exit) {
-            return tell(exit, &row, out);
+            tell(exit, &row, out)?;
+            return if exit == FAILED { writeln!(out, "{name} stays drained until `undrain {name}`.") } else { Ok(()) };
         }
     }
     head(DONE, out)?;
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
-    let mut down = rows(snapshot).filter(|row| !matches!(row.condition(), Condition::Running | Condition::Stopped));
-    down.try_for_each(|row| writeln!(out, "Service {} is NOT running; see `services`.", row.name()))
+    rows(snapshot).try_for_each(|row| match (row.condition(), row.owner()) {
+        (Condition::Stopped, _) => Ok(()),
+        (Condition::Running, Some(owner)) => {
+            writeln!(out, "Service {} is running on {}.", row.name(), snapshot.name(owner))
+        }
+        _ => writeln!(out, "Service {} is NOT running; see `services`.", row.name()),
+    })
 }
 
 /// Answers with the service's condition, and after a failure with the reasons.
@@ -169,6 +216,8 @@ fn tell(exit: Exit, row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
     writeln!(out, "{}.", if row.has(Flags::FROZEN) { ", frozen" } else { "" })?;
     if exit == FAILED || (exit == UNDER_WAY && matches!(row.condition(), Condition::Waiting | Condition::Stuck)) {
         notes::write(row, out)?;
+    } else if exit == UNDER_WAY {
+        notes::each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
     }
     // A node whose pause has already ended has no obstacle that would tell of its failure.
     let recovered = row.nodes_with(|report| report.give_ups > 0 && report.obstacle.is_none()).without(row.holders());

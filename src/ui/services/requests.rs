@@ -5,7 +5,7 @@ use core::fmt::{self, Formatter};
 use super::notes;
 use super::row::{Row, rows};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
-use crate::base::{NodeId, ServiceId};
+use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::services::ServiceRefused;
 use crate::ui::facts::Snapshot;
 use crate::ui::request::ServiceCommand;
@@ -27,6 +27,10 @@ pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<Serv
 
 /// The request as the core would carry it out, or the reason why it is refused.
 pub fn check(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Result<ServiceRequest, ServiceRefused> {
+    let row = command.service.and_then(|name| Row::named(snapshot, name.as_str()));
+    if matches!(command.verb, Verb::Move | Verb::Restart) && row.is_some_and(|row| row.has(Flags::CONFLICT)) {
+        return Err(ServiceRefused::Conflict);
+    }
     (snapshot.facts.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
 }
 
@@ -57,8 +61,11 @@ pub fn refusal(
             writeln!(out, "the cluster has not agreed on this node's previous request yet. Retry in a moment.")
         }
         ServiceRefused::Frozen => writeln!(out, "{name} is frozen. Run `service thaw {name}` first."),
+        ServiceRefused::Conflict => {
+            writeln!(out, "{name} was active on several nodes at once. Check its data, then `service start {name}`.")
+        }
         ServiceRefused::Cannot(node, obstacle) => {
-            let why = WithNames(snapshot, (ServiceId::of(name), obstacle));
+            let why = WithNames(snapshot, (ServiceId::of(name), NodeSet::of(node), obstacle));
             writeln!(out, "{name} cannot run on {}: {why}.", snapshot.name(node))
         }
         ServiceRefused::NowhereElse => {

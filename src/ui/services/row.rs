@@ -1,11 +1,12 @@
 //! One service as this node sees it: the reports of all members, summed up in one word.
 
 use crate::base::directives::{Directive, Flags};
-use crate::base::service::{Obstacle, ServiceReport, State};
+use crate::base::service::{Obstacle, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::services::{Overview, Spared};
+use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::service::Service;
-use crate::ui::facts::Snapshot;
+use crate::ui::facts::{Happening, Snapshot};
 
 /// The state of a service in the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,6 +125,37 @@ impl<'a> Row<'a> {
     /// The only member that holds it.
     pub fn owner(&self) -> Option<NodeId> {
         Some(self.holders()).filter(|holders| holders.count() == 1)?.first()
+    }
+
+    /// The coordinator's latest order for it.
+    pub fn order(&self) -> Order {
+        self.current().map_or(Order::Keep, |overview| overview.plan.orders[self.index])
+    }
+
+    /// The members on which a service of the previous configuration is in its way.
+    pub fn outdated(&self) -> NodeSet {
+        self.nodes_with(|report| report.obstacle == Some(Obstacle::OldConfig))
+    }
+
+    /// How long it has been in its state, if the event log has the change. The first event about a service does not
+    /// count, since it may only tell when this node joined.
+    pub fn age_ms(&self) -> Option<u64> {
+        let id = self.service.id();
+        let mut changes = self
+            .snapshot
+            .traces
+            .iter()
+            .rev()
+            .filter_map(|entry| match entry.what {
+                Happening::Core(Trace::Service(ServiceEvent::State(of, node, state))) if of == id => {
+                    Some((entry.at_ms, state.holds().then_some((node, state))))
+                }
+                _ => None,
+            })
+            .peekable();
+        let now = self.holders().first().map(|node| (node, self.report(node).state));
+        let (since_ms, _) = core::iter::from_fn(|| changes.next_if(|(_, then)| *then == now)).last()?;
+        changes.next().and(self.current()).map(|_| self.snapshot.facts.now_ms.saturating_sub(since_ms))
     }
 
     /// The node that would run it next.

@@ -55,13 +55,34 @@ impl Display for Plain<&Kind> {
     }
 }
 
+fn kind_of(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> Option<Kind> {
+    Some(snapshot.facts.cluster.services.get(id)?.resources.get(usize::from(resource))?.kind.clone())
+}
+
+/// The words and the remedy for a fault that has a meaning of its own for this kind of resource.
+fn special(kind: Option<&Kind>, fault: Fault) -> Option<(&'static str, &'static str)> {
+    Some(match (kind?, fault) {
+        (Kind::Port(_), Fault::Busy) => (
+            "in use",
+            "the agent itself listens on a `port`, for a load balancer's probe, so it must not be a daemon's port",
+        ),
+        (Kind::Program(_) | Kind::Agent { .. } | Kind::Unit(_), Fault::Busy) => {
+            ("still running", "end its daemon by hand, and correct its stop action or raise stop_ms")
+        }
+        (Kind::Program(_), Fault::NotInstalled) => {
+            ("missing or not executable", "check its path, its x bit, its #! line and the commands that it runs")
+        }
+        _ => return None,
+    })
+}
+
 /// Which resource of the service has failed, and how.
 impl Display for WithNames<'_, (ServiceId, Failure)> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, (id, Failure { resource, operation, fault })) = *self;
-        let service = snapshot.facts.cluster.services.get(id);
-        match service.as_ref().and_then(|service| service.resources.get(usize::from(resource))) {
-            Some(resource) => Plain(&resource.kind).fmt(f)?,
+        let kind = kind_of(snapshot, id, resource);
+        match &kind {
+            Some(kind) => Plain(kind).fmt(f)?,
             None => write!(f, "resource {}", usize::from(resource) + 1)?,
         }
         f.write_str(match operation {
@@ -70,7 +91,10 @@ impl Display for WithNames<'_, (ServiceId, Failure)> {
             Operation::Check => " failed its check",
             Operation::Stop => " did not stop",
         })?;
-        write!(f, " ({})", Plain(fault))
+        match special(kind.as_ref(), fault) {
+            Some((what, _)) => write!(f, " ({what})"),
+            None => write!(f, " ({})", Plain(fault)),
+        }
     }
 }
 
@@ -94,7 +118,10 @@ impl Display for Plain<Fault> {
 }
 
 /// What an operator does about a failure on some node.
-pub const fn remedy(failure: Failure) -> &'static str {
+pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'static str {
+    if let Some((_, remedy)) = special(kind_of(snapshot, id, failure.resource).as_ref(), failure.fault) {
+        return remedy;
+    }
     match (failure.fault, failure.operation) {
         (Fault::TimedOut, Operation::Start) => "see `events` there, or raise start_ms",
         (Fault::TimedOut, Operation::Stop) => "see `events` there, or raise stop_ms",
@@ -106,18 +133,21 @@ pub const fn remedy(failure: Failure) -> &'static str {
         (Fault::NotFenced, _) => "add all disks below it to [[data]]",
         (Fault::Damaged, _) => "stop the service and run fsck by hand",
         (Fault::Busy, _) => "end the process that uses it, see `events` there",
-        (Fault::NoLink, _) => "check the interface, its cable and the switch",
+        (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
     }
 }
 
-/// Why a node cannot run the service, and the remedy.
-impl Display for WithNames<'_, (ServiceId, Obstacle)> {
+/// Why these nodes cannot run the service, and the remedy.
+impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let WithNames(snapshot, (id, obstacle)) = *self;
+        let WithNames(snapshot, (id, nodes, obstacle)) = *self;
         f.write_str(match obstacle {
             Obstacle::NotListed => "not among the service's `nodes` in the configuration",
             Obstacle::NotMember => "not a member; start or reconnect it",
-            Obstacle::Drained => "drained; `undrain NODE` ends that",
+            Obstacle::Drained => {
+let first = nodes.first().map_or("", |node| snapshot.name(node));
+return write!(f, "drained until `undrain {first}`");
+}
             Obstacle::Apart(rival) => {
                 let rival = WithNames(snapshot, rival);
                 return write!(f, "`apart_from` keeps it away from {rival}; move or stop {rival}");
@@ -128,7 +158,7 @@ impl Display for WithNames<'_, (ServiceId, Obstacle)> {
             Obstacle::StoppedHere => "stopped there by an operator while it had no quorum",
             Obstacle::NoDisk => "a data disk does not answer; see `keys` there",
             Obstacle::Failed(failure) => {
-                return write!(f, "{}; {}", WithNames(snapshot, (id, failure)), remedy(failure));
+                return write!(f, "{}; {}", WithNames(snapshot, (id, failure)), remedy(snapshot, id, failure));
             }
         })
     }
