@@ -1,6 +1,7 @@
 //! Apache with its pages on a volume group, through every kind of fault. docs/web-server.md follows this run.
 
 use std::net::SocketAddr;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -9,12 +10,15 @@ use super::fault::Fault;
 use super::stage::Stage;
 use super::{CONFIG, NODES, on_debian, other};
 use crate::config::Config;
+use crate::process;
 use crate::scenario::Run;
 use crate::scenario::story::Story;
 use crate::scenario::watch::Watch;
 
 /// The duration of a measurement of idle cost.
-const IDLE_S: u64 = 30;
+const IDLE_S: u64 = 60;
+/// Prints the CPU seconds of starting programs, which is also what checks and probes spend their time on.
+const YARDSTICK: &str = r#"LC_ALL=C bash -c 'TIMEFORMAT="%3U %3S"; time for i in {1..200}; do /bin/true; done' 2>&1"#;
 
 #[derive(Clone, Copy)]
 enum Trial {
@@ -113,14 +117,27 @@ fn idle(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.saw(format_args!("CPU ms a minute of [agent, its children, systemd], on the owner and on the other node"));
     story.saw(format_args!("running: {running:?}\nfrozen:  {frozen:?}"));
     let [own, others] = running.map(|[_, children, systemd]| children + systemd);
+    let slowdown = slowdown(stage, other(owner))?;
+    story.saw(format_args!("a guest needs {slowdown} times the CPU time of this machine to start a program"));
     let mut arena_kib = 0;
     for id in NODES {
         let memory = &stage.report(id, "status")?["memory"];
         story.saw(format_args!("memory of node {id}: {memory}"));
         arena_kib = arena_kib.max(memory["high_water"].as_u64().context("no high water mark")? / 1024);
     }
-    story.figure(format_args!("checks {own} and probes {others} ms of CPU a minute, arena {arena_kib} KiB"));
+    story.figure(format_args!(
+        "CPU ms a minute: owner {own}, other {others} (scaled to this machine: {}, {}); arena {arena_kib} KiB",
+        own / slowdown,
+        others / slowdown
+    ));
     Ok(())
+}
+
+/// The factor by which emulation inflates processor time.
+fn slowdown(stage: &Stage<'_>, id: u8) -> Result<i64> {
+    let seconds = |said: &str| said.split_whitespace().map(str::parse::<f64>).sum::<Result<f64, _>>();
+    let here = String::from_utf8(process::output(Command::new("sh").args(["-c", YARDSTICK]))?)?;
+    Ok((seconds(&stage.output(id, YARDSTICK)?)? / seconds(&here)?).round().max(1.0) as i64)
 }
 
 /// The processor time of the agent, of its children, and of systemd, which answers them: on the owner and on the other
