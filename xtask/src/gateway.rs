@@ -38,3 +38,29 @@ impl Gateway {
         Ok(Self { entrance, _qemu: Process::start("gateway", &qemu, &run.file("gateway.qemu"))? })
     }
 }
+
+/// Recognises the SYNs that the gateway repeats, so that the switch can drop them.
+///
+/// The gateway tries a connection for over a minute, even if its client has gone. After an outage a server would be
+/// left with dozens of silent connections, and Apache waits ten seconds for those when it stops.
+#[derive(Default)]
+pub struct Syns {
+    /// The gateway's initial sequence numbers increase with each connection.
+    newest: Option<u32>,
+}
+
+impl Syns {
+    /// Whether this frame of the gateway is a SYN, but not that of a new connection.
+    pub fn is_stale(&mut self, frame: &[u8]) -> bool {
+        // IPv4 without options, TCP, and no flag but SYN.
+        if frame.len() < 54 || frame[12..15] != [0x08, 0x00, 0x45] || frame[23] != 6 || frame[47] != 0x02 {
+            return false;
+        }
+        let sequence = u32::from_be_bytes([frame[38], frame[39], frame[40], frame[41]]);
+        let stale = self.newest.is_some_and(|newest| sequence.wrapping_sub(newest) as i32 <= 0);
+        if !stale {
+            self.newest = Some(sequence);
+        }
+        stale
+    }
+}

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::paths::RunDir;
-use crate::router;
+use crate::{gateway, router};
 
 /// The interval at which an idle port checks whether the switch is being stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -125,8 +125,10 @@ impl Shared {
     fn serve(&self, from: u8, port: &UnixDatagram, out: &UnixDatagram) {
         // Larger than any frame, because QEMU offers the guest no segmentation offload on a datagram socket.
         let mut frame = [0; 0x1_0000];
+        let mut syns = gateway::Syns::default();
         while !self.stop.load(Ordering::Relaxed) {
             match port.recv(&mut frame) {
+                Ok(length) if from == gateway::PORT && syns.is_stale(&frame[..length]) => {}
                 Ok(length) => self.forward(from, &frame[..length], out),
                 Err(error) => match error.kind() {
                     // No frame arrived. A wait with a timeout also ends early when the process is stopped and

@@ -12,7 +12,7 @@ use crate::wait;
 
 /// The text of the page. It exists only on the shared disk.
 pub const PAGE: &str = "Hello from the shared disk";
-/// The interval of requests, and thus the resolution of a gap.
+/// The interval of requests, and thus the resolution of a gap. No request waits for an earlier one.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 const PAGE_WITHIN: Duration = Duration::from_secs(5);
 
@@ -35,19 +35,14 @@ impl Client {
         let (ask, record) = (Arc::new(ask), Arc::downgrade(&answers));
         std::thread::spawn(move || {
             for number in (1..).take_while(|_| record.strong_count() > 0) {
-                let never_answered = record.upgrade().is_some_and(|answers| lock(&answers).is_empty());
                 let (ask, record, asked) = (Arc::clone(&ask), record.clone(), Instant::now());
-                let request = std::thread::spawn(move || {
+                std::thread::spawn(move || {
                     if ask(number)
                         && let Some(answers) = record.upgrade()
                     {
                         lock(&answers).push(Answer { number, asked, answered: Instant::now() });
                     }
                 });
-                if never_answered {
-                    // The gateway keeps trying every connection for a minute, and would flood the server at its start.
-                    let _ = request.join();
-                }
                 std::thread::sleep(ASK_EVERY);
             }
         });
