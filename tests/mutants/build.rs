@@ -57,6 +57,8 @@ fn main() {
         assert!(module.is_some_and(|name| MODULES.contains(&name)), "table.txt: {file} is not part of the core");
         assert!(root.join(file).is_file(), "table.txt: {file} does not exist");
     }
+    // The copy of a file that has since become a directory would clash with it. The first build has nothing to remove.
+    let _ = fs::remove_dir_all(out.join("src"));
     let mut modules = String::new();
     for module in MODULES {
         println!("cargo::rerun-if-changed=../../src/{module}");
