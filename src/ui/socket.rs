@@ -32,6 +32,8 @@ pub const REQUEST_BYTES_MAX: usize = 256;
 pub const ANSWER_BYTES_MAX: usize = 112 * 1024;
 /// A client waits this long for a complete answer, then reports that the agent is hung.
 pub const DEADLINE: Duration = Duration::from_secs(2);
+/// The agent hangs up on a client that stalls between connecting and sending. It has not seen the request then.
+const SEND_ATTEMPTS: u8 = 3;
 
 /// Writes the first line of an answer.
 pub fn head(exit: Exit, out: &mut dyn Write) -> fmt::Result {
@@ -113,13 +115,19 @@ pub fn exchange(
                 ))?)
             }
         };
-    let until = Instant::now() + deadline;
-    let stream = connect(&path)?;
     let failed = |error: Errno| match error {
         Errno::AGAIN => hung(&path, deadline),
         error => (Exit::NoAgent, format!("lost the connection to the agent at {}: {error}", path.display())),
     };
-    rustix::net::send(&stream, format!("{request}\n").as_bytes(), SendFlags::NOSIGNAL).map_err(failed)?;
+    let mut attempts = 1..SEND_ATTEMPTS;
+    let stream = loop {
+        let stream = connect(&path)?;
+        match rustix::net::send(&stream, format!("{request}\n").as_bytes(), SendFlags::NOSIGNAL) {
+            Err(Errno::PIPE) if attempts.next().is_some() => {}
+            sent => break sent.map(|_| stream).map_err(failed)?,
+        }
+    };
+    let until = Instant::now() + deadline;
     let mut head = Vec::<u8, 32>::new();
     let mut exit = None;
     let mut buffer = [0; 4096];
