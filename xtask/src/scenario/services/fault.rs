@@ -170,8 +170,8 @@ impl Fault {
             Self::Network => node.set_link(true)?,
             Self::Disk => {
                 watch.lab.set_path(&[id], Which::Data, Path::Good)?;
-                // A kernel that has booted without the LUN does not look for it again.
-                stage.wait_for(id, "echo 0 0 0 > /sys/class/scsi_host/host0/scan")?;
+                // A kernel that has booted without LUN 0 has missed the quorum disk too, and does not look again.
+                stage.wait_for(id, "echo 0 0 - > /sys/class/scsi_host/host0/scan")?;
             }
             Self::Holder | Self::Container => story.saw(watch.heard(id, HOLDER, marks, Duration::ZERO)?),
             Self::Drain => {

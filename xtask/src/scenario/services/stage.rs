@@ -90,9 +90,9 @@ impl Stage<'_> {
         serde_json::from_str(&said).with_context(|| format!("no report `{noun}` from node {id}:\n{said}"))
     }
 
-    /// Waits until both nodes are members and accept services.
+    /// Waits until both nodes count all votes and accept services.
     pub fn wait_ready(&self) -> Result<()> {
-        let ready = "quorate status --json | grep -q '\"nodes\":2' && systemctl -q is-active quorate-services";
+        let ready = "quorate status --json | grep -q '\"total_votes\":3' && systemctl -q is-active quorate-services";
         // An evicted node may answer before it knows, so the first node is asked again after the second.
         [1, 2, 1].into_iter().try_for_each(|id| self.wait_for(id, ready))
     }
