@@ -441,7 +441,7 @@ pub(super) fn v6_restart_happens_once_per_request() {
 pub(super) fn v6_stop_without_quorum_outlasts_older_requests() {
     let mut world = running_in(Options::calm(3, false), &[web(&[2, 3])]);
     cut_all(&mut world, true);
-    assert!(world.request_service(node(1), request(Verb::Move, 3)));
+    assert!(world.request_service(node(2), request(Verb::Move, 3)));
     wait(&mut world, 3 * S);
     assert!(world.request_service(node(2), request(Verb::Stop, 0)));
     wait(&mut world, 3 * S);
