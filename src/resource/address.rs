@@ -7,6 +7,7 @@ use std::{fs, io};
 use super::context::Context;
 use super::endpoint::Endpoint;
 use crate::base::service::{Fault, Outcome};
+use crate::config::service::in_network;
 use crate::drv::boot::Interface;
 use crate::drv::neighbours::Claim;
 use crate::drv::rtnetlink::{self, Assigned};
@@ -184,13 +185,4 @@ impl Held {
     fn due_ms(&self) -> u64 {
         PAUSES_MS.get(self.announced.saturating_sub(1)).map_or(u64::MAX, |pause_ms| self.announced_ms + pause_ms)
     }
-}
-
-fn in_network(ip: IpAddr, network: IpAddr, prefix: u8) -> bool {
-    let common_bits = match (ip, network) {
-        (IpAddr::V4(ip), IpAddr::V4(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
-        (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits() ^ network.to_bits()).leading_zeros(),
-        _ => return false,
-    };
-    common_bits >= prefix.into()
 }
