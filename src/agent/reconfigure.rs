@@ -317,8 +317,8 @@ mod tests {
         Settings::from_cluster(cluster).stamp()
     }
 
-    fn booted(number: u8, settings: Settings) -> Node {
-        Node::new(settings, Boot { node: id(number), nonce: Nonce(1), boot_id: 1, clock_s: 0, random: 1 }, 0)
+    fn booted(number: u8, settings: Settings) -> Box<Node> {
+        Box::new(Node::new(settings, Boot { node: id(number), nonce: Nonce(1), boot_id: 1, clock_s: 0, random: 1 }, 0))
     }
 
     /// The blob as transferred and as stored on the quorum disk.
@@ -331,9 +331,9 @@ mod tests {
 
     /// The parts of a node that handle configurations.
     struct Host {
-        node: Node,
+        node: Box<Node>,
         running: Cluster,
-        configs: Configs,
+        configs: Box<Configs>,
         keys: Keys,
         /// Number of heartbeats received.
         heard: u32,
@@ -344,7 +344,7 @@ mod tests {
             let settings = Settings::from_cluster(&running);
             let mut keys = Keys::new(settings.stamp(), Key::new(&running.key), None);
             (1..=2).for_each(|peer| keys.heard(id(peer), 0, None));
-            Host { node: booted(number, settings), configs: Configs::new(&running), running, keys, heard: 0 }
+            Host { node: booted(number, settings), configs: Box::new(Configs::new(&running)), running, keys, heard: 0 }
         }
 
         /// Uploads a configuration as an operator would through the local socket.
@@ -386,7 +386,7 @@ mod tests {
 
         fn frame(&mut self, now_ms: u64, from: u8, message: &Message) -> (Option<Settings>, Option<Message>) {
             let mut answer = None;
-            let about = (&self.node, &self.running);
+            let about = (&*self.node, &self.running);
             let taken = self.configs.frame(now_ms, id(from), message, about, &self.keys, &mut |message| {
                 answer = Some(*message);
             });
