@@ -153,7 +153,7 @@ pub fn synonym(line: &str) -> Option<&'static str> {
     match (words.next()?, words.next()) {
         ("service", Some("status" | "list" | "show")) => Some("services"),
         ("service", Some(word)) => action(word).filter(|command| !command.ends_with(word)),
-        ("services", Some(word)) if !word.starts_with('-') && nearest(word, ["json", "help"].into_iter()).is_none() => {
+        ("services", Some(word)) if !word.starts_with('-') && nearest(word, ["json", "help"]).is_none() => {
             action(word).or(Some("services"))
         }
         (word, _) => action(word),
