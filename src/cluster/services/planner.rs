@@ -113,20 +113,21 @@ impl Planner {
         let request = request.map(|node| (Verb::Reset, node));
         let unwanted = flags.contains(Flags::STOPPED) || overview.barred(service, holder).is_some();
         let found = overview.report(service, holder).state == State::Found;
+        let has_old_config = |node| overview.report(service, node).obstacle == Some(Obstacle::OldConfig);
         let order = if holders.count() > 1 {
             // Rule V4. The view records the conflict first, or the next coordinator would start the service again.
             if !flags.contains(Flags::CONFLICT) {
                 return Decision { order: Order::Keep, request: Some((Verb::Conflict, holder)) };
             }
             Order::Stop
-        } else if overview.report(service, holder).obstacle == Some(Obstacle::OldConfig) {
-            // Rule V2: it holds an earlier definition, which says nothing about who holds the new one's resources.
-            Order::Keep
         } else if found && (unwanted || !overview.unsure(service).is_empty()) {
             // Somebody has started it by hand, perhaps for a repair.
             Order::Keep
         } else if unwanted || lasting_trouble || has_better_place(service, holder, overview) {
             Order::Stop
+        } else if cx.view.members.iter().any(has_old_config) {
+            // Rule V2: that member may hold these resources under an earlier definition.
+            Order::Keep
         } else {
             Order::Run(holder)
         };

@@ -216,6 +216,7 @@ macro_rules! each_directed_scenario {
             v2_changed_service_is_stopped_by_its_old_definition,
             v2_reordered_services_keep_running,
             v2_new_view_voids_orders_and_reports,
+            v2_holder_waits_for_an_old_definition_elsewhere,
             v3_stuck_service_resets_one_node_only,
             v3_typed_stop_resets_only_with_force,
             v3_drain_resets_no_node,

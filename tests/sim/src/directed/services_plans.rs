@@ -26,6 +26,7 @@ fn parse_report(word: &str) -> ServiceReport {
     let (state, obstacle) = match word {
         "stopped" => (State::Stopped, None),
         "unfit" => (State::Stopped, Some(failed)),
+        "outdated" => (State::Unknown, Some(Obstacle::OldConfig)),
         "starting" => (State::Starting, None),
         _ => panic!("unknown report: {word}"),
     };
@@ -118,6 +119,17 @@ pub(super) fn v2_new_view_voids_orders_and_reports() {
          new view => -
          3 plan 0 stopped => -
          2 plan 0 starting => 2",
+    );
+}
+
+/// V2: an operator restarts a service that was found on node 3, while node 2 still stops its earlier definition.
+pub(super) fn v2_holder_waits_for_an_old_definition_elsewhere() {
+    play(
+        &[web(&[2, 3])],
+        "new view => -
+         2 plan 0 outdated => -
+         3 plan 0 starting => -
+         2 plan 0 stopped => 3",
     );
 }
 
