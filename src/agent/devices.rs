@@ -282,11 +282,7 @@ fn io_error(error: BlockError) -> io::Error {
 
 /// The path of a device in the configuration.
 pub fn path_of(name: &str) -> io::Result<PathBuf> {
-    let missing = match DeviceName::of(name) {
-        DeviceName::Lun(_, Some(_)) => "no SCSI disk with this LUN yet, or no such partition on it",
-        _ => "no SCSI disk with this LUN yet",
-    };
-    resolve_device(name)?.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, missing))
+    resolve_device(name)?.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, DeviceName::of(name).missing()))
 }
 
 /// Logs an open failure whenever its cause changes, and logs when the device is available again.
@@ -366,8 +362,9 @@ mod tests {
     fn a_missing_partition_is_reported_as_such() {
         // SCSI LUNs have at most 14 bits.
         let missing = |name| path_of(name).unwrap_err().to_string();
-        assert_eq!(missing("lun:99999"), "no SCSI disk with this LUN yet");
-        assert!(missing("lun:99999-part1").ends_with("or no such partition on it"));
+        assert_eq!(missing("lun:99999"), "no SCSI disk has this LUN");
+        assert_eq!(missing("wwid:naa.0"), "no disk has this WWID");
+        assert!(missing("lun:99999-part1").ends_with("no such partition on it"));
     }
 
     #[test]

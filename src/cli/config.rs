@@ -78,10 +78,10 @@ pub struct ConfigCommand {
     /// import: NODE=IP[:PORT][/PREFIX]; once for each network of each node
     #[argh(option)]
     pub address: Vec<String>,
-    /// import: a data disk, by path or lun:N; may be repeated
+    /// import: a data disk, by path, wwid:ID or lun:N; may be repeated
     #[argh(option)]
     pub data: Vec<String>,
-    /// import: the quorum disk, by path, lun:N or label:LABEL
+    /// import: the quorum disk, by path, wwid:ID, lun:N or label:LABEL
     #[argh(option)]
     pub qdisk: Option<String>,
     /// import: generate a key

@@ -34,7 +34,7 @@ const CLUSTER: &str = "CLUSTER";
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "mount")]
 pub struct MountCommand {
-    /// DEVICE:DIRECTORY or DEVICE:DIRECTORY:OPTIONS (the device by its path, lun:N or lun:N-partM), or the directory of a
+    /// DEVICE:DIRECTORY or DEVICE:DIRECTORY:OPTIONS (the device by its path, wwid:ID or lun:N), or the directory of a
     /// [[mount]] of the configuration
     #[argh(positional)]
     pub what: String,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use argh::{ArgsInfo, FromArgs};
 
 use crate::base::PrKey;
-use crate::drv::boot::resolve_device;
+use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::emu::EmuDisk;
 use crate::drv::ioc_pr::{PrDevice, Refused};
 use crate::drv::scan;
@@ -63,7 +63,7 @@ pub struct PrCommandLine {
     /// keys, initiators (who registered them), reservation, capabilities, register, unregister, reserve, release, preempt or clear
     #[argh(positional)]
     pub what: String,
-    /// the disk, by path or lun:N; or a file used by `agent --emulate`
+    /// the disk, by path, wwid:ID or lun:N; or a file used by `agent --emulate`
     #[argh(positional)]
     pub device: String,
     /// our key: the new one for register, otherwise the registered one; decimal or 0x...
@@ -208,7 +208,7 @@ impl PrCommandLine {
         let request = self.request()?;
         let path = match resolve_device(&self.device) {
             Ok(Some(path)) => path,
-            Ok(None) => return Err((Exit::Device, "no SCSI disk has this LUN".into())),
+            Ok(None) => return Err((Exit::Device, DeviceName::of(&self.device).missing().into())),
             Err(error) => return Err((Exit::Device, error.to_string())),
         };
         let disk = Disk::open(&path, self.backend, self.key).map_err(|error| failure(error.into()))?;

@@ -7,10 +7,13 @@ use heapless::String;
 use super::refusal::{CheckError, refuse};
 use crate::base::limits::PATH_BYTES_MAX;
 
-/// Checks the form of a name: a path, `lun:N`, `lun:N-partM` or `label:LABEL`.
+/// Checks the form of a name: a path, `wwid:ID[-partM]`, `lun:N[-partM]` or `label:LABEL`.
 pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError> {
     if device.is_empty() {
         return refuse!("{place}"; "the device name is empty"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
+    }
+    if let Some(wwid) = device.strip_prefix("wwid:") {
+        return check_wwid(place, wwid);
     }
     if !device.bytes().all(|b| b.is_ascii_graphic()) {
         return refuse!("{place}"; "{device:?} contains a space or a non-ASCII character"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
@@ -29,6 +32,18 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
     Ok(())
 }
 
+/// Accepts only the spelling that `drv::wwid` produces, because disks are compared by their names.
+fn check_wwid(place: &dyn Display, wwid: &str) -> Result<(), CheckError> {
+    let (id, partition) = wwid.split_once("-part").unwrap_or((wwid, "1"));
+    if !id.contains('.') || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
+        return refuse!("{place}"; "{id:?} is not a WWID as the kernel shows it"; "copy it from /sys/block/DISK/device/wwid, with one _ for each run of spaces, e.g. \"wwid:naa.6001405f1c2a7e9d\"");
+    }
+    if partition.starts_with(['0', '+']) || partition.parse::<u8>().is_err() {
+        return refuse!("{place}"; "{partition:?} is not a partition number"; "write wwid:ID-partM with M from 1 to 255");
+    }
+    Ok(())
+}
+
 /// Is this a name that the kernel assigns in probe order, like `sda`, `vdb1` or `nvme0n1`?
 fn is_numbered(name: &str) -> bool {
     let after = |kinds: &[&str]| kinds.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or_default();
@@ -41,10 +56,10 @@ fn is_numbered(name: &str) -> bool {
 pub fn doubt(name: &str) -> Option<&'static str> {
     if name.strip_prefix("/dev/").is_some_and(is_numbered) {
         return Some(
-            "this name may belong to another disk after a reboot. Write lun:N, or, where udev runs before the agent, a name in /dev/disk/by-id",
+            "this name may belong to another disk after a reboot. Write wwid:ID, with the ID in /sys/block/DISK/device/wwid",
         );
     }
-    let is_file = !name.starts_with('/') && !name.starts_with("lun:") && !name.starts_with("label:");
+    let is_file = !["/", "wwid:", "lun:", "label:"].iter().any(|kind| name.starts_with(kind));
     is_file.then_some("this is not a path in /dev. Only an agent with --emulate finds it, in its directory")
 }
 
@@ -140,6 +155,16 @@ mod tests {
             assert!(check(&"data[1].device", name).is_ok() && doubt(name).is_none(), "{name}");
         }
         assert!(check(&"data[1].device", "data.img").is_ok() && doubt("data.img").is_some());
+    }
+
+    #[test]
+    fn a_wwid_is_spelt_as_in_sysfs() {
+        for name in ["wwid:naa.6001405a", "wwid:uuid.8d-2c-part12", "wwid:t10.ATA_QEMU_1"] {
+            assert!(check(&"data[1].device", name).is_ok() && doubt(name).is_none(), "{name}");
+        }
+        for name in ["wwid:", "wwid:0x6001405a", "wwid:t10.ATA QEMU", "wwid:naa.6-part0", "wwid:naa.6-part"] {
+            assert!(check(&"data[1].device", name).is_err(), "{name}");
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub enum Probe {
     Tcp(SocketAddr),
     /// This network interface has a carrier.
     Link(String<INTERFACE_BYTES_MAX>),
-    /// The first block of this device can be read: a path, or `lun:N`.
+    /// The first block of this device can be read: a path, `wwid:ID` or `lun:N`.
     Disk(String<PATH_BYTES_MAX>),
     /// A program exits with code 0: its path and its arguments, with a NUL between them as in /proc/PID/cmdline.
     Program(String<COMMAND_BYTES_MAX>),

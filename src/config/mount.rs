@@ -95,7 +95,7 @@ pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster
     }
     // Other kinds of name could refer to any disk.
     let data = &cluster.data;
-    let known = ["lun:", "/dev/sd"]
+    let known = ["lun:", "wwid:", "/dev/sd"]
         .iter()
         .any(|kind| name.starts_with(kind) && data.iter().all(|disk| disk.device.starts_with(kind)));
     if needs_fencing && known && !data.iter().any(|disk| same_lun(&disk.device, name)) {

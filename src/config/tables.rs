@@ -78,7 +78,7 @@ table! {
 table! {
     /// The quorum disk.
     pub struct Qdisk, "qdisk" {
-        /// Path, `lun:N`, `lun:N-partM`, or `label:LABEL` to search for it.
+        /// Path, `wwid:ID[-partM]`, `lun:N[-partM]`, or `label:LABEL` to search for it.
         device: String<PATH_BYTES_MAX>;
         /// Label that was given to `quorate qdisk format`.
         label: String<LABEL_BYTES_MAX>;
@@ -116,7 +116,7 @@ table! {
 table! {
     /// A disk that carries reservations.
     pub struct DataDisk, "data" {
-        /// Path, `lun:N` or `lun:N-partM`. Not the quorum disk, and not a dm-multipath device unless watchdogs fence
+        /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk, and not a dm-multipath device unless watchdogs fence
         /// (docs/targets.md).
         device: String<PATH_BYTES_MAX>;
     }
@@ -125,7 +125,7 @@ table! {
 table! {
     /// A file system that is mounted when the gate opens.
     pub struct Mount, "mount" {
-        /// Path, `lun:N` or `lun:N-partM`. The node waits for it.
+        /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. The node waits for it.
         device: String<PATH_BYTES_MAX>;
         /// Mount point, an absolute path. It is created if it does not exist.
         directory: String<PATH_BYTES_MAX>;
@@ -260,7 +260,7 @@ impl Setting for Kind {
             "Kind of resource; see below.",
         ),
         Key::new("group", Takes::Text, NEEDED, "`lvm`: name of the volume group."),
-        Key::new("device", Takes::Text, NEEDED, "`mount`: path, `lun:N` or `lun:N-partM`."),
+        Key::new("device", Takes::Text, NEEDED, "`mount`: path, `wwid:ID[-partM]` or `lun:N[-partM]`."),
         Key::new("directory", Takes::Text, NEEDED, "`mount`: mount point, an absolute path."),
         Key::new("type", Takes::Text, "detected", "`mount`: type of the file system."),
         Key::new("options", Takes::Text, "none", "`mount`: options as for mount(8), separated by commas."),

@@ -8,7 +8,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::{MountFlags, mount};
 use rustix::system::finit_module;
 
-use super::scan;
+use super::{scan, wwid};
 
 /// Directory with the kernel modules of an image, which are loaded in alphabetical order.
 pub const MODULES: &str = "/lib/quorate/modules";
@@ -129,6 +129,8 @@ pub enum DeviceName<'a> {
     Path(&'a str),
     /// `lun:N` or `lun:N-partM`: the SCSI disk with this logical unit number, or a partition of it.
     Lun(&'a str, Option<&'a str>),
+    /// `wwid:ID` or `wwid:ID-partM`: the name of the whole disk with its prefix, see `drv::wwid`, and the partition.
+    Wwid(&'a str, Option<&'a str>),
     /// `label:LABEL`: the quorum disk with this label, see `drv::scan`.
     Label(&'a str),
 }
@@ -140,16 +142,32 @@ impl DeviceName<'_> {
             let (lun, partition) = lun.split_once("-part").map_or((lun, None), |(lun, part)| (lun, Some(part.trim())));
             return DeviceName::Lun(lun.trim(), partition);
         }
+        if name.starts_with("wwid:") {
+            let (disk, partition) = name.split_once("-part").map_or((name, None), |(disk, part)| (disk, Some(part)));
+            return DeviceName::Wwid(disk, partition);
+        }
         name.strip_prefix("label:").map_or(DeviceName::Path(name), DeviceName::Label)
+    }
+
+    /// The reason why `resolve_device` found nothing.
+    pub fn missing(self) -> &'static str {
+        match self {
+            DeviceName::Lun(_, None) => "no SCSI disk has this LUN",
+            DeviceName::Lun(..) => "no SCSI disk has this LUN, or there is no such partition on it",
+            DeviceName::Wwid(_, None) => "no disk has this WWID",
+            DeviceName::Wwid(..) => "no disk has this WWID, or there is no such partition on it",
+            DeviceName::Path(_) | DeviceName::Label(_) => "there is no such disk",
+        }
     }
 }
 
-/// The path of a device named by path or LUN. `None` if there is no such disk yet. An error if there are several, and for labels, because
+/// The path of a device named by path, LUN or WWID. `None` if there is no such disk yet. An error if there are several, and for labels, because
 /// finding those requires reading disks.
 pub fn resolve_device(name: &str) -> io::Result<Option<PathBuf>> {
     match DeviceName::of(name) {
         DeviceName::Path(path) => Ok(Some(PathBuf::from(path))),
         DeviceName::Lun(lun, partition) => disk_of_lun("/sys/class/scsi_disk", lun, partition),
+        DeviceName::Wwid(disk, partition) => wwid::find(disk, partition),
         DeviceName::Label(_) => {
             Err(io::Error::new(io::ErrorKind::InvalidInput, "only a quorum disk can be named by label"))
         }
@@ -170,7 +188,7 @@ fn disk_of_lun(folder: &str, lun: &str, partition: Option<&str>) -> io::Result<O
         let block = block?;
         let name = match partition {
             None => Some(block.file_name()),
-            Some(number) => partition_of(&block.path(), number),
+            Some(number) => wwid::partition_of(&block.path(), number).and_then(|path| path.file_name().map(Into::into)),
         };
         let Some(name) = name else { continue };
         let device = Path::new("/dev").join(name);
@@ -181,20 +199,11 @@ fn disk_of_lun(folder: &str, lun: &str, partition: Option<&str>) -> io::Result<O
         }
         if let Some(other) = found.replace(device) {
             let text =
-                format!("two SCSI disks have LUN {lun} (one is {}); name the device by its path", other.display());
+                format!("two SCSI disks have LUN {lun} (one is {}); name the device by its WWID", other.display());
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
     }
     Ok(found)
-}
-
-/// The name of a disk's partition. Each partition has a directory in the disk's directory, with its number in the file
-/// `partition`.
-fn partition_of(disk: &Path, number: &str) -> Option<std::ffi::OsString> {
-    let is_it = |entry: &fs::DirEntry| {
-        fs::read_to_string(entry.path().join("partition")).is_ok_and(|found| found.trim() == number)
-    };
-    fs::read_dir(disk).ok()?.flatten().find(is_it).map(|entry| entry.file_name())
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ pub mod terminal;
 pub mod udp;
 pub mod uevent;
 pub mod watchdog;
+pub mod wwid;
 
 pub use emu::EmuDisk;
 pub use sg::SgDisk;

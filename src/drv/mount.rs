@@ -29,7 +29,7 @@ const LINE_BYTES_MAX: usize = 4096;
 /// A mount request.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// Path, `lun:N` or `lun:N-partM`.
+    /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`.
     pub device: &'a str,
     /// The mount point.
     pub directory: &'a str,
@@ -66,7 +66,7 @@ pub enum Fault {
     Directory(i32),
     /// Another file system type is mounted there.
     Occupied,
-    /// Several disks have this LUN.
+    /// Several disks have this LUN or WWID.
     Ambiguous,
     /// The helper process cannot be started.
     Start(i32),

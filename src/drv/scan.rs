@@ -176,14 +176,8 @@ fn below(device: &Path, depth: usize, found: &mut Vec<PathBuf>) {
 /// The disk's WWID, with the partition number. Identifiers that a vendor derives from model and serial number (t10) are ignored, because
 /// disks without a serial number share them.
 fn wwid(path: &Path) -> Option<String> {
-    let own = Path::new(BLOCK).join(path.strip_prefix("/dev").ok()?.to_str()?.replace('/', "!"));
-    let read = |path: PathBuf| fs::read_to_string(path).ok().map(|text| text.trim().to_owned());
-    let partition = read(own.join("partition"));
-    // A partition's directory is in the directory of its disk.
-    let disk = if partition.is_some() { own.join("..") } else { own };
-    let name = read(disk.join("device/wwid")).or_else(|| read(disk.join("wwid")))?;
-    let given = ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind));
-    given.then(|| format!("{name} {}", partition.unwrap_or_default()))
+    super::wwid::of(path)
+        .filter(|name| ["wwid:naa.", "wwid:eui.", "wwid:uuid."].iter().any(|kind| name.starts_with(kind)))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub struct FormatCommand {
     /// configuration, TOML or blob: the file that was built into the image
     #[argh(option)]
     pub config: Option<PathBuf>,
-    /// block device or file, lun:N, or an existing quorum disk's label:LABEL or uuid:UUID
+    /// block device or file, wwid:ID, lun:N, or an existing quorum disk's label:LABEL or uuid:UUID
     #[argh(option)]
     pub device: Option<String>,
     /// label, up to 64 printable characters without spaces
@@ -95,7 +95,7 @@ pub struct ListCommand {
     error_code(7, "a disk did not answer in time")
 )]
 pub struct ShowCommand {
-    /// devices, files or directories, lun:N, label:LABEL or uuid:UUID; every quorum disk of this machine if none is
+    /// devices, files or directories, wwid:ID, lun:N, label:LABEL or uuid:UUID; every quorum disk of this machine if none is
     /// named
     #[argh(positional)]
     pub devices: Vec<String>,
