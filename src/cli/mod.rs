@@ -22,6 +22,7 @@ pub mod config;
 pub mod mount;
 pub mod pr;
 pub mod qdisk;
+pub mod remote;
 pub mod rhcs;
 pub mod service;
 pub mod shell;
