@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use fs_err as fs;
 
 use crate::target::Kind;
@@ -202,6 +202,13 @@ impl Lists {
         command.args(&self.options);
         command
     }
+}
+
+/// This machine's suite, such as `bookworm`.
+pub fn suite() -> Result<String> {
+    let release = fs::read_to_string("/etc/os-release")?;
+    let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
+    Ok(suite.context("/etc/os-release has no VERSION_CODENAME; only Debian can install another Debian")?.into())
 }
 
 /// The Debian mirror that this machine uses.

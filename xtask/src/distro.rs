@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use fs_err as fs;
 
 use crate::board::Board;
@@ -182,7 +182,7 @@ fn base(tool: Tool) -> Result<PathBuf> {
     cached(tool.name(), |tree| match tool {
         Tool::InitramfsTools => {
             let mut command = Command::new("/usr/sbin/debootstrap");
-            command.args(["--variant=minbase", &format!("--include={PACKAGES}"), &suite()?]);
+            command.args(["--variant=minbase", &format!("--include={PACKAGES}"), &debian::suite()?]);
             process::run(command.arg(tree).arg(debian::mirror()))
         }
         Tool::Dracut => extend(tree, ADD_DRACUT),
@@ -201,15 +201,9 @@ fn untar(archive: &Path, tree: &Path) -> Result<()> {
     process::run(Command::new("tar").args(["--numeric-owner", "-C"]).arg(tree).arg("-xf").arg(archive))
 }
 
-fn suite() -> Result<String> {
-    let release = fs::read_to_string("/etc/os-release")?;
-    let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
-    Ok(suite.context("/etc/os-release has no VERSION_CODENAME; only Debian can install another Debian")?.into())
-}
-
 /// The archive of the system that `create` installs. It is kept in the cache under this name.
 fn cached(name: &str, create: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    let wanted = paths::cache()?.join(format!("debian-{}-{name}.tar", suite()?));
+    let wanted = paths::cache()?.join(format!("debian-{}-{name}.tar", debian::suite()?));
     if wanted.exists() {
         return Ok(wanted);
     }

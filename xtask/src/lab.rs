@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::board::{Board, Format};
 use crate::config::Config;
@@ -42,6 +42,8 @@ pub struct LabOptions {
     /// Adds a machine that is a copy of this node except for its MAC address. It is not booted with the others.
     pub copy_of: Option<u8>,
     pub board: String,
+    /// Debian suites whose kernels the nodes boot, in turn. If empty, all boot the board's kernel.
+    pub kernels: Vec<String>,
     /// The cluster configuration in the nodes' image; without one, the nodes boot toolboxes instead of agents.
     pub config: Option<Config>,
     /// Use KVM even if it does not seem usable.
@@ -62,6 +64,7 @@ impl Default for LabOptions {
             nodes: 5,
             copy_of: None,
             board: "qemu-q35".into(),
+            kernels: Vec::new(),
             config: None,
             kvm: false,
             extras: Extras::default(),
@@ -72,6 +75,20 @@ impl Default for LabOptions {
 }
 
 impl LabOptions {
+    /// The nodes' kernels: at least one.
+    fn fetch_kernels(&self, board: &Board) -> Result<Vec<Kernel>> {
+        let fetch = |suite| Kernel::fetch(&board.kernel.package, suite);
+        if self.kernels.is_empty() {
+            return Ok(vec![fetch(board.kernel.suite.as_deref())?]);
+        }
+        ensure!(
+            self.installed.is_none() && board.firmware.is_none(),
+            "--kernel does not apply here: these nodes boot the kernel on their own disk"
+        );
+        let own = debian::suite()?;
+        self.kernels.iter().map(|suite| fetch((*suite != own).then_some(suite))).collect()
+    }
+
     /// The device names in the configuration tell whether both disks share a LUN.
     fn layout(&self) -> Result<Layout> {
         Ok(match &self.config {
@@ -158,7 +175,7 @@ impl Lab {
     pub fn prepare(options: &LabOptions) -> Result<Self> {
         debian::ensure_for_vms(options.target)?;
         let board = Board::for_qemu(&options.board)?;
-        let kernel = Kernel::fetch(&board.kernel.package, board.kernel.suite.as_deref())?;
+        let kernels = options.fetch_kernels(&board)?;
         // The kernel for target and observer, which does not depend on that of the nodes.
         let own_kernel = Kernel::fetch(&board.kernel.package, None)?;
         let run = RunDir::create()?;
@@ -168,22 +185,28 @@ impl Lab {
         let tools = run.file("toolbox.cpio");
         let setup = toolbox::node_setup(layout.luns());
         toolbox::initramfs(&board, &own_kernel, &[], &setup, &tools)?;
-        let (initrd, mut extras) = (run.file("node.cpio"), options.extras.clone());
+        let images: Vec<(&Kernel, PathBuf)> =
+            kernels.iter().zip((1..).map(|id| run.file(&format!("node{id}.cpio")))).collect();
+        let mut extras = options.extras.clone();
         let disk = run.file("node").with_added_extension(INSTALLED.extension());
         let firmware = board.firmware.as_ref().filter(|_| options.config.is_some());
         let guest = match &options.config {
             _ if options.installed.is_some() => Guest::System,
             Some(config) => {
                 extras = extras.with_needs_of(&config.cluster()?)?;
-                let bake = Bake { board: &board, kernel: &kernel, config, extras: &extras };
-                match firmware {
-                    Some(_) => bake.bootable(INSTALLED, &disk, true)?,
-                    None => bake.initramfs(&initrd)?,
+                for (kernel, initrd) in &images {
+                    let bake = Bake { board: &board, kernel, config, extras: &extras };
+                    match firmware {
+                        Some(_) => bake.bootable(INSTALLED, &disk, true)?,
+                        None => bake.initramfs(initrd)?,
+                    }
                 }
                 Guest::Agent
             }
             None => {
-                toolbox::initramfs_with(&extras, &board, &kernel, &[], &setup, &initrd)?;
+                for (kernel, initrd) in &images {
+                    toolbox::initramfs_with(&extras, &board, kernel, &[], &setup, initrd)?;
+                }
                 Guest::Toolbox
             }
         };
@@ -226,7 +249,8 @@ impl Lab {
                 }
                 (None, None) => {
                     let chosen = options.copy_of.filter(|_| id > options.nodes).unwrap_or(id);
-                    describe(&name, &kernel, &initrd, &[format!("quorate.node={chosen}")], &disks)
+                    let (kernel, initrd) = &images[usize::from(chosen - 1) % images.len()];
+                    describe(&name, kernel, initrd, &[format!("quorate.node={chosen}")], &disks)
                 }
             };
             vm.add_switched_nic(&board, id, &run);

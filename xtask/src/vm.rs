@@ -49,6 +49,9 @@ struct Up {
     /// name of a board in boards/, or path of a board file
     #[argh(option, default = "String::from(\"qemu-q35\")")]
     board: String,
+    /// boot the kernel of this Debian suite: bookworm, trixie, trixie-backports; if repeated, the nodes take turns
+    #[argh(option, long = "kernel")]
+    kernels: Vec<String>,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
     #[argh(switch)]
     kvm: bool,
@@ -79,6 +82,9 @@ struct Scenario {
     /// name of a board in boards/, or path of a board file
     #[argh(option, default = "String::from(\"qemu-q35\")")]
     board: String,
+    /// boot the kernel of this Debian suite: bookworm, trixie, trixie-backports; if repeated, the nodes take turns
+    #[argh(option, long = "kernel")]
+    kernels: Vec<String>,
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
     #[argh(switch)]
     kvm: bool,
@@ -144,6 +150,7 @@ impl Vm {
                 which,
                 target,
                 board,
+                kernels,
                 kvm,
                 keep,
                 only,
@@ -154,8 +161,23 @@ impl Vm {
                 minutes,
                 lock,
                 dracut,
-            }) => Run { which, target, board, kvm, keep, only, rounds, nodes, seed, commands, minutes, lock, dracut }
-                .run(),
+            }) => Run {
+                which,
+                target,
+                board,
+                kernels,
+                kvm,
+                keep,
+                only,
+                rounds,
+                nodes,
+                seed,
+                commands,
+                minutes,
+                lock,
+                dracut,
+            }
+            .run(),
             Command::Ctl(ctl) => ctl.run(),
             Command::Selftest(test) => selftest::run(test.target, test.board, test.kvm),
         }
@@ -176,6 +198,7 @@ impl Up {
             target: self.target,
             nodes: self.nodes,
             board: self.board,
+            kernels: self.kernels,
             config,
             kvm: self.kvm,
             ..LabOptions::default()

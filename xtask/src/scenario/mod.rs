@@ -102,6 +102,8 @@ pub struct Run {
     pub which: Which,
     pub target: Kind,
     pub board: String,
+    /// Debian suites whose kernels the nodes boot, in turn.
+    pub kernels: Vec<String>,
     pub kvm: bool,
     /// Leave the VMs running afterwards, and accept commands.
     pub keep: bool,
@@ -241,6 +243,6 @@ impl Run {
 
     fn options(&self, nodes: u8, config: Option<Config>) -> LabOptions {
         let (target, board, kvm) = (self.target, self.board.clone(), self.kvm);
-        LabOptions { target, nodes, board, config, kvm, ..LabOptions::default() }
+        LabOptions { target, nodes, board, kernels: self.kernels.clone(), config, kvm, ..LabOptions::default() }
     }
 }
