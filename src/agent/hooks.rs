@@ -45,7 +45,7 @@ struct Notification {
     view: ViewId,
     members: NodeSet,
     /// Time of the event, seconds since 1970.
-    clock_s: u32,
+    clock_s: u64,
     /// Description of the event.
     text: Text,
 }
@@ -231,7 +231,7 @@ impl Hooks {
                 service: String::new(),
                 view,
                 members,
-                clock_s: snapshot.facts.clock_s,
+                clock_s: snapshot.facts.clock.unix_ms(snapshot.facts.now_ms).unwrap_or(0) / 1000,
                 text: Text::new(),
             };
             if let Some(service) = service {
@@ -311,6 +311,8 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Happening::ExampleKey => return Some((Kind::Alarm, None)),
         Happening::OtherKey(node) => return Some((Kind::Alarm, Some(*node))),
         Happening::Heuristics(_)
+        | Happening::Fenced(_)
+        | Happening::JournalRecovered(..)
         | Happening::Remark(..)
         | Happening::Requested(_)
         | Happening::Applied(_)

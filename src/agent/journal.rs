@@ -3,7 +3,8 @@
 use super::hooks::kind_of;
 use crate::base::limits::SERVICES_MAX;
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, NodeId, ServiceId};
+use crate::base::{ConfigStamp, NodeId, ServiceId, SpaceName};
+use crate::cluster::requests::Departure;
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::config::hook::Kind;
@@ -107,14 +108,32 @@ impl Journal {
         self.ring.record(now_ms, Happening::PlockRefused { unlocks });
     }
 
+    /// Logs that GFS2 has recovered a journal.
+    pub fn note_recovered(&mut self, now_ms: u64, name: SpaceName, journal: u16) {
+        self.ring.record(now_ms, Happening::JournalRecovered(name, journal));
+    }
+
+    /// Logs the departures that a release at this time has completed.
+    fn note_fenced(&mut self, at_ms: u64, departures: &[Departure]) {
+        for departure in departures.iter().filter(|departure| departure.released_ms == Some(at_ms)) {
+            // Two views can be released within one millisecond.
+            if !self.ring.iter().any(|entry| entry.what == Happening::Fenced(*departure)) {
+                self.ring.push(at_ms, Happening::Fenced(*departure));
+            }
+        }
+    }
+
     /// Copies new entries of the core's log. Call this after every step, so that agent events caused by the step are logged after the
     /// core's.
-    pub fn take_over(&mut self, traces: &Ring<Trace>, now_ms: u64) {
+    pub fn take_over(&mut self, traces: &Ring<Trace>, departures: &[Departure], now_ms: u64) {
         let (from, known) = self.taken.unwrap_or((0, 0));
         for entry in traces.since(from) {
             let before = if self.taken.is_some() && entry.number == from { known } else { 0 };
             if matches!(entry.what, Trace::Preempted { .. }) {
                 self.preempts += u64::from(entry.times - before);
+            }
+            if before == 0 && matches!(entry.what, Trace::Released(..)) {
+                self.note_fenced(entry.at_ms, departures);
             }
             // Repeats of the core's newest entry are stamped with the current time.
             let at_ms = if before == 0 { entry.at_ms } else { now_ms };
@@ -146,7 +165,7 @@ mod tests {
             let (mut traces, mut journal) = (Ring::new(), Journal::new());
             for now_ms in [10_000, 11_500, 13_000, 16_000] {
                 traces.record(now_ms, trace);
-                journal.take_over(&traces, now_ms);
+                journal.take_over(&traces, &[], now_ms);
             }
             assert_eq!(journal.ring().iter().map(|entry| entry.times).collect::<Vec<_>>(), want, "{trace:?}");
         }
@@ -158,12 +177,12 @@ mod tests {
         let up = Note::Up { heuristic: 0 };
         traces.record(1, Trace::Quorate);
         traces.record(2, Trace::Quorate);
-        journal.take_over(&traces, 2);
+        journal.take_over(&traces, &[], 2);
         journal.note(3, up);
-        journal.take_over(&traces, 3);
+        journal.take_over(&traces, &[], 3);
         traces.record(4, Trace::Quorate);
         traces.record(5, Trace::QdiskUp);
-        journal.take_over(&traces, 5);
+        journal.take_over(&traces, &[], 5);
         let entries: Vec<_> = journal.ring().iter().map(|entry| (entry.at_ms, entry.times, entry.what)).collect();
         let core = Happening::Core;
         let want = [

@@ -376,7 +376,7 @@ impl Agent {
         self.follow_config();
         self.resources.follow(self.node.supervised_version(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
-        self.journal.take_over(&self.log, step_ms);
+        self.journal.take_over(&self.log, self.node.departures(), step_ms);
         for action in self.actions.iter() {
             self.machine.apply(step_ms, action, &self.cluster);
             self.resources.submit(step_ms, action);
@@ -486,6 +486,12 @@ impl Agent {
     fn take_spaces(&mut self) {
         while let Some(event) = self.machine.spaces.as_mut().and_then(Spaces::collect) {
             self.step(event);
+        }
+        while let Some((name, journal)) = self.machine.spaces.as_ref().and_then(Spaces::take_recovered) {
+            // The first mount of a file system reports all of its journals, although no node has failed.
+            if !self.node.departures().is_empty() {
+                self.journal.note_recovered(clock::boottime_ms(), name, journal);
+            }
         }
     }
 

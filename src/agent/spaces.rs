@@ -77,6 +77,8 @@ struct Heard {
     under_way: Option<SpaceName>,
     /// POSIX lock requests in the kernel's order.
     requests: heapless::Deque<(PlockRequest, Plock), REQUESTS_MAX>,
+    /// Journals that GFS2 has recovered. They are only logged, so those that do not fit are dropped.
+    recovered: heapless::Deque<(SpaceName, u16), ENTRIES_MAX>,
     /// There are requests for which the main loop has not been woken yet.
     rings: bool,
     waker: Option<Waker>,
@@ -184,7 +186,7 @@ impl Spaces {
     pub fn poll_done(&self, cx: &mut Context<'_>) -> Poll<()> {
         let done = self.commands.poll_done(cx);
         let mut heard = self.shared.heard();
-        if done.is_ready() || heard.rings || heard.table.has_event(heard.under_way) {
+        if done.is_ready() || heard.rings || !heard.recovered.is_empty() || heard.table.has_event(heard.under_way) {
             return Poll::Ready(());
         }
         match &mut heard.waker {
@@ -192,6 +194,11 @@ impl Spaces {
             none => *none = Some(cx.waker().clone()),
         }
         Poll::Pending
+    }
+
+    /// The next journal that GFS2 has recovered.
+    pub fn take_recovered(&self) -> Option<(SpaceName, u16)> {
+        self.shared.heard().recovered.pop_front()
     }
 
     /// The next POSIX lock request.
@@ -339,6 +346,7 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
         match event {
             Uevent::Online(name) => _ = events.entering.push(name),
             Uevent::Offline { name, failed } => shared.heard().table.leaves(name, failed),
+            Uevent::Recovered(name, journal) => _ = shared.heard().recovered.push_back((name, journal)),
             Uevent::Withdraws => {}
             Uevent::Lost => {
                 log::warn!("uevents were lost; scanning for changes")
@@ -373,7 +381,7 @@ fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceN
     leaving.iter().for_each(|&name| heard.table.leaves(name, false));
     heard.table.found(&seen, now_ms, &mut |name| _ = no_room.push(name));
     entering.iter().for_each(|&name| heard.table.enters(name));
-    if heard.table.has_event(heard.under_way)
+    if (heard.table.has_event(heard.under_way) || !heard.recovered.is_empty())
         && let Some(waker) = heard.waker.take()
     {
         waker.wake();

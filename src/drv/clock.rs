@@ -21,6 +21,13 @@ pub fn wall_clock_s() -> u32 {
     believed_s(clock_gettime(ClockId::Realtime).tv_sec)
 }
 
+/// The Unix time in ms at which `boottime_ms` was 0. `None` if the clock is not set.
+pub fn boot_unix_ms() -> Option<u64> {
+    let now = clock_gettime(ClockId::Realtime);
+    let seconds = Some(believed_s(now.tv_sec)).filter(|seconds| *seconds > 0)?;
+    Some((u64::from(seconds) * 1_000_000 + now.tv_nsec as u64 / 1000).saturating_sub(boottime_us()) / 1000)
+}
+
 fn believed_s(seconds: i64) -> u32 {
     u32::try_from(seconds).ok().filter(|&seconds| seconds >= CLOCK_S_MIN).unwrap_or(0)
 }

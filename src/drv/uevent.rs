@@ -1,4 +1,4 @@
-//! Receives kernel uevents: a lockspace that is waiting to join or leave, and a GFS2 that withdraws.
+//! Receives kernel uevents: a lockspace that is waiting to join or leave, and a GFS2 that withdraws or has recovered a journal.
 //!
 //! Uevents can be lost. The kernel does not wait for readers, and drops what does not fit the socket buffer.
 
@@ -34,6 +34,8 @@ pub enum Uevent {
     },
     /// A GFS2 is withdrawing and waits for an acknowledgement.
     Withdraws,
+    /// A GFS2 has recovered the journal with this number.
+    Recovered(SpaceName, u16),
     /// Events were lost.
     Lost,
 }
@@ -91,6 +93,7 @@ pub fn parse(event: &[u8]) -> Option<Uevent> {
     // The header only repeats values that follow.
     parts.next().filter(|head| head.contains(&b'@'))?;
     let (mut action, mut subsystem, mut place, mut recover) = (None, None, None, None);
+    let (mut journal, mut recovered) = (None, false);
     for part in parts {
         let Some((name, value)) = core::str::from_utf8(part).ok().and_then(|part| part.split_once('=')) else {
             continue;
@@ -100,6 +103,9 @@ pub fn parse(event: &[u8]) -> Option<Uevent> {
             "SUBSYSTEM" => subsystem = Some(value),
             "DEVPATH" => place = Some(value),
             "RELEASE_RECOVER" => recover = Some(value),
+            "JID" => journal = value.parse().ok(),
+            // A node also reports "Failed" when another one is already recovering the journal.
+            "RECOVERY" => recovered = value == "Done",
             _ => {}
         }
     }
@@ -109,6 +115,9 @@ pub fn parse(event: &[u8]) -> Option<Uevent> {
         ("dlm", "online") => SpaceName::new(object).map(Uevent::Online),
         ("dlm", "offline") => SpaceName::new(object).map(|name| Uevent::Offline { name, failed: recover == Some("1") }),
         ("gfs2", "offline") => Some(Uevent::Withdraws),
+        ("gfs2", "change") if recovered => {
+            Some(Uevent::Recovered(SpaceName::new(object.split_once(':')?.1)?, journal?))
+        }
         _ => None,
     }
 }
@@ -161,6 +170,16 @@ mod tests {
             "SEQNUM=1500",
         ]);
         assert_eq!(parse(&withdraws), Some(Uevent::Withdraws));
+    }
+
+    #[test]
+    fn only_a_completed_recovery_of_a_journal_is_reported() {
+        let recovery = |result| {
+            let place = "DEVPATH=/fs/gfs2/vault:storage";
+            parse(&event(&["change@/fs", "ACTION=change", place, "SUBSYSTEM=gfs2", "JID=2", result, "JOURNALID=0"]))
+        };
+        assert_eq!(recovery("RECOVERY=Done"), Some(Uevent::Recovered(storage(), 2)));
+        assert_eq!(recovery("RECOVERY=Failed"), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Dates in UTC, since an initramfs has no time zones.
+//! Dates and times of day.
 
 use core::fmt::{self, Display, Formatter};
 
@@ -6,7 +6,7 @@ const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Au
 /// The first of January 1970 was a Thursday.
 const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
 
-/// A UTC timestamp, written as `2026-11-22 15:04:05`.
+/// A timestamp, written as `2026-11-22 15:04:05`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Date {
     year: u64,
@@ -35,12 +35,21 @@ impl Date {
         let weekday = WEEKDAYS[(since_1970 % 7) as usize];
         Date { year, month, day, weekday, hour: seconds / 3600 % 24, minute: seconds / 60 % 60, second: seconds % 60 }
     }
+
+    /// Whether both are on one calendar day.
+    pub fn is_same_day(self, other: Date) -> bool {
+        (self.year, self.month, self.day) == (other.year, other.month, other.day)
+    }
+
+    /// `15:04:05`.
+    pub fn time(self) -> impl Display {
+        fmt::from_fn(move |f| write!(f, "{:02}:{:02}:{:02}", self.hour, self.minute, self.second))
+    }
 }
 
 impl Display for Date {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Date { year, month, day, hour, minute, second, .. } = self;
-        write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+        write!(f, "{:04}-{:02}-{:02} {}", self.year, self.month, self.day, self.time())
     }
 }
 
@@ -53,6 +62,36 @@ impl Display for Ctime {
         let Date { year, month, day, weekday, hour, minute, second } = self.0;
         let month = MONTHS[(month as usize - 1).min(11)];
         write!(f, "{weekday} {month} {day:2} {hour:02}:{minute:02}:{second:02} {year}")
+    }
+}
+
+/// Converts times of the event log, which count from the boot, to the time of day.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct WallClock {
+    /// The Unix time of the boot; `None` if the machine's clock is not set.
+    pub boot_unix_ms: Option<u64>,
+    /// The present offset of local time, east of UTC. All times are shown with it, so they never jump in a list.
+    pub offset_s: i32,
+}
+
+impl WallClock {
+    /// The Unix time of a moment.
+    pub fn unix_ms(self, at_ms: u64) -> Option<u64> {
+        Some(self.boot_unix_ms?.saturating_add(at_ms))
+    }
+
+    /// The local date and time of a moment.
+    pub fn date(self, at_ms: u64) -> Option<Date> {
+        Some(Date::of((self.unix_ms(at_ms)? / 1000).saturating_add_signed(self.offset_s.into())))
+    }
+
+    /// `UTC` or `UTC+01:00`.
+    pub fn zone(self) -> impl Display {
+        let (sign, minutes) = (if self.offset_s < 0 { '-' } else { '+' }, self.offset_s.unsigned_abs() / 60);
+        fmt::from_fn(move |f| match minutes {
+            0 => f.write_str("UTC"),
+            _ => write!(f, "UTC{sign}{:02}:{:02}", minutes / 60, minutes % 60),
+        })
     }
 }
 

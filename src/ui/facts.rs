@@ -2,6 +2,7 @@
 
 use core::fmt::{self, Display, Formatter};
 
+use super::date::WallClock;
 use super::remark::Remark;
 use super::request::{NodeName, Request, ServiceName};
 use crate::base::directives::ServiceRequest;
@@ -26,8 +27,8 @@ pub struct AgentFacts<'a> {
     pub version: &'a str,
     /// The time, on the event log's clock.
     pub now_ms: u64,
-    /// The wall clock, in seconds since 1970; 0 if it is not set.
-    pub clock_s: u32,
+    /// The time of day.
+    pub clock: WallClock,
     /// Time since the agent started.
     pub uptime_ms: u64,
     /// CPU time used since the agent started.
@@ -267,6 +268,10 @@ pub enum Happening {
     Core(Trace),
     /// An event of the heuristics.
     Heuristics(Note),
+    /// A former member is proven fenced. Every member logs this, whereas only the coordinator logs the steps.
+    Fenced(Departure),
+    /// GFS2 on this node has recovered the journal with this number.
+    JournalRecovered(SpaceName, u16),
     /// An operator's request was accepted.
     Requested(Request),
     /// An operator's configuration was accepted.

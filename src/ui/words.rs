@@ -55,6 +55,21 @@ impl Display for MaybeAge {
     }
 }
 
+/// A time on the event log's clock: `03:12:45`, with the date unless it is today, or `9.3 s ago` if the clock is not set.
+#[derive(Clone, Copy)]
+pub struct When<'a>(pub &'a Snapshot<'a>, pub u64);
+
+impl Display for When<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let (facts, at_ms) = (self.0.facts, self.1);
+        match facts.clock.date(at_ms).zip(facts.clock.date(facts.now_ms)) {
+            Some((then, now)) if then.is_same_day(now) => then.time().fmt(f),
+            Some((then, _)) => then.fmt(f),
+            None => write!(f, "{} ago", Age(facts.now_ms.saturating_sub(at_ms))),
+        }
+    }
+}
+
 impl Display for WithNames<'_, NodeId> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0.name(self.1) {

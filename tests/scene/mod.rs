@@ -335,7 +335,7 @@ pub fn with_plocks<T>(
         cluster,
         version: "0.1.0",
         now_ms: 95_250,
-        clock_s: 1_795_361_445,
+        clock: quorate::ui::date::WallClock { boot_unix_ms: Some(1_795_361_350_000), offset_s: 0 },
         uptime_ms: 93_784_000,
         cpu_ms: 93_784,
         memory,

@@ -9,6 +9,7 @@ use crate::agent::refusal::because;
 use crate::agent::{memory, space_facts};
 use crate::drv::{clock, process};
 use crate::heuristics::Tracker;
+use crate::ui::date::WallClock;
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
@@ -60,7 +61,7 @@ impl Agent {
                 cluster,
                 version: env!("CARGO_PKG_VERSION"),
                 now_ms,
-                clock_s: clock::wall_clock_s(),
+                clock: WallClock { boot_unix_ms: clock::boot_unix_ms(), offset_s: 0 },
                 uptime_ms: now_ms.saturating_sub(started_ms),
                 cpu_ms: process::cpu_ms().saturating_sub(started_cpu_ms),
                 memory: memory_facts(),

@@ -4,10 +4,15 @@ use core::fmt::{self, Display, Write};
 
 use super::super::facts::{Happening, Snapshot};
 use super::super::json::Json;
-use super::super::words::{MaybeAge, WithNames};
+use super::super::words::{Age, MaybeAge, WithNames};
 use super::super::wrap::Wrap;
 use super::nodes::OtherKey;
 use crate::base::trace::Entry;
+use crate::cluster::requests::{Departure, DepartureReason};
+use crate::cluster::trace::{ServiceEvent, Trace};
+
+/// Journals and services count as part of a fail-over for at most this time after its release.
+const RECOVERY_MS_MAX: u64 = 600_000;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     out.indent(16);
@@ -21,12 +26,17 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
+    let mut recovery_until_ms = 0;
     json.list("events", |list| {
         for entry in snapshot.traces.iter() {
             list.object("", |row| {
                 row.number("number", entry.number)?;
                 row.number("ms_ago", snapshot.facts.now_ms.saturating_sub(entry.at_ms))?;
+                row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(entry.at_ms))?;
                 row.number("times", entry.times)?;
+                if let Some(phase) = phase(snapshot, entry, &mut recovery_until_ms) {
+                    row.text("phase", phase)?;
+                }
                 row.text("text", WithNames(snapshot, entry.what))
             })?;
         }
@@ -34,11 +44,61 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     })
 }
 
+/// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks the
+/// time after a release, which the next view ends.
+fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &mut u64) -> Option<&'static str> {
+    let departures = snapshot.facts.departures;
+    let failed = |gone: &Departure| gone.reason != DepartureReason::Left;
+    let is_pending = |gone: &Departure| (gone.since_ms..=gone.released_ms.unwrap_or(u64::MAX)).contains(&entry.at_ms);
+    let fencing = departures.iter().any(|gone| failed(gone) && is_pending(gone));
+    let recovering = entry.at_ms < *recovery_until_ms;
+    let trace = match entry.what {
+        Happening::Core(trace) => trace,
+        Happening::Fenced(gone) if failed(&gone) => return Some("fence"),
+        Happening::JournalRecovered(..) if recovering => return Some("journal"),
+        _ => return None,
+    };
+    match trace {
+        Trace::PeerLost(node) => {
+            // A node also falls silent after it has left or was fenced.
+            let was_member = snapshot.traces.iter().rev().find_map(|earlier| match earlier.what {
+                Happening::Core(Trace::Committed(_, members)) if earlier.number < entry.number => {
+                    Some(members.contains(node))
+                }
+                _ => None,
+            });
+            (was_member != Some(false)).then_some("silence")
+        }
+        Trace::Committed(..) => {
+            *recovery_until_ms = 0;
+            fencing.then_some("view")
+        }
+        Trace::Preempted { .. } | Trace::Announced { .. } | Trace::Proven(_) | Trace::CannotFence if fencing => {
+            Some("fence")
+        }
+        Trace::Released(..) if fencing => {
+            *recovery_until_ms = entry.at_ms.saturating_add(RECOVERY_MS_MAX);
+            Some("release")
+        }
+        Trace::SpaceStarting { .. } if recovering => Some("journal"),
+        Trace::Service(ServiceEvent::State(..) | ServiceEvent::Failed(..)) if recovering => Some("service"),
+        _ => None,
+    }
+}
+
 impl Display for WithNames<'_, Happening> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {
             Happening::Core(trace) => WithNames(self.0, trace).fmt(f),
             Happening::Heuristics(note) => WithNames(self.0, note).fmt(f),
+            Happening::Fenced(Departure { node, reason: DepartureReason::Left, .. }) => {
+                write!(f, "{} has left the cluster.", WithNames(self.0, node))
+            }
+            Happening::Fenced(Departure { node, reason, since_ms, released_ms, .. }) => {
+                let took = Age(released_ms.unwrap_or(since_ms).saturating_sub(since_ms));
+                write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, reason))
+            }
+            Happening::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),
             Happening::Requested(request) => write!(f, "An operator requested `{request}`."),
             Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
             Happening::OtherKey(node) => write!(f, "ALARM: {}", OtherKey(self.0, node)),

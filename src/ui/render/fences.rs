@@ -71,6 +71,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.text("why", why)?;
                 row.maybe_number("ordered_on", by)?;
                 row.number("ms_ago", now_ms.saturating_sub(departure.since_ms))?;
+                row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(departure.since_ms))?;
                 let took_ms = departure.released_ms.map(|released_ms| released_ms.saturating_sub(departure.since_ms));
                 row.maybe_number("took_ms", took_ms)
             })

@@ -16,6 +16,7 @@ mod services;
 mod spaces;
 mod stats;
 mod status;
+mod summary;
 mod view;
 
 pub use configuration::text as config_status;

@@ -121,7 +121,12 @@ fn member(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
 
 fn clustat(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let facts = snapshot.facts;
-    writeln!(out, "Cluster Status for {} @ {}", facts.cluster.name, Ctime(Date::of(facts.clock_s.into())))?;
+    writeln!(
+        out,
+        "Cluster Status for {} @ {}",
+        facts.cluster.name,
+        Ctime(facts.clock.date(facts.now_ms).unwrap_or(Date::of(0)))
+    )?;
     writeln!(out, "Member Status: {}\n", if snapshot.status.quorate { "Quorate" } else { "Inquorate" })?;
     member_header(out)?;
     rows(snapshot).try_for_each(|row| member(&row, out))?;

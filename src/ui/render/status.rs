@@ -9,7 +9,7 @@ use super::super::words::{
     Age, Disk, LostSlots, OtherKeys, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
 };
 use super::super::wrap::Wrap;
-use super::{gate, stats};
+use super::{gate, stats, summary};
 use crate::base::NodeSet;
 use crate::cluster::status::Waiting;
 use crate::config::Demand;
@@ -121,6 +121,8 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.text("stage", stage(status.stage))?;
     json.flag("member", snapshot.members().contains(status.node) && facts.leaving != Some(Leaving::Gone))?;
     json.flag("quorate", status.quorate)?;
+    json.number("may_fail", summary::may_fail(snapshot))?;
+    json.list("summary", |list| summary::lines(snapshot, &mut |line| list.text("", line)))?;
     json.number("nodes", snapshot.members().count())?;
     json.number("expected_votes", status.expected_votes)?;
     json.maybe_number("qdisk_votes", status.qdisk_votes)?;

@@ -36,13 +36,13 @@ pub fn with_snapshot<T>(
     let memory = Memory { arena: 1 << 20, used: 1 << 19, high_water: 1 << 19, resident: None };
     let (version, uptime_ms, cpu_ms) = ("0.1.0", now_ms, now_ms);
     let heuristics = &Tracker::new(cluster.qdisk.as_ref(), 0);
-    let (clock_s, drops, preempts, mounts, spaces, emulated) = (0, &[], 0, &[], &[], false);
+    let (drops, preempts, mounts, spaces, emulated) = (&[], 0, &[], &[], false);
     let plocks = &Plocks::new(node.id());
     let facts = AgentFacts {
         cluster,
         version,
         now_ms,
-        clock_s,
+        clock: Default::default(),
         uptime_ms,
         cpu_ms,
         memory,

@@ -1,0 +1,126 @@
+//! The first three lines of `status`: quorum, nodes and storage.
+
+use core::fmt::{self, Formatter};
+
+use super::super::facts::{Leaving, Snapshot};
+use super::super::words::{Count, When};
+use crate::base::limits::NODES_MAX;
+use crate::cluster::requests::DepartureReason;
+use crate::cluster::status::{NodeStatus, Stage, Waiting};
+use crate::disk::Standing;
+
+/// Passes each of the lines to `tell`.
+pub(super) fn lines(snapshot: &Snapshot<'_>, tell: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+    tell(format_args!("Quorate: {}", fmt::from_fn(|f| quorum(snapshot, f))))?;
+    tell(format_args!("Nodes: {}", fmt::from_fn(|f| nodes(snapshot, f))))?;
+    tell(format_args!("Storage: {}", storage(snapshot)))
+}
+
+/// How many more nodes may fail without loss of quorum, whichever they are.
+pub(super) fn may_fail(snapshot: &Snapshot<'_>) -> u32 {
+    let status = snapshot.status;
+    if !status.quorate || has_left(snapshot) {
+        return 0;
+    }
+    let online = || status.nodes.iter().filter(|node| is_online(snapshot, node));
+    let claims = |node: &&NodeStatus| node.standing.contains(Standing::QDISK_OK | Standing::SCORE_OK);
+    // The quorum disk's votes stay as long as one survivor can claim them. So quorum ends either in spite of these
+    // votes, or after the failure of all nodes that can claim them.
+    let with_qdisk = fatal_failures(&mut online(), status.qdisk_votes.map_or(0, u32::from), status.quorum);
+    let claimants = online().filter(claims).count() as u32;
+    let without_qdisk = claimants + fatal_failures(&mut online().filter(|node| !claims(node)), 0, status.quorum);
+    with_qdisk.min(without_qdisk).saturating_sub(1)
+}
+
+/// The smallest number of these nodes whose failure leaves fewer votes than `quorum`, or no node.
+fn fatal_failures(nodes: &mut dyn Iterator<Item = &NodeStatus>, qdisk_votes: u32, quorum: u32) -> u32 {
+    let mut votes: heapless::Vec<u32, NODES_MAX> = nodes.map(|node| node.votes.into()).collect();
+    let mut failures = 0;
+    while votes.iter().sum::<u32>() + qdisk_votes >= quorum
+        && let Some(heaviest) = (0..votes.len()).max_by_key(|index| votes[*index])
+    {
+        votes.swap_remove(heaviest);
+        failures += 1;
+    }
+    failures
+}
+
+fn has_left(snapshot: &Snapshot<'_>) -> bool {
+    snapshot.facts.leaving == Some(Leaving::Gone)
+}
+
+fn is_heard(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
+    node.alive || node.id == snapshot.status.node
+}
+
+fn is_online(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
+    node.member && is_heard(snapshot, node)
+}
+
+fn quorum(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+    let status = snapshot.status;
+    let (expected, needed) = (Count(status.expected_votes as usize, "vote"), status.quorum);
+    match (status.waiting_for, status.stage) {
+        _ if has_left(snapshot) => f.write_str("no, this node has left the cluster"),
+        _ if status.quorate => {
+            write!(f, "yes, {} of {expected}, {needed} needed ", status.total_votes)?;
+            match may_fail(snapshot) {
+                0 => f.write_str("(no more may fail)"),
+                count => write!(f, "({count} more may fail)"),
+            }
+        }
+        (_, Stage::Excluded) => f.write_str("no, the others are evicting this node"),
+        (Waiting::Votes { have, .. }, _) => write!(f, "no, {have} of {expected}, {needed} needed"),
+        (_, Stage::Starting | Stage::Joining) => f.write_str("no, this node is not a member"),
+        _ => write!(f, "no, {} of {expected}, {needed} needed", status.total_votes),
+    }
+}
+
+fn nodes(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+    let status = snapshot.status;
+    // Peers do not reply to a node outside the cluster, so it cannot tell whether they are online.
+    if has_left(snapshot) || matches!(status.waiting_for, Waiting::Copy | Waiting::Removed(_)) {
+        return f.write_str("unknown outside the cluster");
+    }
+    let online = status.nodes.iter().filter(|node| is_online(snapshot, node)).count();
+    write!(f, "{online} of {} online", status.nodes.len())?;
+    for (heading, heard) in [("; joining: ", true), ("; offline: ", false)] {
+        let group = status.nodes.iter().filter(|node| !is_online(snapshot, node) && is_heard(snapshot, node) == heard);
+        for (position, node) in group.enumerate() {
+            write!(f, "{}{}", if position == 0 { heading } else { ", " }, snapshot.name(node.id))?;
+            if !heard {
+                why_offline(snapshot, node, f)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the reason in parentheses, if one is known.
+fn why_offline(snapshot: &Snapshot<'_>, node: &NodeStatus, f: &mut Formatter<'_>) -> fmt::Result {
+    let departure = snapshot.facts.departures.iter().rfind(|departure| departure.node == node.id);
+    let fenced = departure.filter(|_| !node.member).and_then(|gone| Some((gone.reason, gone.released_ms?)));
+    let (what, at_ms) = match (fenced, node.heard_ms_ago) {
+        _ if node.victim => return f.write_str(" (not fenced yet)"),
+        _ if snapshot.facts.other_key.contains(node.id) => return f.write_str(" (other key)"),
+        _ if node.other_config.is_some() => return f.write_str(" (other configuration)"),
+        (Some((DepartureReason::Left, at_ms)), _) => ("left", at_ms),
+        (Some((_, at_ms)), _) => ("fenced", at_ms),
+        (None, Some(ago_ms)) => ("last heard", snapshot.facts.now_ms.saturating_sub(ago_ms)),
+        (None, None) => return Ok(()),
+    };
+    write!(f, " ({what} {})", When(snapshot, at_ms))
+}
+
+fn storage(snapshot: &Snapshot<'_>) -> &'static str {
+    let status = snapshot.status;
+    match status.gate_open {
+        _ if status.self_fence.is_some() => "must not be used; this machine is about to reset itself",
+        _ if has_left(snapshot) => "must not be used; this node has left the cluster",
+        _ if snapshot.facts.leaving.is_some() => "must not be used; this node is leaving the cluster",
+        None => "must not be used on this node yet",
+        Some(_) if !status.quorate => "blocked; without quorum, new mounts and locks wait",
+        Some(_) if status.stage != Stage::Released => "in use, but new mounts wait until the new view is active",
+        Some(_) => "may be used",
+    }
+}
