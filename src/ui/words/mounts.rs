@@ -29,7 +29,7 @@ impl Display for Trouble<'_> {
             Fault::Occupied => {
                 f.write_str("a file system of another type is mounted there. Unmount it, or use another directory")
             }
-            Fault::Ambiguous => f.write_str("several disks have this LUN. Name the device by its path"),
+            Fault::Ambiguous => f.write_str("several disks have this LUN or WWID. Name the device by its path"),
             Fault::Start(errno) => write!(f, "cannot start the mount process: {}", Plain(Errno(errno))),
             Fault::Lost => f.write_str("the mount process was killed. See the kernel log for the reason"),
         }
