@@ -17,6 +17,7 @@ mod text;
 
 mod access;
 mod apply;
+mod check_disk;
 mod cli;
 mod client;
 mod config;

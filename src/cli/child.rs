@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use argh::{ArgsInfo, FromArgs};
 
+use super::check_disk::initiator;
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
 use crate::resource;
@@ -17,7 +18,8 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; `run` PROGRAM ARGUMENT...; or `resource`, which gets an operation from the agent
+    /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; or `initiator`, which
+    /// gets its commands from `check-disk`
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }
@@ -43,6 +45,7 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
+            ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,
         };

@@ -3,6 +3,7 @@
 use argh::{ArgsInfo, FromArgs};
 
 use super::by_hand::{AckCommand, AdmitCommand, FenceCommand, LeaveCommand};
+use super::check_disk::CheckDiskCommand;
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
 use super::mount::{MountCommand, UmountCommand};
@@ -61,6 +62,7 @@ pub enum Command {
     Ack(AckCommand),
     Admit(AdmitCommand),
     Leave(LeaveCommand),
+    CheckDisk(CheckDiskCommand),
     Pr(PrCommandLine),
     Metrics(MetricsCommand),
     Wait(WaitCommand),

@@ -16,6 +16,7 @@ macro_rules! eprintln {
 
 mod ask;
 pub mod by_hand;
+pub mod check_disk;
 pub mod child;
 pub mod command;
 pub mod config;
@@ -121,6 +122,7 @@ pub fn main(
         Command::Ack(command) => command.run().into(),
         Command::Admit(command) => command.run().into(),
         Command::Leave(command) => command.run().into(),
+        Command::CheckDisk(command) => command.run().into(),
         Command::Pr(command) => command.run().into(),
         Command::Metrics(command) => ask::ask(command.socket.as_deref(), "metrics", false).into(),
         Command::System(command) => command.run().into(),

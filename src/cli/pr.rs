@@ -318,7 +318,7 @@ fn failure(refused: Refused) -> Failure {
 }
 
 /// Whether the agent uses this disk, under any name.
-fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
+pub(super) fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
     let (exit, text) = socket::fetch(Some(agent), SocketQuery::DataDisks)?;
     match exit {
         Exit::Ok => Ok(text

@@ -157,7 +157,7 @@ const CHAPTERS: [(&str, &str, &[&str]); 7] = [
     (
         "Disks",
         "These commands access the disks directly and need no agent.",
-        &["qdisk format", "qdisk list", "qdisk show", "pr"],
+        &["check-disk", "qdisk format", "qdisk list", "qdisk show", "pr"],
     ),
     (
         "The agent",

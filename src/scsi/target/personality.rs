@@ -112,6 +112,11 @@ impl FromStr for Personality {
 }
 
 impl Target {
+    /// The platform of this target.
+    pub fn personality(&self) -> Personality {
+        self.personality
+    }
+
     /// The same target and capabilities on another platform.
     pub fn on(self, personality: Personality) -> Target {
         Target { personality, ..self }

@@ -1,0 +1,208 @@
+//! The disk under test as one machine sees it, and the reasons not to touch it.
+
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
+
+use rustix::io::Errno;
+
+use crate::base::CRC32C;
+use crate::cli::pr::owned;
+use crate::disk::header;
+use crate::disk::record::first_record;
+use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
+use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
+use crate::drv::boot::{DeviceName, resolve_device};
+use crate::drv::{EmuDisk, SgDisk, scan, wwid};
+use crate::scsi::target::Request;
+use crate::scsi::{PrError, PrOutcome};
+use crate::ui::Exit;
+use crate::ui::socket::{self, Failure};
+
+/// The size of the test block: a multiple of every sector size.
+pub const BLOCK_BYTES: usize = 4096;
+/// This much of the disk and of each partition is watched for writes. It includes all slots of a quorum disk.
+const HEAD_BYTES: u64 = 1 << 20;
+/// Partitioning tools leave the end of the first MiB unused.
+pub const BLOCK_AT: u64 = HEAD_BYTES - BLOCK_BYTES as u64;
+const COMMAND_TIMEOUT_MS: u32 = 10_000;
+/// Attempts at a command that the target asks to have repeated.
+const ATTEMPTS_MAX: u64 = 8;
+const WATCH_MS: u32 = 1000;
+/// For heartbeats of unknown interval. The slowest are sanlock's, every 20 s.
+const WATCH_LONG_MS: u32 = 25_000;
+
+/// The way in which reservation commands reach the disk.
+enum Backend {
+    Scsi(SgDisk),
+    Emulated(EmuDisk),
+    Unsupported,
+}
+
+/// A whole disk. Nothing on this machine can mount it or a partition of it while this exists.
+pub struct Device {
+    path: PathBuf,
+    /// Its directory in sysfs; `None` if it is emulated.
+    folder: Option<PathBuf>,
+    file: BlockFile,
+    backend: Backend,
+}
+
+impl Device {
+    /// Claims the disk. A regular file is an emulated disk, which is used as this nexus.
+    pub fn claim(path: PathBuf, nexus: u32) -> Result<Device, Failure> {
+        let file = BlockFile::open(&path, Access::Exclusive).map_err(|error| match error.errno() {
+            Some(Errno::BUSY) => {
+                (Exit::No, "the disk is in use: mounted, or held by LVM, md, swap or another check-disk".into())
+            }
+            Some(Errno::ACCESS | Errno::PERM) => (Exit::Permission, error.to_string()),
+            _ => failure(error),
+        })?;
+        if file.disk_bytes() < HEAD_BYTES {
+            return Err((Exit::Device, "the disk is smaller than 1 MiB".into()));
+        }
+        let backend = if path.is_file() {
+            Backend::Emulated(EmuDisk::open(&path, nexus).map_err(|error| (Exit::Device, error.to_string()))?)
+        } else if socket::names().iter().any(|agent| owned(agent, &path) == Ok(true)) {
+            return Err((Exit::No, "the disk is in use: it is a data disk of the running agent".into()));
+        } else {
+            SgDisk::open(&path).map_or(Backend::Unsupported, Backend::Scsi)
+        };
+        Ok(Device { folder: scan::units(&path).pop(), path, file, backend })
+    }
+
+    /// Sends a reservation command. Apart from the CLEAR that cleans up, all are a `PrCommand`.
+    pub fn send(&self, request: Request) -> PrOutcome {
+        let mut attempts = 0;
+        loop {
+            let outcome = match &self.backend {
+                Backend::Scsi(disk) => {
+                    let _alone = if let Request::Pr(command) = &request { disk.make_way(command) } else { None };
+                    disk.ask(&request, COMMAND_TIMEOUT_MS)
+                }
+                Backend::Emulated(disk) => disk.execute(request),
+                // INVALID COMMAND OPERATION CODE.
+                Backend::Unsupported => Err(PrError::IllegalRequest { asc: 0x20, ascq: 0 }),
+            };
+            match outcome {
+                Err(error) if error.is_passing() && attempts < ATTEMPTS_MAX => {
+                    sleep(Duration::from_millis(50 * attempts))
+                }
+                outcome => return outcome,
+            }
+            attempts += 1;
+        }
+    }
+
+    /// Reads the test block, bypassing the page cache.
+    pub fn read(&self) -> Result<AlignedBuf, BlockError> {
+        let mut block = AlignedBuf::zeroed(BLOCK_BYTES);
+        self.file.read_at(&mut block, BLOCK_AT).map(|()| block)
+    }
+
+    /// Writes the test block through the block layer, as a file system would.
+    pub fn write(&self, block: &AlignedBuf) -> Result<(), BlockError> {
+        let write = || self.file.write_at(block, BLOCK_AT);
+        let Backend::Emulated(disk) = &self.backend else { return write() };
+        disk.guarded(write).unwrap_or_else(|error| {
+            Err(BlockError::Os { doing: Doing::Write, at: BLOCK_AT, errno: error.raw_os_error().unwrap_or(libc::EIO) })
+        })
+    }
+
+    /// Vendor, model, revision and size.
+    pub fn model(&self) -> String {
+        let mut words = Vec::new();
+        if let Backend::Emulated(disk) = &self.backend {
+            words.extend(disk.change(|target| format!("emulated {}", target.personality())));
+        }
+        for file in ["device/vendor", "device/model", "device/rev", "device/firmware_rev"] {
+            words.extend(self.folder.as_ref().and_then(|folder| wwid::attribute(folder, file)));
+        }
+        format!("{}, {} MiB, {}-byte sectors", words.join(" "), self.file.disk_bytes() >> 20, self.file.sector_bytes())
+    }
+
+    /// This machine's device, driver, kernel and platform.
+    pub fn machine(&self) -> String {
+        let driver = |host: &Path| wwid::attribute(&host.join("scsi_host").join(host.file_name()?), "proc_name");
+        let mut parts = vec![self.path.display().to_string()];
+        parts.extend(self.folder.as_ref().and_then(|folder| folder.ancestors().find_map(driver)));
+        parts.push(format!("Linux {}", rustix::system::uname().release().to_string_lossy()));
+        parts.extend(wwid::attribute(Path::new("/sys/class/dmi/id"), "sys_vendor"));
+        parts.join(", ")
+    }
+
+    /// Refuses a disk that a third machine may be using without reservations: the check would make its writes fail.
+    ///
+    /// An idle file system shows no sign of being mounted, so only the operator can allow a disk with data.
+    pub fn require_idle(&self, has_data_ok: bool) -> Result<(), Failure> {
+        let partitions = self.folder.iter().flat_map(|folder| wwid::entries(folder));
+        let sectors = partitions.filter_map(|partition| wwid::attribute(&partition, "start")?.parse::<u64>().ok());
+        let starts: Vec<u64> = sectors.map(|sector| sector * 512).chain([0]).collect();
+        let mut buffer = AlignedBuf::zeroed(PROBE_BYTES);
+        let mut watch_ms = WATCH_MS;
+        for &start in &starts {
+            let head = self.read_from(start, &mut buffer)?;
+            for signature in at_start(head) {
+                // A table without partitions may be newer than this kernel's knowledge of it.
+                let is_known_table =
+                    start == 0 && starts.len() > 1 && matches!(signature, Signature::Gpt | Signature::Mbr);
+                if !is_known_table && !has_data_ok {
+                    let why = format!(
+                        "the disk holds {signature}, which a third machine may be using. If you are sure that none \
+                         does, run check-disk with --force; the data is kept"
+                    );
+                    return Err((Exit::No, why));
+                }
+                watch_ms = watch_ms.max(self.heartbeat_within_ms(signature, head));
+            }
+        }
+        let before = self.checksum(&starts, &mut buffer)?;
+        sleep(Duration::from_millis(watch_ms.into()));
+        if self.checksum(&starts, &mut buffer)? != before {
+            return Err((Exit::No, "the disk is in use: some machine is writing to it".into()));
+        }
+        Ok(())
+    }
+
+    /// The time within which a user of such contents would write to them; 0 if it need not.
+    fn heartbeat_within_ms(&self, signature: Signature, head: &[u8]) -> u32 {
+        match signature {
+            Signature::Quorate if head.len() >= BLOCK_BYTES => {
+                let header = self.file.unit().ok().and_then(|unit| header::decode(first_record(head), unit).ok());
+                header.map_or(WATCH_LONG_MS, |header| header.disk_interval_ms.saturating_mul(6).min(WATCH_LONG_MS))
+            }
+            Signature::RhcsQdisk | Signature::Sanlock => WATCH_LONG_MS,
+            _ => 0,
+        }
+    }
+
+    fn checksum(&self, starts: &[u64], buffer: &mut [u8]) -> Result<u32, Failure> {
+        let mut digest = CRC32C.digest();
+        for at in starts.iter().flat_map(|&start| (start..start + HEAD_BYTES).step_by(PROBE_BYTES)) {
+            digest.update(self.read_from(at, buffer)?);
+        }
+        Ok(digest.finalize())
+    }
+
+    /// Fills the buffer, or reads up to the end of the disk.
+    fn read_from<'b>(&self, at: u64, buffer: &'b mut [u8]) -> Result<&'b [u8], Failure> {
+        let bytes = self.file.disk_bytes().saturating_sub(at).min(buffer.len() as u64) as usize;
+        self.file.read_at(&mut buffer[..bytes], at).map_err(failure)?;
+        Ok(&buffer[..bytes])
+    }
+}
+
+/// An I/O error as the result of the command.
+pub fn failure(error: BlockError) -> Failure {
+    (Exit::Device, error.to_string())
+}
+
+/// The path of a named disk, unless dm-multipath has it.
+pub fn locate(name: &str) -> Result<PathBuf, Failure> {
+    let found = resolve_device(name).and_then(|path| path.map(std::fs::canonicalize).transpose());
+    let path = found.map_err(|error| (Exit::Device, error.to_string()))?.ok_or_else(|| {
+        (Exit::Device, format!("{} ({name}). Attach the same disk to both machines", DeviceName::of(name).missing()))
+    })?;
+    let Some(map) = scan::multipath_map(&path) else { return Ok(path) };
+    Err((Exit::No, format!("the disk belongs to the dm-multipath map {map}; blacklist it in /etc/multipath.conf")))
+}

@@ -1,0 +1,114 @@
+//! The result of a check: table, verdict and configuration.
+
+use std::fmt::{self, Write};
+
+use super::trials::{Findings, TRIALS};
+use crate::ui::json::Json;
+use crate::ui::render::SCHEMA;
+use crate::ui::wrap::Wrap;
+
+/// The result of a check that ran to its end.
+#[derive(Debug)]
+pub struct Report {
+    pub(super) device: String,
+    pub(super) model: String,
+    pub(super) machines: [String; 2],
+    pub(super) found: Findings,
+}
+
+impl Report {
+    /// True if reservations can fence on this disk.
+    pub fn usable(&self) -> bool {
+        self.found.fault.is_none()
+    }
+
+    /// LIO does not abort the writes of a victim (docs/targets.md). Only a slow disk shows that, so its name decides.
+    fn needs_drain(&self) -> bool {
+        self.model.starts_with("LIO-ORG")
+    }
+
+    /// The settings that differ from the defaults, each with its consequence.
+    fn settings(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let (usable, found) = (self.usable(), &self.found);
+        let all = [
+            (!usable && found.passed > 0, "method = \"watchdog\"", "needs a quorum disk; unsafe if a VM is paused"),
+            (usable && !found.abort, "abort = \"preferred\"", "each fence waits drain_ms for queued writes"),
+            (usable && !found.persist, "persist = \"preferred\"", "a power loss of the target undoes fences"),
+            (usable && self.needs_drain(), "drain_ms = 3000", "LIO: more than its slowest write takes"),
+        ];
+        all.into_iter().filter_map(|(applies, line, why)| applies.then_some((line, why)))
+    }
+
+    /// The lines that `[fencing]` needs for this disk. For a shared disk that is not `usable`, they select watchdogs.
+    pub fn fencing(&self) -> Vec<&'static str> {
+        self.settings().map(|(line, _)| line).collect()
+    }
+
+    /// The verdict, with the likely cause if it is bad.
+    pub fn verdict(&self) -> String {
+        match (self.found.passed, TRIALS.get(self.found.passed)) {
+            (0, Some(trial)) => format!("NOT usable as a shared disk. {}", trial.hint),
+            (_, Some(trial)) => format!("Reservations CANNOT fence on this disk. {}", trial.hint),
+            _ if self.found.abort && self.found.persist => "Reservations can fence on this disk.".into(),
+            _ => "Reservations can fence on this disk, with reduced protection.".into(),
+        }
+    }
+
+    /// Id, text and result of each line of the table.
+    fn rows(&self) -> Vec<[&'static str; 3]> {
+        let result = |at: usize| match at.cmp(&self.found.passed) {
+            std::cmp::Ordering::Less => "ok",
+            std::cmp::Ordering::Equal => "FAILED",
+            std::cmp::Ordering::Greater => "not tried",
+        };
+        let optional = |has: bool| if self.usable() { ["missing", "ok"][usize::from(has)] } else { "not tried" };
+        let mut rows: Vec<_> =
+            TRIALS.iter().enumerate().map(|(at, trial)| [trial.id, trial.text, result(at)]).collect();
+        rows.extend([
+            ["abort", "Optional: PREEMPT AND ABORT", optional(self.found.abort)],
+            ["persist", "Optional: the target says keys survive a power loss (APTPL)", optional(self.found.persist)],
+            ["full_status", "Optional: READ FULL STATUS names the initiators", optional(self.found.full_status)],
+        ]);
+        rows
+    }
+
+    /// Writes the document of docs/status-json.md.
+    pub fn json(&self, out: &mut dyn Write) -> fmt::Result {
+        Json::document(out, |json| {
+            json.number("schema", SCHEMA)?;
+            json.text("version", env!("CARGO_PKG_VERSION"))?;
+            json.text("device", &self.device)?;
+            json.text("model", &self.model)?;
+            json.list("machines", |list| self.machines.iter().try_for_each(|machine| list.text("", machine)))?;
+            json.object("checks", |checks| {
+                self.rows().iter().try_for_each(|[id, _, result]| checks.text(id, result.to_ascii_lowercase()))
+            })?;
+            json.maybe_text("fault", self.found.fault.as_ref())?;
+            json.flag("usable", self.usable())?;
+            json.text("verdict", self.verdict())?;
+            json.list("fencing", |list| self.settings().try_for_each(|(line, _)| list.text("", line)))
+        })
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Report { device, model, machines: [a, b], found } = self;
+        let out = &mut Wrap::new(f, 11);
+        writeln!(out, "Disk:      {device}\nModel:     {model}\nMachine A: {a}\nMachine B: {b}")?;
+        writeln!(out, "Version:   quorate {}\n", env!("CARGO_PKG_VERSION"))?;
+        for (at, [_, text, result]) in self.rows().into_iter().enumerate() {
+            writeln!(out, "{result:11}{text}")?;
+            if let Some(fault) = found.fault.as_ref().filter(|_| at == found.passed) {
+                writeln!(out, "           {fault}")?;
+            }
+        }
+        writeln!(out, "\nVerdict:   {}", self.verdict())?;
+        match (self.usable(), self.settings().next()) {
+            (true, None) => writeln!(out, "           The defaults of [fencing] suit it.")?,
+            (false, None) => {}
+            (_, Some(_)) => writeln!(out, "           As it is, it allows this configuration:\n\n[fencing]")?,
+        }
+        self.settings().try_for_each(|(line, why)| writeln!(out, "{line:23}# {why}"))
+    }
+}

@@ -1,0 +1,174 @@
+//! The trials: everything that docs/PROTOCOL.md needs of a disk, as requests to machines A and B with the answers
+//! that a sound target gives. Each trial starts from the state that the previous one leaves.
+
+use crate::scsi::PrError;
+
+/// Sends a request to machine 0 or 1 and returns its answer. An error ends the check without a verdict.
+pub type Ask<'a> = dyn FnMut(usize, &str) -> Result<String, String> + 'a;
+
+/// A property that fencing cannot do without.
+pub struct Trial {
+    /// Its name in JSON.
+    pub id: &'static str,
+    /// Its line in the table.
+    pub text: &'static str,
+    /// Steps like `A read-keys: none`, separated by commas. The default answer is `good`, and `*` is any.
+    steps: &'static str,
+    /// The usual cause of a failure.
+    pub hint: &'static str,
+}
+
+const NO_RESERVATIONS: &str = "Enable persistent reservations for this disk in the hypervisor or the storage.";
+const ONE_INITIATOR: &str =
+    "The target may take both machines for one: give each its own initiator name (/etc/iscsi/initiatorname.iscsi).";
+const FAULTY: &str = "The target does not follow SPC-4 here; use another.";
+
+/// In the order in which they run.
+pub const TRIALS: [Trial; 12] = [
+    Trial {
+        id: "shared",
+        text: "Each machine reads the other's direct writes",
+        steps: "B read: old data, A write A, B read: A, A restore, B read: old data, \
+                B write B, A read: B, B restore, A read: old data",
+        hint: "These may be two disks with one WWID, or a host caches the disk, or it is read-only.",
+    },
+    Trial {
+        id: "reservations",
+        text: "Keys and reservation can be read",
+        steps: "A read-keys: none, B read-keys: none, A read-reservation: none, B read-reservation: none",
+        hint: NO_RESERVATIONS,
+    },
+    Trial {
+        id: "register",
+        text: "A key can be registered and replaced",
+        steps: "A register C, B read-keys: C, A register A, B read-keys: A",
+        hint: NO_RESERVATIONS,
+    },
+    Trial {
+        id: "initiators",
+        text: "The machines are distinct initiators",
+        steps: "B register B, A read-keys: A B, B read-keys: A B",
+        hint: ONE_INITIATOR,
+    },
+    Trial {
+        id: "confirm",
+        text: "Only its owner can confirm a key; other keys stay",
+        steps: "A confirm A, A read-keys: A B, B confirm B, A read-keys: A B, \
+                B confirm A: reservation conflict, A read-keys: A B",
+        hint: FAULTY,
+    },
+    Trial {
+        id: "reserve",
+        text: "Reservation of type 5 (write exclusive, registrants only)",
+        steps: "A reserve A, B read-reservation: A type 5, B reserve B: *, A read-reservation: A type 5",
+        hint: FAULTY,
+    },
+    Trial {
+        id: "registrant",
+        text: "Every registrant can write",
+        steps: "A write A, B read: A, B write B, A read: B, A restore",
+        hint: ONE_INITIATOR,
+    },
+    Trial {
+        id: "stranger",
+        text: "A machine without a key can read but not write",
+        steps: "B unregister B, A read-keys: A, B write B: reservation conflict, B read: old data",
+        hint: ONE_INITIATOR,
+    },
+    Trial {
+        id: "preempt",
+        text: "A fence removes the victim's key and no other",
+        steps: "B register B, A preempt A C: *, A read-keys: A B, \
+                A preempt A B, A read-keys: A, A read-reservation: A type 5",
+        hint: FAULTY,
+    },
+    Trial {
+        id: "victim",
+        text: "The victim can neither write nor fence back",
+        steps: "B write B: reservation conflict, A read: old data, B confirm B: reservation conflict, \
+                B preempt B A: *, B read-keys: A, A write A, A restore",
+        hint: FAULTY,
+    },
+    Trial {
+        id: "holder",
+        text: "A fence of the holder takes over the reservation",
+        steps: "B register B, B preempt B A, B read-keys: B, B read-reservation: B type 5, \
+                A write A: reservation conflict, B read: old data, B write B, B restore",
+        hint: FAULTY,
+    },
+    Trial {
+        id: "rejoin",
+        text: "A fenced machine can register and write again",
+        steps: "A register A, B read-keys: A B, A write A, B read: A, A restore",
+        hint: FAULTY,
+    },
+];
+
+/// The results. The three optional abilities are known only if all trials passed.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// The number of trials that passed.
+    pub passed: usize,
+    /// The wrong answer in the next one.
+    pub fault: Option<String>,
+    /// PREEMPT AND ABORT works.
+    pub abort: bool,
+    /// The target says that keys survive a power loss.
+    pub persist: bool,
+    /// READ FULL STATUS tells the machines apart.
+    pub full_status: bool,
+}
+
+/// Runs the trials up to the first that fails.
+pub fn run(ask: &mut Ask<'_>) -> Result<Findings, String> {
+    let mut found = Findings::default();
+    for trial in &TRIALS {
+        if trial.id == "register" {
+            // An agent asks the same before it registers, see `scsi::abort_probe`.
+            found.abort = ["reservation conflict", "good"].contains(&probe(ask, "preempt-abort A A")?.as_str());
+            found.persist = probe(ask, "report-capabilities")?.contains("ptpl_capable");
+        }
+        for step in trial.steps.split(", ") {
+            let (request, wanted) = step[2..].split_once(": ").unwrap_or((&step[2..], "good"));
+            let (request, answer) = found.send(ask, usize::from(step.starts_with('B')), request)?;
+            if wanted != "*" && answer != wanted {
+                found.fault =
+                    Some(format!("machine {}, {request}: expected \"{wanted}\", got \"{answer}\"", &step[..1]));
+                return Ok(found);
+            }
+        }
+        found.passed += 1;
+    }
+    found.persist &= probe(ask, "report-capabilities")?.contains("ptpl_active");
+    found.full_status = probe(ask, "read-full-status")? == "distinct ports";
+    Ok(found)
+}
+
+/// Some hosts reject an unknown command like a failed path. Like an agent, this believes the third such answer.
+fn probe(ask: &mut Ask<'_>, request: &str) -> Result<String, String> {
+    for _ in 0..2 {
+        let answer = ask(0, request)?;
+        if answer != PrError::Transport.to_string() {
+            return Ok(answer);
+        }
+    }
+    ask(0, request)
+}
+
+impl Findings {
+    /// Sends a request in the strongest form that the target has. Returns that form and the answer.
+    fn send(&mut self, ask: &mut Ask<'_>, machine: usize, request: &str) -> Result<(String, String), String> {
+        let sent = match request.split_once(' ') {
+            Some(("preempt", keys)) if self.abort => format!("preempt-abort {keys}"),
+            Some(("register" | "confirm" | "unregister", _)) if self.persist => format!("{request} aptpl"),
+            _ => request.into(),
+        };
+        let answer = ask(machine, &sent)?;
+        // A target that checks the key before the service action passes the probe without having the command.
+        if sent.starts_with("preempt-abort") && answer.starts_with("illegal request 24") {
+            self.abort = false;
+            return self.send(ask, machine, request);
+        }
+        Ok((sent, answer))
+    }
+}
