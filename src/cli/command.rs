@@ -10,6 +10,7 @@ use super::mount::{MountCommand, UmountCommand};
 use super::pr::PrCommandLine;
 use super::qdisk::QdiskCommand;
 use super::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
+use super::setup::SetupCommand;
 use super::shell::ConsoleCommand;
 use super::show::{
     EventsCommand, FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand,
@@ -34,6 +35,7 @@ pub struct Arguments {
 #[argh(subcommand)]
 #[allow(missing_docs)]
 pub enum Command {
+    Setup(SetupCommand),
     Agent(AgentCommand),
     Payload(PayloadCommand),
     Child(ChildCommand),

@@ -28,23 +28,25 @@ use crate::ui::wrap::Wrap;
 
 pub use difference::differences;
 pub use file::{FileError, Loaded, load};
+pub(super) use file::{new_key, write};
 pub use import::{Given, Imported, import};
 pub use preview::preview;
 pub use services::warnings;
 
 /// The commands of `quorate config`.
-pub const WORDS: [&str; 8] = ["check", "compile", "show", "diff", "import", "apply", "status", "password"];
+pub const WORDS: [&str; 9] = ["new", "check", "compile", "show", "diff", "import", "apply", "status", "password"];
 
 /// Path of the configuration in an image.
 const INSTALLED: &str = "/etc/quorate/config";
 
-/// Check a configuration, compile it to the blob that an agent reads, apply it to the running cluster, show one,
+/// Write a configuration for this machine and others (`new`, with the options of `setup`), check one, compile it
+/// to the blob that an agent reads, apply it to the running cluster, show one,
 /// compare two, import an RHCS cluster.conf, or hash a console password.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(
     subcommand,
     name = "config",
-    example = "quorate config check FILE.toml --after OLD\nquorate config compile FILE.toml -o BLOB\nquorate config show [BLOB] | --running\nquorate config diff OLD NEW\nquorate config apply FILE.toml; quorate config status\nquorate config password\nquorate config import cluster.conf -o FILE.toml --address n1=10.0.0.1/24 --data lun:0",
+    example = "quorate config new node2 node3 [-o FILE.toml]\nquorate config check FILE.toml --after OLD\nquorate config compile FILE.toml -o BLOB\nquorate config show [BLOB] | --running\nquorate config diff OLD NEW\nquorate config apply FILE.toml; quorate config status\nquorate config password\nquorate config import cluster.conf -o FILE.toml --address n1=10.0.0.1/24 --data lun:0",
     error_code(
         1,
         "diff: they differ; apply: not confirmed, or in force but its heuristics or services fail; status: one is staged and not in force yet"
@@ -57,7 +59,7 @@ const INSTALLED: &str = "/etc/quorate/config";
     error_code(7, "apply: timed out")
 )]
 pub struct ConfigCommand {
-    /// check, compile, show, diff, import, apply, status or password
+    /// new, check, compile, show, diff, import, apply, status or password
     #[argh(positional)]
     pub what: String,
     /// configurations, as TOML or blob (show: default /etc/quorate/config); for import a cluster.conf

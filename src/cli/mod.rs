@@ -26,6 +26,7 @@ pub mod qdisk;
 pub mod remote;
 pub mod rhcs;
 pub mod service;
+pub mod setup;
 pub mod shell;
 pub mod show;
 pub mod system;
@@ -64,6 +65,11 @@ pub fn main(
         config::complain(format_args!("quorate: {unknown}"));
         return Exit::Usage.into();
     }
+    // `config new` is the part of `setup` that writes the file.
+    if let ["config", "new", rest @ ..] = &words[..] {
+        let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
+        words = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
+    }
     // Arguments after `child` belong to another program.
     if words.first() != Some(&"child") {
         if words.iter().any(|word| ["-V", "--version"].contains(word)) {
@@ -98,6 +104,7 @@ pub fn main(
         Command::Payload(command) => payload(command),
         Command::Child(command) => command.run().into(),
         Command::Config(command) => command.run().into(),
+        Command::Setup(command) => command.run().into(),
         Command::Mount(command) => command.run().into(),
         Command::Umount(command) => command.run().into(),
         Command::Console(command) => command.run().into(),

@@ -105,7 +105,7 @@ pub(super) fn encode(path: &Path, cluster: &Cluster) -> Result<Vec<u8>, Failure>
 }
 
 /// Replaces the file atomically, so that it is never incomplete.
-pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+pub fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".new");
     let beside = PathBuf::from(beside);
@@ -124,6 +124,6 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// 64 hex digits from the kernel's generator.
-pub(super) fn new_key() -> String {
+pub fn new_key() -> String {
     [(); 4].map(|()| format!("{:016x}", clock::random_u64())).concat()
 }

@@ -1,0 +1,141 @@
+//! Brings an existing configuration up to date: new nodes, new network cards, and its version.
+
+use super::options::SetupCommand;
+use super::propose::{Choices, resolve};
+use super::source::{SOURCE, Source};
+use super::step::Plan;
+use super::survey::{Survey, network};
+use crate::cluster::Settings;
+use crate::config::device::lun_of;
+use crate::config::{Cluster, Node};
+
+/// The node that a machine is, by its name, or else its MAC address, or else its IP address.
+pub(super) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
+    let find = |is_it: &dyn Fn(&Node) -> bool| cluster.nodes.iter().find(|node| is_it(node));
+    find(&|node| node.name == machine.name())
+        .or_else(|| find(&|node| has_mac(machine, node)))
+        .or_else(|| find(&|node| machine.address(node.addresses[0].ip).is_some()))
+}
+
+fn has_mac(machine: &Survey, node: &Node) -> bool {
+    node.mac.is_some_and(|mac| machine.has(&format!("mac {}", mac.map(|byte| format!("{byte:02x}")).join(":"))))
+}
+
+/// The choices that the file has made. The command line may repeat them, and may add a GFS2.
+pub(super) fn choices(
+    options: &SetupCommand,
+    own: &Survey,
+    cluster: &Cluster,
+    source: &mut Source,
+    plan: &mut Plan,
+) -> Choices {
+    if let (Some(directory), None) = (&options.gfs2, source.note("gfs2").or(source.note("service"))) {
+        source.set_note("gfs2", directory);
+    }
+    let first = cluster.nodes[0].addresses[0];
+    let note = |key| source.note(key).filter(|_| !options.no_file_system).map(String::from);
+    let choices = Choices {
+        name: cluster.name.as_str().into(),
+        network: network(first.ip, first.prefix),
+        data: cluster.data.iter().map(|disk| disk.device.as_str().into()).collect(),
+        qdisk: cluster.qdisk.as_ref().map(|qdisk| qdisk.device.as_str().into()),
+        named_partitions: true,
+        gfs2: note("gfs2"),
+        service: note("service"),
+    };
+    for (option, given, chosen) in [
+        ("--name", &options.name, Some(&choices.name)),
+        ("--network", &options.network, Some(&choices.network)),
+        ("--data", &options.data, choices.data.first()),
+        ("--qdisk", &options.qdisk, choices.qdisk.as_ref()),
+        ("--gfs2", &options.gfs2, choices.gfs2.as_ref()),
+        ("--service", &options.service, choices.service.as_ref()),
+    ] {
+        let (Some(given), chosen) = (given, chosen.map_or("none", String::as_str)) else { continue };
+        if given != chosen && !resolve(own, given).is_ok_and(|disk| disk == chosen || disk == lun_of(chosen).0) {
+            plan.refuse(format!("{option} is {given}, but {SOURCE} has {chosen}. Edit the file, and omit the option."));
+        }
+    }
+    choices
+}
+
+/// Adds the machines that are not nodes yet, and the MAC addresses of those that were replaced.
+pub(super) fn nodes(
+    options: &SetupCommand,
+    machines: &[Survey],
+    cluster: &Cluster,
+    source: &mut Source,
+    plan: &mut Plan,
+) {
+    for machine in machines {
+        let (name, given) = (machine.name(), options.hosts.contains(&machine.host));
+        let Some(node) = node_of(cluster, machine) else {
+            if given {
+                add(machine, cluster, source, plan);
+            } else {
+                plan.refuse(format!("{name} is not a node in {SOURCE}. To add it, run `quorate setup {name}` on one."));
+            }
+            continue;
+        };
+        if given {
+            source.remember_host(&node.name, &machine.host);
+        }
+        let ip = node.addresses[0].ip;
+        match machine.address(ip) {
+            // The agent sets the address itself; and one that runs without a configured MAC address was told its node.
+            _ if has_mac(machine, node) || (node.mac.is_none() && machine.has("agent")) => {}
+            Some(address) if node.name == name => {
+                plan.warn(format!(
+                    "{name} has a new MAC address, {}. A machine that it replaces must stay off.",
+                    address.mac
+                ));
+                let index = source.node_index(name);
+                source.set("[[node]]", index, "mac", &format!("\"{}\"", address.mac));
+            }
+            Some(_) => plan.refuse(format!(
+                "{name} has the address {ip} of node {}. Give it another address, or, if it replaces that node, that \
+                 host name.",
+                node.name
+            )),
+            None => plan.refuse(format!(
+                "{name} has neither the address {ip} nor the MAC address of the node with its name. Give it that \
+                 address, or, if it is a further node, another host name."
+            )),
+        }
+    }
+}
+
+fn add(machine: &Survey, cluster: &Cluster, source: &mut Source, plan: &mut Plan) {
+    let (model, mut addresses) = (&cluster.nodes[0], Vec::new());
+    for wanted in model.addresses.iter().map(|address| network(address.ip, address.prefix)) {
+        match machine.address_in(&wanted) {
+            Some(address) => addresses.push(address),
+            None => {
+                return plan.refuse(format!("{} has no address in {wanted}. Give it a static one.", machine.name()));
+            }
+        }
+    }
+    let noted: u8 = source.note("highest id").and_then(|id| id.parse().ok()).unwrap_or(0);
+    let highest = cluster.nodes.iter().fold(noted.into(), |highest: usize, node| highest.max(node.id.index() + 1));
+    source.add_node(highest + 1, machine, &addresses);
+    if model.votes != 1 && cluster.nodes.iter().all(|node| node.votes == model.votes) {
+        source.0 += &format!("votes = {}\n", model.votes);
+    }
+    // The default would grow with the nodes, but the disk keeps the votes that it was formatted with.
+    if let Some(qdisk) = &cluster.qdisk {
+        source.set("[qdisk]", 0, "votes", &qdisk.votes.to_string());
+    }
+}
+
+/// Raises the version if a machine has other contents under the same one.
+pub(super) fn version(machines: &[Survey], source: &mut Source) {
+    let Ok(cluster) = source.cluster() else { return };
+    let stamp = Settings::from_cluster(&cluster).stamp();
+    let conflicts = |machine: &Survey| {
+        machine.installed().is_some_and(|installed| installed.version == cluster.version && installed != cluster)
+            || machine.running().is_some_and(|(_, version, digest)| version == stamp.version && digest != stamp.digest)
+    };
+    if machines.iter().any(conflicts) {
+        source.set("[cluster]", 0, "version", &cluster.version.saturating_add(1).to_string());
+    }
+}

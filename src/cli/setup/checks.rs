@@ -1,0 +1,189 @@
+//! Mistakes of the machines themselves, and configurations that must not be replaced.
+
+use super::options::SetupCommand;
+use super::propose::Choices;
+use super::source::SOURCE;
+use super::step::Plan;
+use super::survey::{Address, Survey, names};
+use crate::cli::remote::quote;
+use crate::config::Cluster;
+
+/// The version that all machines should have.
+pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Clocks that differ by more make logs hard to compare.
+const CLOCK_WARNING_S: u64 = 5;
+/// A clock that is off by more was never set. Incarnations and terms may be taken from it.
+const CLOCK_ERROR_S: u64 = 300;
+/// A file system in one of these directories would hide the system.
+const SYSTEM_DIRECTORIES: &str = "/bin /boot /dev /etc /lib /proc /root /run /sbin /sys /tmp /usr /var /var/lib";
+
+/// Checks software and clocks. A machine that is a member already gets warnings only.
+pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Plan) {
+    let own = machines[0].name();
+    for machine in machines {
+        let (name, is_new) = (machine.name(), !machine.has("member"));
+        let version = machine.one("quorate");
+        if !["", VERSION].contains(&version) && options.package.is_none() {
+            let text = format!(
+                "{name} has quorate {version}, and {own} has {VERSION}. Install the same version on all machines, or \
+                 name the package of {VERSION} with --package."
+            );
+            plan.problem(is_new, text);
+        }
+        let ahead_s: i64 = machine.one("clock").parse().unwrap_or(0);
+        if let off_s @ CLOCK_WARNING_S.. = ahead_s.unsigned_abs() {
+            let (count, unit) = match off_s {
+                ..120 => (off_s, "seconds"),
+                120..7200 => ((off_s + 30) / 60, "minutes"),
+                7200..172_800 => ((off_s + 1800) / 3600, "hours"),
+                _ => ((off_s + 43_200) / 86_400, "days"),
+            };
+            let text = format!(
+                "The clock of {name} is {count} {unit} {} that of {own}. Set the clocks: `timedatectl set-ntp true`.",
+                if ahead_s > 0 { "ahead of" } else { "behind" }
+            );
+            plan.problem(is_new && off_s >= CLOCK_ERROR_S, text);
+        }
+        if let [rival, ..] = *machine.all("rival") {
+            plan.refuse(format!(
+                "{rival} runs on {name}, and a machine can have only one cluster manager. Take it out of that cluster, \
+                 and run `apt remove corosync dlm-controld sbd` there."
+            ));
+        }
+    }
+    if let Some(names) = names(machines, &|machine| machine.has("watchdog-open") && !machine.has("agent")) {
+        plan.warn(format!(
+            "Another program holds the watchdog of {names}, which the agent needs. Remove RuntimeWatchdogSec= from \
+             /etc/systemd/system.conf, or stop the watchdog daemon."
+        ));
+    }
+    let names: Vec<_> = machines.iter().map(|machine| machine.name().into()).collect();
+    distinct(machines, &names, "host name", "Change one with `hostnamectl hostname NAME`.", plan);
+    let initiators: Vec<_> = machines.iter().map(|machine| machine.one("initiator").into()).collect();
+    let way_out = "The disk may take them for one machine. Write a name from `iscsi-iname` into \
+                   /etc/iscsi/initiatorname.iscsi on one of them, and reboot it.";
+    distinct(machines, &initiators, "iSCSI initiator name", way_out, plan);
+}
+
+/// Checks each machine's address in the cluster's network.
+pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], plan: &mut Plan) {
+    let each = |text: fn(Address<'_>) -> String| -> Vec<_> {
+        addresses.iter().map(|address| address.map(text).unwrap_or_default()).collect()
+    };
+    distinct(machines, &each(|own| own.ip.to_string()), "address", "Give each its own static address.", plan);
+    distinct(machines, &each(|own| own.mac.into()), "MAC address", "Change one in the settings of its VM.", plan);
+    for (machine, address) in machines.iter().zip(addresses) {
+        let (name, Some(Address { ip, card, dynamic, .. }), false) = (machine.name(), address, machine.has("member"))
+        else {
+            continue;
+        };
+        if *dynamic {
+            plan.warn(format!(
+                "{name} has {ip} from DHCP, but a node's address must never change. Make it static, or reserve it in \
+                 the DHCP server."
+            ));
+        }
+        if machine.all("virtual").contains(card) {
+            plan.warn(format!(
+                "{name} has {ip} on {card}, which is no network card. At boot the agent starts before bridges, bonds \
+                 and VLANs exist: choose the network of a plain card with --network."
+            ));
+        }
+    }
+}
+
+/// Refuses machines that have the same value, as cloned VMs do.
+fn distinct(machines: &[Survey], values: &[String], what: &str, way_out: &str, plan: &mut Plan) {
+    for (at, value) in values.iter().enumerate().filter(|(_, value)| !value.is_empty()) {
+        let Some(first) = values[..at].iter().position(|earlier| earlier == value) else { continue };
+        let (first, second) = match (&machines[first], &machines[at]) {
+            (first, second) if first.name() != second.name() => (first.name(), second.name()),
+            (first, second) if first.host.is_empty() => ("This machine", second.host.as_str()),
+            (first, second) => (first.host.as_str(), second.host.as_str()),
+        };
+        plan.refuse(format!("{first} and {second} have the same {what}, {value}. {way_out}"));
+    }
+}
+
+/// Checks that the chosen file system can be mounted.
+pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Plan) {
+    let of_service = choices.service.as_ref().map(|given| given.split_once(':').unwrap_or_default().1);
+    let Some(directory) = choices.gfs2.as_deref().or(of_service) else { return };
+    let is_plain = directory.strip_prefix('/').is_some_and(|path| path.split('/').all(|part| !"..".contains(part)));
+    if !is_plain || quote(directory) != directory || SYSTEM_DIRECTORIES.split(' ').any(|system| system == directory) {
+        return plan.refuse(format!(
+            "`{directory}` cannot be the mount point. Name a directory of its own, without blanks or a final slash: \
+             --gfs2 /storage, or --service web:/srv/web."
+        ));
+    }
+    let is_taken = |machine: &Survey| {
+        let is_other = |kind: &str| !kind.is_empty() && (kind != "gfs2" || choices.gfs2.is_none());
+        !(of_service.is_some() && machine.has("member"))
+            && ["fstab", "mounted"].iter().any(|list| is_other(machine.about(list, directory)))
+    };
+    if let Some(names) = names(machines, &is_taken) {
+        plan.refuse(format!(
+            "{directory} belongs to another file system on {names}. Unmount that and remove it from /etc/fstab, or \
+             choose another directory."
+        ));
+    }
+    let lacks = |machine: &Survey| choices.gfs2.is_some() && (machine.has("lacks gfs2") || machine.has("lacks dlm"));
+    for kernel in machines.iter().filter(|machine| lacks(machine)).map(|machine| machine.one("kernel")) {
+        plan.refuse(format!(
+            "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install linux-image-amd64 in place of a cloud kernel \
+             (on Ubuntu: linux-modules-extra-{kernel}), and reboot.",
+            names(machines, &|machine| lacks(machine) && machine.one("kernel") == kernel).unwrap_or_default()
+        ));
+    }
+}
+
+/// Whether a machine has a key with which it cannot talk to nodes that have this configuration.
+pub(super) fn has_other_key(machine: &Survey, cluster: &Cluster) -> bool {
+    machine.installed().is_some_and(|theirs| theirs.key != cluster.key && Some(theirs.key) != cluster.previous_key)
+}
+
+/// Refuses machines of another cluster, and those that are ahead of the file. `cluster` is `None` if there is no file.
+pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &mut Plan) {
+    const RELEASE: &str = "run `rm /etc/quorate/config; update-initramfs -u; reboot` there";
+    for machine in machines.iter().filter(|machine| machine.has("agent") || !machine.config.is_empty()) {
+        let (name, installed, running) = (machine.name(), machine.installed(), machine.running());
+        if machine.has("agent") != running.is_some() || machine.config.is_empty() != installed.is_none() {
+            plan.refuse(format!(
+                "Cannot tell which cluster {name} belongs to. See `quorate status` and `quorate config show` there. If \
+                 to none, {RELEASE}."
+            ));
+            continue;
+        }
+        let stored = installed.as_ref().map(|theirs| (theirs.name.as_str(), theirs.version));
+        let claims = [running.map(|(theirs, version, _)| (theirs, version)), stored];
+        let is_foreign = |theirs: &str| cluster.is_none_or(|cluster| cluster.name != theirs);
+        if let Some((theirs, _)) = claims.iter().flatten().find(|(theirs, _)| is_foreign(theirs)) {
+            plan.refuse(format!(
+                "{name} already belongs to cluster {theirs}. To change or extend that cluster, run `quorate setup` on \
+                 a node that has its file as {SOURCE}. To take {name} out of it, {RELEASE}."
+            ));
+            continue;
+        }
+        let Some(cluster) = cluster else { continue };
+        let version = claims.iter().flatten().map(|(_, version)| *version).max().unwrap_or(0);
+        if version > cluster.version {
+            plan.refuse(format!(
+                "{name} has version {version} of the configuration, and {SOURCE} here only version {}. Copy the newer \
+                 file here, and make your change in it.",
+                cluster.version
+            ));
+        } else if has_other_key(machine, cluster) {
+            // With other disks it is another cluster of the same name.
+            if machine.has("member") || installed.as_ref().is_some_and(|theirs| theirs.data != cluster.data) {
+                plan.refuse(format!(
+                    "{name} is in a cluster with another key than {SOURCE} has. Use that cluster's file; to change its \
+                     key, keep the old one as previous_key. To take {name} out of it, {RELEASE}."
+                ));
+            } else {
+                plan.warn(format!(
+                    "{name} has another cluster key, so no node can hear it. It gets the key of this file."
+                ));
+            }
+        }
+    }
+}

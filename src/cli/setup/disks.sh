@@ -1,0 +1,63 @@
+# Prints one fact in each line about this machine's agent and disks. It only
+# reads, and needs nothing beyond Debian's required packages.
+echo "name $(uname -n)"
+agent=$(quorate config status --json 2>/dev/null)
+case $? in
+3 | 127) agent= ;;
+*) echo "agent ${agent:=silent}" ;;
+esac
+
+# Prints what $3 bytes of $device hold, from offset $2 on, as volume $1. Other
+# machines write to the disk, so the page cache is not trusted.
+contents() {
+	found=$(blkid -p -O "$2" -S "$3" -o export "$device" 2>/dev/null)
+	code=$? kind= label=
+	for pair in $found; do
+		case $pair in
+		TYPE=*) kind=${pair#*=} ;;
+		PTTYPE=*) kind=${kind:-partitions} ;;
+		LABEL=*) label=${pair#*=} ;;
+		esac
+	done
+	read="dd if=$device iflag=direct,skip_bytes skip=$2 status=none"
+	if [ -n "$kind" ]; then
+		:
+	elif [ $code = 2 ] && $read bs=1M count=16 |
+		cmp -s -n $(($3 < 16777216 ? $3 : 16777216)) - /dev/zero; then
+		kind=blank
+	elif [ "$($read bs=4k count=1 | head -c 4)" = QRTE ]; then
+		kind=qdisk
+		label=$($read bs=4k count=1 | head -c 80 | tail -c 32 | tr -cd '!-~')
+	fi
+	echo "volume $1 $3 ${kind:-unknown} $label"
+}
+
+for folder in /sys/block/*; do
+	disk=${folder##*/} device=/dev/${folder##*/}
+	wwid=$(cat "$folder/device/wwid" "$folder/wwid" 2>/dev/null | head -n 1)
+	[ -n "$wwid" ] && [ -e "$device" ] && [ "${disk#sr}" = "$disk" ] || continue
+	echo "disk $disk $wwid"
+	echo "model $disk" $(cat "$folder/device/vendor" "$folder/device/model")
+	for address in "$folder"/device/scsi_disk/*; do
+		echo "lun $disk ${address##*:}"
+	done
+	lsblk -nro NAME,TYPE,MOUNTPOINT "$device" | while read -r name kind at; do
+		case $kind:$at in
+		disk: | part:) ;;
+		*) echo "busy $disk ${at:-$name}" ;;
+		esac
+	done
+	dd if="$device" iflag=nocache count=0 status=none
+	contents "$disk" 0 $(($(cat "$folder/size") * 512))
+	partx -gro NR,START,SECTORS,NAME "$device" |
+		while read -r number start sectors name; do
+			contents "$disk-part$number" $((start * 512)) $((sectors * 512))
+			echo "partition $disk-part$number $name"
+			grep -qsx "$start" "$folder/$disk$number/start" \
+				"$folder/${disk}p$number/start" || echo "outdated $disk"
+		done
+	[ -n "$agent" ] || ! quorate pr keys "$device" | grep -q '[0-9] registered' ||
+		echo "keys $disk"
+done 2>/dev/null
+# After `pr keys` udev rereads the partitions, whose devices vanish meanwhile.
+udevadm settle --timeout 30 2>/dev/null

@@ -1,0 +1,125 @@
+//! Logs in to the machines and surveys them.
+
+use super::amend::node_of;
+use super::source::Source;
+use super::step::Plan;
+use super::survey::{self, Survey};
+use crate::cli::remote::{Machine, quote};
+use crate::config::Cluster;
+
+/// Bounds the memory for the output of commands.
+const PARALLEL_MAX: usize = 8;
+
+/// The machines that answered, this one first.
+pub(super) struct Hosts {
+    pub links: Vec<Machine>,
+    pub surveys: Vec<Survey>,
+}
+
+/// The output of a command, or its complaint.
+type Outcome = Result<String, String>;
+
+/// Runs `job` for each number below `count`, several at a time.
+pub(super) fn in_parallel(count: usize, job: &(dyn Fn(usize) -> Outcome + Sync)) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    while outcomes.len() < count {
+        let batch = outcomes.len()..count.min(outcomes.len() + PARALLEL_MAX);
+        std::thread::scope(|scope| {
+            let threads: Vec<_> =
+                batch.map(|at| std::thread::Builder::new().spawn_scoped(scope, move || job(at))).collect();
+            for thread in threads {
+                let outcome = thread.ok().and_then(|thread| thread.join().ok());
+                outcomes.push(outcome.unwrap_or(Err("cannot run a thread".into())));
+            }
+        });
+    }
+    outcomes
+}
+
+impl Hosts {
+    /// Surveys this machine and the given ones.
+    pub fn survey(given: &[String], plan: &mut Plan) -> Result<Hosts, String> {
+        let facts = survey::everything(&Machine::local()).map_err(|why| cannot_survey("this machine", &why))?;
+        let own = Survey::parse("", &facts);
+        let is_own = |host: &str| {
+            let host = host.rsplit('@').next().unwrap_or(host);
+            ["localhost", own.name(), own.one("name")].contains(&host)
+                || host.parse().is_ok_and(|ip| own.address(ip).is_some())
+        };
+        let others: Vec<String> = given.iter().filter(|host| !is_own(host)).cloned().collect();
+        let mut hosts = Hosts { links: vec![Machine::local()], surveys: vec![own] };
+        hosts.add(&others).into_iter().for_each(|why| plan.refuse(why));
+        Ok(hosts)
+    }
+
+    /// Surveys the remaining nodes of a configuration. A running cluster can be changed while some are off.
+    pub fn add_nodes(&mut self, given: &[String], cluster: &Cluster, source: &Source, plan: &mut Plan) {
+        let mut hosts = Vec::new();
+        for node in &cluster.nodes {
+            if self.surveys.iter().any(|machine| node_of(cluster, machine).is_some_and(|own| own.id == node.id)) {
+                continue;
+            }
+            let resolves = || self.links[0].run(&format!("getent hosts {}", quote(&node.name)), 30).is_ok();
+            let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
+            hosts.push(host.map_or(node.addresses[0].ip.to_string(), String::from));
+        }
+        hosts.retain(|host| !given.contains(host));
+        for why in self.add(&hosts) {
+            if self.surveys.iter().any(|machine| machine.has("member")) {
+                plan.warn(format!("{why} It is left out: run `quorate setup` again when it is back."));
+            } else {
+                plan.refuse(why);
+            }
+        }
+    }
+
+    /// Returns why machines could not be added.
+    fn add(&mut self, hosts: &[String]) -> Vec<String> {
+        let (mut links, mut failures) = (Vec::new(), Vec::new());
+        // One after the other, since each may ask for a password.
+        for host in hosts {
+            match Machine::connect(host) {
+                Ok(link) => links.push(link),
+                Err(why) => failures.push(why),
+            }
+        }
+        let outcomes = in_parallel(links.len(), &|at| survey::everything(&links[at]));
+        for (link, outcome) in links.into_iter().zip(outcomes) {
+            let facts = outcome.map_err(|why| cannot_survey(link.name(), &why));
+            failures.extend(facts.and_then(|facts| self.push(link, &facts)).err());
+        }
+        failures
+    }
+
+    fn push(&mut self, link: Machine, facts: &str) -> Result<(), String> {
+        let new = Survey::parse(link.name(), facts);
+        let is_same = |old: &Survey| ["boot", "name", "mac"].iter().all(|fact| old.all(fact) == new.all(fact));
+        if let Some(at) = self.surveys.iter().position(is_same) {
+            return Err(format!(
+                "{} and {} are the same machine, {}. Name each machine once. If there should be two, they have the same \
+                 address: give each its own.",
+                link.name(),
+                self.links[at].name(),
+                new.name()
+            ));
+        }
+        self.links.push(link);
+        self.surveys.push(new);
+        Ok(())
+    }
+
+    /// Surveys agents and disks again.
+    pub fn disks_now(&self) -> Result<Vec<Survey>, String> {
+        let mut surveys = Vec::new();
+        for (old, outcome) in
+            self.surveys.iter().zip(in_parallel(self.links.len(), &|at| survey::disks(&self.links[at])))
+        {
+            surveys.push(Survey::parse(&old.host, &outcome.map_err(|why| cannot_survey(old.name(), &why))?));
+        }
+        Ok(surveys)
+    }
+}
+
+fn cannot_survey(host: &str, why: &str) -> String {
+    format!("Cannot examine {host} ({why}). `dmesg` there shows whether a disk hangs.")
+}

@@ -1,0 +1,80 @@
+//! The command line of `quorate setup`.
+
+use argh::{ArgsInfo, FromArgs};
+
+/// Make a cluster of this machine and others that ssh reaches. If /etc/quorate/cluster.toml exists, bring all nodes
+/// to that file instead: continue, repair, apply a change, or add a node. Only empty disks are ever formatted.
+#[derive(FromArgs, ArgsInfo, Debug, Default)]
+#[argh(
+    subcommand,
+    name = "setup",
+    example = "quorate setup node2 node3\nquorate setup anna@node2 anna@node3 --name shop --gfs2 /srv/shop --dry-run\nquorate setup",
+    error_code(1, "a problem was found, the plan was not confirmed, or a step failed"),
+    error_code(5, "the configuration file is refused")
+)]
+pub struct SetupCommand {
+    /// the other machines, as HOST or USER@HOST; a user other than root needs sudo
+    #[argh(positional)]
+    pub hosts: Vec<String>,
+    /// name of the cluster (default my-cluster)
+    #[argh(option)]
+    pub name: Option<String>,
+    /// the cluster's network, such as 10.0.0.0/24 (default: one that all machines are on)
+    #[argh(option)]
+    pub network: Option<String>,
+    /// the data disk, by its path here or as wwid:ID (default: the largest empty shared disk)
+    #[argh(option)]
+    pub data: Option<String>,
+    /// the quorum disk, or none; naming the data disk partitions it (default: a small empty shared disk, or else the
+    /// data disk)
+    #[argh(option)]
+    pub qdisk: Option<String>,
+    /// mount a GFS2 in this directory on all nodes (default /storage)
+    #[argh(option)]
+    pub gfs2: Option<String>,
+    /// instead, as NAME:DIRECTORY, a service that mounts an ext4 on one node at a time
+    #[argh(option)]
+    pub service: Option<String>,
+    /// make no file system
+    #[argh(switch)]
+    pub no_file_system: bool,
+    /// the package for machines without this version (default: a copy of the one installed here)
+    #[argh(option)]
+    pub package: Option<String>,
+    /// start the agents now (default), by a reboot of one machine after the other, or later
+    #[argh(option, from_str_fn(parse_start), default = "Start::Now")]
+    pub start: Start,
+    /// only write a new configuration to this file, as `config new` does
+    #[argh(option, short = 'o')]
+    pub output: Option<String>,
+    /// show the configuration and every command, and change nothing
+    #[argh(switch)]
+    pub dry_run: bool,
+    /// accept all proposals, and do not ask
+    #[argh(switch)]
+    pub yes: bool,
+    /// one JSON object in each line instead of text
+    #[argh(switch)]
+    pub json: bool,
+}
+
+/// When the agents start.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// In the running systems.
+    #[default]
+    Now,
+    /// By rebooting the machines that are not members yet.
+    Reboot,
+    /// With each machine's next boot.
+    Later,
+}
+
+fn parse_start(word: &str) -> Result<Start, String> {
+    match word {
+        "now" => Ok(Start::Now),
+        "reboot" => Ok(Start::Reboot),
+        "later" => Ok(Start::Later),
+        _ => Err("write now, reboot or later".into()),
+    }
+}

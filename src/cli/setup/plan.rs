@@ -1,0 +1,311 @@
+//! From surveys and choices to problems and steps, without any I/O. A step is planned only where the survey shows
+//! that its result is missing, so a second run continues the first.
+
+use std::net::IpAddr;
+
+use sha2::{Digest, Sha256};
+
+use super::amend::{self, node_of};
+use super::checks::{self, VERSION, has_other_key};
+use super::options::{SetupCommand, Start};
+use super::propose::{self, Ask, Choices};
+use super::source::{SOURCE, Source};
+use super::step::{Action, Plan};
+use super::storage::Storage;
+use super::survey::{Survey, names};
+use crate::cli::remote::quote;
+use crate::config::check::secret_key;
+use crate::config::device::lun_of;
+use crate::config::{Cluster, change};
+
+/// The package that `repack.sh` builds.
+const REPACKED: &str = "/run/quorate-copy.deb";
+
+/// The starting point of a configuration.
+pub enum Origin {
+    /// The text of the existing file.
+    File(String),
+    /// Fresh keys for a new cluster and its quorum disk.
+    Keys([String; 2]),
+}
+
+/// The cluster that the machines are to become.
+#[derive(Default)]
+pub struct Goal {
+    /// The text of the configuration.
+    pub source: Source,
+    /// The configuration; `None` after a fatal problem.
+    pub cluster: Option<Box<Cluster>>,
+    pub(super) choices: Choices,
+    /// Each machine's address in the cluster's first network.
+    pub(super) addresses: Vec<Option<IpAddr>>,
+    pub(super) is_new: bool,
+}
+
+/// Decides on the configuration, and adds problems and steps to `plan`. The first machine is this one.
+pub fn decide(options: &SetupCommand, machines: &[Survey], origin: &Origin, ask: Ask<'_>, plan: &mut Plan) -> Goal {
+    checks::systems(options, machines, plan);
+    let mut goal = match origin {
+        Origin::Keys(keys) => {
+            checks::ownership(machines, None, plan);
+            // Answers would be in vain, and the proposals suffice to find the remaining mistakes.
+            let ask: Ask<'_> = if plan.is_refused() { &|_, proposal| proposal.into() } else { ask };
+            let choices = propose::choose(options, machines, ask, plan);
+            Goal { source: propose::write(&choices, machines, keys), choices, is_new: true, ..Goal::default() }
+        }
+        Origin::File(text) => amended(options, machines, Source(text.clone()), plan),
+    };
+    let cluster = goal.source.cluster();
+    let address = |machine| match cluster.as_ref().ok().and_then(|cluster| node_of(cluster, machine)) {
+        Some(node) if !goal.is_new => machine.address(node.addresses[0].ip),
+        _ => machine.address_in(&goal.choices.network),
+    };
+    let addresses: Vec<_> = machines.iter().map(address).collect();
+    goal.addresses = addresses.iter().map(|address| address.map(|address| address.ip)).collect();
+    checks::addresses(machines, &addresses, plan);
+    checks::file_system(&goal.choices, machines, plan);
+
+    let nodes = cluster.as_ref().map_or(machines.len(), |cluster| cluster.nodes.len());
+    let storage = Storage { machines, choices: &goal.choices, nodes, is_new: goal.is_new };
+    // Trouble with a disk must not prevent a change to a running cluster.
+    if machines.iter().any(|machine| !machine.has("member") || lacks_fstab_line(&goal.choices, machine)) {
+        storage.plan(plan);
+    }
+    match cluster {
+        // An invalid configuration is then only a consequence.
+        _ if plan.is_refused() => plan.steps.clear(),
+        Err(why) => plan.refuse(why),
+        Ok(cluster) => {
+            if options.output.is_none() {
+                Planner { options, machines, cluster: &cluster, source: &goal.source, storage }.plan(plan);
+            }
+            goal.cluster = Some(cluster);
+        }
+    }
+    goal
+}
+
+fn amended(options: &SetupCommand, machines: &[Survey], mut source: Source, plan: &mut Plan) -> Goal {
+    let Ok(cluster) = source.cluster() else { return Goal { source, ..Goal::default() } };
+    secret_key(&cluster).unwrap_or_else(|why| plan.refuse(format!("{SOURCE}: {why}.")));
+    checks::ownership(machines, Some(&cluster), plan);
+    let choices = amend::choices(options, &machines[0], &cluster, &mut source, plan);
+    amend::nodes(options, machines, &cluster, &mut source, plan);
+    amend::version(machines, &mut source);
+    Goal { source, choices, ..Goal::default() }
+}
+
+fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
+    choices.gfs2.as_ref().is_some_and(|directory| machine.about("fstab", directory).is_empty())
+}
+
+/// A command that appends a line, also to a file whose last line is not terminated.
+fn append(line: &str, file: &str) -> String {
+    let line = quote(line);
+    format!("[ ! -s {file} ] || sed -i '$a\\' {file}\necho {line} >>{file}\n")
+}
+
+struct Planner<'a> {
+    options: &'a SetupCommand,
+    machines: &'a [Survey],
+    cluster: &'a Cluster,
+    source: &'a Source,
+    storage: Storage<'a>,
+}
+
+impl Planner<'_> {
+    /// Puts all other steps around those for the disks, which `plan` has already.
+    ///
+    /// The file is saved before any disk is written, so that a second run has the same keys. It is compiled only after
+    /// that, so that no reboot starts an agent on unformatted disks.
+    fn plan(&self, plan: &mut Plan) {
+        let disk_steps = std::mem::take(&mut plan.steps);
+        let runs = |program: &str| disk_steps.iter().any(|step| step.commands[0].1.contains(program));
+        self.install(plan);
+        self.install_tools(&runs, plan);
+        self.check_disk(plan);
+        plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendSource, &|own| self.save(own));
+        plan.steps.extend(disk_steps);
+        plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| self.allow(machine));
+        self.apply(plan);
+        plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
+            self.save(machine).filter(|_| !machine.host.is_empty())
+        });
+        plan.on_each(self.machines, "Build the initramfs", Action::Run, &|machine| self.initramfs(machine));
+        self.prepare_mount(plan);
+        match self.options.start {
+            Start::Now => self.start(plan),
+            Start::Reboot => self.reboot(plan),
+            Start::Later => {}
+        }
+    }
+
+    fn install(&self, plan: &mut Plan) {
+        let given = self.options.package.as_deref();
+        let needs =
+            |machine: &Survey| !machine.has("quorate") || (given.is_some() && machine.one("quorate") != VERSION);
+        let Some(names) = names(self.machines, &needs) else { return };
+        if given.is_none() && !self.machines[0].has("packaged") {
+            plan.refuse(format!("quorate is not installed on {names}. Name its Debian package with --package."));
+        } else if given.is_none() {
+            plan.on(0, "Make a package of the installed quorate", Action::Run, include_str!("repack.sh").into());
+        }
+        let command = format!(
+            "cat >/run/quorate.deb\ndpkg --force-confold -i /run/quorate.deb; rm /run/quorate.deb\n\
+             quorate version | grep -qx 'quorate {VERSION}' ||\n  {{ echo 'The package is not version {VERSION}.'; false; }}"
+        );
+        let action = Action::Send(given.unwrap_or(REPACKED).into());
+        plan.on_each(self.machines, "Install quorate", action, &|machine| needs(machine).then(|| command.clone()));
+    }
+
+    /// `runs` tells whether a step for the disks runs a program.
+    fn install_tools(&self, runs: &dyn Fn(&str) -> bool, plan: &mut Plan) {
+        for (program, package) in [("sfdisk", "fdisk"), ("mkfs.ext4", "e2fsprogs"), ("mkfs.gfs2", "gfs2-utils")] {
+            let everywhere = package == "gfs2-utils" && self.storage.choices.gfs2.is_some();
+            let needs = |machine: &Survey| {
+                machine.all("lacks").contains(&program) && (everywhere || (machine.host.is_empty() && runs(program)))
+            };
+            if let Some(names) = names(self.machines, &|machine| needs(machine) && machine.has("lacks apt-get")) {
+                plan.refuse(format!("{program} is missing on {names}, and so is apt. Install it by hand."));
+            }
+            let install = format!("apt-get -qy --no-remove --no-install-recommends install {package}");
+            plan.on_each(self.machines, &format!("Install {package}"), Action::Run, &|machine| {
+                needs(machine).then(|| format!("{install} || {{\n  apt-get -q update\n  {install}\n}}"))
+            });
+        }
+    }
+
+    /// The test writes to the disk, so it is made only on a blank one.
+    fn check_disk(&self, plan: &mut Plan) {
+        let ([own, other, ..], None) = (self.machines, self.cluster.fencing.watchdog) else { return };
+        let unit = lun_of(&self.cluster.data[0].device).0;
+        let (path, is_blank) = (own.path(unit), own.volume(unit).is_some_and(|volume| volume.is_blank()));
+        let command = format!("quorate check-disk {path} --with {}", other.host);
+        let is_known = own.installed().is_some_and(|installed| installed.data == self.cluster.data);
+        if is_blank && !is_known && !self.machines.iter().any(|machine| machine.has("agent")) {
+            plan.on(0, &format!("Test the reservations of {path}"), Action::CheckDisk(unit.into()), command);
+        } else if self.storage.is_new {
+            plan.warn(format!("The data on {path} is kept, so its reservations are not tested. See `{command}`."));
+        }
+    }
+
+    fn save(&self, machine: &Survey) -> Option<String> {
+        let digest: String = Sha256::digest(&self.source.0).iter().map(|byte| format!("{byte:02x}")).collect();
+        let command =
+            "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv cluster.new cluster.toml; sync .";
+        (!machine.one("source").starts_with(&digest)).then(|| command.into())
+    }
+
+    fn allow(&self, machine: &Survey) -> Option<String> {
+        let mut command = String::new();
+        for service in self.cluster.services.iter() {
+            for line in service.kinds().filter_map(|kind| Some(format!("{} {}", kind.word(), kind.approval()?))) {
+                if !machine.all("allowed").contains(&line.as_str()) {
+                    command += &append(&line, "/etc/quorate/allowed");
+                }
+            }
+        }
+        (!command.is_empty()).then_some(command)
+    }
+
+    fn runs_older(&self, machine: &Survey) -> bool {
+        machine.running().is_some_and(|(_, version, _)| version < self.cluster.version)
+    }
+
+    fn apply(&self, plan: &mut Plan) {
+        let is_behind = |machine: &Survey| machine.has("member") && self.runs_older(machine);
+        let Some(at) = self.machines.iter().position(is_behind) else { return };
+        if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version)
+            && let Err(why) = change::allowed(&before, self.cluster, self.cluster.nodes[0].id)
+        {
+            let stop = "stop it first: on every node, unmount the shared file systems and run `quorate leave --now`. \
+                        Then run `quorate setup --start reboot`";
+            plan.refuse(format!("{SOURCE}: {}.", why.to_string().replace(change::REBOOT, stop)));
+        }
+        let text = format!("Apply version {} to the running cluster", self.cluster.version);
+        match at {
+            0 => plan.on(at, &text, Action::Run, format!("quorate config apply {SOURCE} --yes")),
+            _ => plan.on(at, &text, Action::SendSource, "cat | quorate config apply /dev/stdin --yes".into()),
+        }
+    }
+
+    fn initramfs(&self, machine: &Survey) -> Option<String> {
+        let mut command = String::new();
+        if machine.config.is_empty() {
+            for module in machine.all("watchdog") {
+                command += &append(&format!("{module} # watchdog"), "/etc/quorate/modules");
+            }
+            command += "systemctl enable quorate.service\n";
+        }
+        if machine.installed().as_deref() != Some(self.cluster) {
+            command += &format!("quorate config compile {SOURCE} -o /etc/quorate/config\n");
+        }
+        let is_old = !command.is_empty() || machine.has("old-initramfs") || self.allow(machine).is_some();
+        is_old.then(|| command + "/usr/lib/quorate/refresh-initramfs")
+    }
+
+    fn prepare_mount(&self, plan: &mut Plan) {
+        let Some(directory) = &self.storage.choices.gfs2 else { return };
+        let journals = |at: usize| Some((at, self.machines[at].about("journals", directory).parse().ok()?));
+        if let Some((at, present)) = (0..self.machines.len()).filter_map(journals).find(|(_, count)| *count > 0)
+            && let missing @ 1.. = self.cluster.nodes.len().saturating_sub(present)
+        {
+            let mib = self.storage.journal_mib();
+            let command = format!("gfs2_jadd -j {missing} -J {mib} {directory}; sync -f {directory}");
+            plan.on(at, "Add a journal for each new node", Action::Run, command);
+        }
+        let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-released.target";
+        let line = append(&format!("LABEL={} {directory} gfs2 {options} 0 0", self.storage.gfs2_label()), "/etc/fstab");
+        plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
+            lacks_fstab_line(self.storage.choices, machine)
+                .then(|| format!("mkdir -p {directory}\n{line}sync /etc/fstab"))
+        });
+    }
+
+    /// Whether the machine cannot join in this boot. A second agent would reset it.
+    fn needs_reboot(&self, machine: &Survey) -> bool {
+        if machine.has("member") || !machine.has("agent") {
+            return !machine.has("agent") && machine.has("gate-was-open");
+        }
+        // An agent with an older configuration could have taken the one in force from a member.
+        has_other_key(machine, self.cluster) || self.runs_older(machine)
+    }
+
+    fn start(&self, plan: &mut Plan) {
+        if let Some(names) = names(self.machines, &|machine| self.needs_reboot(machine)) {
+            plan.warn(format!("{names} can join only after a reboot. `quorate setup --start reboot` does that."));
+        }
+        plan.on_each(self.machines, "Start the agent", Action::Run, &|machine| {
+            (!machine.has("agent") && !self.needs_reboot(machine)).then(|| "systemctl start quorate.service".into())
+        });
+        self.join(&|machine| !self.needs_reboot(machine), plan);
+    }
+
+    fn join(&self, joins: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
+        plan.on_each(self.machines, "Wait for the cluster", Action::Run, &|machine| {
+            (joins(machine) && !machine.has("member")).then(|| "quorate wait --released --timeout 180".into())
+        });
+        let Some(directory) = &self.storage.choices.gfs2 else { return };
+        // udev does not notice a label that another machine has written.
+        let command =
+            format!("udevadm trigger --settle -s block\nsystemctl daemon-reload; systemctl start {directory}");
+        plan.on_each(self.machines, &format!("Mount {directory}"), Action::Run, &|machine| {
+            (joins(machine) && machine.about("mounted", directory).is_empty()).then(|| command.clone())
+        });
+    }
+
+    /// Reboots this machine last, since that ends the run.
+    fn reboot(&self, plan: &mut Plan) {
+        // The delay lets the command return first.
+        let command = "systemd-run --on-active=3 --timer-property=AccuracySec=1 systemctl reboot";
+        let is_due = |machine: &Survey| !machine.has("agent") || self.needs_reboot(machine);
+        for (at, _) in self.machines.iter().enumerate().skip(1).filter(|(_, machine)| is_due(machine)) {
+            plan.on(at, "Reboot, and wait for the agent", Action::Reboot, command.into());
+        }
+        if is_due(&self.machines[0]) {
+            plan.on(0, "Reboot this machine", Action::Reboot, command.into());
+        } else {
+            self.join(&|_| true, plan);
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Proposes network, disks and file system for a new cluster, and writes its configuration.
+
+use super::options::SetupCommand;
+use super::source::{SOURCE, Source};
+use super::step::Plan;
+use super::survey::{Survey, Volume, names, network};
+use crate::cli::remote::quote;
+use crate::config::device::lun_of;
+
+/// A larger disk would be wasted as a quorum disk, and is not proposed for it.
+const QDISK_BYTES_MAX: u64 = 4 << 30;
+/// A smaller disk was probably meant as the quorum disk.
+const DATA_BYTES_MIN: u64 = 128 << 20;
+
+/// Gets a question and a proposal, and returns the answer.
+pub type Ask<'a> = &'a dyn Fn(&str, &str) -> String;
+
+/// The choices for a cluster. Those that could not be made are empty.
+#[derive(Default)]
+pub struct Choices {
+    pub(super) name: String,
+    pub(super) network: String,
+    pub(super) data: Vec<String>,
+    pub(super) qdisk: Option<String>,
+    /// The user has named the partitions, and not their disk.
+    pub(super) named_partitions: bool,
+    /// The directory of the GFS2 on the first data disk.
+    pub(super) gfs2: Option<String>,
+    /// `NAME:DIRECTORY` of the service whose file system is on the first data disk.
+    pub(super) service: Option<String>,
+}
+
+/// A disk that at least one machine sees.
+pub(super) struct Disk<'a> {
+    pub name: String,
+    /// The first machine that sees it.
+    pub machine: &'a Survey,
+    pub volume: Volume<'a>,
+    pub seen_by: usize,
+    pub busy: bool,
+}
+
+/// The disks of all machines, except those that one machine uses for itself.
+pub(super) fn disks(machines: &[Survey]) -> Vec<Disk<'_>> {
+    let mut found: Vec<Disk<'_>> = Vec::new();
+    for machine in machines {
+        for (_, name) in machine.disks() {
+            if let Some(volume) = machine.volume(&name).filter(|_| found.iter().all(|disk| disk.name != name)) {
+                let seen_by = machines.iter().filter(|other| other.volume(&name).is_some()).count();
+                let busy = machines.iter().any(|other| !other.about_volume("busy", &name).is_empty());
+                found.push(Disk { name, machine, volume, seen_by, busy });
+            }
+        }
+    }
+    found.retain(|disk| disk.seen_by > 1 || !disk.busy);
+    found
+}
+
+/// The networks that all machines are on.
+pub(super) fn networks(machines: &[Survey]) -> Vec<String> {
+    let mut found = Vec::new();
+    for address in machines[0].addresses() {
+        let network = network(address.ip, address.prefix);
+        if !found.contains(&network) && machines.iter().all(|machine| machine.address_in(&network).is_some()) {
+            found.push(network);
+        }
+    }
+    found
+}
+
+/// Takes each choice from the command line, or else asks with a proposal.
+pub(super) fn choose(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> Choices {
+    let name = options.name.clone().unwrap_or_else(|| ask("Name of the cluster", "my-cluster"));
+    if !is_name(&name) {
+        plan.refuse(format!("`{name}` cannot name a cluster. Use up to 32 letters, digits, - and _."));
+    }
+    let network = choose_network(options, machines, ask, plan);
+    let (gfs2, service) = (options.gfs2.clone(), options.service.clone());
+    let mut choices = Choices { name, network, gfs2, service, ..Choices::default() };
+    if let Err(why) = choose_disks(options, machines, ask, &mut choices) {
+        plan.refuse(why);
+    }
+    if choices.gfs2.is_none() && choices.service.is_none() && !options.no_file_system {
+        match ask("Directory for a GFS2 (or SERVICE:DIRECTORY, or none)", "/storage") {
+            answer if answer == "none" => {}
+            answer if answer.contains(':') => choices.service = Some(answer),
+            answer => choices.gfs2 = Some(answer),
+        }
+    }
+    choices
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=32).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+fn choose_network(options: &SetupCommand, machines: &[Survey], ask: Ask<'_>, plan: &mut Plan) -> String {
+    // Behind a hypervisor's NAT all machines have one address, and it comes from DHCP.
+    let flaws = |network: &String| {
+        let all: Vec<_> = machines.iter().filter_map(|machine| machine.address_in(network)).collect();
+        (all[1..].iter().all(|other| other.ip == all[0].ip), all.iter().any(|own| own.dynamic), all[0].ip.is_ipv6())
+    };
+    let proposed = || networks(machines).into_iter().min_by_key(flaws).map(|best| ask("Network", &best));
+    let chosen = options.network.clone().or_else(proposed).unwrap_or_default();
+    let parsed = chosen.split_once('/').and_then(|(ip, prefix)| Some(network(ip.parse().ok()?, prefix.parse().ok()?)));
+    let chosen = parsed.unwrap_or(chosen);
+    let mut outside = Vec::new();
+    for machine in machines.iter().filter(|machine| machine.address_in(&chosen).is_none()) {
+        let own: Vec<_> = machine.addresses().iter().map(|own| format!("{}/{}", own.ip, own.prefix)).collect();
+        outside.push(format!("{} has {}", machine.name(), if own.is_empty() { "none".into() } else { own.join(", ") }));
+    }
+    if !outside.is_empty() {
+        plan.refuse(format!(
+            "Not all machines have an address in {}: {}. Give each a static address in the same subnet.",
+            if chosen.is_empty() { "one network" } else { &chosen },
+            outside.join("; ")
+        ));
+    }
+    chosen
+}
+
+fn choose_disks(
+    options: &SetupCommand,
+    machines: &[Survey],
+    ask: Ask<'_>,
+    choices: &mut Choices,
+) -> Result<(), String> {
+    let (own, mut idle) = (&machines[0], disks(machines));
+    idle.retain(|disk| !disk.busy);
+    let shown = |name: &str| if own.volume(name).is_some() { own.path(name) } else { name.into() };
+    let has_our_gfs2 = |disk: &Disk<'_>| {
+        let second = disk.machine.volume(&format!("{}-part2", disk.name));
+        second.unwrap_or(disk.volume).is_gfs2_of(&choices.name)
+    };
+    // An unfit disk is proposed if there is no better one, so that the refusal can say what is wrong with it. A GFS2
+    // and the partitioning refuse foreign data, but a service would take it over.
+    let refuses_data = options.service.is_none() && !options.no_file_system;
+    let best = idle.iter().rev().filter(|disk| disk.volume.is_blank() || refuses_data).max_by_key(|disk| {
+        let Volume { bytes, .. } = disk.volume;
+        (disk.seen_by > 1, has_our_gfs2(disk), bytes >= DATA_BYTES_MIN, disk.volume.is_blank(), bytes)
+    });
+    let data = options.data.clone().or_else(|| best.map(|disk| ask("Data disk", &shown(&disk.name))));
+    let data = data.ok_or(
+        "The machines share no empty disk. Attach one SCSI disk to all of them (virtio-blk will not do), or name one \
+         with --data. `lsblk -o NAME,SIZE,WWN` shows the same WWN for it on each.",
+    )?;
+    let data = resolve(own, &data)?;
+    choices.named_partitions = lun_of(&data).1;
+    idle.retain(|disk| disk.name != data && disk.seen_by > 1 && disk.volume.bytes <= QDISK_BYTES_MAX);
+    let small = idle.iter().filter(|disk| disk.volume.is_blank()).min_by_key(|disk| disk.volume.bytes);
+    let proposal = shown(small.map_or(&data, |disk| &disk.name));
+    let qdisk = options.qdisk.clone().unwrap_or_else(|| ask("Quorum disk (may be the data disk, or none)", &proposal));
+    (choices.data, choices.qdisk) = match (qdisk != "none").then(|| resolve(own, &qdisk)).transpose()? {
+        Some(qdisk) if qdisk == data && lun_of(&data).1 => {
+            return Err(format!("{} is a partition. Name another one as the quorum disk, with --qdisk.", shown(&data)));
+        }
+        Some(qdisk) if qdisk == data => (vec![format!("{data}-part2")], Some(format!("{data}-part1"))),
+        qdisk => (vec![data], qdisk),
+    };
+    Ok(())
+}
+
+/// The `wwid:` name for a disk as the user has named it.
+pub(super) fn resolve(own: &Survey, given: &str) -> Result<String, String> {
+    if given.starts_with("wwid:") && quote(given) == given {
+        return Ok(given.into());
+    }
+    let (unit, _) = lun_of(given);
+    let found = own.disks().into_iter().find(|(disk, _)| unit.strip_prefix("/dev/") == Some(disk));
+    match (found, given[unit.len()..].trim_start_matches("-part")) {
+        (Some((_, name)), "") => Ok(name),
+        (Some((_, name)), number) => Ok(format!("{name}-part{number}")),
+        (None, _) => Err(format!("{given} is not a SCSI disk with a WWID on {}. `lsblk -S` lists them.", own.name())),
+    }
+}
+
+/// The commented configuration. `keys` are those of the cluster and of the quorum disk.
+pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: &[String; 2]) -> Source {
+    let (name, data) = (&choices.name, choices.data.concat());
+    let mut source = Source(format!(
+        "# Cluster {name}. To change it, edit {SOURCE} on one\n\
+         # node and run `quorate setup` there. `man quorate.toml` explains every key.\n\n\
+         # `quorate setup` remembers its choices in these comments.\n\
+         # setup: highest id = 0\n\n\
+         [cluster]\nname = \"{name}\"\n\
+         # `quorate setup` raises the version when the file has changed.\nversion = 1\n\
+         # All nodes need this key. Keep it secret: it allows fencing any of them.\nkey = \"{key}\"\n\n\
+         # A node that fails is fenced from this disk.\n[[data]]\ndevice = \"{data}\"\n"
+    ));
+    if let Some(qdisk) = &choices.qdisk {
+        source.0 += &format!(
+            "\n# With the votes of the quorum disk, the last node goes on alone.\n\
+             [qdisk]\ndevice = \"{qdisk}\"\nlabel = \"{name}-qdisk\"\nvotes = {}\nsigning_key = \"{signing_key}\"\n{}",
+            machines.len().max(2) - 1,
+            heuristic(&choices.network, machines)
+        );
+    }
+    if machines[0].has("hypervisor microsoft") {
+        source.0 += "\n# Hyper-V pauses a VM for migrations and backups. This forgives 5 seconds.\n\
+                     [timing]\nsuspect = 31\njoin_wait_ms = 7000\n";
+    }
+    if let Some(directory) = &choices.gfs2 {
+        source.set_note("gfs2", directory);
+    }
+    if let Some(given) = &choices.service {
+        let (service, directory) = given.split_once(':').unwrap_or_default();
+        source.set_note("service", given);
+        source.0 += &format!(
+            "\n# It runs on one node at a time. Add its address and its unit as resources.\n\
+             [[service]]\nname = \"{service}\"\n\n\
+             [[service.resource]]\nkind = \"mount\"\ndevice = \"{data}\"\ndirectory = \"{directory}\"\n"
+        );
+    }
+    source.0 += "\n# A machine finds out by its MAC address which node it is.";
+    for (id, machine) in (1..).zip(machines) {
+        if let Some(address) = machine.address_in(&choices.network) {
+            source.add_node(id, machine, &[address]);
+        }
+    }
+    source
+}
+
+/// A heuristic that pings the router of the cluster's network. It is commented out unless all machines reach one.
+fn heuristic(chosen: &str, machines: &[Survey]) -> String {
+    let prefix = machines[0].address_in(chosen).map_or(0, |address| address.prefix);
+    let router = machines[0].all("router").into_iter().find(|router| {
+        router.parse().is_ok_and(|ip| network(ip, prefix) == chosen)
+            && names(machines, &|machine| !machine.all("router").contains(router)).is_none()
+    });
+    let (off, router) = router.map_or(("# ", "ADDRESS OF THE ROUTER"), |router| ("", router));
+    format!(
+        "\n# If the nodes cannot hear each other, those that reach the router go on.\n\
+         {off}[[qdisk.heuristic]]\n{off}kind = \"ping\"\n{off}target = \"{router}\"\n"
+    )
+}

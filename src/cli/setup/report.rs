@@ -1,0 +1,178 @@
+//! The output of setup, as text or as the JSON lines of docs/status-json.md.
+
+use std::fmt::{self, Write as _};
+use std::io::Write as _;
+
+use super::propose::{self, Choices};
+use super::source::Source;
+use super::step::{Action, Problem, Step};
+use super::survey::{Survey, names};
+use crate::config::device::same_lun;
+use crate::ui::json::Json;
+use crate::ui::wrap::Wrap;
+
+/// Prints to standard output.
+pub(super) struct Report {
+    pub json: bool,
+}
+
+/// Asks on the terminal. An empty answer accepts the proposal.
+pub(super) fn ask(question: &str, proposal: &str) -> String {
+    print!("{question}{}: ", if proposal.is_empty() { String::new() } else { format!(" [{proposal}]") });
+    let mut line = String::new();
+    // After an error the proposal stands, which never confirms anything.
+    let _ = std::io::stdout().flush().and_then(|()| std::io::stdin().read_line(&mut line));
+    if line.trim().is_empty() { proposal } else { line.trim() }.into()
+}
+
+impl Report {
+    /// Prints a paragraph, except in JSON.
+    pub fn say(&self, text: &str) {
+        if !self.json {
+            let mut lines = String::new();
+            // Writing to a String cannot fail.
+            let _ = writeln!(Wrap::new(&mut lines, 4), "{text}");
+            print!("{lines}");
+        }
+    }
+
+    /// Prints an object, only in JSON.
+    fn object(&self, kind: &str, text: &str, members: &dyn Fn(&mut Json<'_>) -> fmt::Result) {
+        if self.json {
+            let mut line = String::new();
+            // Writing to a String cannot fail.
+            let _ = Json::document(&mut line, |json| {
+                json.text("type", kind)?;
+                json.text("text", text)?;
+                members(json)
+            });
+            print!("{line}");
+        }
+    }
+
+    fn item(&self, kind: &str, text: &str, members: &dyn Fn(&mut Json<'_>) -> fmt::Result) {
+        self.say(&format!("  {text}"));
+        self.object(kind, text, members);
+    }
+
+    pub fn machines(&self, machines: &[Survey]) {
+        self.say("Machines:");
+        for machine in machines {
+            let (name, system, version) = (machine.name(), machine.one("system"), machine.all("quorate").pop());
+            let member = if machine.has("member") { ", member" } else { "" };
+            let text = format!("{name}: {system}, quorate {}{member}", version.unwrap_or("not installed"));
+            self.item("machine", &text, &|json| {
+                json.text("name", name)?;
+                json.maybe_text("host", Some(machine.host.as_str()).filter(|host| !host.is_empty()))?;
+                json.text("system", system)?;
+                json.maybe_text("version", version)
+            });
+        }
+    }
+
+    /// Lists the networks and disks to choose from.
+    pub fn candidates(&self, machines: &[Survey], choices: &Choices) {
+        self.say("Networks:");
+        for network in propose::networks(machines) {
+            let addresses = machines.iter().filter_map(|machine| machine.address_in(&network));
+            let addresses: Vec<_> = addresses.map(|address| address.ip.to_string()).collect();
+            self.item("network", &format!("{network}: {}", addresses.join(", ")), &|json| {
+                json.text("network", network.as_str())?;
+                json.flag("chosen", network == choices.network)
+            });
+        }
+        self.say("Disks:");
+        for disk in propose::disks(machines) {
+            let (name, bytes, shared) = (disk.name.as_str(), disk.volume.bytes, disk.seen_by == machines.len());
+            let (path, model) = (disk.machine.path(name), disk.machine.about_volume("model", name));
+            let size = if bytes < 10 << 30 { format!("{} MiB", bytes >> 20) } else { format!("{} GiB", bytes >> 30) };
+            let seers = names(machines, &|machine| !shared && machine.volume(name).is_some());
+            let seers = seers.map_or("shared".into(), |names| format!("only on {names}"));
+            let state = match (disk.busy, disk.volume.is_blank()) {
+                (true, _) => "in use".into(),
+                (false, true) => "empty".into(),
+                (false, false) => format!("holds {}", disk.volume.contents()),
+            };
+            let is_it = |device: &String| same_lun(device, name);
+            let role = match (choices.data.iter().any(is_it), choices.qdisk.iter().any(is_it)) {
+                (true, true) => Some("both"),
+                (true, false) => Some("data"),
+                (false, qdisk) => qdisk.then_some("qdisk"),
+            };
+            self.item("disk", &format!("{path}: {size}, {model}, {seers}, {state}"), &|json| {
+                json.text("disk", name)?;
+                json.text("path", path.as_str())?;
+                json.number("bytes", bytes)?;
+                json.text("model", model)?;
+                json.flag("shared", shared)?;
+                json.flag("empty", state == "empty")?;
+                json.maybe_text("role", role)
+            });
+        }
+        self.say("");
+    }
+
+    pub fn problem(&self, Problem { fatal, text }: &Problem) {
+        self.say(&format!("{}: {text}", if *fatal { "Problem" } else { "Warning" }));
+        self.object("problem", text, &|json| json.flag("fatal", *fatal));
+    }
+
+    pub fn plan(&self, steps: &[Step], machines: &[Survey], with_commands: bool) {
+        self.say("\nPlan:");
+        for (number, step) in (1u64..).zip(steps) {
+            let (names, script) = (step_machines(step, machines), script(step, machines));
+            self.say(&format!("{number:2}. {} ({})", step.text, names.join(", ")));
+            if with_commands && !self.json {
+                // Not wrapped, so that they can be copied.
+                script.lines().for_each(|line| println!("      {line}"));
+            }
+            self.object("plan", &step.text, &|json| {
+                json.number("step", number)?;
+                json.list("machines", |list| names.iter().try_for_each(|name| list.text("", *name)))?;
+                json.text("command", script.as_str())
+            });
+        }
+        self.say("");
+    }
+
+    /// Reports the state of the step with index `at`.
+    pub fn step(&self, steps: &[Step], at: usize, state: &str) {
+        if state == "running" {
+            self.say(&format!("[{}/{}] {}", at + 1, steps.len(), steps[at].text));
+        }
+        self.object("step", &steps[at].text, &|json| {
+            json.number("step", at as u64 + 1)?;
+            json.number("steps", steps.len() as u64)?;
+            json.text("state", state)
+        });
+    }
+
+    pub fn done(&self, ok: bool, text: &str, source: Option<&Source>) {
+        self.say(text);
+        self.object("done", text, &|json| {
+            json.flag("ok", ok)?;
+            json.maybe_text("configuration", source.map(Source::without_secrets).as_deref())
+        });
+    }
+}
+
+fn step_machines<'a>(step: &Step, machines: &'a [Survey]) -> Vec<&'a str> {
+    step.commands.iter().map(|(at, _)| machines[*at].name()).collect()
+}
+
+/// The commands of a step for a person to type.
+pub fn script(step: &Step, machines: &[Survey]) -> String {
+    let mut script = match &step.action {
+        Action::Send(file) => format!("# Standard input: {file} of {}\n", machines[0].name()),
+        Action::SendSource => "# Standard input: the configuration\n".into(),
+        _ => String::new(),
+    };
+    let first = &step.commands[0].1;
+    if step.commands.iter().all(|(_, command)| command == first) {
+        return script + first.trim_end();
+    }
+    for (at, command) in &step.commands {
+        script += &format!("# On {}:\n{}\n", machines[*at].name(), command.trim_end());
+    }
+    script
+}

@@ -1,0 +1,93 @@
+//! The text of the configuration, edited line by line so that an administrator's comments and order survive.
+//!
+//! Choices that are no business of the agent are kept in comments that begin with `# setup:`, called notes.
+
+use super::survey::{Address, Survey};
+use crate::config::Cluster;
+use crate::config::schema::text;
+use crate::config::show::KEY_SET;
+
+/// The path of the text on every node.
+pub const SOURCE: &str = "/etc/quorate/cluster.toml";
+
+/// The text of a configuration.
+#[derive(Default, Clone)]
+pub struct Source(pub String);
+
+impl Source {
+    pub(super) fn cluster(&self) -> Result<Box<Cluster>, String> {
+        text::cluster(&self.0).map(Box::new).map_err(|error| format!("The configuration is not valid: {}.", error.what))
+    }
+
+    pub(super) fn note(&self, key: &str) -> Option<&str> {
+        let start = format!("# setup: {key} = ");
+        self.0.lines().find_map(|line| line.strip_prefix(&start)).map(str::trim)
+    }
+
+    /// Replaces a note, or adds it below the others.
+    pub(super) fn set_note(&mut self, key: &str, value: &str) {
+        let start = format!("# setup: {key} = ");
+        let lines: Vec<&str> = self.0.lines().collect();
+        let old = lines.iter().position(|line| line.starts_with(&start));
+        let below = lines.iter().rposition(|line| line.starts_with("# setup:")).map_or(0, |at| at + 1);
+        self.put(old, below, &(start + value));
+    }
+
+    /// Sets a key in the table with this header that comes `index`th, from 0. Without that table nothing changes.
+    pub(super) fn set(&mut self, header: &str, index: usize, key: &str, value: &str) {
+        let lines: Vec<&str> = self.0.lines().map(str::trim).collect();
+        let Some(first) = (0..lines.len()).filter(|at| lines[*at].starts_with(header)).nth(index) else { return };
+        let mut table = (first + 1..lines.len()).take_while(|at| !lines[*at].starts_with('['));
+        let old = table.find(|at| lines[*at].split('=').next().map(str::trim) == Some(key));
+        self.put(old, first + 1, &format!("{key} = {value}"));
+    }
+
+    /// The position of a node's table among those of all nodes.
+    pub(super) fn node_index(&self, name: &str) -> usize {
+        let is_name = |line: &str| line.starts_with("name") && line.split(['"', '\'']).nth(1) == Some(name);
+        let (mut tables, mut in_node) = (0, false);
+        for line in self.0.lines().map(str::trim) {
+            if line.starts_with('[') {
+                in_node = line.starts_with("[[node]]");
+                tables += usize::from(in_node);
+            } else if in_node && is_name(line) {
+                return tables - 1;
+            }
+        }
+        tables
+    }
+
+    fn put(&mut self, instead_of: Option<usize>, or_before: usize, line: &str) {
+        let mut lines: Vec<&str> = self.0.lines().collect();
+        match instead_of {
+            Some(at) => lines[at] = line,
+            None => lines.insert(or_before, line),
+        }
+        self.0 = lines.join("\n") + "\n";
+    }
+
+    /// Appends a node. `addresses` is not empty.
+    pub(super) fn add_node(&mut self, id: usize, machine: &Survey, addresses: &[Address<'_>]) {
+        let list: Vec<_> = addresses.iter().map(|address| format!("\"{}/{}\"", address.ip, address.prefix)).collect();
+        let (name, list, mac) = (machine.name(), list.join(", "), addresses[0].mac);
+        self.0 += &format!("\n[[node]]\nid = {id}\nname = \"{name}\"\naddresses = [{list}]\nmac = \"{mac}\"\n");
+        // The id of a removed node must not be used again.
+        self.set_note("highest id", &id.to_string());
+        self.remember_host(name, &machine.host);
+    }
+
+    pub(super) fn remember_host(&mut self, node: &str, host: &str) {
+        let key = format!("ssh {node}");
+        if !host.is_empty() && host != self.note(&key).unwrap_or(node) {
+            self.set_note(&key, host);
+        }
+    }
+
+    /// The text without keys and password hashes, which are long runs of hex digits.
+    pub fn without_secrets(&self) -> String {
+        let runs = self.0.split(|c: char| !c.is_ascii_hexdigit()).filter(|run| run.len() >= 64);
+        let passwords = self.0.lines().filter(|line| line.trim_start().starts_with("password"));
+        let hashes = passwords.filter_map(|line| line.split(['"', '\'']).nth(1));
+        hashes.chain(runs).fold(self.0.clone(), |text, secret| text.replace(secret, KEY_SET))
+    }
+}

@@ -1,0 +1,90 @@
+//! The result of planning: problems and steps.
+
+use super::survey::Survey;
+
+/// A mistake with its way out.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// False for a warning.
+    pub fatal: bool,
+    /// Whole sentences.
+    pub text: String,
+}
+
+/// A shell command for each of some machines. They run in parallel.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The purpose.
+    pub text: String,
+    /// The index of a machine, and its command.
+    pub commands: Vec<(usize, String)>,
+    /// Additional work of the runner.
+    pub action: Action,
+}
+
+/// How a step is run.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Action {
+    /// The commands run as they are.
+    Run,
+    /// They get this file of the first machine on standard input.
+    Send(String),
+    /// They get the text of the configuration on standard input.
+    SendSource,
+    /// `check-disk` runs on this disk within this process, which has the connection.
+    CheckDisk(String),
+    /// The command overwrites a disk. It runs only if a new survey of all machines still calls for it.
+    Format,
+    /// The runner waits until the machine is back.
+    Reboot,
+}
+
+/// Problems and steps. No step runs if a problem is fatal.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// All problems, in the order in which they were found.
+    pub problems: Vec<Problem>,
+    /// The work that is left.
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    pub(super) fn problem(&mut self, fatal: bool, text: String) {
+        let problem = Problem { fatal, text };
+        if !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    pub(super) fn refuse(&mut self, text: String) {
+        self.problem(true, text);
+    }
+
+    pub(super) fn warn(&mut self, text: String) {
+        self.problem(false, text);
+    }
+
+    /// Whether a problem is fatal.
+    pub fn is_refused(&self) -> bool {
+        self.problems.iter().any(|problem| problem.fatal)
+    }
+
+    /// Adds a step for one machine.
+    pub(super) fn on(&mut self, machine: usize, text: &str, action: Action, command: String) {
+        self.steps.push(Step { text: text.into(), commands: vec![(machine, command)], action });
+    }
+
+    /// Adds a step for the machines that have a command, if any has.
+    pub(super) fn on_each(
+        &mut self,
+        machines: &[Survey],
+        text: &str,
+        action: Action,
+        command: &dyn Fn(&Survey) -> Option<String>,
+    ) {
+        let commands: Vec<_> = (0..machines.len()).filter_map(|at| Some((at, command(&machines[at])?))).collect();
+        if !commands.is_empty() {
+            self.steps.push(Step { text: text.into(), commands, action });
+        }
+    }
+}

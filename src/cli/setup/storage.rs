@@ -1,0 +1,184 @@
+//! Plans partitions, quorum disk and file system. This is the only place that decides to overwrite a disk.
+//!
+//! A volume is overwritten only if all nodes were surveyed and run no agent, all see it blank, none uses its disk, and
+//! the disk has no registration. No option and no record of an earlier run overrides that.
+
+use super::propose::Choices;
+use super::source::SOURCE;
+use super::step::{Action, Plan};
+use super::survey::{Survey, Volume, names};
+use crate::cli::remote::quote;
+use crate::config::device::lun_of;
+
+const MIB: u64 = 1 << 20;
+/// The quorum disk's partition, and the room for the table and for alignment.
+const PARTITIONING_BYTES: u64 = 10 * MIB;
+const TABLE: &str = r"label: gpt\nsize=8MiB,name=quorate-qdisk\nname=quorate-data\n";
+
+/// The input for planning the disks.
+pub(super) struct Storage<'a> {
+    pub machines: &'a [Survey],
+    pub choices: &'a Choices,
+    /// The number of nodes, including those that were not surveyed.
+    pub nodes: usize,
+    /// The keys were drawn just now, so no quorum disk or registration can belong to this cluster.
+    pub is_new: bool,
+}
+
+/// Whether a survey can find a device by this name.
+fn is_portable(device: &str) -> bool {
+    device.starts_with("wwid:") || device.starts_with("lun:")
+}
+
+impl Storage<'_> {
+    /// Adds the problems and the steps.
+    pub fn plan(&self, plan: &mut Plan) {
+        let (Choices { data, qdisk, .. }, own) = (self.choices, &self.machines[0]);
+        let mut found = true;
+        for device in data.iter().chain(qdisk).filter(|device| is_portable(device)) {
+            found &= self.check_shared(device).map_err(|why| plan.refuse(why)).is_ok();
+        }
+        let Some(data) = data.first().filter(|_| found) else { return };
+        let unit = lun_of(data).0;
+        let is_split = *data == format!("{unit}-part2") && *qdisk == Some(format!("{unit}-part1"));
+        // Partitions of another origin may be blank and yet be somebody's, such as a boot loader's.
+        let is_partitioned = own.volume(data).is_some()
+            && (self.choices.named_partitions || own.about_volume("partition", data) == "quorate-data");
+        let to_split = own.volume(unit).filter(|_| is_split && !is_partitioned);
+        if let Some(whole) = to_split {
+            if let Err(why) = self.check_writable(unit, whole, PARTITIONING_BYTES + MIB) {
+                return plan.refuse(why);
+            }
+            let path = own.path(unit);
+            let command = format!("udevadm settle\nprintf '{TABLE}' |\n  sfdisk --quiet --lock --wipe never {path}");
+            plan.on(0, &format!("Partition {path} into quorum disk and data"), Action::Format, command);
+        }
+        plan.on_each(self.machines, "Read the partition table", Action::Run, &|machine| {
+            let outdated = machine.all("outdated").contains(&machine.disk(unit));
+            (to_split.is_some() || outdated).then(|| format!("partx -u {}; udevadm settle", machine.path(unit)))
+        });
+        let volume = |device: &str| match to_split {
+            Some(whole) => Ok(Volume { bytes: whole.bytes - PARTITIONING_BYTES, ..whole }),
+            None => own.volume(device).ok_or(format!("{} does not exist. Partition its disk.", self.title(device))),
+        };
+        if let Some(qdisk) = qdisk.as_ref().filter(|qdisk| is_portable(qdisk)) {
+            volume(qdisk).and_then(|volume| self.qdisk(qdisk, volume, plan)).unwrap_or_else(|why| plan.refuse(why));
+        }
+        if is_portable(data) {
+            volume(data).and_then(|volume| self.file_system(data, volume, plan)).unwrap_or_else(|why| plan.refuse(why));
+        } else if self.choices.gfs2.is_some() {
+            plan.refuse(format!(
+                "{data} may be another disk on each machine. Name it by wwid:, or use --no-file-system."
+            ));
+        }
+    }
+
+    /// The label of the GFS2, which is also its lock table.
+    pub fn gfs2_label(&self) -> String {
+        let name = &self.choices.name;
+        let existing = self.data().filter(|volume| volume.is_gfs2_of(name));
+        existing.map_or(format!("{name}:storage"), |volume| volume.label.into())
+    }
+
+    /// The size of a further journal: the default of GFS2, or less on a small disk.
+    pub fn journal_mib(&self) -> u64 {
+        self.data().map_or(128, |volume| (volume.bytes / MIB / 128).clamp(8, 128))
+    }
+
+    fn data(&self) -> Option<Volume<'_>> {
+        self.machines[0].volume(self.choices.data.first()?)
+    }
+
+    fn title(&self, device: &str) -> String {
+        let seer = self.machines.iter().find(|machine| !machine.disk(device).is_empty());
+        seer.map_or(device.into(), |machine| format!("{} of {}", machine.path(device), machine.name()))
+    }
+
+    /// Checks that every machine sees the device once, with the same contents.
+    fn check_shared(&self, device: &str) -> Result<(), String> {
+        let (unit, own) = (lun_of(device).0, &self.machines[0]);
+        let title = self.title(unit);
+        if let Some(names) = names(self.machines, &|machine| machine.volume(unit).is_none()) {
+            let known_as = if title == unit { String::new() } else { format!(" ({title})") };
+            return Err(format!(
+                "The disk {unit}{known_as} is missing on {names}. Attach it there as a shared SCSI disk, or log in to \
+                 its iSCSI target."
+            ));
+        }
+        if let Some(names) = names(self.machines, &|machine| machine.matches(unit).len() > 1) {
+            return Err(format!(
+                "Several disks are {unit} on {names}. Remove the second path to it, or give each disk its own serial \
+                 number."
+            ));
+        }
+        let differs = |machine: &Survey| [unit, device].iter().any(|name| machine.volume(name) != own.volume(name));
+        if let Some(names) = names(self.machines, &differs) {
+            return Err(format!(
+                "{title} has another size or other contents on {names}, so these are copies and not one shared disk. \
+                 Attach the same disk to all machines, without a cache in the host."
+            ));
+        }
+        if self.is_new { self.check_unused(unit) } else { Ok(()) }
+    }
+
+    fn check_unused(&self, unit: &str) -> Result<(), String> {
+        for machine in self.machines {
+            let (name, path, user) = (machine.name(), machine.path(unit), machine.about_volume("busy", unit));
+            if !user.is_empty() {
+                return Err(format!("{path} of {name} is in use, for {user}. End that, or choose another disk."));
+            }
+            if machine.all("keys").contains(&machine.disk(unit)) {
+                return Err(format!(
+                    "{path} of {name} has reservation keys, so a cluster may be using it. Choose another disk. If that \
+                     cluster is gone for good, run `quorate pr register {path} --key 1 --force` and `quorate pr clear \
+                     {path} --key 1 --force` there."
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_writable(&self, device: &str, volume: Volume<'_>, bytes_min: u64) -> Result<(), String> {
+        let (title, path) = (self.title(device), self.machines[0].path(device));
+        if !volume.is_blank() {
+            return Err(format!(
+                "{title} holds {}, and setup never overwrites data. Choose another disk, or ERASE this one yourself: \
+                 `wipefs -a {path}; dd if=/dev/zero of={path} bs=1M count={} oflag=direct`.",
+                volume.contents(),
+                volume.bytes.div_ceil(MIB).min(32)
+            ));
+        }
+        if volume.bytes < bytes_min {
+            return Err(format!("{title} is too small. It needs at least {} MiB.", bytes_min / MIB));
+        }
+        if self.machines.len() < self.nodes || self.machines.iter().any(|machine| machine.has("agent")) {
+            return Err(format!(
+                "{title} is not formatted, and setup formats a disk only if it reaches all nodes and none runs an \
+                 agent. Format it by hand, or run `quorate leave --now` on each."
+            ));
+        }
+        self.check_unused(lun_of(device).0)
+    }
+
+    fn qdisk(&self, device: &str, volume: Volume<'_>, plan: &mut Plan) -> Result<(), String> {
+        if self.is_new || (volume.kind, volume.label) != ("qdisk", &self.choices.name) {
+            self.check_writable(device, volume, MIB)?;
+            let text = format!("Format {} as the quorum disk", self.machines[0].path(device));
+            plan.on(0, &text, Action::Format, format!("quorate qdisk format --config {SOURCE} --adopt --yes"));
+        }
+        Ok(())
+    }
+
+    fn file_system(&self, device: &str, volume: Volume<'_>, plan: &mut Plan) -> Result<(), String> {
+        let (path, journals) = (self.machines[0].path(device), self.nodes as u64);
+        if self.choices.gfs2.is_some() && !volume.is_gfs2_of(&self.choices.name) {
+            self.check_writable(device, volume, (journals * 10 + 16) * MIB)?;
+            let command = format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(&self.gfs2_label()));
+            plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format, command);
+        } else if self.choices.service.is_some() && !["ext3", "ext4", "xfs"].contains(&volume.kind) {
+            self.check_writable(device, volume, 16 * MIB)?;
+            plan.on(0, &format!("Make an ext4 on {path}"), Action::Format, format!("mkfs.ext4 -q {path}"));
+        }
+        Ok(())
+    }
+}

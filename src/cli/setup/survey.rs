@@ -1,0 +1,209 @@
+//! The facts about one machine, as `disks.sh` and `machine.sh` print them: one in each line, after a keyword.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::cli::remote::Machine;
+use crate::config::{Cluster, blob, device};
+use crate::drv::wwid;
+
+static DISKS: &str = include_str!("disks.sh");
+const TIMEOUT_S: u64 = 180;
+
+/// The facts about one machine.
+#[derive(Default)]
+pub struct Survey {
+    /// The `[USER@]HOST` by which it was reached; empty for this machine.
+    pub host: String,
+    /// Its compiled configuration; empty if it has none.
+    pub config: Vec<u8>,
+    facts: String,
+}
+
+/// An address of a machine.
+#[derive(Clone, Copy)]
+pub(super) struct Address<'a> {
+    pub ip: IpAddr,
+    pub prefix: u8,
+    pub card: &'a str,
+    pub mac: &'a str,
+    pub dynamic: bool,
+}
+
+/// A disk or a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Volume<'a> {
+    pub bytes: u64,
+    /// A type of blkid, or `blank`, `partitions`, `qdisk` or `unknown`.
+    pub kind: &'a str,
+    /// The label; for a quorum disk the name of its cluster.
+    pub label: &'a str,
+}
+
+impl Survey {
+    /// Reads the output of the scripts.
+    pub fn parse(host: &str, output: &str) -> Survey {
+        let mut survey = Survey { host: host.into(), ..Survey::default() };
+        for line in output.lines() {
+            match line.strip_prefix("config ") {
+                Some(hex) => {
+                    let byte = |at: usize| u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok();
+                    survey.config = (0..).map_while(byte).collect();
+                }
+                None => survey.facts.extend([line, "\n"]),
+            }
+        }
+        survey
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.one("name").split('.').next().unwrap_or_default()
+    }
+
+    /// The rest of every line that begins with these words.
+    pub(super) fn all(&self, words: &str) -> Vec<&str> {
+        let rests = self.facts.lines().filter_map(|line| line.strip_prefix(words));
+        rests.filter(|rest| rest.is_empty() || rest.starts_with(' ')).map(str::trim).collect()
+    }
+
+    /// The rest of the first line that begins with these words; empty if there is none.
+    pub(super) fn one(&self, words: &str) -> &str {
+        self.all(words).first().copied().unwrap_or_default()
+    }
+
+    /// The value of a fact about `subject`; empty if there is none.
+    pub(super) fn about(&self, keyword: &str, subject: &str) -> &str {
+        self.one(&format!("{keyword} {subject}"))
+    }
+
+    pub(super) fn has(&self, words: &str) -> bool {
+        !self.all(words).is_empty()
+    }
+
+    pub(super) fn installed(&self) -> Option<Box<Cluster>> {
+        blob::decode(&self.config).ok().map(Box::new)
+    }
+
+    /// The cluster's name, and version and digest of the configuration, with which the agent runs.
+    pub(super) fn running(&self) -> Option<(&str, u32, u32)> {
+        fn value<'a>(json: &'a str, key: &str) -> Option<&'a str> {
+            json.split_once(key)?.1.split(['"', ',', '}']).next()
+        }
+        let status = self.one("agent");
+        let in_force = status.split_once("\"in_force\":")?.1;
+        let number = |key| value(in_force, key)?.parse().ok();
+        Some((value(status, "\"cluster\":\"")?, number("\"version\":")?, number("\"digest\":")?))
+    }
+
+    pub(super) fn addresses(&self) -> Vec<Address<'_>> {
+        fn parse(line: &str) -> Option<Address<'_>> {
+            let [address, card, mac, kind] = fields(line);
+            let (ip, prefix) = address.split_once('/').filter(|_| !mac.is_empty())?;
+            Some(Address { ip: ip.parse().ok()?, prefix: prefix.parse().ok()?, card, mac, dynamic: kind == "dynamic" })
+        }
+        self.all("address").into_iter().filter_map(parse).collect()
+    }
+
+    pub(super) fn address(&self, ip: IpAddr) -> Option<Address<'_>> {
+        self.addresses().into_iter().find(|address| address.ip == ip)
+    }
+
+    pub(super) fn address_in(&self, wanted: &str) -> Option<Address<'_>> {
+        self.addresses().into_iter().find(|address| network(address.ip, address.prefix) == wanted)
+    }
+
+    /// The kernel's name and the `wwid:` name of each disk.
+    pub(super) fn disks(&self) -> Vec<(&str, String)> {
+        let named = |[disk, raw]: [_; 2]| Some((disk, wwid::name(raw)?));
+        self.all("disk").into_iter().map(fields).filter_map(named).collect()
+    }
+
+    /// The kernel's names of the whole disks that match a `wwid:` or `lun:` name.
+    pub(super) fn matches(&self, name: &str) -> Vec<&str> {
+        let unit = device::lun_of(name).0;
+        let mut disks = self.disks();
+        disks.retain(|(disk, wwid)| wwid == unit || unit.strip_prefix("lun:") == Some(self.about("lun", disk)));
+        disks.iter().map(|(disk, _)| *disk).collect()
+    }
+
+    /// The kernel's name of the whole disk; empty if this machine does not see it.
+    pub(super) fn disk(&self, name: &str) -> &str {
+        self.matches(name).first().copied().unwrap_or_default()
+    }
+
+    /// The value of a fact about a disk or partition.
+    pub(super) fn about_volume(&self, keyword: &str, name: &str) -> &str {
+        self.about(keyword, &name.replacen(device::lun_of(name).0, self.disk(name), 1))
+    }
+
+    pub(super) fn volume(&self, name: &str) -> Option<Volume<'_>> {
+        let [bytes, kind, label] = fields(self.about_volume("volume", name));
+        Some(Volume { bytes: bytes.parse().ok()?, kind, label })
+    }
+
+    /// The path of a disk or partition on this machine.
+    pub(super) fn path(&self, name: &str) -> String {
+        let (disk, number) = (self.disk(name), name.rsplit_once("-part").map_or("", |(_, number)| number));
+        let separator = if !number.is_empty() && disk.ends_with(|c: char| c.is_ascii_digit()) { "p" } else { "" };
+        format!("/dev/{disk}{separator}{number}")
+    }
+}
+
+impl Volume<'_> {
+    pub fn is_blank(&self) -> bool {
+        self.kind == "blank"
+    }
+
+    pub fn is_gfs2_of(&self, cluster: &str) -> bool {
+        self.kind == "gfs2" && self.label.split_once(':').is_some_and(|(name, _)| name == cluster)
+    }
+
+    /// The contents in words.
+    pub fn contents(&self) -> String {
+        match (self.kind, self.label) {
+            ("blank", _) => "nothing".into(),
+            ("partitions", _) => "a partition table".into(),
+            ("unknown", _) => "unknown or unreadable data".into(),
+            ("qdisk", cluster) => format!("the quorum disk of cluster {cluster}"),
+            (kind, "") => kind.into(),
+            (kind, label) => format!("{kind} \"{label}\""),
+        }
+    }
+}
+
+/// Splits a line at blanks. The last field takes the rest.
+fn fields<const N: usize>(line: &str) -> [&str; N] {
+    let mut fields = line.splitn(N, ' ');
+    [(); N].map(|()| fields.next().unwrap_or_default())
+}
+
+/// The network of an address, such as `10.0.0.0/24`.
+pub(super) fn network(ip: IpAddr, prefix: u8) -> String {
+    let mask = !u128::MAX.checked_shr(prefix.into()).unwrap_or(0);
+    let first: IpAddr = match ip {
+        IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() & (mask >> 96) as u32).into(),
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & mask).into(),
+    };
+    format!("{first}/{prefix}")
+}
+
+/// The names of the machines that meet a condition, with commas; `None` if none does.
+pub(super) fn names(machines: &[Survey], condition: &dyn Fn(&Survey) -> bool) -> Option<String> {
+    let names: Vec<&str> = machines.iter().filter(|machine| condition(machine)).map(Survey::name).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// Prints the facts about a machine's agent and disks.
+pub(super) fn disks(machine: &Machine) -> Result<String, String> {
+    machine.run(&[DISKS, "true"].concat(), TIMEOUT_S)
+}
+
+/// Prints all facts about a machine. `clock` is the least number of seconds by which it is ahead of this one.
+pub(super) fn everything(machine: &Machine) -> Result<String, String> {
+    let now_s = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
+    let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S)?, now_s());
+    let time_s: i64 = time.lines().last().and_then(|line| line.parse().ok()).ok_or("it does not tell its time")?;
+    let ahead_s = time_s - time_s.max(before_s).min(after_s);
+    let facts = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S)?;
+    Ok(format!("clock {ahead_s}\n{facts}"))
+}
