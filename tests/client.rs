@@ -256,7 +256,7 @@ fn nobody_is_asked_about_a_request_that_would_be_refused() {
     let (name, server) = serve("may-be", b"quorate 1 0\nThe others evict it.\n");
     let (code, out, err) = quorate(&["fence", "my-vm3", "--socket", &name]);
     server.join().unwrap();
-    assert_eq!((code, out.as_str()), (Some(2), ""));
+    assert_eq!((code, out.as_str()), (Some(2), "The others evict it.\n"));
     assert_eq!(err, "quorate fence: no terminal to confirm on; use --yes\n");
 }
 

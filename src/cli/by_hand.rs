@@ -208,10 +208,11 @@ pub(super) fn confirm(socket: Option<&str>, request: Request) -> Result<(), Fail
     if exit != Exit::Ok {
         return Err((exit, text.trim_end().to_owned()));
     }
+    print!("{text}");
     if !std::io::stdin().is_terminal() {
         return Err((Exit::Usage, "no terminal to confirm on; use --yes".into()));
     }
-    print!("{text}Type `yes` to continue: ");
+    print!("Type `yes` to continue: ");
     let _ = std::io::stdout().flush();
     let mut line = String::new();
     let read = std::io::stdin().read_line(&mut line);

@@ -71,10 +71,10 @@ pub struct ConfigCommand {
     /// check: the configuration in use, whose version must be lower
     #[argh(option)]
     pub after: Option<PathBuf>,
-    /// show: the configuration of the running agent
+    /// show, diff: the configuration of the running agent
     #[argh(switch)]
     pub running: bool,
-    /// show --running, apply, status: the agent's socket, if several run (default: the only one)
+    /// show, diff, apply, status: the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
     /// import: NODE=IP[:PORT][/PREFIX]; once for each network of each node
@@ -92,6 +92,9 @@ pub struct ConfigCommand {
     /// status: one JSON object instead of text
     #[argh(switch)]
     pub json: bool,
+    /// apply: only show what would change
+    #[argh(switch)]
+    pub dry_run: bool,
     /// apply: do not ask
     #[argh(switch)]
     pub yes: bool,
@@ -107,6 +110,7 @@ impl ConfigCommand {
             "check" => self.check(),
             "compile" => self.compile(),
             "show" => self.show(),
+            "diff" if self.running => self.diff_running(),
             "diff" => self.diff(),
             "import" => self.import(),
             "apply" => self.apply(),
@@ -132,6 +136,7 @@ impl ConfigCommand {
             ("--qdisk", self.qdisk.is_some()),
             ("--new-key", self.new_key),
             ("--json", self.json),
+            ("--dry-run", self.dry_run),
             ("--yes", self.yes),
             ("--timeout", self.timeout.is_some()),
         ];

@@ -13,7 +13,7 @@ use super::{
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
 use crate::config::Cluster;
-use crate::config::change::take_over;
+use crate::config::change::{allowed, take_over};
 use crate::config::console::{ITERATIONS, Password, SALT_BYTES};
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
@@ -33,7 +33,7 @@ const TIMEOUT_S: u64 = 60;
 
 impl ConfigCommand {
     pub(super) fn apply(&self) -> Result<Exit, Failure> {
-        let [path] = self.files(&["--socket", "--yes", "--timeout"])?;
+        let [path] = self.files(&["--socket", "--dry-run", "--yes", "--timeout"])?;
         let loaded = load_and_warn(path)?;
         let cluster = &loaded.cluster;
         let blob = file::encode(path, cluster)?;
@@ -60,8 +60,11 @@ impl ConfigCommand {
                          including nodes that are off now. Give all nodes new images first.",
                     );
                 }
+                if self.dry_run {
+                    return dry_run(&running, cluster, &lines);
+                }
             }
-            Err((Exit::Config, why)) => complain(format_args!("Cannot show the differences: {why}")),
+            Err((Exit::Config, why)) if !self.dry_run => complain(format_args!("Cannot show the differences: {why}")),
             Err(failure) => return Err(failure),
         }
         if !self.yes && !confirmed() {
@@ -73,6 +76,13 @@ impl ConfigCommand {
             Exit::Ok => self.follow_services(&services),
             exit => Ok(exit),
         }
+    }
+
+    pub(super) fn diff_running(&self) -> Result<Exit, Failure> {
+        let [path] = self.files(&["--running", "--socket"])?;
+        let loaded = load_and_warn(path)?;
+        let differs = tell_differences(&*self.running(&loaded.cluster)?, &loaded.cluster);
+        Ok(if differs { Exit::No } else { Exit::Ok })
     }
 
     /// Waits until each of these services runs or has failed.
@@ -197,6 +207,17 @@ impl ConfigCommand {
     }
 }
 
+/// Refuses a change that no running cluster can make, and lists the lines that the nodes must allow.
+fn dry_run(running: &Cluster, next: &Cluster, approvals: &str) -> Result<Exit, Failure> {
+    if let Some(node) = next.nodes.first() {
+        allowed(running, next, node.id).map_err(|why| (Exit::No, why.to_string()))?;
+    }
+    if !approvals.is_empty() {
+        say(format_args!("Every node needs these lines in /etc/quorate/allowed:{approvals}"));
+    }
+    Ok(Exit::Ok)
+}
+
 /// Placeholder for an unknown secret.
 const ANY: [u8; 32] = [1; 32];
 
@@ -220,12 +241,14 @@ fn filled(shown: &str, next: &Cluster) -> String {
 }
 
 /// Prints the differences: first those that take effect at once, then those that each node reads at its next boot.
-fn tell_differences(running: &Cluster, next: &Cluster) {
+/// Returns whether there are any.
+fn tell_differences(running: &Cluster, next: &Cluster) -> bool {
     let mut soon = running.clone();
     take_over(&mut soon, next);
     let (now, later) = (differences(running, &soon), differences(&soon, next));
     if now.is_empty() && later.is_empty() {
         say("No differences from the running configuration.");
+        return false;
     }
     for (what, lines) in
         [("Differs from the running configuration:", now), ("Takes effect at each node's next boot:", later)]
@@ -235,6 +258,7 @@ fn tell_differences(running: &Cluster, next: &Cluster) {
             lines.iter().for_each(say);
         }
     }
+    true
 }
 
 /// Warns of removed nodes that cannot learn of their removal. Nodes learn of it from a member or from the quorum disk.
