@@ -1,0 +1,52 @@
+// The way of every change: edit a copy of the file, show the differences, save, apply, update the boot configurations.
+
+import { EXIT, query } from "./command.js";
+import { Dialog } from "./dialog.js";
+import { h } from "./dom.js";
+import { inspectDraft, save } from "./file.js";
+import { carryOut } from "./setup.js";
+import { Toml } from "./toml.js";
+import { hint, notice } from "./widgets.js";
+
+/** Asks with `body`. `edit` then changes the parsed `original`, or returns another one. */
+export function change(title, original, body, edit) {
+    const dialog = new Dialog(title);
+    dialog.ask(body, "Show differences", async back => {
+        const parsed = new Toml(original);
+        const file = edit(parsed) ?? parsed;
+        const [cluster] = file.all("cluster");
+        const { in_force, staged } = await query("config", "status");
+        const version = cluster?.get("version") ?? 1;
+        cluster?.set("version", Math.max(version, staged?.version ?? in_force.version) + 1);
+
+        const { code, text } = await inspectDraft(["apply", "--dry-run"], `${file}`);
+        if (code !== EXIT.ok && code !== EXIT.no) throw new Error(text);
+        const { label, about, finish } = code === EXIT.ok ? LIVE : AT_BOOT;
+        dialog.ask([
+            version < in_force.version && notice("warn", "This node's file is older than the configuration in force",
+                h("p", "Applying it takes back the changes that were made elsewhere.")),
+            h("pre.output", text), about(),
+        ], label, () => dialog.work(async log => {
+            await save(`${file}`, original);
+            return finish(log);
+        }), { back });
+    });
+}
+
+const LIVE = {
+    label: "Apply",
+    about: () => hint("Setup changes the running cluster over, and no node restarts. It also gives every machine the file, "
+        + "any lines for /etc/quorate/allowed, and a new initramfs."),
+    // An agent that somebody has stopped must not start as a side effect.
+    finish: log => carryOut(["--start", "later"], log, "The file is applied, and the machines that setup reached boot with it."),
+};
+
+const OUTAGE = "On every node, unmount the shared file systems and run `quorate leave --now`. "
+    + "Then choose “Continue setup” here, and let it reboot the machines.";
+
+const AT_BOOT = {
+    label: "Save only",
+    about: () => notice("warn", "A running cluster cannot make this change",
+        h("p", "Go back and correct it, or save it for an outage. ", OUTAGE)),
+    finish: () => notice("warn", "Saved, but not in force", h("p", OUTAGE)),
+};

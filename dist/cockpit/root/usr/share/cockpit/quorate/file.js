@@ -1,0 +1,43 @@
+// Reads and writes cluster.toml. Its secrets never leave this module: all others see placeholders.
+
+import { EXIT, READ, must, quorate, run } from "./command.js";
+
+export const SOURCE = "/etc/quorate/cluster.toml";
+export const COMPILED = "/etc/quorate/config";
+
+/** The values of secret keys, and anything else that looks like a key, such as an old one in a comment. */
+const SECRET = /(?<=^\s*(?:(?:previous_|signing_)?key|password)\s*=\s*["'])[^"'\n]+|(?<![.\w])[0-9a-f]{64}\b/gim;
+const secrets = [];
+
+const hide = text => text.replace(SECRET, secret => `(secret ${secrets.indexOf(secret) + 1 || secrets.push(secret)})`);
+const reveal = text => text.replace(/\(secret (\d+)\)/g, (placeholder, number) => secrets[number - 1] ?? placeholder);
+
+/** Only a definite "no" counts as missing. */
+export const exists = async path => (await run(["test", "-e", path], READ)).code !== EXIT.no;
+
+export const read = async () => hide(await must(run(["cat", SOURCE], READ)));
+
+/** `cockpit.file` is of no use here: older releases create the file readable by everybody. */
+async function withDraft(text, use) {
+    const path = (await must(run(["mktemp", "/etc/quorate/draft-XXXXXX.toml"]))).trim();
+    try {
+        await must(run(["dd", `of=${path}`, "conv=fsync", "status=none"], { input: reveal(text) }));
+        return await use(path);
+    } finally {
+        await run(["rm", "-f", path]);
+    }
+}
+
+/** Runs `quorate config WORDS PATH`, and returns its exit code and everything that it printed. */
+export async function inspect(words, path = SOURCE) {
+    const { code, out, error } = await quorate(["config", ...words, path], { ...READ, onOutput() {} });
+    return { code, text: hide(out || error).replaceAll(path, "cluster.toml").trimEnd() };
+}
+
+export const inspectDraft = (words, text) => withDraft(text, path => inspect(words, path));
+
+/** Replaces the file atomically, unless it has changed since it was read as `original`. */
+export const save = (text, original) => withDraft(text, async path => {
+    if (await read() !== original) throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
+    await must(run(["mv", path, SOURCE]));
+});

@@ -1,0 +1,144 @@
+// Forms for the tables of cluster.toml. Keys without a field keep their values; an empty field means the default.
+
+import { change } from "./change.js";
+import { fill, h } from "./dom.js";
+import { Toml } from "./toml.js";
+import { button, field, hint, input, select, words } from "./widgets.js";
+
+/** Each type makes a control from a value, and reads the value from the control's text. */
+const TEXT = { control: input, read: String };
+const NEEDED = { control: value => input(value, { required: true }), read: String };
+const NUMBER = { control: value => input(value, { type: "number", min: 0, placeholder: "Default" }), read: Number };
+const NAMES = { control: (value = []) => input([value].flat().join(", ")), read: words };
+const LINES = { control: (value = []) => h("textarea", [value].flat().join("\n")), read: text => text.split("\n") };
+const FLAG = { control: value => select([["", "No"], ["yes", "Yes"]], value && "yes"), read: Boolean };
+const oneOf = (...names) => ({ control: value => select(names.map(name => [name, name]), value), read: String });
+
+/** For each table, its fields: key, label, type, help. */
+const FIELDS = {
+    "node": [["votes", "Votes", NUMBER, "A node with 0 votes is a member that never decides."]],
+    "qdisk": [
+        ["device", "Device", NEEDED, "A path, wwid:… or lun:N."],
+        ["label", "Label", NEEDED],
+        ["votes", "Votes", NUMBER, "With the default the last node continues alone."],
+        ["min_score", "Minimum score", NUMBER, "A node needs this score to use the disk's votes."],
+    ],
+    "qdisk.heuristic": [
+        ["kind", "Kind", oneOf("ping", "tcp", "link", "disk", "program")],
+        ["target", "Target", NEEDED, "The router's address, ip:port, an interface, a disk or a program."],
+        ["score", "Score", NUMBER],
+        ["interval_ms", "Interval in ms", NUMBER],
+        ["tko", "Failures until it is down", NUMBER],
+    ],
+    "service": [
+        ["name", "Name", NEEDED],
+        ["nodes", "Nodes", NAMES, "The preferred one first. Empty: any node."],
+        ["failback", "Move back to a preferred node", FLAG],
+        ["restarts", "Restarts before it moves", NUMBER],
+    ],
+};
+
+/** The fields of each kind of resource. The first one identifies it. */
+export const RESOURCES = {
+    address: [["address", "Address", NEEDED, "As ip/prefix."], ["interface", "Interface (optional)", TEXT]],
+    unit: [["unit", "systemd unit", NEEDED, "Its full name, such as apache2.service."]],
+    mount: [["directory", "Mount point", NEEDED], ["device", "Device", NEEDED], ["options", "Options (optional)", TEXT]],
+    lvm: [["group", "Volume group", NEEDED]],
+    agent: [["agent", "OCF agent", NEEDED, "As provider:type."], ["parameters", "Parameters", LINES, "One name=value per line."]],
+    program: [["program", "Program", NEEDED, "Works like an init script."], ["arguments", "Arguments", LINES, "One per line."]],
+    port: [["port", "TCP port", { ...NEEDED, read: Number }]],
+};
+
+/** The `element` with these fields, and `write`, which puts what the user has changed into a table. */
+function form(fields, table) {
+    const controls = fields.map(([key, , type]) => type.control(table?.get(key)));
+    const initial = controls.map(control => table && control.value);
+    return {
+        element: h("div.fields", fields.map(([, label, , help], at) => field(label, controls[at], help))),
+        write: target => fields.forEach(([key, , type], at) => {
+            const { value } = controls[at];
+            if (value !== initial[at]) target.set(key, value.trim() ? type.read(value.trim()) : undefined);
+        }),
+    };
+}
+
+/** Edits a table, or adds one if `index` is undefined. */
+export function edit(title, text, name, index) {
+    const { element, write } = form(FIELDS[name], new Toml(text).all(name)[index]);
+    const add = file => name === "qdisk" ? file.add("[qdisk]") : file.add(`[[${name}]]`, file.all("qdisk")[0]);
+    change(title, text, element, file => write(file.all(name)[index] ?? add(file)));
+}
+
+export const remove = (title, text, name, index, consequence) =>
+    change(title, text, h("p", consequence), file => file.remove(file.all(name)[index]));
+
+/** The default votes of a quorum disk follow those of the nodes, but it keeps the votes that it was formatted with. */
+const pinVotes = (file, qdisk) => qdisk && file.all("qdisk")[0]?.set("votes", qdisk.votes);
+
+export function editNode(name, text, index, { qdisk }) {
+    const { element, write } = form(FIELDS.node, new Toml(text).all("node")[index]);
+    change(`Edit ${name}`, text, element, file => {
+        pinVotes(file, qdisk);
+        write(file.all("node")[index]);
+    });
+}
+
+export function removeNode(name, text, index, { nodes, qdisk }) {
+    const votes = input("", { type: "number", min: 1, placeholder: "Unchanged" });
+    change(`Remove ${name}`, text, [
+        h("p", `Let ${name} leave the cluster first. Keep it off afterwards, or purge quorate from it.`),
+        qdisk && field("Votes of each remaining node", votes, `Together they need more than the quorum disk's ${qdisk.votes}.`),
+    ], file => {
+        if (nodes.some(node => node.name === name && node.member)) throw new Error(`${name} is still a member.`);
+        file.remove(file.all("node")[index]);
+        pinVotes(file, qdisk);
+        if (votes.value) file.all("node").forEach(node => node.set("votes", Number(votes.value)));
+        for (const service of file.all("service")) {
+            const others = service.get("nodes")?.filter(node => node !== name);
+            if (others?.length === 0) throw new Error(`Service ${service.get("name")} may only run on ${name}. Change it first.`);
+            service.set("nodes", others);
+        }
+    });
+}
+
+export function editService(title, text, index) {
+    const parsed = new Toml(text);
+    const existing = parsed.all("service")[index];
+    const service = form(FIELDS.service, existing);
+    const list = h("div.body");
+    const resources = [];
+    const newKind = oneOf(...Object.keys(RESOURCES)).control();
+
+    function addResource(kind, table) {
+        const { element, write } = form(RESOURCES[kind] ?? [], table);
+        const box = list.appendChild(h("fieldset"));
+        fill(box, h("legend", kind), element, button("Remove resource", () => {
+            box.remove();
+            newKind.focus();
+        }, "link"));
+        resources.push({ kind, write, box });
+        box.querySelector("input")?.focus();
+    }
+
+    if (existing) parsed.children(existing).forEach(table => addResource(table.get("kind"), table));
+    change(title, text, [
+        service.element, h("div", h("h3", "Resources"), hint("They start in this order, and stop in reverse.")), list,
+        h("div.tools", field("Kind of resource", newKind), button("Add resource", () => addResource(newKind.value))),
+    ], file => {
+        const parent = file.all("service")[index] ?? file.add("[[service]]");
+        const children = file.children(parent);
+        service.write(parent);
+        resources.forEach(({ kind, write, box }, at) => {
+            const table = children[at] ?? file.add("[[service.resource]]", parent);
+            table.set("kind", kind);
+            if (list.contains(box)) write(table);
+            else file.remove(table);
+        });
+    });
+}
+
+export function editText(text) {
+    const editor = h("textarea", { rows: 22, spellcheck: "false" }, text);
+    const help = "Placeholders stand for the secrets. The version is raised for you.";
+    change("Edit the file", text, field("cluster.toml", editor, help), () => new Toml(editor.value));
+}

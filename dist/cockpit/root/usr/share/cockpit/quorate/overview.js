@@ -1,0 +1,105 @@
+// The state of the cluster, as this node's agent reports it.
+
+import { h } from "./dom.js";
+import { move, request } from "./requests.js";
+import { lockspaces, quorumDisk, reservations } from "./storage.js";
+import { timeline } from "./timeline.js";
+import { capital, card, count, hint, notice, rowButton, seconds, state, table } from "./widgets.js";
+
+const verdict = (title, tone, words, ...details) => h(`section.card.verdict.${tone}`, { "aria-label": title },
+    h("h2", title), h("p.answer", { role: "status" }, state(tone, words)), details);
+
+export const unknownVerdicts = () =>
+    h("div.thirds", ["Shared storage", "Quorum", "Redundancy"].map(title => verdict(title, "idle", "Unknown")));
+
+function storage({ status, gate }) {
+    if (!gate.open) return verdict("Shared storage", "bad", "Must not be used", hint(capital(gate.shut_because ?? "")));
+    if (!status.quorate) return verdict("Shared storage", "bad", "Blocked", hint("The cluster has no quorum."));
+    if (status.phase !== "released") {
+        return verdict("Shared storage", "warn", "Locks are paused", hint("Until the new view is released."));
+    }
+    return verdict("Shared storage", "good", "May be used", hint(`The gate of ${status.node_name} is open.`));
+}
+
+function quorum({ status, votes, name }) {
+    const bar = h("div.votes", { "aria-hidden": "true" }, votes.votes.map(voter =>
+        Array.from({ length: Math.ceil(voter.votes / Math.ceil(votes.expected_votes / 32)) },
+            () => h(voter.counted ? "i.counted" : "i", { title: name(voter.id) }))));
+    return verdict("Quorum", status.quorate ? "good" : "bad", status.quorate ? "Quorate" : "No quorum",
+        hint(`${status.total_votes} of ${count(status.expected_votes, "vote")}, ${status.quorum} needed`), bar);
+}
+
+function redundancy({ status, nodes }) {
+    const missing = nodes.filter(node => !node.online || node.silent).map(node => node.name);
+    const online = `${nodes.length - missing.length} of ${count(nodes.length, "node")} online`;
+    const details = hint(missing.length ? `${online}; missing: ${missing.join(", ")}` : online);
+    if (!status.quorate) return verdict("Redundancy", "bad", "None", details);
+    // An agent keeps running through a package upgrade, so it can be older than this page.
+    if (status.may_fail === undefined) return verdict("Redundancy", "idle", "Unknown", details);
+    const words = status.may_fail ? `${count(status.may_fail, "node")} may fail` : "No node may fail";
+    return verdict("Redundancy", status.may_fail && !missing.length ? "good" : "warn", words, details);
+}
+
+export const alarms = ({ status }) => [
+    status.self_fence && notice("bad", "This machine is about to reset", h("p", capital(status.self_fence))),
+    status.leaving && notice("warn", "This node is leaving", h("p", capital(status.leaving))),
+    status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting", h("p", status.waiting_for.text)),
+    status.alarms.length > 0 && notice("bad", "Alarm", status.alarms.map(alarm => h("p", alarm))),
+];
+
+function nodeState(node, cluster) {
+    const words = node.status.replace(", Local", "");
+    if (node.online && node.silent) return state("warn", `Silent for ${seconds(node.heard_ms_ago)}`);
+    if (!node.online) return state(words === "Joining" ? "warn" : "bad", words);
+    const limits = [
+        !node.standing.includes("data-ok") && "no data disk",
+        cluster.qdisk && !node.standing.includes("qdisk-ok") && "no quorum disk",
+        cluster.qdisk && !node.standing.includes("score-ok") && "score too low",
+        cluster.services.drained.includes(node.id) && "drained",
+    ].filter(Boolean);
+    return state(limits.length ? "warn" : "good", [words, ...limits].join(", "));
+}
+
+function nodeActions(node, { services }) {
+    const action = verb => rowButton(capital(verb), node.name, () => request(verb, node.name, [verb, `${node.id}`]));
+    return [
+        action(services.drained.includes(node.id) ? "undrain" : "drain"),
+        node.local && rowButton("Leave", "the cluster", () => request("leave", "the cluster", ["leave"])),
+        !node.local && node.member && action("fence"),
+    ];
+}
+
+const nodesCard = (cluster, admin) => card("Nodes", null, table(["Name", "State", "Address", "Votes", "Actions"],
+    cluster.nodes.map(node => [
+        node.name, nodeState(node, cluster), node.addresses.join(", "), node.votes, admin && nodeActions(node, cluster),
+    ])));
+
+const SERVICE_TONES = { running: "good", stopped: "idle", starting: "warn", stopping: "warn", waiting: "warn" };
+
+function serviceState(service, cluster) {
+    const doubt = cluster.nodes.some(node => node.name === service.owner && (!node.online || node.silent));
+    const tone = SERVICE_TONES[service.state] ?? "bad";
+    const words = [capital(service.state), service.frozen && "frozen", doubt && "node silent"].filter(Boolean);
+    return [state(tone === "good" && words.length > 1 ? "warn" : tone, words.join(", ")), service.notes.map(hint)];
+}
+
+function serviceActions(service, { nodes }) {
+    const { name } = service;
+    const action = verb => rowButton(capital(verb), name, () => request(verb, name, ["service", verb, name]));
+    if (service.frozen) return action("thaw");
+    const running = [rowButton("Move", name, () => move(service, nodes)), action("restart")];
+    return [service.state === "running" ? running : action("start"), service.enabled && action("stop"), action("freeze")];
+}
+
+const servicesCard = (cluster, admin) => card("Services", null, table(["Name", "State", "Node", "Actions"],
+    cluster.services.services.map(service => [
+        service.name, serviceState(service, cluster), service.holders.map(cluster.name).join(", ") || "None",
+        admin && serviceActions(service, cluster),
+    ]), "No services are configured. A service runs on one node at a time, and fails over."));
+
+export const overview = (cluster, admin) => [
+    h("div.thirds", storage(cluster), quorum(cluster), redundancy(cluster)),
+    h("div.halves", nodesCard(cluster, admin), servicesCard(cluster, admin)),
+    timeline(cluster),
+    h("div.thirds", quorumDisk(cluster), reservations(cluster), lockspaces(cluster)),
+];

@@ -1,0 +1,89 @@
+// Runs `quorate setup --json`, and shows its plan and its progress.
+
+import { EXIT, quorate } from "./command.js";
+import { Dialog } from "./dialog.js";
+import { fill, h } from "./dom.js";
+import { capital, field, hint, input, notice, select, state } from "./widgets.js";
+
+function parse(line) {
+    try {
+        return JSON.parse(line);
+    } catch {
+        return { type: "other", text: line };
+    }
+}
+
+/** Resolves to `ok`, `all(type)` for the reported objects, and `failure`: the reasons if it is not ok. */
+async function setup(words, onReport) {
+    const reports = [];
+    let partial = "";
+    const onOutput = text => {
+        const lines = (partial + text).split("\n");
+        partial = lines.pop();
+        for (const report of lines.map(parse)) {
+            reports.push(report);
+            onReport?.(report);
+        }
+    };
+    const { code, error } = await quorate(["setup", "--json", ...words], { onOutput });
+    const all = type => reports.filter(report => report.type === type);
+    const reasons = [...all("problem").filter(problem => problem.fatal), ...all("other")];
+    return { ok: code === EXIT.ok, all, failure: new Error(reasons.map(reason => reason.text).join("\n") || error) };
+}
+
+export const dryRun = words => setup(["--dry-run", ...words]);
+
+const warnings = all => all("problem").map(problem => h("p", problem.text));
+
+function plan({ all }) {
+    const file = all("done")[0]?.configuration;
+    return [
+        all("problem").length > 0 && notice("warn", "Warning", warnings(all)),
+        h("ol.plan", all("plan").map(step => h("li", capital(step.text), hint(`On ${step.machines.join(", ")}`)))),
+        h("details", h("summary", "Commands"), h("pre.output", all("plan").map(step => `${step.command}\n`))),
+        file && h("details", h("summary", "cluster.toml"), h("pre.output", file)),
+    ];
+}
+
+/** Carries out the plan, with a line in `log` for each step. Returns a notice, or throws. */
+export async function carryOut(words, log, closingWords) {
+    const lines = [];
+    const result = await setup(["--yes", ...words], report => {
+        if (report.type !== "step") return;
+        lines[report.step] ??= log.appendChild(h("p"));
+        const tone = { done: "good", failed: "bad" }[report.state] ?? "idle";
+        fill(lines[report.step], state(tone, `${capital(report.state)}: ${report.text}`));
+    });
+    if (!result.ok) throw result.failure;
+    const closing = h("p", closingWords ?? result.all("done")[0].text);
+    const doubts = warnings(result.all);
+    return doubts.length ? notice("warn", "Finished with warnings", closing, doubts) : notice("good", "Done", closing);
+}
+
+/** Shows the plan for these arguments, and carries it out if the user agrees. */
+export async function offer(dialog, words, label, { above, ...options }) {
+    const found = await dryRun(words);
+    if (!found.ok) throw found.failure;
+    if (!found.all("plan").length) return dialog.tell(notice("idle", found.all("done")[0].text, warnings(found.all)));
+    const work = () => dialog.work(log => carryOut(words, log));
+    dialog.ask([above, plan(found)], label, work, options);
+}
+
+export const startChoice = () =>
+    select([["now", "Now"], ["reboot", "By rebooting, one by one"], ["later", "At the next boot"]]);
+
+export function repair() {
+    const dialog = new Dialog("Update all machines");
+    const about = h("p", "Setup compares each machine with this node's cluster.toml, and plans the steps that are missing.");
+    const start = startChoice();
+    const next = back => offer(dialog, ["--start", start.value], "Update", { back });
+    dialog.ask([about, field("Start missing agents", start)], "Show the plan", next);
+}
+
+export function addNode() {
+    const dialog = new Dialog("Add a node");
+    const host = input("", { required: true, placeholder: "[user@]host" });
+    const help = "Root on this node must reach it with ssh and without a password, and it must see the shared disks.";
+    const next = back => offer(dialog, ["--", host.value.trim()], "Add node", { back });
+    dialog.ask(field("Machine", host, help), "Show the plan", next);
+}

@@ -1,0 +1,50 @@
+// The cards about disks and file systems.
+
+import { h } from "./dom.js";
+import { capital, card, facts, hint, state } from "./widgets.js";
+
+const item = (name, status, ...details) => h("div.item", h("div.spread", h("h3", name), status), details);
+
+export function quorumDisk({ qdisk, heuristics, status }) {
+    if (!qdisk) return card("Quorum disk", null, hint("None. Quorum needs a majority of the nodes' votes."));
+    const online = qdisk.counted ? state("good", "Online") : state("warn", "Not counted");
+    const score = heuristics.length ? `${qdisk.score} of ${qdisk.full_score}, ${qdisk.min_score} needed` : "No heuristics";
+    return card("Quorum disk", null,
+        item(qdisk.device, qdisk.usable ? online : state("bad", "Not usable"), hint(status.qdisk_trouble),
+            facts({ Votes: qdisk.votes, Score: score })),
+        heuristics.map(test => item(`${test.kind} ${test.target}`,
+            state({ up: "good", down: "bad" }[test.state] ?? "idle", capital(test.state)), !test.good && hint(test.result))));
+}
+
+function diskState(disk, reservation) {
+    if (disk.hung) return state("bad", "Hung");
+    if (!disk.usable) return state("bad", "Not usable");
+    if (!reservation) return state("warn", "Not reserved");
+    return disk.registered ? state("good", "Reserved") : state("warn", "Not registered");
+}
+
+export function reservations({ keys, reservation, status, name }) {
+    const owner = (node, key) => node ? name(node) : `foreign key ${key}`;
+    const disks = keys.disks.map((disk, index) => {
+        const held = reservation.disks[index]?.reservation;
+        return item(disk.device, diskState(disk, held), hint(disk.refused ?? disk.error), facts({
+            Holder: held ? owner(held.holder, held.key) : "None",
+            Keys: disk.keys.map(key => owner(key.node, key.key)).sort().join(", ") || "None",
+        }));
+    });
+    const byWatchdog = status.renewed_ms_ago !== null;
+    return card("Reservations", null, byWatchdog ? hint("None. Watchdogs fence the nodes.") : disks,
+        status.residues.map(hint), status.emulated && hint("The disks are emulated: nothing is actually fenced."));
+}
+
+export function lockspaces({ lockspaces, status, name }) {
+    const items = [
+        ...status.mounts.map(mount => item(mount.directory,
+            state({ mounted: "good", failed: "bad" }[mount.state] ?? "warn", capital(mount.state)),
+            hint(mount.reason ?? `${mount.type} on ${mount.device}`))),
+        ...lockspaces.map(space => item(`Lockspace ${space.name}`,
+            state(space.state === "running" ? "good" : "warn", capital(space.state)),
+            hint(space.waiting_for?.text), facts({ Members: space.members.map(name).join(", ") }))),
+    ];
+    return card("Lockspaces", null, items.length ? items : hint("None. Each mounted GFS2 file system has one."));
+}

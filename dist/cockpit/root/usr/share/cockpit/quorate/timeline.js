@@ -1,0 +1,65 @@
+// The latest fail-over phase by phase, and the event log.
+
+import { h } from "./dom.js";
+import { refresh } from "./refresh.js";
+import { button, capital, card, clock, hint, seconds, state } from "./widgets.js";
+
+const PHASES = {
+    silence: "Contact lost",
+    view: "Eviction agreed",
+    fence: "Cut off from disks",
+    release: "Storage released",
+    journal: "GFS2 recovery",
+    service: "Last change",
+};
+const REASONS = { lost: "fell silent", ordered: "was evicted by an operator", rebooted: "rebooted" };
+/** `events` and `fences` are separate answers, and each converts its times with its own reading of the clock. */
+const SLACK_MS = 50;
+
+let expanded = false;
+
+/** `reached` maps a phase to its value and its description. */
+const track = (reached, otherwise) => h("ol.track.phases", Object.keys(PHASES).map(phase => {
+    const [value, words] = reached[phase] ?? [null, otherwise];
+    return h(reached[phase] ? "li.reached" : "li", h("strong", capital(phase)), " ", value, hint(words));
+}));
+
+function silence(nodes, { suspect_ms }) {
+    const longest = Math.max(...nodes.map(node => node.heard_ms_ago));
+    return [
+        h("p", state("warn", `No heartbeat from ${nodes.map(node => node.name).join(", ")}.`)),
+        track({ silence: [seconds(longest), `The limit is ${seconds(suspect_ms)}`] }, "Not yet"),
+    ];
+}
+
+function failover(fence, { events, status, name }) {
+    const before = events.filter(event => event.phase === "silence" && event.time_ms <= fence.time_ms + SLACK_MS);
+    const lost = fence.why === "lost" && before.findLast(event => event.text.includes(name(fence.node)));
+    const after = events.filter(event => event.phase && event.phase !== "silence" && event.time_ms >= fence.time_ms - SLACK_MS);
+    const beginMs = lost ? lost.time_ms - status.suspect_ms : fence.time_ms;
+    const reached = Object.fromEntries([lost || [], after].flat().map(({ phase, time_ms }) =>
+        [phase, [`+${seconds(Math.max(0, time_ms - beginMs))}`, PHASES[phase]]]));
+    const story = `${name(fence.node)} ${REASONS[fence.why] ?? "was evicted"} at ${clock(beginMs)}`;
+    if (fence.took_ms === null) return [h("p", state("warn", `${story}, and is not fenced yet.`)), track(reached, "Not yet")];
+    return [h("p", `Last fail-over: ${story}, and was fenced.`), after.length > 0 && track(reached, "No event")];
+}
+
+function entry({ number, time_ms, ms_ago, phase, text, times }) {
+    const words = times > 1 ? `${text} (${times} times)` : text;
+    return h("li", { "data-key": number }, h("time", clock(time_ms ?? Date.now() - ms_ago)), h("span.tag", phase),
+        text.startsWith("ALARM") ? state("bad", words) : h("span", words));
+}
+
+function toggle() {
+    expanded = !expanded;
+    refresh();
+}
+
+export function timeline(cluster) {
+    const silent = cluster.nodes.filter(node => node.silent);
+    const fence = cluster.fences.findLast(fence => fence.why !== "left" && fence.time_ms);
+    return card("Timeline", button(expanded ? "Show less" : "Show more", toggle, "link"),
+        h("div", silent.length ? silence(silent, cluster.status) : fence && failover(fence, cluster)),
+        h(expanded ? "ol.events.all" : "ol.events", { tabindex: 0, "aria-label": "Events, newest first" },
+            cluster.events.map(entry).reverse()));
+}
