@@ -151,8 +151,8 @@ const CHAPTERS: [(&str, &str, &[&str]); 7] = [
     ),
     (
         "Configurations",
-        "Check, compile and apply configuration files. quorate.toml(5) describes the keys.",
-        &["config"],
+        "Set up a cluster; check, compile and apply configuration files. quorate.toml(5) describes the keys.",
+        &["setup", "config"],
     ),
     (
         "Disks",
