@@ -80,9 +80,9 @@ impl Storage<'_> {
         existing.map_or(format!("{name}:storage"), |volume| volume.label.into())
     }
 
-    /// The size of a further journal: the default of GFS2, or less on a small disk.
+    /// The size of a further journal: the default of GFS2, or on a small disk the least that gfs2_jadd takes.
     pub fn journal_mib(&self) -> u64 {
-        self.data().map_or(128, |volume| (volume.bytes / MIB / 128).clamp(8, 128))
+        self.data().map_or(128, |volume| (volume.bytes / MIB / 128).clamp(32, 128))
     }
 
     fn data(&self) -> Option<Volume<'_>> {
