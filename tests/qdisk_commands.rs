@@ -316,6 +316,23 @@ fn options_override_the_configuration() {
 }
 
 #[test]
+fn a_data_disk_of_the_configuration_is_not_formatted() {
+    let (data, config) = (Disk::new("data-disk", DISK_BYTES), Disk::new("data-config", 0));
+    let link = Disk(data.0.with_extension("link"));
+    std::os::unix::fs::symlink(&data.0, &link.0).unwrap();
+    // The first name is short wherever the tests run; the second is that of an emulated disk.
+    let open = fs::File::open(&data.0).unwrap();
+    let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
+    for (name, device) in [(path.as_str(), &link), (data.0.file_name().unwrap().to_str().unwrap(), &data)] {
+        fs::write(&config.0, fs::read_to_string("configs/five-node.toml").unwrap().replace("lun:0", name)).unwrap();
+        let (config, device) = (Some(config.0.clone()), Some(device.0.display().to_string()));
+        let error = Wanted::from_command(&FormatCommand { config, device, force: true, ..FormatCommand::default() })
+            .unwrap_err();
+        assert!(error.exit() == Exit::Device && error.to_string().contains("the data disk"), "{error}");
+    }
+}
+
+#[test]
 fn the_label_of_another_disk_is_refused() {
     let (old, new) = (Disk::new("label-old", DISK_BYTES), Disk::new("label-new", DISK_BYTES));
     format(&old.wanted(512), |_| true).unwrap();

@@ -125,6 +125,16 @@ pub fn same_disk(a: &Path, b: &Path) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
+/// True if both paths lead to the same disk, or one to a partition of the other.
+pub fn overlap(a: &Path, b: &Path) -> bool {
+    let folder = |path| {
+        let device = fs::metadata(path).ok().filter(|meta| meta.file_type().is_block_device())?.rdev();
+        fs::canonicalize(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device))).ok()
+    };
+    // A partition's directory is in the directory of its disk.
+    same_disk(a, b) || folder(a).zip(folder(b)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
+}
+
 /// True if both are on the same logical unit: the same disk, its partitions, or multipath and other mapped devices on it.
 pub fn same_unit(a: &Path, b: &Path) -> bool {
     let (one, other) = (units(a), units(b));

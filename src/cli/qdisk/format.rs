@@ -18,7 +18,7 @@ use crate::disk::record::{self, first_record};
 use crate::disk::signature::{PROBE_BYTES, at_end, at_start};
 use crate::disk::{Header, Signature, SlotRead, Unit, header};
 use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile};
-use crate::drv::scan;
+use crate::drv::{boot, scan};
 use crate::ui::Exit;
 use crate::ui::words::Count;
 
@@ -84,6 +84,8 @@ pub enum FormatError {
     Disk(PathBuf, BlockError),
     /// The device cannot be a quorum disk.
     Unfit(PathBuf, BlockError),
+    /// It overlaps this data disk of the configuration.
+    DataDisk(PathBuf, String),
     /// There is data on it.
     Occupied(PathBuf, Vec<Signature>),
     /// It is a quorum disk that these nodes are using.
@@ -109,6 +111,7 @@ impl FormatError {
             | FormatError::Disk(..)
             | FormatError::Verify(..)
             | FormatError::Unfit(..)
+            | FormatError::DataDisk(..)
             | FormatError::Occupied(..)
             | FormatError::Living(..)
             | FormatError::LivingAdopt(..) => Exit::Device,
@@ -133,6 +136,10 @@ impl fmt::Display for FormatError {
             }
             FormatError::Disk(path, error) | FormatError::Unfit(path, error) => {
                 write!(f, "{}: {error}", path.display())
+            }
+            FormatError::DataDisk(path, name) => {
+                write!(f, "{}: this would overwrite the data disk {name} of the configuration; ", path.display())?;
+                f.write_str("nothing was written. The quorum disk needs a disk or a partition of its own")
             }
             FormatError::Occupied(path, found) => {
                 write!(f, "{}: holds ", path.display())?;
@@ -180,6 +187,9 @@ impl Wanted {
             (None, None) => return Err(missing("--device")),
         };
         let device = find(device, &[], command.patience()).map_err(FormatError::Find)?;
+        if let Some(data) = config.iter().flat_map(|config| &config.data).find(|data| overlaps(&device, &data.device)) {
+            return Err(FormatError::DataDisk(device, data.device.as_str().into()));
+        }
         let label = command.label.as_deref().or(qdisk.map(|qdisk| qdisk.label.as_str()));
         let label = label.ok_or_else(|| missing("--label"))?;
         let name = command.cluster.as_deref().or(config.as_ref().map(|config| config.name.as_str()));
@@ -204,6 +214,11 @@ impl Wanted {
         let key = qdisk.and_then(|qdisk| qdisk.signing_key.as_ref()).map(Key::new);
         Ok(Wanted { device, file_sector: 512, header, key, force: command.force })
     }
+}
+
+/// Does the device share blocks with the disk of this name? An emulated disk is named relative to an unknown directory.
+fn overlaps(device: &Path, name: &str) -> bool {
+    device.ends_with(name) || matches!(boot::resolve_device(name), Ok(Some(path)) if scan::overlap(device, &path))
 }
 
 /// Formats the quorum disk. `ask` gets a description of the consequences, and returns whether to continue.
