@@ -540,7 +540,7 @@ fn check_compile_show_diff_and_import() {
         let (code, _, err) = quorate(words);
         assert!(
             code == Some(5)
-                && unwrapped(&err).contains("example.toml: cluster.key: this is the public key of the example"),
+                && unwrapped(&err).contains("example.toml:9:1: cluster.key: this is the public key of the example"),
             "{err}"
         );
     }
@@ -620,7 +620,9 @@ fn check_compile_show_diff_and_import() {
     let (code, out, err) = quorate(&words);
     assert_eq!((code, out.as_str()), (Some(0), ""), "{err}");
     assert!(err.lines().all(|line| line.chars().count() <= 80), "{err}");
-    assert_eq!(quorate(&["check", &made]).2, "", "the file is complete, and only its owner can read it");
+    // A cluster.conf has no MAC addresses.
+    let (code, _, err) = quorate(&["check", &made]);
+    assert!(code == Some(0) && err.contains("node[1].mac") && !err.contains("chmod"), "{err}");
 }
 
 #[test]

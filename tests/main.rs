@@ -23,6 +23,7 @@ mod client;
 mod config;
 mod config_change;
 mod config_commands;
+mod config_mistakes;
 mod config_services;
 mod console;
 mod console_keys;

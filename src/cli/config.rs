@@ -5,6 +5,7 @@
 
 mod apply;
 mod difference;
+mod doubts;
 mod file;
 mod import;
 mod password;
@@ -19,14 +20,14 @@ use std::path::{Path, PathBuf};
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask;
-use crate::config::check::secret_key;
-use crate::config::{Cluster, device, show};
+use crate::config::{Cluster, show};
 use crate::ui::exit::Exit;
 use crate::ui::socket::Failure;
 use crate::ui::words::Count;
 use crate::ui::wrap::Wrap;
 
 pub use difference::differences;
+pub use doubts::unfit_for_image;
 pub use file::{FileError, Loaded, load};
 pub(super) use file::{new_key, write};
 pub use import::{Given, Imported, import};
@@ -174,7 +175,7 @@ impl ConfigCommand {
         }
         let qdisk = cluster.qdisk.as_ref().map_or(String::new(), |qdisk| format!(", quorum disk with {}", qdisk.votes));
         say(format_args!(
-            "{}: cluster {} ({}), version {}: {} with {}{qdisk}, quorum {} of {}",
+            "{}: cluster {} ({}), version {}: {} with {} in total{qdisk}, quorum {} of {}",
             path.display(),
             cluster.name,
             cluster.id.0,
@@ -266,36 +267,29 @@ fn version_stands(before: &Cluster, after: &Cluster, differ: bool) -> Option<Str
 
 /// Reads a configuration, and warns if other users can read the file.
 pub(super) fn load_and_warn(path: &Path) -> Result<Loaded, Failure> {
-    let loaded = load(path)?;
+    load(path).inspect(|loaded| warn_if_open(path, loaded))
+}
+
+fn warn_if_open(path: &Path, loaded: &Loaded) {
     if loaded.open {
         let path = path.display();
         complain(format_args!("{path} contains the cluster key and is accessible to other users; chmod 600 {path}"));
     }
-    Ok(loaded)
 }
 
 /// Reads a configuration for use by a cluster, and refuses one that is too large or has the key of the example files.
 fn load_for_use(path: &Path) -> Result<Loaded, Failure> {
-    let loaded = load_and_warn(path)?;
-    secret_key(&loaded.cluster).map_err(|why| (Exit::Config, format!("{}: {why}", path.display())))?;
+    let loaded = file::load_with(path, true)?;
+    warn_if_open(path, &loaded);
     file::encode(path, &loaded.cluster)?;
-    warn_of_mistakes(path, &loaded.cluster);
+    warn_of_mistakes(&loaded);
     Ok(loaded)
 }
 
-/// Warns about device names that may resolve to the wrong disk, and about services.
-fn warn_of_mistakes(path: &Path, cluster: &Cluster) {
-    cluster.services.iter().for_each(|service| warnings(&service, cluster).iter().for_each(complain));
-    // The closure never fails.
-    let _ = show::lines(cluster, &mut |table, line| {
-        if let Some(("device", value)) = line
-            && let value = value.to_string()
-            && let Some(doubt) = device::doubt(value.trim_matches('"'))
-        {
-            complain(format_args!("{}: {table}.device = {value}: {doubt}.", path.display()));
-        }
-        Ok(())
-    });
+/// Warns about valid settings that are probably not meant.
+fn warn_of_mistakes(loaded: &Loaded) {
+    loaded.warnings.lines().for_each(complain);
+    loaded.cluster.services.iter().for_each(|service| warnings(&service, &loaded.cluster).iter().for_each(complain));
 }
 
 fn print(text: &str) {

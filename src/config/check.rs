@@ -7,7 +7,7 @@ use core::fmt;
 
 use super::defaults::drain_ms;
 use super::device::{self, is_multipath, lun_of, same_lun};
-use super::refusal::{CheckError, bad_name, refuse};
+use super::refusal::{CheckError, Report, bad_name, refuse};
 use super::{
     Address, Cluster, Demand, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service,
     show, watchdog,
@@ -25,23 +25,38 @@ pub fn secret_key(cluster: &Cluster) -> Result<(), CheckError> {
     Ok(())
 }
 
-/// Checks a whole configuration.
+/// Checks a whole configuration, and returns the first mistake.
 pub fn cluster(cluster: &Cluster) -> Result<(), CheckError> {
-    head(cluster)?;
-    nodes(cluster)?;
-    disks(cluster)?;
-    votes(cluster)?;
-    ranges(cluster)?;
-    if let Some(qdisk) = &cluster.qdisk {
-        heuristic::check(qdisk)?;
+    let mut first = Ok(());
+    all(cluster, &mut first);
+    first
+}
+
+/// Reports every mistake of a configuration.
+pub(super) fn all(cluster: &Cluster, report: &mut dyn Report) {
+    head(cluster, report);
+    nodes(cluster, report);
+    disks(cluster, report);
+    if report.trusts(&"node.votes") && report.trusts(&"qdisk.votes") {
+        report.note(votes(cluster));
     }
-    timing(&cluster.timing)?;
-    fencing(&cluster.timing, &cluster.fencing)?;
-    watchdog::check(cluster)?;
-    mount::check(cluster)?;
-    service::check(cluster)?;
-    hook::check(cluster)?;
-    console::check(&cluster.console)
+    // The reader of a TOML file has checked all written numbers, and a default may derive from a refused key.
+    if report.trusts(&"") {
+        report.note(ranges(cluster));
+    }
+    if let Some(qdisk) = &cluster.qdisk {
+        heuristic::check(qdisk, report);
+    }
+    if report.trusts(&"timing") {
+        report.note(timing(&cluster.timing));
+    }
+    if report.trusts(&"timing") && report.trusts(&"fencing") {
+        report.note(fencing(&cluster.timing, &cluster.fencing).and_then(|()| watchdog::check(cluster)));
+    }
+    mount::check(cluster, report);
+    service::check(cluster, report);
+    hook::check(cluster, report);
+    console::check(&cluster.console, report);
 }
 
 /// Checks every number against its key's declared range.
@@ -60,93 +75,108 @@ fn ranges(cluster: &Cluster) -> Result<(), CheckError> {
     outcome
 }
 
-fn head(cluster: &Cluster) -> Result<(), CheckError> {
+fn head(cluster: &Cluster, report: &mut dyn Report) {
     if let Some(why) = bad_name(&cluster.name) {
-        return refuse!("cluster.name"; "{why}"; "use letters, digits, '-', '_' and '.', as in the part of a GFS2 lock table before the colon");
+        report.note(refuse!("cluster.name"; "{why}"; "use letters, digits, '-', '_' and '.', as in the part of a GFS2 lock table before the colon"));
     }
     if cluster.key == [0; 32] {
-        return refuse!("cluster.key"; "the key is all zeros"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+        report.note(refuse!("cluster.key"; "the key is all zeros"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"));
     }
     if cluster.previous_key == Some(cluster.key) {
-        return refuse!("cluster.previous_key"; "it is the same as cluster.key"; "write the key that was in use before, or remove the line");
+        report.note(refuse!("cluster.previous_key"; "it is the same as cluster.key"; "write the key that was in use before, or remove the line"));
     }
     if cluster.previous_key == Some([0; 32]) {
-        return refuse!("cluster.previous_key"; "the key is all zeros"; "write the key that was in use before, or remove the line");
+        report.note(refuse!("cluster.previous_key"; "the key is all zeros"; "write the key that was in use before, or remove the line"));
     }
     if cluster.wait_for_all && cluster.qdisk.is_some() {
-        return refuse!("cluster.wait_for_all"; "it has no effect with a [qdisk]: a cold start already needs the quorum disk or all nodes"; "remove it");
+        report.note(refuse!("cluster.wait_for_all"; "it has no effect with a [qdisk]: a cold start already needs the quorum disk or all nodes"; "remove it"));
     }
-    Ok(())
 }
 
-fn nodes(cluster: &Cluster) -> Result<(), CheckError> {
+fn nodes(cluster: &Cluster, report: &mut dyn Report) {
     let nodes = &cluster.nodes;
     let Some(first) = nodes.first() else {
-        return refuse!("node"; "there is no [[node]] table"; "add one for each machine, with id, name and addresses");
+        return report.note(
+            refuse!("node"; "there is no [[node]] table"; "add one for each machine, with id, name and addresses"),
+        );
     };
     for (index, node) in nodes.iter().enumerate() {
         let (at, name) = (index + 1, &node.name);
         if let Some(why) = bad_name(name) {
-            return refuse!("node[{at}].name"; "{why}"; "write the host name, with letters, digits, '-', '_' and '.'");
+            report.note(
+                refuse!("node[{at}].name"; "{why}"; "write the host name, with letters, digits, '-', '_' and '.'"),
+            );
         }
-        node_addresses(at, node, first)?;
+        node_addresses(at, node, report);
+        // If the first node is the odd one, a single refusal is enough.
+        let previous = &nodes[index.saturating_sub(1)];
+        if report.trusts(&"node[1].addresses")
+            && (previous.addresses.is_empty() || same_networks(index, previous, first).is_ok())
+        {
+            report.note(same_networks(at, node, first));
+        }
         if let Some(mac) = node.mac
             && (mac[0] & 1 != 0 || mac == [0; 6])
         {
-            return refuse!("node[{at}].mac"; "this is a multicast address or all zeros, which no network card has"; "write the card's own address, e.g. \"52:54:00:00:00:01\"");
+            report.note(refuse!("node[{at}].mac"; "this is a multicast address or all zeros, which no network card has"; "write the card's own address, e.g. \"52:54:00:00:00:01\""));
         }
         for (earlier, other) in nodes.iter().take(index).enumerate().map(|(i, n)| (i + 1, n)) {
             let id = node.id;
-            if other.id == id {
-                return refuse!("node[{at}].id"; "node[{earlier}] already has the id {id}"; "write an id from 1 to {NODES_MAX} that no other node has or had");
+            if other.id == id && report.trusts(&format_args!("node[{earlier}].id")) {
+                report.note(refuse!("node[{at}].id"; "node[{earlier}] already has the id {id}"; "write an id from 1 to {NODES_MAX} that no other node has or had"));
             }
             if other.name == *name {
-                return refuse!("node[{at}].name"; "node[{earlier}] already has the name \"{name}\""; "write the host name of this node");
+                report.note(refuse!("node[{at}].name"; "node[{earlier}] already has the name \"{name}\""; "write the host name of this node"));
             }
             if node.mac.is_some() && other.mac == node.mac {
-                return refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own card: it tells the machine which node it is");
+                report.note(refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own card: it tells the machine which node it is"));
             }
             for (which, address) in node.addresses.iter().enumerate() {
                 if other.addresses.iter().any(|theirs| same_socket(theirs, address)) {
                     let (which, Address { ip, port, .. }) = (which + 1, address);
-                    return refuse!("node[{at}].addresses[{which}]"; "node[{earlier}] already uses {ip} port {port}"; "write an address of this node, or another port");
+                    report.note(refuse!("node[{at}].addresses[{which}]"; "node[{earlier}] already uses {ip} port {port}"; "write an address of this node, or another port"));
                 }
             }
+        }
+    }
+}
+
+/// Checks a node's addresses against the first node's: networks are paired by position.
+fn same_networks(at: usize, node: &Node, first: &Node) -> Result<(), CheckError> {
+    let (have, want) = (node.addresses.len(), first.addresses.len());
+    if have != want {
+        return refuse!("node[{at}].addresses"; "this node and node[1] are on different numbers of networks: {have} and {want}"; "write one address for each network, in the same order for all nodes");
+    }
+    for (which, (Address { ip, .. }, Address { ip: other, .. })) in
+        (1..).zip(node.addresses.iter().zip(&first.addresses))
+    {
+        if ip.is_ipv4() != other.is_ipv4() {
+            return refuse!("node[{at}].addresses[{which}]"; "{ip} cannot reach {other} of node[1]: one is IPv4, the other IPv6"; "use one address family on each network");
         }
     }
     Ok(())
 }
 
-/// Checks a node's addresses, also against the first node's: networks are paired by position.
-fn node_addresses(at: usize, node: &Node, first: &Node) -> Result<(), CheckError> {
+fn node_addresses(at: usize, node: &Node, report: &mut dyn Report) {
     if node.addresses.is_empty() {
-        return refuse!("node[{at}].addresses"; "the node has no address"; "write one for each network, e.g. addresses = [\"10.0.0.{at}\"]");
-    }
-    let (have, want) = (node.addresses.len(), first.addresses.len());
-    if have != want {
-        return refuse!("node[{at}].addresses"; "this node and node[1] are on different numbers of networks: {have} and {want}"; "write one address for each network, in the same order for all nodes");
+        report.note(refuse!("node[{at}].addresses"; "the node has no address"; "write one for each network, e.g. addresses = [\"10.0.0.{at}\"]"));
     }
     for (index, address) in node.addresses.iter().enumerate() {
         let (which, Address { ip, port, prefix }) = (index + 1, address);
         let bits = if ip.is_ipv4() { 32 } else { 128 };
         if !is_unicast(*ip) {
-            return refuse!("node[{at}].addresses[{which}]"; "{ip} is not a unicast address"; "write the address of this node's network card");
+            report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is not a unicast address"; "write the address of this node's network card"));
         }
         if *port == 0 {
-            return refuse!("node[{at}].addresses[{which}]"; "0 is not a UDP port"; "write a port from 1 to 65535, or none for that of cluster.port");
+            report.note(refuse!("node[{at}].addresses[{which}]"; "0 is not a UDP port"; "write a port from 1 to 65535, or none for that of cluster.port"));
         }
         if *prefix == 0 || *prefix > bits {
-            return refuse!("node[{at}].addresses[{which}]"; "/{prefix} is not a prefix length for {ip}"; "write one from 1 to {bits}");
-        }
-        if ip.is_ipv4() != first.addresses[index].ip.is_ipv4() {
-            let other = first.addresses[index].ip;
-            return refuse!("node[{at}].addresses[{which}]"; "{ip} cannot reach {other} of node[1]: one is IPv4, the other IPv6"; "use one address family on each network");
+            report.note(refuse!("node[{at}].addresses[{which}]"; "/{prefix} is not a prefix length for {ip}"; "write one from 1 to {bits}"));
         }
         if node.addresses.iter().take(index).any(|earlier| same_socket(earlier, address)) {
-            return refuse!("node[{at}].addresses[{which}]"; "{ip} port {port} is listed twice"; "remove one, or write the address on the second network");
+            report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} port {port} is listed twice"; "remove one, or write the address on the second network"));
         }
     }
-    Ok(())
 }
 
 fn same_socket(a: &Address, b: &Address) -> bool {
@@ -154,49 +184,49 @@ fn same_socket(a: &Address, b: &Address) -> bool {
 }
 
 /// Checks devices and labels.
-fn disks(cluster: &Cluster) -> Result<(), CheckError> {
+fn disks(cluster: &Cluster, report: &mut dyn Report) {
     if cluster.data.is_empty() {
-        return refuse!("data"; "there is no [[data]] table, so an evicted node could not be fenced from anything"; "add one with the device of the shared storage, e.g. device = \"lun:0\"");
+        report.note(refuse!("data"; "there is no [[data]] table, so an evicted node could not be fenced from anything"; "add one with the device of the shared storage, e.g. device = \"lun:0\""));
     }
     if let Some(qdisk) = &cluster.qdisk {
         if let Some(key) = qdisk.signing_key
             && ([[0; 32], EXAMPLE_KEY, cluster.key].contains(&key) || cluster.previous_key == Some(key))
         {
-            return refuse!("qdisk.signing_key"; "the key is all zeros, public, or the same as a key of [cluster]"; "write a key of its own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            report.note(refuse!("qdisk.signing_key"; "the key is all zeros, public, or the same as a key of [cluster]"; "write a key of its own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"));
         }
-        device::check(&"qdisk.device", &qdisk.device)?;
+        report.note(device::check(&"qdisk.device", &qdisk.device));
         if let Some(label) = qdisk.device.strip_prefix("label:")
             && label != qdisk.label
+            && report.trusts(&"qdisk.label")
         {
             let wanted = &qdisk.label;
-            return refuse!("qdisk.device"; "it searches for the label {label:?}, but qdisk.label is {wanted:?}"; "write \"label:{wanted}\", or name the device by its path or LUN");
+            report.note(refuse!("qdisk.device"; "it searches for the label {label:?}, but qdisk.label is {wanted:?}"; "write \"label:{wanted}\", or name the device by its path or LUN"));
         }
         if qdisk.label.is_empty() || !qdisk.label.bytes().all(|b| b.is_ascii_graphic()) {
-            return refuse!("qdisk.label"; "the label is empty, or contains a space or a non-ASCII character"; "write the label that was given to `quorate qdisk format`, e.g. \"myqdisk\"");
+            report.note(refuse!("qdisk.label"; "the label is empty, or contains a space or a non-ASCII character"; "write the label that was given to `quorate qdisk format`, e.g. \"myqdisk\""));
         }
     }
     for (index, disk) in cluster.data.iter().enumerate() {
         let (at, path) = (index + 1, &disk.device);
-        device::check(&format_args!("data[{at}].device"), path)?;
+        report.note(device::check(&format_args!("data[{at}].device"), path));
         if path.starts_with("label:") {
-            return refuse!("data[{at}].device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\"");
+            report.note(refuse!("data[{at}].device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\""));
         }
-        if cluster.fencing.watchdog.is_none() && is_multipath(path) {
-            return refuse!("data[{at}].device"; "{path} is a dm-multipath device: a reservation key is registered for one path only, and writes through the others would be refused"; "give each machine one path to the disk, blacklist the disk in /etc/multipath.conf and write \"lun:N\" or its /dev/disk/by-id/wwn-... name; or write fencing.method = \"watchdog\"");
+        if cluster.fencing.watchdog.is_none() && is_multipath(path) && report.trusts(&"fencing.method") {
+            report.note(refuse!("data[{at}].device"; "{path} is a dm-multipath device: a reservation key is registered for one path only, and writes through the others would be refused"; "give each machine one path to the disk, blacklist the disk in /etc/multipath.conf and write \"lun:N\" or its /dev/disk/by-id/wwn-... name; or write fencing.method = \"watchdog\""));
         }
         if let Some(qdisk) = cluster.qdisk.as_ref().filter(|qdisk| same_lun(&qdisk.device, path)) {
-            shared_lun(at, path, &qdisk.device)?;
+            report.note(shared_lun(at, path, &qdisk.device));
         }
         for (earlier, other) in cluster.data.iter().take(index).enumerate().map(|(i, d)| (i + 1, d)) {
             if other.device == *path {
-                return refuse!("data[{at}].device"; "{path} is already data[{earlier}]"; "remove one of the two [[data]] tables");
+                report.note(refuse!("data[{at}].device"; "{path} is already data[{earlier}]"; "remove one of the two [[data]] tables"));
             }
             if same_lun(&other.device, path) {
-                return refuse!("data[{at}].device"; "data[{earlier}] is on the same LUN, and a reservation covers the whole LUN"; "keep one [[data]] table for each LUN");
+                report.note(refuse!("data[{at}].device"; "data[{earlier}] is on the same LUN, and a reservation covers the whole LUN"; "keep one [[data]] table for each LUN"));
             }
         }
     }
-    Ok(())
 }
 
 /// Checks a data disk on the quorum disk's LUN: both must be partitions, and it must be the first data disk.

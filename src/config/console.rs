@@ -6,7 +6,7 @@ use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::Console;
-use super::refusal::{CheckError, refuse};
+use super::refusal::{Report, refuse};
 
 /// Bytes of a salt.
 pub const SALT_BYTES: usize = 16;
@@ -85,16 +85,15 @@ fn bytes<const N: usize>(hex: &str) -> Option<[u8; N]> {
 }
 
 /// Checks password and group.
-pub(super) fn check(console: &Console) -> Result<(), CheckError> {
+pub(super) fn check(console: &Console, report: &mut dyn Report) {
     if let Some(group @ (NOBODY | u32::MAX)) = console.read_group {
-        return refuse!("console.read_group"; "{group} is the kernel's number for unknown groups"; "write the number of an existing group (`getent group NAME`)");
+        report.note(refuse!("console.read_group"; "{group} is the kernel's number for unknown groups"; "write the number of an existing group (`getent group NAME`)"));
     }
-    let Some(login) = &console.login else { return Ok(()) };
+    let Some(login) = &console.login else { return };
     let (given, least, most) = (login.password.iterations, ITERATIONS.start(), ITERATIONS.end());
     if !ITERATIONS.contains(&given) {
-        return refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate it with `quorate config password`");
+        report.note(refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate it with `quorate config password`"));
     }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -52,15 +52,15 @@ fn is_numbered(name: &str) -> bool {
         || after(&["nvme", "dm-", "md"]).starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Why a well-formed name might resolve to the wrong disk; `None` if there is no such concern.
+/// Why a well-formed name might resolve to the wrong disk, and after a semicolon the way out; `None` if there is no such concern.
 pub fn doubt(name: &str) -> Option<&'static str> {
     if name.strip_prefix("/dev/").is_some_and(is_numbered) {
         return Some(
-            "this name may belong to another disk after a reboot. Write wwid:ID, with the ID in /sys/block/DISK/device/wwid",
+            "this name may belong to another disk after a reboot; write wwid:ID, with the ID in /sys/block/DISK/device/wwid",
         );
     }
     let is_file = !["/", "wwid:", "lun:", "label:"].iter().any(|kind| name.starts_with(kind));
-    is_file.then_some("this is not a path in /dev. Only an agent with --emulate finds it, in its directory")
+    is_file.then_some("this is not a path in /dev; only an agent with --emulate finds it, in its directory")
 }
 
 /// Splits off the partition number of `lun:0-part1`, `/dev/disk/by-id/NAME-part1` (and any other name that ends in `-partN`) and

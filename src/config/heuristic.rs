@@ -7,7 +7,7 @@ use heapless::String;
 use serde::{Deserialize, Serialize};
 
 use super::program::{self, printable};
-use super::refusal::{CheckError, refuse};
+use super::refusal::{CheckError, Report, refuse};
 use super::{Qdisk, device, is_unicast};
 use crate::base::limits::{COMMAND_BYTES_MAX, INTERFACE_BYTES_MAX, PATH_BYTES_MAX};
 
@@ -68,30 +68,32 @@ impl Display for Words<'_> {
 }
 
 /// Checks the heuristics and the score that they must reach.
-pub(super) fn check(qdisk: &Qdisk) -> Result<(), CheckError> {
+pub(super) fn check(qdisk: &Qdisk, report: &mut dyn Report) {
     let mut sum = 0u32;
     for (at, heuristic) in (1..).zip(&qdisk.heuristics) {
-        target(at, &heuristic.probe)?;
+        report.note(target(at, &heuristic.probe));
         let (timeout, interval) = (heuristic.timeout_ms, heuristic.interval_ms);
-        if timeout > interval {
-            return refuse!("qdisk.heuristic[{at}].timeout_ms"; "{timeout} is above interval_ms = {interval}, so a try could outlast the next one's start"; "write at most {interval}, or remove the line for the default, interval_ms");
+        if timeout > interval && report.trusts(&format_args!("qdisk.heuristic[{at}].interval_ms")) {
+            report.note(refuse!("qdisk.heuristic[{at}].timeout_ms"; "{timeout} is above interval_ms = {interval}, so a try could outlast the next one's start"; "write at most {interval}, or remove the line for the default, interval_ms"));
         }
         sum += u32::from(heuristic.score);
     }
+    if !report.trusts(&"qdisk.heuristic.score") {
+        return;
+    }
     if sum > u32::from(u16::MAX) {
-        return refuse!("qdisk.heuristic"; "the sum of all scores is {sum}, above 65535"; "write smaller scores: only their ratio to min_score matters");
+        report.note(refuse!("qdisk.heuristic"; "the sum of all scores is {sum}, above 65535"; "write smaller scores: only their ratio to min_score matters"));
     }
     let min_score = qdisk.min_score;
     if u32::from(min_score) > sum {
-        return refuse!("qdisk.min_score"; "{min_score} can never be reached: the sum of all scores is {sum}"; "write at most {sum}, or remove the line for the default");
+        report.note(refuse!("qdisk.min_score"; "{min_score} can never be reached: the sum of all scores is {sum}"; "write at most {sum}, or remove the line for the default"));
     }
     if sum > 0 && min_score == 0 {
-        return refuse!("qdisk.min_score"; "with 0 the heuristics decide nothing"; "write 1 to {sum}, remove the line for the default, or remove the heuristics");
+        report.note(refuse!("qdisk.min_score"; "with 0 the heuristics decide nothing"; "write 1 to {sum}, remove the line for the default, or remove the heuristics"));
     }
     if qdisk.reboot_on_low_score && sum == 0 {
-        return refuse!("qdisk.reboot_on_low_score"; "it has no effect without heuristics"; "remove it, or add a [[qdisk.heuristic]]");
+        report.note(refuse!("qdisk.reboot_on_low_score"; "it has no effect without heuristics"; "remove it, or add a [[qdisk.heuristic]]"));
     }
-    Ok(())
 }
 
 fn target(at: usize, probe: &Probe) -> Result<(), CheckError> {

@@ -4,7 +4,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::refusal::{CheckError, refuse};
+use super::refusal::{Report, refuse};
 use super::{Cluster, program};
 
 /// An event.
@@ -144,18 +144,17 @@ impl fmt::Display for Words {
 }
 
 /// Checks all hooks.
-pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
+pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (at, hook) in (1..).zip(&cluster.hooks) {
         if hook.on == Kinds::NONE {
-            return refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the line for all events, or write some of {Words}");
+            report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the line for all events, or write some of {Words}"));
         }
         // Unknown event bits can only come from a blob.
         if hook.on.0 >= Kinds::EVERY_BIT {
-            return refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not know"; "compile it with the version that the nodes run");
+            report.note(refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not know"; "compile it with the version that the nodes run"));
         }
-        program::check(&format_args!("hook[{at}].program"), &hook.command)?;
+        report.note(program::check(&format_args!("hook[{at}].program"), &hook.command));
     }
-    Ok(())
 }
 
 #[cfg(test)]

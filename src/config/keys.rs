@@ -240,7 +240,7 @@ macro_rules! table {
             fn read(at: &$crate::config::schema::At<'_>) -> Result<Option<Self>, $crate::config::CheckError> {
                 let Some(mut table) = at.table() else { return Ok(None) };
                 $(
-                    let $field: $type = match table.value()? {
+                    let $field: $type = match table.value() {
                         Some(value) => value,
                         None => table!(@default table $($default)?),
                     };
@@ -259,7 +259,7 @@ macro_rules! table {
     (@words $type:ty) => { <$type as Setting>::DEFAULT };
     (@words $type:ty = $default:expr) => { stringify!($default) };
     (@words $type:ty = $default:expr => $words:literal) => { $words };
-    (@default $table:ident) => { return $table.missing() };
+    (@default $table:ident) => { $table.required()? };
     (@default $table:ident $default:expr) => { $default };
     (@constant $table:ident [] $($rest:tt)*) => {};
     (@constant $table:ident [$constant:ident] $($field:ident [$default:expr])*) => {

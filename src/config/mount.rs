@@ -7,14 +7,18 @@ use heapless::String;
 use serde::{Deserialize, Serialize};
 
 use super::device::{self, same_lun};
-use super::refusal::{CheckError, bad_name, refuse};
+use super::refusal::{CheckError, Report, bad_name, refuse};
 use super::{Cluster, defaults, program};
 use crate::base::limits::COMMAND_BYTES_MAX;
+use crate::base::nearest::nearest;
 
 /// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other, such as ext4 or
 /// xfs, is destroyed when a second node mounts it, even with `ro`, since it replays its journal even then. ocfs2 is not among them
 /// because it may have been created for one node (`mkfs.ocfs2 -M local`).
 const SHARED: [&str; 5] = [defaults::FILE_SYSTEM, "tmpfs", "squashfs", "erofs", "iso9660"];
+/// Other usual file systems, to tell them from typing errors.
+const OTHERS: [&str; 13] =
+    ["ext4", "ext3", "ext2", "xfs", "btrfs", "f2fs", "jfs", "reiserfs", "vfat", "exfat", "ntfs", "ntfs3", "ocfs2"];
 
 /// Can only one node mount it at a time? The type is enough to tell: the kernel refuses to mount a file system as another type.
 pub fn is_for_one_node(kind: &str, options: &str) -> bool {
@@ -38,39 +42,55 @@ pub enum Payload {
 }
 
 /// Checks mounts and payload.
-pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
+pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (index, mount) in cluster.mounts.iter().enumerate() {
         let at = index + 1;
         let place = format_args!("mount[{at}]");
-        disk(&place, &mount.device, mount.kind == defaults::FILE_SYSTEM, cluster)?;
-        directory(&place, &mount.directory)?;
+        let is_gfs2 = mount.kind == defaults::FILE_SYSTEM && report.trusts(&format_args!("{place}.type"));
+        report.note(disk(&place, &mount.device, is_gfs2 && report.trusts(&"data"), cluster));
+        report.note(directory(&place, &mount.directory));
         for (earlier, other) in (1..).zip(cluster.mounts.iter().take(index)) {
             let (directory, other) = (&mount.directory, &other.directory);
             if directory == other {
-                return refuse!("mount[{at}].directory"; "mount[{earlier}] already uses {directory}"; "write another directory");
+                report.note(refuse!("mount[{at}].directory"; "mount[{earlier}] already uses {directory}"; "write another directory"));
             }
             if is_below(other, directory) {
-                return refuse!("mount[{at}].directory"; "it would hide {other}, which mount[{earlier}] mounts before it"; "move this [[mount]] table before the other one");
+                report.note(refuse!("mount[{at}].directory"; "it would hide {other}, which mount[{earlier}] mounts before it"; "move this [[mount]] table before the other one"));
             }
         }
         if let Some(why) = bad_name(&mount.kind) {
-            return refuse!("mount[{at}].type"; "{why}"; "write a file system type that the kernel knows, e.g. \"gfs2\"");
+            report.note(
+                refuse!("mount[{at}].type"; "{why}"; "write a file system type that the kernel knows, e.g. \"gfs2\""),
+            );
         }
-        common_options(&place, &mount.options)?;
-        if mount.kind == defaults::FILE_SYSTEM {
-            gfs2_options(&place, &mount.options, &cluster.name)?;
+        report.note(common_options(&place, &mount.options));
+        if is_gfs2 {
+            let name = report.trusts(&"cluster.name").then_some(cluster.name.as_str());
+            report.note(gfs2_options(&place, &mount.options, name));
         }
         let kind = &mount.kind;
-        if is_for_one_node(kind, &mount.options) {
-            return refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node mounts at a time, or use gfs2. A disk local to each machine can be mounted by the payload");
+        report.note(known_type(&place, kind));
+        if !SHARED.contains(&kind.as_str()) {
+            report.note(refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node mounts at a time, or use gfs2. A disk local to each machine can be mounted by the payload"));
         }
     }
-    match &cluster.payload {
+    report.note(match &cluster.payload {
         Payload::Writer if !cluster.mounts.is_empty() => {
             refuse!("payload.program"; "the writer would overwrite the mounted file systems"; "remove [payload], or name another program")
         }
         Payload::Program(line) => program::check(&"payload.program", line),
         Payload::Nothing | Payload::Writer => Ok(()),
+    });
+}
+
+/// Checks the type of the table at `place` against the usual file systems.
+pub fn known_type(place: &dyn Display, kind: &str) -> Result<(), CheckError> {
+    match nearest(kind, SHARED.into_iter().chain(OTHERS)) {
+        Some(known) if known == kind => Ok(()),
+        Some(known) => refuse!("{place}.type"; "unknown file system type {kind:?}"; "did you mean {known:?}?"),
+        None => {
+            refuse!("{place}.type"; "unknown file system type {kind:?}"; "write \"gfs2\" in a [[mount]], or in a service the type that `blkid` shows")
+        }
     }
 }
 
@@ -135,13 +155,13 @@ pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), C
     Ok(())
 }
 
-fn gfs2_options(place: &dyn Display, options: &str, cluster: &str) -> Result<(), CheckError> {
+fn gfs2_options(place: &dyn Display, options: &str, cluster: Option<&str>) -> Result<(), CheckError> {
     for option in options.split(',') {
         if is_without_dlm(option) {
             return refuse!("{place}.options"; "{option} turns the DLM off, and two nodes would destroy the file system"; "remove it: the lock protocol is in the file system, from mkfs.gfs2 -p lock_dlm");
         }
         let table = option.strip_prefix("locktable=").map(|table| table.split(':').next().unwrap_or_default());
-        if let Some(other) = table.filter(|table| *table != cluster) {
+        if let Some((other, cluster)) = table.zip(cluster).filter(|(table, cluster)| table != cluster) {
             return refuse!("{place}.options"; "the lock table names the cluster {other:?}, but cluster.name is {cluster:?}, so the DLM would refuse it"; "write locktable={cluster}:NAME, or remove the option");
         }
     }

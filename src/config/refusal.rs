@@ -49,7 +49,30 @@ macro_rules! refuse {
         Err($crate::config::CheckError::new(format_args!($place), format_args!($reason), format_args!($way_out)))
     };
 }
-pub(super) use refuse;
+pub(crate) use refuse;
+
+/// Receives the refusals of the checks, which continue after a mistake.
+pub trait Report {
+    /// Takes the outcome of one check. A second refusal of a key is dropped.
+    fn note(&mut self, outcome: Result<(), CheckError>);
+
+    /// True if nothing at, above or below this key path was refused. A check asks before it relies on another key than
+    /// the one it refuses. `node.votes` stands for the votes of all nodes, and the empty path for everything.
+    fn trusts(&self, place: &dyn fmt::Display) -> bool;
+}
+
+/// Keeps the first refusal.
+impl Report for Result<(), CheckError> {
+    fn note(&mut self, outcome: Result<(), CheckError>) {
+        if self.is_ok() {
+            *self = outcome;
+        }
+    }
+
+    fn trusts(&self, _place: &dyn fmt::Display) -> bool {
+        self.is_ok()
+    }
+}
 
 /// Why the name is invalid, if it is. Valid names consist of ASCII letters, digits, `-`, `_` and `.`.
 pub(super) fn bad_name(name: &str) -> Option<&'static str> {

@@ -1,12 +1,17 @@
 //! Reads a [`Cluster`] from a TOML file, for `quorate config` and for xtask. The agent reads only the compiled blob.
 //!
-//! [`text`] parses the file and checks it against the list of keys. This module converts the values to the agent's
-//! types.
+//! [`text`] is the entry. This module converts the parsed values to the agent's types. A refused value is replaced by its
+//! default or a stand-in, so that one run finds the other mistakes too.
 
 mod addresses;
+mod entries;
+mod findings;
+mod names;
+mod parse;
 mod service;
 pub mod text;
 
+use core::cell::RefCell;
 use core::net::{IpAddr, SocketAddr};
 use core::slice;
 use std::format;
@@ -20,17 +25,20 @@ use super::heuristic::Probe;
 use super::hook::{Kind, Kinds, Words};
 use super::keys::{Key, Takes};
 use super::program::CommandLine;
-use super::refusal::{CheckError, refuse};
+use super::refusal::{CheckError, Report, refuse};
 use super::{Address, Cluster, Demand, Login, Payload, Watchdog, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId};
-use text::{Entries, Value};
+use entries::Entries;
+use findings::Findings;
+use names::Value;
 
-/// Builds a configuration from entries that [`text`] has checked, fills in the defaults, and cross-checks the keys.
-fn cluster(entries: &Entries) -> Result<Cluster, CheckError> {
-    let at = At { entries, key: &show::ROOT, place: "cluster".into() };
+/// Builds a configuration from the entries, fills in the defaults, and cross-checks the keys. Its nodes are in file order.
+/// It is valid only if there are no findings.
+fn cluster(entries: &Entries, findings: &RefCell<Findings>) -> Result<Cluster, CheckError> {
+    let at = At { entries, findings, key: &show::ROOT, place: "cluster".into() };
     let Some(mut cluster) = Cluster::read(&at)? else {
-        return refuse!("cluster"; "there is no [cluster] table"; "add [cluster] with at least name and key");
+        return refuse!("cluster"; "there is no [cluster] table"; "add [cluster] with at least name and key, or let `quorate config new` write the file");
     };
     // Defaults that depend on other tables.
     if let Some(qdisk) = &mut cluster.qdisk {
@@ -44,22 +52,24 @@ fn cluster(entries: &Entries) -> Result<Cluster, CheckError> {
             qdisk.min_score = defaults::min_score(full);
         }
     }
-    // Check before sorting, because errors number the nodes in file order.
-    check::cluster(&cluster)?;
-    addresses::check(&cluster)?;
-    cluster.nodes.sort_unstable_by_key(|node| node.id);
+    check::all(&cluster, &mut *findings.borrow_mut());
+    addresses::check(&cluster, &mut *findings.borrow_mut());
     Ok(cluster)
 }
 
 /// The path of a key, which may be absent from the file.
 pub struct At<'a> {
     entries: &'a Entries,
+    findings: &'a RefCell<Findings>,
     key: &'static Key,
     place: String,
 }
 
 /// A type that can be read from the TOML file.
 pub trait Read: Sized {
+    /// Replaces a missing or refused value that has no default.
+    const STAND_IN: Option<Self> = None;
+
     /// Returns `None` if the key is absent.
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError>;
 }
@@ -72,16 +82,33 @@ pub struct Rows<'a> {
 }
 
 impl Rows<'_> {
-    /// Reads the next key.
-    pub fn value<T: Read>(&mut self) -> Result<Option<T>, CheckError> {
-        let Some(key) = self.keys.next() else { return Ok(None) };
-        self.last = At { entries: self.at.entries, key, place: text::below(&self.at.place, key) };
-        T::read(&self.last)
+    /// Reads the next key; `None` if it is absent or refused.
+    pub fn value<T: Read>(&mut self) -> Option<T> {
+        if !self.advance() {
+            return None;
+        }
+        T::read(&self.last).unwrap_or_else(|refused| {
+            self.last.give_up(Err(refused));
+            None
+        })
     }
 
-    /// Returns a missing-key error for the key last read.
-    pub fn missing<T>(&self) -> Result<T, CheckError> {
-        self.last.missing()
+    /// Moves to the next key. False if a part of its value is already refused.
+    fn advance(&mut self) -> bool {
+        let Some(key) = self.keys.next() else { return false };
+        self.last = At { key, place: names::below(&self.at.place, key), ..*self.at };
+        let readable =
+            key.takes.table().is_some() || self.last.places().all(|place| self.at.findings.borrow().trusts(&place));
+        if !readable {
+            self.last.give_up(Ok(()));
+        }
+        readable
+    }
+
+    /// Reports the key last read as missing, unless it was refused, and returns a stand-in.
+    pub fn required<T: Read>(&self) -> Result<T, CheckError> {
+        self.last.give_up(self.last.missing());
+        T::STAND_IN.map_or_else(|| self.last.missing(), Ok)
     }
 }
 
@@ -89,15 +116,39 @@ impl At<'_> {
     /// The keys of the table at this path, if the file contains it.
     pub fn table(&self) -> Option<Rows<'_>> {
         let keys = self.key.takes.table().filter(|_| self.entries.has(&self.place))?;
-        let last = At { entries: self.entries, key: self.key, place: self.place.clone() };
+        let last = At { place: self.place.clone(), ..*self };
         Some(Rows { at: self, keys: keys.iter(), last })
     }
 
+    /// The path of this value and, if it is composite, those of its keys.
+    fn places(&self) -> impl Iterator<Item = String> {
+        let parts = if let Takes::Parts(parts) = self.key.takes { parts } else { &[] };
+        parts.iter().map(|part| self.part(part.name).place).chain([self.place.clone()])
+    }
+
+    /// Reports why this value cannot be read, and excludes it from further checks.
+    fn give_up(&self, why: Result<(), CheckError>) {
+        let mut findings = self.findings.borrow_mut();
+        findings.note(why);
+        self.places().for_each(|place| findings.distrust(&place));
+    }
+
+    /// Excludes an absent key from further checks if an unknown key of its table may be meant for it.
+    fn excuse(&self) {
+        if !self.is_written() && self.entries.has_stray(names::parent(&self.place).0, self.key) {
+            self.findings.borrow_mut().distrust(&self.place);
+        }
+    }
+
     fn missing<T>(&self) -> Result<T, CheckError> {
+        self.excuse();
         let (place, meaning) = (&self.place, self.key.summary());
+        if place == "cluster.key" {
+            return refuse!("{place}"; "this key is missing"; "let `quorate config new` write a file with one, or add key = \"...\", the same on all nodes, from: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+        }
         let line = match self.place.starts_with("node[") && self.key.name == "id" {
             true => format!("id = {}", self.free_id()),
-            false => text::example(self.key),
+            false => names::example(self.key),
         };
         refuse!("{place}"; "this key is missing"; "add {line} ({meaning})")
     }
@@ -109,23 +160,23 @@ impl At<'_> {
             _ => 0,
         };
         let ids = || (1..).take_while(|at| self.entries.has(&format!("node[{at}]"))).map(id);
-        let next = ids().max().unwrap_or_default() + 1;
+        let next = ids().max().unwrap_or_default().saturating_add(1);
         if next <= NODES_MAX as i64 { next } else { (1..).find(|free| ids().all(|id| id != *free)).unwrap_or(1) }
     }
 
     /// The elements of a list.
     fn elements(&self) -> impl Iterator<Item = At<'_>> {
-        let element = |at| At { entries: self.entries, key: self.key, place: format!("{}[{at}]", self.place) };
+        let element = |at| At { place: format!("{}[{at}]", self.place), ..*self };
         (1..).map(element).take_while(|at| self.entries.has(&at.place))
     }
 
     /// One key of a composite value.
     fn part(&self, name: &str) -> At<'_> {
         let table = match self.key.takes {
-            Takes::Parts(_) => text::parent(&self.place).0,
+            Takes::Parts(_) => names::parent(&self.place).0,
             _ => &self.place,
         };
-        At { entries: self.entries, key: self.key.part(name), place: format!("{table}.{name}") }
+        At { key: self.key.part(name), place: format!("{table}.{name}"), ..*self }
     }
 
     fn is_written(&self) -> bool {
@@ -172,12 +223,21 @@ read! {
     u16: |at| at.number();
     u32: |at| at.number();
     ClusterId: |at| Ok(at.number()?.map(ClusterId));
-    NodeId: |at| if at.text().is_some() { service::node(at) } else { Ok(at.number()?.and_then(NodeId::new)) };
     bool: |at| Ok(at.flag());
     Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|demand| Some(demand.word()) == at.text()));
 }
 
+impl Read for NodeId {
+    const STAND_IN: Option<Self> = NodeId::new(1);
+
+    fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        if at.text().is_some() { service::node(at) } else { Ok(at.number()?.and_then(NodeId::new)) }
+    }
+}
+
 impl<const N: usize> Read for heapless::String<N> {
+    const STAND_IN: Option<Self> = Some(Self::new());
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         at.text().map(|written| bounded(at, written)).transpose()
     }
@@ -188,6 +248,8 @@ fn bounded<const N: usize>(at: &At<'_>, written: &str) -> Result<heapless::Strin
 }
 
 impl<T: Read> Read for Option<T> {
+    const STAND_IN: Option<Self> = Some(None);
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         T::read(at).map(Some)
     }
@@ -195,7 +257,12 @@ impl<T: Read> Read for Option<T> {
 
 /// A list of tables, or of strings.
 impl<T: Read, const N: usize> Read for Vec<T, N> {
+    const STAND_IN: Option<Self> = Some(Vec::new());
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
+        if matches!(at.key.takes, Takes::List) {
+            at.excuse();
+        }
         let mut list = Vec::new();
         for element in at.elements() {
             if let Some(value) = T::read(&element)?
@@ -212,6 +279,8 @@ impl<T: Read, const N: usize> Read for Vec<T, N> {
 
 /// Reads 64 hex digits. Refusals never quote them: they are a secret key.
 impl Read for [u8; 32] {
+    const STAND_IN: Option<Self> = Some([0; 32]);
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let Some(written) = at.text() else { return Ok(None) };
         let (place, length) = (&at.place, written.chars().count());
@@ -259,7 +328,7 @@ impl Read for Address {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let Some(written) = at.text() else { return Ok(None) };
         let usual = match at.entries.value("cluster.port") {
-            Some(Value::Number(port)) => u16::try_from(*port).unwrap_or(defaults::PORT),
+            Some(Value::Number(port)) => u16::try_from(*port).ok().filter(|port| *port != 0).unwrap_or(defaults::PORT),
             _ => defaults::PORT,
         };
         let address = || {
@@ -321,12 +390,16 @@ fn command(program: &At<'_>, arguments: &At<'_>) -> Result<heapless::String<COMM
 }
 
 impl Read for CommandLine {
+    const STAND_IN: Option<Self> = Some(CommandLine(heapless::String::new()));
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         command(&at.part("program"), &at.part("arguments")).map(|words| Some(CommandLine(words)))
     }
 }
 
 impl Read for Probe {
+    const STAND_IN: Option<Self> = Some(Probe::Link(heapless::String::new()));
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let (kind, target, arguments, shell) =
             (at.part("kind"), at.part("target"), at.part("arguments"), at.part("shell"));

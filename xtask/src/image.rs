@@ -11,6 +11,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail, ensure};
 use argh::FromArgs;
 use fs_err as fs;
+use quorate::cli::config::unfit_for_image;
 
 use crate::board::{Board, Format};
 use crate::config::Config;
@@ -59,6 +60,10 @@ impl Image {
     pub fn run(self) -> Result<()> {
         let board = Board::load(&self.board)?;
         let config = Config::load(&self.config)?;
+        let unfit: Vec<String> = unfit_for_image(&config.cluster()?).iter().map(ToString::to_string).collect();
+        if !unfit.is_empty() {
+            bail!("{} cannot work in an image:\n{}", self.config, unfit.join("\n"));
+        }
         let formats = if self.format.is_empty() { &board.image.formats } else { &self.format };
         for format in formats {
             check_format(&board, *format)?;

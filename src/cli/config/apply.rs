@@ -40,7 +40,7 @@ impl ConfigCommand {
         let votes = Count(cluster.expected_votes() as usize, "vote");
         let nodes = Count(cluster.nodes.len(), "node");
         say(format_args!("{}: version {}, {nodes}, {votes} expected", path.display(), cluster.version));
-        warn_of_mistakes(path, cluster);
+        warn_of_mistakes(&loaded);
         let (mut services, mut lines) = (Vec::new(), String::new());
         match self.running(cluster) {
             Ok(running) => {

@@ -6,13 +6,17 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use super::doubts;
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::config::Cluster;
 use crate::config::blob::{self, BlobError};
-use crate::config::schema::text::{self, TEXT_BYTES_MAX, TextError};
+use crate::config::check::secret_key;
+use crate::config::refusal::Report;
+use crate::config::schema::text::{self, FINDINGS_MAX, Review, TEXT_BYTES_MAX, TextError};
 use crate::drv::clock;
 use crate::ui::exit::Exit;
 use crate::ui::socket::Failure;
+use crate::ui::words::Count;
 
 /// Only the owner may read the file, since it contains the cluster key.
 const MODE: u32 = 0o600;
@@ -24,6 +28,8 @@ pub struct Loaded {
     pub cluster: Box<Cluster>,
     /// Whether other users can access the file.
     pub open: bool,
+    /// Valid settings that are probably not meant, one in each line.
+    pub warnings: String,
 }
 
 /// Why a file is not a configuration.
@@ -31,8 +37,6 @@ pub struct Loaded {
 pub enum FileError {
     /// It cannot be read.
     Read(io::Error),
-    /// The TOML text is invalid.
-    Text(TextError),
     /// The blob is invalid.
     Blob(BlobError),
     /// It is neither TOML nor a blob.
@@ -43,7 +47,6 @@ impl fmt::Display for FileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FileError::Read(error) => error.fmt(f),
-            FileError::Text(error) => error.fmt(f),
             FileError::Blob(error) => error.fmt(f),
             FileError::Neither => {
                 f.write_str("this is neither a TOML file nor a compiled configuration; name one of these")
@@ -54,31 +57,64 @@ impl fmt::Display for FileError {
 
 impl std::error::Error for FileError {}
 
-/// Reads and checks a file.
+/// Reads and checks a file. The error has a line for each mistake.
 pub fn load(path: &Path) -> Result<Loaded, Failure> {
-    try_load(path).map_err(|error| match error {
-        // Editors can open FILE:LINE:COLUMN.
-        FileError::Text(TextError { at: Some((line, column)), what }) => {
-            (Exit::Config, format!("{}:{line}:{column}: {what}", path.display()))
-        }
-        error => (Exit::Config, format!("{}: {error}", path.display())),
-    })
+    load_with(path, false)
 }
 
-fn try_load(path: &Path) -> Result<Loaded, FileError> {
-    let (bytes, mode) = read(path).map_err(FileError::Read)?;
-    let cluster = if bytes.starts_with(&blob::MAGIC) {
-        blob::decode(&bytes).map_err(FileError::Blob)?
-    } else {
-        let text = match str::from_utf8(&bytes) {
-            Ok(text) => text,
-            // A cluster.conf in another encoding; the refusal names the command that imports it.
-            Err(_) if bytes.starts_with(b"<") => "<",
-            Err(_) => return Err(FileError::Neither),
-        };
-        text::cluster(text).map_err(FileError::Text)?
+/// Like [`load`]; with `needs_secret` the key of the example files is a mistake too.
+pub(super) fn load_with(path: &Path, needs_secret: bool) -> Result<Loaded, Failure> {
+    let failed = |error: FileError| (Exit::Config, format!("{}: {error}", path.display()));
+    let (bytes, mode) = read(path).map_err(FileError::Read).map_err(failed)?;
+    let Review { cluster, warnings } = review(&bytes, needs_secret).map_err(failed)?;
+    match cluster {
+        Ok(cluster) => Ok(Loaded { cluster, open: open_to_others(mode), warnings: listing(path, &[], &warnings) }),
+        Err(mistakes) => {
+            let lines = listing(path, &mistakes, &warnings);
+            if mistakes.len() + warnings.len() == 1 {
+                return Err((Exit::Config, lines));
+            }
+            let least = if mistakes.len() < FINDINGS_MAX { "" } else { "at least " };
+            Err((Exit::Config, format!("{} has {least}{}:\n{lines}", path.display(), Count(mistakes.len(), "mistake"))))
+        }
+    }
+}
+
+fn review(bytes: &[u8], needs_secret: bool) -> Result<Review, FileError> {
+    let key = |cluster: &Cluster| if needs_secret { secret_key(cluster) } else { Ok(()) };
+    if bytes.starts_with(&blob::MAGIC) {
+        let cluster = Box::new(blob::decode(bytes).map_err(FileError::Blob)?);
+        key(&cluster).map_err(|refused| FileError::Blob(BlobError::Check(refused)))?;
+        let mut warnings = Vec::new();
+        doubts::all(&cluster, &mut |outcome| {
+            warnings.extend(outcome.err().map(|doubt| TextError { at: None, what: doubt.to_string() }));
+        });
+        return Ok(Review { cluster: Ok(cluster), warnings });
+    }
+    let text = match str::from_utf8(bytes) {
+        Ok(text) => text,
+        // A cluster.conf in another encoding; the refusal names the command that imports it.
+        Err(_) if bytes.starts_with(b"<") => "<",
+        Err(_) => return Err(FileError::Neither),
     };
-    Ok(Loaded { cluster: Box::new(cluster), open: open_to_others(mode) })
+    Ok(text::review(text, &|cluster, findings| {
+        findings.note(key(cluster));
+        doubts::all(cluster, &mut |outcome| findings.warn(outcome));
+    }))
+}
+
+/// Lists mistakes and warnings in file order, each after FILE:LINE:COLUMN, which editors can open.
+fn listing(path: &Path, mistakes: &[TextError], warnings: &[TextError]) -> String {
+    let (mut places, mut lines) = (Vec::new(), Vec::new());
+    for (label, list) in [("", mistakes), ("warning: ", warnings)] {
+        for TextError { at, what } in list {
+            let position = at.map_or(String::new(), |(line, column)| format!(":{line}:{column}"));
+            let index = places.partition_point(|earlier| earlier <= at);
+            places.insert(index, *at);
+            lines.insert(index, format!("{}{position}: {label}{what}", path.display()));
+        }
+    }
+    lines.join("\n")
 }
 
 /// Whether a file with this mode is accessible to users other than its owner.

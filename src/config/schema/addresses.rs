@@ -2,22 +2,23 @@
 
 use core::net::IpAddr;
 
-use crate::config::refusal::{CheckError, refuse};
+use crate::config::refusal::{Report, refuse};
 use crate::config::service::Kind;
 use crate::config::{Address, Cluster};
 
 /// Refuses addresses over which a node cannot reach the others. Applies only to TOML input: a cluster that already runs with
 /// such a configuration must still boot.
-pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
-    let Some(first) = cluster.nodes.first().and_then(|node| node.addresses.first()) else { return Ok(()) };
+pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
+    let mut first =
+        cluster.nodes.first().and_then(|node| node.addresses.first()).filter(|_| report.trusts(&"node[1].addresses"));
     for (at, node) in (1..).zip(&cluster.nodes) {
         for (which, Address { ip, prefix, .. }) in (1..).zip(&node.addresses) {
             if let Some(kind) = reserved(*ip, *prefix) {
-                return refuse!("node[{at}].addresses[{which}]"; "{ip} is the {kind} address of a /{prefix} network, not that of a machine"; "write the address of this node's network card, or, if the network is larger, its prefix too, as in \"10.0.1.0/16\"");
+                report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is the {kind} address of a /{prefix} network, not that of a machine"; "write the address of this node's network card, or, if the network is larger, its prefix too, as in \"10.0.1.0/16\""));
             }
-            if ip.is_loopback() != first.ip.is_loopback() {
-                let other = first.ip;
-                return refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] cannot reach each other: one is a loopback address, local to its machine"; "write the addresses of the network cards for all nodes");
+            // Reported once, since the first node may be the odd one.
+            if let Some(Address { ip: other, .. }) = first.take_if(|first| ip.is_loopback() != first.ip.is_loopback()) {
+                report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] cannot reach each other: one is a loopback address, local to its machine"; "write the addresses of the network cards for all nodes"));
             }
         }
     }
@@ -26,11 +27,10 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
             if let Kind::Address { address, prefix, .. } = resource
                 && let Some(kind) = reserved(*address, *prefix)
             {
-                return refuse!("service[{at}].resource[{which}].address"; "{address} is the {kind} address of a /{prefix} network"; "write a free address in that network");
+                report.note(refuse!("service[{at}].resource[{which}].address"; "{address} is the {kind} address of a /{prefix} network"; "write a free address in that network"));
             }
         }
     }
-    Ok(())
 }
 
 /// Whether an IPv4 address is its subnet's network or broadcast address. /31 and /32 have neither (RFC 3021).

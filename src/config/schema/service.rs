@@ -5,7 +5,7 @@ use std::vec::Vec;
 
 use heapless::String;
 
-use super::text::Value;
+use super::names::Value;
 use super::{At, Read, bounded, command};
 use crate::base::limits::{SERVICES_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::nearest;
@@ -25,6 +25,8 @@ const KEYS: [(&str, &[&str]); 7] = [
 ];
 
 impl Read for Services {
+    const STAND_IN: Option<Self> = Some(Services::NONE);
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let count = at.elements().count();
         if count > SERVICES_MAX {
@@ -52,10 +54,12 @@ fn index_of(at: &At<'_>, table: &str) -> Result<usize, CheckError> {
     if let Some(index) = (1..).map_while(name).position(|name| name == written) {
         return Ok(index);
     }
-    match nearest(written, (1..).map_while(name)) {
+    let refused = match nearest(written, (1..).map_while(name)) {
         Some(other) => refuse!("{place}"; "there is no {table} {written:?}"; "did you mean {other:?}?"),
         None => refuse!("{place}"; "there is no {table} {written:?}"; "write the name of a [[{table}]]"),
-    }
+    };
+    // The mistake may be in the name that was meant, which is checked later.
+    refused.inspect_err(|refused| at.findings.borrow_mut().defer(refused, format!("{table}.name")))
 }
 
 /// Reads the name of a node, and returns its id.
@@ -71,6 +75,8 @@ impl Read for ServiceSet {
 }
 
 impl Read for Kind {
+    const STAND_IN: Option<Self> = Some(Kind::Port(0));
+
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let kind = at.part("kind");
         let kind = kind.needed()?;

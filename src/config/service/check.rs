@@ -4,31 +4,33 @@ use core::fmt::Display;
 
 use super::{Kind, Service, overlap};
 use crate::config::program::{self, printable};
-use crate::config::refusal::{CheckError, bad_name, refuse};
+use crate::config::refusal::{CheckError, Report, bad_name, refuse};
 use crate::config::{Cluster, Payload, is_unicast, mount};
 
 /// The types of systemd units that can be started and stopped.
 const UNIT_TYPES: [&str; 6] = ["service", "socket", "target", "timer", "path", "mount"];
 
 /// Checks all services.
-pub(in crate::config) fn check(cluster: &Cluster) -> Result<(), CheckError> {
+pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (at, service) in (1..).zip(cluster.services.iter()) {
-        name(at, &service, cluster)?;
-        placement(at, &service, cluster)?;
-        if service.resources.is_empty() {
-            return refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it");
+        report.note(name(at, &service, cluster));
+        if report.trusts(&"node.id") {
+            placement(at, &service, cluster, report);
+        }
+        if service.resources.is_empty() && report.trusts(&format_args!("service[{at}].resource")) {
+            report.note(refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it"));
         }
         for (index, kind) in service.kinds().enumerate() {
             let place = format_args!("service[{at}].resource[{}]", index + 1);
-            overlap::with_cluster(&place, kind, cluster)?;
-            resource(&place, kind, cluster)?;
-            overlap::within_service(&place, kind, &service.resources[..index])?;
+            report.note(overlap::with_cluster(&place, kind, cluster));
+            let outcome = resource(&place, kind, cluster, report);
+            report.note(outcome);
+            report.note(overlap::within_service(&place, kind, &service.resources[..index]));
         }
         for other in cluster.services.iter().take(at - 1) {
-            overlap::between_services(at, &service, &other)?;
+            report.note(overlap::between_services(at, &service, &other));
         }
     }
-    Ok(())
 }
 
 /// True if it consists of letters, digits and `others`, and no tool can take it for an option or a relative path.
@@ -58,26 +60,29 @@ fn name(at: usize, service: &Service, cluster: &Cluster) -> Result<(), CheckErro
     }
 }
 
-fn placement(at: usize, service: &Service, cluster: &Cluster) -> Result<(), CheckError> {
+fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn Report) {
     for (index, id) in service.nodes.iter().enumerate() {
         let Some(name) = cluster.node(*id).map(|node| &node.name) else {
-            return refuse!("service[{at}].nodes"; "there is no node {id}"; "write the name of a [[node]]");
+            return report
+                .note(refuse!("service[{at}].nodes"; "there is no node {id}"; "write the name of a [[node]]"));
         };
         if service.nodes[..index].contains(id) {
-            return refuse!("service[{at}].nodes"; "{name} is listed twice"; "remove one");
+            report.note(refuse!("service[{at}].nodes"; "{name} is listed twice"; "remove one"));
         }
     }
-    if service.failback && service.nodes.is_empty() {
-        return refuse!("service[{at}].failback"; "it has no effect without preferred nodes"; "remove it, or add nodes = [\"...\"] with the preferred node first");
+    if service.failback && service.nodes.is_empty() && report.trusts(&format_args!("service[{at}].nodes")) {
+        report.note(refuse!("service[{at}].failback"; "it has no effect without preferred nodes"; "remove it, or add nodes = [\"...\"] with the preferred node first"));
     }
     let count = cluster.services.iter().count();
     if service.apart_from.iter().any(|index| index + 1 == at || index >= count) {
-        return refuse!("service[{at}].apart_from"; "it can only name other services"; "remove the service's own name");
+        report.note(
+            refuse!("service[{at}].apart_from"; "it can only name other services"; "remove the service's own name"),
+        );
     }
-    Ok(())
 }
 
-fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), CheckError> {
+/// Mistakes that do not end the check of the resource go to `report`.
+fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dyn Report) -> Result<(), CheckError> {
     match kind {
         Kind::Lvm(_) | Kind::Mount { .. } if cluster.payload == Payload::Writer => {
             refuse!("payload.program"; "the writer would overwrite the data of {place}"; "remove [payload], or name another program")
@@ -86,14 +91,14 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), C
             refuse!("{place}.group"; "{group:?} is not the name of a volume group"; "write a name that `vgs` shows, without /dev and without a volume")
         }
         Kind::Mount { device, directory, file_system, options, remove } => {
-            mount::disk(place, device, true, cluster)?;
+            report.note(mount::disk(place, device, report.trusts(&"data"), cluster));
             if device.starts_with('-') || !mount::is_plain(device.strip_prefix('/').unwrap_or(device)) {
-                return refuse!("{place}.device"; "{device:?} is not a path in its shortest form"; "write it like \"/dev/my-vg1/www\"");
+                report.note(refuse!("{place}.device"; "{device:?} is not a path in its shortest form"; "write it like \"/dev/my-vg1/www\""));
             }
-            mount::directory(place, directory)?;
-            mount::common_options(place, options)?;
+            report.note(mount::directory(place, directory));
+            report.note(mount::common_options(place, options));
             if !file_system.is_empty() && (!is_word(file_system, "-_.") || file_system == "auto") {
-                return refuse!("{place}.type"; "{file_system:?} is not a type of file system"; "write one such as \"ext4\", or remove the line to have it detected");
+                report.note(refuse!("{place}.type"; "{file_system:?} is not a type of file system"; "write one such as \"ext4\", or remove the line to have it detected"));
             }
             match words(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
                 Some(path) => {

@@ -24,8 +24,11 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
             if let Some(other) = shared.find(|other| overlap(device, other)) {
                 return refuse!("{place}.device"; "every node uses {other}, as quorum disk or [[mount]]"; "give the service a disk, partition or volume of its own");
             }
-            if let Some(other) =
-                cluster.mounts.iter().map(|mount| &mount.directory).find(|other| nest(directory, other))
+            if let Some(other) = cluster
+                .mounts
+                .iter()
+                .map(|mount| &mount.directory)
+                .find(|other| other.starts_with('/') && nest(directory, other))
             {
                 return refuse!("{place}.directory"; "it overlaps {other}, which every node mounts"; "write a directory that is neither above nor below it");
             }
