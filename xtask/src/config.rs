@@ -12,7 +12,7 @@ use quorate::cli::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::check::EXAMPLE_KEY;
 use quorate::config::schema::text;
-use quorate::config::{Cluster, Demand, Payload, TIMING, blob, check, defaults};
+use quorate::config::{Cluster, Demand, Payload, TIMING, Timing, blob, check, defaults};
 use quorate::drv::clock;
 
 use crate::target::Kind;
@@ -58,12 +58,17 @@ impl Config {
     /// scenarios pause nodes on purpose and wait for the consequences. If it does not set a workload, the writer runs
     /// behind the gate, whose stamps show when each node could write.
     pub fn for_lab(name: &str) -> Result<Self> {
+        Self::for_lab_with(name, &LAB_TIMING)
+    }
+
+    /// Like [`Config::for_lab`], with the suspect and join times of `usual` unless the file sets its own.
+    pub fn for_lab_with(name: &str, usual: &Timing) -> Result<Self> {
         let mut config = Self::load(name)?;
         let timing = &mut config.cluster.timing;
         if (timing.heartbeat_ms, timing.suspect, timing.join_wait_ms)
             == (TIMING.heartbeat_ms, TIMING.suspect, TIMING.join_wait_ms)
         {
-            (timing.suspect, timing.join_wait_ms) = (LAB_TIMING.suspect, LAB_TIMING.join_wait_ms);
+            (timing.suspect, timing.join_wait_ms) = (usual.suspect, usual.join_wait_ms);
         }
         if config.cluster.mounts.is_empty() && config.cluster.payload == Payload::Nothing {
             config.cluster.payload = Payload::Writer;

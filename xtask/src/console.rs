@@ -7,10 +7,17 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use fs_err as fs;
+use quorate::drv::terminal::{self, Heard, Terminal};
+use rustix::fs::{Mode, OFlags};
 
 use crate::{agent, process};
+
+/// Ctrl-], as in telnet and virsh, and Ctrl-D.
+const DETACH: [u8; 2] = [0x1d, 0x04];
+/// The interval at which an attached terminal gets new output.
+const POLL_MS: u64 = 20;
 
 /// The console of one VM. Its log continues over all boots.
 pub struct Console {
@@ -58,6 +65,35 @@ impl Console {
     pub fn tail(&self, lines: usize) -> String {
         let said = self.since(0).unwrap_or_default();
         process::tail(&agent::without_questions(&text(&said)), lines)
+    }
+
+    /// Connects this terminal to the console, key by key, until the user detaches.
+    pub fn attach(&self) -> Result<()> {
+        ensure!(terminal::is_there(), "this needs a terminal; in a script use `cargo xtask vm ctl ask N COMMAND`");
+        let off = "the node is off; `cargo xtask vm ctl boot N` starts it";
+        // Opening and writing fail if no VM reads the pipe.
+        let input = rustix::fs::open(&self.input, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty()).context(off)?;
+        let (mut input, mut out, mut shown) = (std::fs::File::from(input), std::io::stdout(), self.length());
+        println!("Attached. Ctrl-] or Ctrl-D detaches.");
+        let terminal = Terminal::open()?;
+        // The harness turns an agent's pager off. Either line also brings a prompt.
+        let has_pager = find_end(&self.since(0)?, "terminal length").is_some();
+        let first = if has_pager { format!("\x03terminal length {}", terminal.lines()) } else { String::new() };
+        write!(input, "{first}\r").context(off)?;
+        let mut keys = [0; 64];
+        loop {
+            let said = self.since(shown)?;
+            shown += said.len() as u64;
+            out.write_all(&said)?;
+            out.flush()?;
+            match terminal.wait(POLL_MS, &mut keys)? {
+                Heard::Nothing => {}
+                Heard::Typed(count) if !keys[..count].iter().any(|key| DETACH.contains(key)) => {
+                    input.write_all(&keys[..count]).context(off)?
+                }
+                Heard::Typed(_) | Heard::End => return Ok(out.write_all(b"\r\n")?),
+            }
+        }
     }
 
     /// Types one line.

@@ -11,33 +11,42 @@ use anyhow::{Context, Result, bail};
 use fs_err as fs;
 use quorate_guest::line::Command;
 
+use crate::console::Console;
 use crate::lab::{ANSWER_WITHIN, Lab, Which};
 use crate::paths;
 use crate::relay::Path;
 
 /// The commands.
-pub const HELP: &str = "  ask N COMMAND...      run a command on a node's console and print the reply
-  guest N COMMAND...    run a command of the guest tool, if the image has it: hello, mount, umount,
-                        write, append, read, run, work, stop, check (tests/guest/src/line.rs)
-  console N             print the end of a node's console log
-  pause N | resume N    stop and continue a node's processors
-  freeze N | thaw N     stop and continue its whole QEMU process, including I/O in flight
-  link N up|down        plug in or unplug a node's network cable
-  cut N M               drop frames from N to M, but not from M to N
-  partition 1,2 3,4,5   split the network into these sets
-  heal                  undo all cuts and partitions
-  pings drop|answer     make the router at 10.0.0.254, which the heuristics ping, ignore pings;
-                        `pings drop 1,2`: only those of these nodes
-  qdisk hang 3          change a node's path to the quorum disk, or to the data disk (`data hang 3`):
-                        hang, cut, errors (reads and writes fail), gone (unmapped by the target),
-                        good (restored); `qdisk slow 3 2000`: delay every command by 2000 ms;
-                        unplug and plug: the hypervisor detaches and attaches the disk.
-                        Several nodes: 1,2,3 or all. Two disks on one LUN share one path
-  reset N               press a node's reset button
-  kill N | boot N       switch a node off or on
-  keys | reservation    read the data disk's registrations with sg_persist on another initiator
-  where                 print the paths of the consoles and of the run's files
-  quit                  stop everything";
+pub const HELP: &str = "  ask N COMMAND...     run a command on a node's console and print the reply
+  guest N COMMAND...   run a command of the guest tool, if the image has it:
+                       hello, mount, umount, write, append, read, run, work,
+                       stop, check (tests/guest/src/line.rs)
+  console N            print the end of a node's console log
+  pause N | resume N   stop and continue a node's processors
+  freeze N | thaw N    stop and continue its QEMU process, with I/O in flight
+  link N up|down       plug in or unplug a node's network cable
+  cut N M              drop frames from N to M, but not from M to N
+  partition 1,2 3,4,5  split the network into these sets
+  heal                 undo all cuts and partitions
+  pings drop|answer    make the router at 10.0.0.254 ignore the heuristics'
+                       pings; `pings drop 1,2`: only those of these nodes
+  qdisk|data FAULT N   change the path to a disk for node N, or 1,2,3, or all:
+                       hang, cut, errors (reads and writes fail), gone (unmapped
+                       by the target), good (restored), unplug and plug (by the
+                       hypervisor); `qdisk slow 3 2000` delays each command by
+                       2000 ms. Two disks on one LUN share one path
+  reset N              press a node's reset button
+  kill N | boot N      switch a node off or on
+  keys | reservation   read them from the data disk with sg_persist
+  where [N]            print the paths of the run's files, or of a console
+  quit                 stop everything";
+
+const READY: &str = "
+The VMs are running. In another terminal:
+  cargo xtask vm console 1     the console of node 1; try `status`
+  cargo xtask vm ctl pause 5   let node 5 fail
+  cargo xtask vm ctl help      all faults
+The commands of `ctl` work here too. `quit` or Ctrl-C stops the VMs.";
 
 type Request = (String, Sender<Option<String>>);
 
@@ -56,7 +65,7 @@ pub fn serve(lab: &mut Lab) -> Result<()> {
             std::thread::spawn(move || read_client(client, &requests));
         }
     });
-    println!("{}\nCommands, here or as `cargo xtask vm ctl ...` from elsewhere:\n{HELP}", places(lab));
+    println!("{READY}");
     for (line, answer) in incoming {
         let words: Vec<&str> = line.split_whitespace().collect();
         if words == ["quit"] {
@@ -88,6 +97,13 @@ pub fn send(line: &str) -> Result<String> {
         bail!("{error}");
     }
     Ok(answer)
+}
+
+/// The console of a node of the running lab.
+pub fn console(node: u8) -> Result<Console> {
+    let paths = send(&format!("where {node}"))?;
+    let (input, log) = paths.split_once('\n').context("the lab did not name the console")?;
+    Ok(Console::new(input.into(), log.into()))
 }
 
 fn read_stdin(requests: &Sender<Request>) {
@@ -153,7 +169,12 @@ fn obey(lab: &mut Lab, words: &[&str]) -> Result<String> {
         ("data", words) if rest.len() > 1 => disturb(lab, Which::Data, rest[0], words)?,
         ("keys", []) => return lab.sg_persist_keys(),
         ("reservation", []) => return lab.sg_persist_reservation(),
-        ("where", []) => return Ok(places(lab)),
+        ("help", []) => return Ok(HELP.into()),
+        ("where", []) if rest.is_empty() => return Ok(places(lab)),
+        ("where", []) => {
+            let console = node()?.console();
+            return Ok(format!("{}\n{}", console.input().display(), console.log().display()));
+        }
         _ => bail!("unknown command `{}`; the commands are\n{HELP}", words.join(" ")),
     }
     Ok("done".into())
@@ -195,10 +216,9 @@ fn places(lab: &Lab) -> String {
     let mut text = format!("Run directory: {}\n", lab.files().display());
     text += &format!("Data disk: {}\n", lab.data_file());
     text += &format!("Quorum disk: {}\n", lab.qdisk_file());
-    text += "Consoles (`cargo xtask vm ctl ask N status` runs one command; these attach until ctrl-d):\n";
+    text += "Console logs (`cargo xtask vm console N` attaches):\n";
     for (id, node) in lab.nodes() {
-        let (log, input) = (node.console().log().display(), node.console().input().display());
-        text += &format!("  node {id}: tail -n 20 -f {log} & cat > {input}; kill $!\n");
+        text += &format!("  node {id}: {}\n", node.console().log().display());
         if let Ok(line) = node.line() {
             text += &format!("          output of its guest tool: {}\n", line.log().display());
         }

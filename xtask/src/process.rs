@@ -3,9 +3,23 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, bail};
 use fs_err as fs;
+
+static QUIET: AtomicBool = AtomicBool::new(false);
+
+/// Stops printing commands as they start. Errors still name them.
+pub fn be_quiet() {
+    QUIET.store(true, Ordering::Relaxed);
+}
+
+fn trace(command: &Command) {
+    if !QUIET.load(Ordering::Relaxed) {
+        eprintln!("+ {}", line(command));
+    }
+}
 
 /// A background process. Dropping it kills it.
 ///
@@ -26,7 +40,7 @@ impl Process {
 
     /// The same with separate standard input and output; only stderr goes to `log`.
     pub fn start_with(name: &str, command: &Command, log: &Path, input: Stdio, output: Stdio) -> Result<Self> {
-        eprintln!("+ {}", line(command));
+        trace(command);
         let mut wrapped = Command::new("setpriv");
         wrapped.args(["--pdeathsig", "KILL", "--"]);
         wrapped.arg(command.get_program()).args(command.get_args());
@@ -72,7 +86,7 @@ impl Drop for Process {
 
 /// Runs a command to completion and shows its output. An error names the command.
 pub fn run(command: &mut Command) -> Result<()> {
-    eprintln!("+ {}", line(command));
+    trace(command);
     let status = command.status().with_context(|| format!("cannot start: {}", line(command)))?;
     if !status.success() {
         bail!("failed with {status}: {}", line(command));

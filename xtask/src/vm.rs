@@ -4,13 +4,19 @@ use std::time::Instant;
 
 use anyhow::Result;
 use argh::FromArgs;
+use quorate::config::{TIMING, Timing};
 use quorate_guest::line::Lock;
 
 use crate::config::Config;
 use crate::lab::{Lab, LabOptions};
+use crate::qemu::Accelerator;
 use crate::scenario::{Run, Which};
 use crate::target::Kind;
-use crate::{control, selftest};
+use crate::{control, process, selftest};
+
+/// Emulated processors on a busy host stall for seconds, and boot far apart.
+const EMULATED_TIMING: Timing = Timing { suspect: 50, join_wait_ms: 30_000, ..TIMING };
+const _: () = assert!(EMULATED_TIMING.check().is_ok());
 
 /// Run clusters of QEMU VMs on shared disks with real SCSI-3 persistent reservations.
 #[derive(FromArgs)]
@@ -26,6 +32,7 @@ enum Command {
     Up(Up),
     Run(Scenario),
     Ctl(Ctl),
+    Console(Console),
     Selftest(Selftest),
 }
 
@@ -55,6 +62,9 @@ struct Up {
     /// use KVM even if the host has neither kvm_intel nor kvm_amd
     #[argh(switch)]
     kvm: bool,
+    /// print each command that is started, such as those of QEMU
+    #[argh(switch)]
+    verbose: bool,
 }
 
 /// Run a scenario on real VMs and print each step. The exit code is 0 only if all checks pass.
@@ -117,13 +127,22 @@ struct Scenario {
     dracut: bool,
 }
 
-/// Send a command to the running cluster, e.g. `ctl pause 5`. Without a command, lists all of them.
+/// Send a command to the running cluster, e.g. `ctl pause 5`. `ctl help` lists all of them.
 #[derive(FromArgs)]
-#[argh(subcommand, name = "ctl")]
+#[argh(subcommand, name = "ctl", help_triggers("-h", "--help"))]
 struct Ctl {
     /// the command and its arguments
     #[argh(positional, greedy)]
     words: Vec<String>,
+}
+
+/// Attach this terminal to the serial console of a node of the running cluster. Ctrl-] or Ctrl-D detaches.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "console")]
+struct Console {
+    /// the node's id
+    #[argh(positional)]
+    node: u8,
 }
 
 /// Test the lab itself, without the agent: reservations, fencing, network, pause, reset and watchdog of two toolbox
@@ -179,6 +198,7 @@ impl Vm {
             }
             .run(),
             Command::Ctl(ctl) => ctl.run(),
+            Command::Console(Console { node }) => control::console(node)?.attach(),
             Command::Selftest(test) => selftest::run(test.target, test.board, test.kvm),
         }
     }
@@ -186,11 +206,22 @@ impl Vm {
 
 impl Up {
     fn run(self) -> Result<()> {
+        if !self.verbose {
+            process::be_quiet();
+        }
+        let (host, timing) = match Accelerator::choose(self.kvm) {
+            Accelerator::Kvm => ("KVM", TIMING),
+            Accelerator::Emulation => ("no KVM, so the VMs are slow", EMULATED_TIMING),
+        };
+        eprintln!("building the image and booting {} VMs; the first time takes minutes", self.nodes);
         let config = match self.toolbox {
             true => None,
             false => {
-                let (config, given_up) = Config::for_lab(&self.config)?.first_nodes(self.nodes).suited_to(self.target);
+                let (config, given_up) =
+                    Config::for_lab_with(&self.config, &timing)?.first_nodes(self.nodes).suited_to(self.target);
                 given_up.iter().for_each(|what| eprintln!("adjusted for this target: {what}"));
+                let silence_s = config.cluster()?.timing.suspect_ms() as f64 / 1000.0;
+                eprintln!("{host}: a node is fenced after {silence_s} s of silence");
                 Some(config)
             }
         };
@@ -223,5 +254,16 @@ impl Ctl {
         }
         println!("{}", control::send(&self.words.join(" "))?);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ctl_answers_help_itself() {
+        let parsed = Vm::from_args(&["vm"], &["ctl", "help"]);
+        assert!(matches!(parsed, Ok(Vm { command: Command::Ctl(Ctl { words }) }) if words == ["help"]));
     }
 }
