@@ -90,7 +90,8 @@ impl ConsoleCommand {
         Ok(())
     }
 
-    fn ask(&self, console: &mut Console, request: Query, follow: &mut Follow) {
+    /// Answers a query of the console through the agent's socket.
+    pub fn ask(&self, console: &mut Console, request: Query, follow: &mut Follow) {
         let line = match &request {
             Query::Show(Noun::Events, Form::Text) if console.follows() => {
                 *follow = Follow { next: 0, look_ms: 0 };
@@ -129,7 +130,8 @@ impl ConsoleCommand {
 }
 
 /// The progress of `events follow`.
-struct Follow {
+#[derive(Default)]
+pub struct Follow {
     /// Number of the next event.
     next: u64,
     /// Time of the next poll.

@@ -45,6 +45,13 @@ pub fn local() -> Result<PathBuf> {
     Ok(paths::target().join("release/quorate"))
 }
 
+/// Links the binary from the library that was compiled for xtask itself, which takes seconds where a release takes minutes.
+pub fn quick() -> Result<PathBuf> {
+    // Without xtask among the packages, shared crates would get other features and be compiled again.
+    process::run(&mut cargo(&["build", "--quiet", "--package", "xtask", "--package", "quorate", "--bin", "quorate"]))?;
+    Ok(paths::target().join("debug/quorate"))
+}
+
 /// Linker options of the static binary, for lld, which rustc uses here. They pack the relocations of the position-independent
 /// binary, and leave out the tables for unwinding and their index (static.ld; the linker runs in the root of the workspace).
 const FLAGS: &str = "-C target-feature=+crt-static -C link-arg=-Wl,--pack-dyn-relocs=relr \

@@ -9,7 +9,7 @@ use fs_err as fs;
 
 use crate::size::BINARY_BYTES_MAX;
 use crate::target::Kind;
-use crate::{build, debian, paths, process};
+use crate::{build, debian, demo, paths, process};
 
 /// Simulated clusters: a minute or two on two cores.
 const SEEDS: &str = "500";
@@ -22,7 +22,7 @@ const MODELS: [&str; 4] = ["2 + q, 1 crash", "3 of votes 2 1 1", "2 + q, two dat
 #[derive(FromArgs)]
 #[argh(subcommand, name = "test")]
 pub struct Test {
-    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, model, binary, loopback, vm)
+    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, model, binary, loopback, play, vm)
     #[argh(positional)]
     parts: Vec<String>,
 }
@@ -33,7 +33,7 @@ struct Part {
     run: fn() -> Result<()>,
 }
 
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 13] = [
     Part { name: "packages", what: "the Debian packages that the tests need", run: packages },
     Part { name: "format", what: "rustfmt changes nothing", run: format },
     Part { name: "lint", what: "clippy finds nothing", run: lint },
@@ -45,6 +45,7 @@ const PARTS: [Part; 12] = [
     Part { name: "model", what: "every state of a few small models", run: model },
     Part { name: "binary", what: "the static binary, and its size", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
+    Part { name: "play", what: "cargo xtask demo --play, from a pipe", run: demo::script::test },
     Part {
         name: "vm",
         what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short)",
@@ -152,7 +153,7 @@ fn binary() -> Result<()> {
 }
 
 fn loopback() -> Result<()> {
-    this(&["demo"])?;
+    this(&["demo", "--release"])?;
     this(&["apply"])?;
     this(&["split", "--rounds", SPLITS])
 }

@@ -111,6 +111,26 @@ impl Console {
         let choices = Choices::among(self.editor.before_cursor(), names);
         self.complete(&choices);
     }
+
+    /// The command that is being typed, for a caller with commands of its own. `None` if keys have another meaning now.
+    pub fn command_line(&self) -> Option<&str> {
+        (self.mode == Mode::Command && !self.output.is_paging()).then(|| self.editor.text())
+    }
+
+    /// Ends that line and adds it to the history without running it.
+    pub fn take_command_line(&mut self) {
+        let _ = self.output.write_str("\n");
+        self.editor.remember();
+        self.editor.clear();
+    }
+
+    /// Changes the node in the prompt, and withdraws a question that concerned the previous one.
+    pub fn rename(&mut self, name: &str) {
+        self.name = name.try_into().unwrap_or_default();
+        if matches!(self.mode, Mode::Confirm(_)) {
+            self.mode = Mode::Command;
+        }
+    }
 }
 
 fn prompt_of<'a>(mode: &Mode, name: &'a str) -> [&'a str; 2] {

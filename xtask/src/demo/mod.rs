@@ -1,5 +1,8 @@
 //! `cargo xtask demo`: the acceptance run on this machine, which needs only Rust and a C linker.
 
+mod play;
+mod screen;
+pub mod script;
 mod steps;
 mod tell;
 
@@ -9,8 +12,9 @@ use anyhow::{Context, Result};
 use argh::FromArgs;
 use quorate::scsi::target::Personality;
 
-use crate::build;
 use crate::loopback::{Cluster, Options};
+use crate::{build, process};
+use screen::Screen;
 use tell::Table;
 
 /// The timeout of each condition, generous enough for a busy machine.
@@ -21,6 +25,12 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(FromArgs)]
 #[argh(subcommand, name = "demo")]
 pub struct Demo {
+    /// keep the agents running and open a console, on which you can also kill, pause and cut off nodes
+    #[argh(switch)]
+    play: bool,
+    /// run the release binary, which takes minutes to build
+    #[argh(switch)]
+    release: bool,
     /// keep disks, configurations and logs even if all steps succeed
     #[argh(switch)]
     keep: bool,
@@ -31,35 +41,38 @@ pub struct Demo {
 
 impl Demo {
     pub fn run(self) -> Result<()> {
-        println!("Building the agent (the first time takes a minute or two) ...");
-        let binary = build::local()?;
-        let started = Instant::now();
-        let options = Options { binary: &binary, payload: true, patience: PATIENCE };
+        process::be_quiet();
+        let binary = if self.release { build::local() } else { build::quick() }?;
+        println!("Five real agents on loopback UDP. The disks are files and their reservations are");
+        println!("EMULATED (like `{}` in docs/targets.md): nothing is actually fenced.", self.personality);
+        println!("A pause is SIGSTOP, and a reset is exit code 86.");
+        let screen = self.play.then(Screen::open).transpose()?;
+        let options = Options { binary: &binary, payload: !self.play, patience: PATIENCE };
         let mut cluster = Cluster::prepare_on(self.personality, 5, &options)?;
-        println!(
-            "Five real agent processes on loopback UDP. The disks are files and their persistent reservations are"
-        );
-        println!(
-            "EMULATED: nothing is actually fenced. A pause is SIGSTOP, a reset is exit code 86 and a new process."
-        );
-        println!("The data disk behaves like one of `{}` (docs/targets.md).", self.personality);
         println!("Files: {}", cluster.files().display());
-        let mut table = Table::new(started);
-        let done = steps::all(&mut cluster, &mut table);
-        table.close();
-        match done {
-            Ok(()) if self.keep => println!("All steps succeeded. Files: {}", cluster.files().display()),
-            Ok(()) => {
-                cluster.remove_files()?;
-                println!("All steps succeeded.");
-            }
-            Err(error) => {
-                let words = cluster.log_tails();
-                drop(cluster);
-                eprintln!("{words}");
-                return Err(error).context("the demo failed");
-            }
+        let done = match screen {
+            Some(screen) => play::run(&mut cluster, screen),
+            None => tour(&mut cluster).context("the demo failed"),
+        };
+        // The files of a failed tour are evidence.
+        if !self.keep && (self.play || done.is_ok()) {
+            cluster.remove_files()?;
         }
+        done?;
+        println!("\nNext:");
+        if !self.play {
+            println!("  cargo xtask demo --play   break this cluster yourself");
+        }
+        println!("  cargo xtask vm up         five VMs with real reservations and real resets");
+        println!("  docs/first-cluster.md     a cluster of your own machines");
         Ok(())
     }
+}
+
+/// Runs all steps, and prints the logs if one fails.
+fn tour(cluster: &mut Cluster) -> Result<()> {
+    let mut table = Table::new(Instant::now());
+    let done = steps::all(cluster, &mut table);
+    table.close();
+    done.inspect(|()| println!("All steps succeeded.")).inspect_err(|_| eprintln!("{}", cluster.log_tails()))
 }

@@ -1,4 +1,4 @@
-//! The steps of the acceptance run that need no file system in a kernel: 1, 2 and 4 to 8.
+//! The steps of the acceptance run that need no file system in a kernel.
 
 use std::time::Instant;
 
@@ -13,21 +13,21 @@ const ALL: [u8; 5] = [1, 2, 3, 4, 5];
 const HOLDER: u8 = 5;
 /// The node that loses its network.
 const LONELY: u8 = 3;
-/// The order in which nodes die in step 7. The coordinator is first, because its loss takes longest.
+/// The order in which nodes die. The coordinator is first, because its loss takes longest.
 const DEATHS: [u8; 4] = [1, 5, 2, 4];
-/// One side of the split in step 8; the other nodes form the other side.
+/// One side of the split; the other nodes form the other side.
 const SIDE: [u8; 2] = [1, 2];
 
 /// Runs all steps until one fails.
 pub fn all(cluster: &mut Cluster, table: &mut Table) -> Result<()> {
-    table.step(1, "five nodes form a cluster", |tell| form(cluster, tell))?;
-    table.step(2, "five keys, one reservation", |tell| keys(cluster, tell))?;
+    table.step("five nodes form a cluster", |tell| form(cluster, tell))?;
+    table.step("five keys, one reservation", |tell| keys(cluster, tell))?;
     let mut evidence = Vec::new();
-    table.step(4, "the holder of the reservation is paused", |tell| pause(cluster, tell, &mut evidence))?;
-    table.step(5, "the evicted node is resumed", |tell| resume(cluster, tell, &evidence))?;
-    table.step(6, "a node loses its network but not its disks", |tell| isolate(cluster, tell))?;
-    table.step(7, "nodes die until one is left, and boot again", |tell| last_man(cluster, tell))?;
-    table.step(8, "the network splits 2 | 3, and all nodes reach the quorum disk", |tell| split(cluster, tell))
+    table.step("the holder of the reservation is paused", |tell| pause(cluster, tell, &mut evidence))?;
+    table.step("the evicted node is resumed", |tell| resume(cluster, tell, &evidence))?;
+    table.step("a node loses its network but not its disks", |tell| isolate(cluster, tell))?;
+    table.step("nodes die until one is left, and boot again", |tell| last_man(cluster, tell))?;
+    table.step("the network splits 2 | 3; all nodes reach the quorum disk", |tell| split(cluster, tell))
 }
 
 fn form(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
@@ -37,15 +37,15 @@ fn form(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     cluster.released(&[HOLDER])?;
     tell.seen_in(
         started.elapsed(),
-        format!("node {HOLDER} is in a released view: its own vote and the quorum disk's 4 make 5 of 9"),
+        format!("node {HOLDER} has quorum: its own vote and the quorum disk's 4 make 5 of 9"),
     );
     for id in ALL.into_iter().filter(|id| *id != HOLDER) {
         cluster.agent(id).start()?;
     }
     tell.done("started the other four");
-    let (took, view) = cluster.released(&ALL)?;
+    let (took, _) = cluster.released(&ALL)?;
     tell.figure("four nodes joined", took);
-    tell.seen_in(took, format!("view {} is released on all five, gates open", view.id));
+    tell.seen_in(took, "all five are members and may use the storage");
     for id in ALL {
         votes(cluster, id, 9)?;
     }
@@ -87,14 +87,11 @@ fn pause(cluster: &mut Cluster, tell: &mut Tell, evidence: &mut Vec<Evidence>) -
     let incarnation = cluster.status(HOLDER)?.incarnation;
     let paused = cluster.pause(HOLDER)?;
     tell.done(format!("paused node {HOLDER} (agent and workload), which holds the reservation"));
-    let (_, view) = cluster.released(&survivors)?;
+    cluster.released(&survivors)?;
     let took = paused.elapsed();
     evidence.push(Evidence::take(cluster, HOLDER, incarnation)?);
-    tell.figure("pause to release", took);
-    tell.seen_in(
-        took,
-        format!("view {} of nodes {} is released, and the key of node {HOLDER} is removed", view.id, list(&view.ids())),
-    );
+    tell.figure("pause to fenced", took);
+    tell.seen_in(took, format!("nodes {} have fenced node {HOLDER}: its key is off the disk", list(&survivors)));
     let seen = cluster.data[0].registrations()?;
     let holder = seen.holder().context("there is no reservation")?;
     tell.seen(format!("{} keys; node {holder} has taken over the reservation", seen.keys.len()));
@@ -133,10 +130,10 @@ fn isolate(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     tell.done(format!(
         "cut node {LONELY} off from all others; it still reaches both disks, and its workload keeps writing"
     ));
-    let (took, view) = cluster.released(&survivors)?;
+    let (took, _) = cluster.released(&survivors)?;
     let evidence = Evidence::take(cluster, LONELY, incarnation)?;
-    tell.figure("cut to release", took);
-    tell.seen_in(took, format!("view {} of nodes {} is released", view.id, list(&survivors)));
+    tell.figure("cut to fenced", took);
+    tell.seen_in(took, format!("nodes {} have fenced it and continue", list(&survivors)));
     cluster.self_fenced(LONELY)?;
     tell.seen_in(started.elapsed(), format!("node {LONELY} fenced itself (exit code {SELF_FENCE})"));
     nothing_later(tell, evidence.node, evidence.check(cluster)?);
@@ -149,14 +146,11 @@ fn last_man(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     for id in DEATHS {
         cluster.agent(id).kill()?;
         left.retain(|other| *other != id);
-        let (took, view) = cluster.released(&left)?;
+        let (took, _) = cluster.released(&left)?;
         let total = left.len() as u32 + 4;
         left.iter().try_for_each(|&id| votes(cluster, id, total))?;
-        tell.figure(&format!("node {id} died, release"), took);
-        tell.seen_in(
-            took,
-            format!("node {id} killed: view {} of {} is released, {total} of 9 votes", view.id, list(&left)),
-        );
+        tell.figure(&format!("node {id} killed to fenced"), took);
+        tell.seen_in(took, format!("node {id} killed and fenced; members: {}; {total} of 9 votes", list(&left)));
     }
     let last = left[0];
     works_on(cluster, last)?;
@@ -177,15 +171,13 @@ fn split(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     tell.done(format!("cut all links between nodes {} and nodes {}", list(&SIDE), list(&other)));
     let outcome = split.outcome(cluster)?;
     let (winners, losers) = (&outcome.winners, &outcome.losers);
-    tell.figure("split to release", outcome.took);
-    tell.seen_in(outcome.took, format!("view {} of nodes {} is released", outcome.view.id, list(winners)));
+    tell.figure("split to fenced", outcome.took);
+    tell.seen_in(outcome.took, format!("nodes {} have fenced the others and continue", list(winners)));
     outcome.losers_reset(cluster)?;
     tell.seen_in(split.elapsed(), format!("nodes {} fenced themselves (exit code {SELF_FENCE})", list(losers)));
     outcome.last_writes(cluster)?.into_iter().for_each(|(node, last)| nothing_later(tell, node, last));
     let lines = split.one_side_only(cluster, &outcome)?;
-    tell.seen(format!(
-        "the five logs have {lines} lines about released views since the split, none of them from the other side"
-    ));
+    tell.seen(format!("only one side ever continued, according to {lines} lines in the five logs"));
     split.check_winners_not_reset(cluster, &outcome)?;
     cluster.heal();
     tell.done("restored the network");
@@ -194,9 +186,7 @@ fn split(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
 
 /// Reports the last write of an evicted incarnation.
 fn nothing_later(tell: &mut Tell, node: u8, last: u64) {
-    tell.seen(format!(
-        "the last write of the evicted incarnation of node {node} on the data disk is still number {last}"
-    ));
+    tell.seen(format!("node {node} wrote nothing after it was fenced: its last write is still {last}"));
 }
 
 /// Boots nodes again and waits for the complete cluster.
@@ -205,9 +195,9 @@ fn reboot(cluster: &mut Cluster, tell: &mut Tell, ids: &[u8]) -> Result<()> {
         cluster.agent(id).start()?;
     }
     tell.done(format!("booted node {} again", list(ids)));
-    let (took, view) = cluster.released(&ALL)?;
-    tell.figure("boot to release", took);
-    tell.seen_in(took, format!("view {} of all five nodes is released, 5 keys", view.id));
+    let (took, _) = cluster.released(&ALL)?;
+    tell.figure("boot to member", took);
+    tell.seen_in(took, "all five are members again, 5 keys");
     Ok(())
 }
 

@@ -1,8 +1,10 @@
 //! Prints each step as it happens, and a table of all steps at the end.
 
+use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use quorate::ui::wrap::Wrap;
 
 /// The table of steps.
 pub struct Table {
@@ -11,7 +13,7 @@ pub struct Table {
 }
 
 struct Row {
-    step: u8,
+    step: usize,
     what: String,
     figures: Vec<String>,
     took: Duration,
@@ -23,20 +25,28 @@ pub struct Tell {
     figures: Vec<String>,
 }
 
+/// Prints a line within 80 columns.
+fn say(line: &str) {
+    let mut text = String::new();
+    // Writing to a String cannot fail.
+    let _ = writeln!(Wrap::new(&mut text, "   seen: ".len()), "{line}");
+    print!("{text}");
+}
+
 impl Tell {
     /// Prints an action.
     pub fn done(&mut self, what: impl AsRef<str>) {
-        println!("   done: {}", what.as_ref());
+        say(&format!("   done: {}", what.as_ref()));
     }
 
     /// Prints an observation.
     pub fn seen(&mut self, what: impl AsRef<str>) {
-        println!("   seen: {}", what.as_ref());
+        say(&format!("   seen: {}", what.as_ref()));
     }
 
     /// Prints an observation with the time it took.
     pub fn seen_in(&mut self, took: Duration, what: impl AsRef<str>) {
-        println!("   seen: {} - {} ms", what.as_ref(), took.as_millis());
+        say(&format!("   seen: {} - {} ms", what.as_ref(), took.as_millis()));
     }
 
     /// Adds a measurement to the final table.
@@ -51,7 +61,8 @@ impl Table {
     }
 
     /// Runs a step and prints its result.
-    pub fn step(&mut self, number: u8, what: &str, run: impl FnOnce(&mut Tell) -> Result<()>) -> Result<()> {
+    pub fn step(&mut self, what: &str, run: impl FnOnce(&mut Tell) -> Result<()>) -> Result<()> {
+        let number = self.rows.len() + 1;
         println!("\n{number}. {what}");
         let started = Instant::now();
         let mut tell = Tell { figures: Vec::new() };

@@ -55,6 +55,11 @@ impl Agent {
         if self.child.is_some() { Ok(()) } else { self.start() }
     }
 
+    /// Whether it was started, and not yet seen to have ended.
+    pub fn is_on(&self) -> bool {
+        self.child.is_some()
+    }
+
     /// Fails if the agent exited on its own.
     pub fn check_on(&mut self) -> Result<()> {
         if let Some(status) = self.ended()? {

@@ -234,6 +234,11 @@ impl Cluster {
         }
     }
 
+    /// Whether no link between these nodes is cut.
+    pub fn are_connected(&self, ids: &[u8]) -> bool {
+        self.net.connects(ids)
+    }
+
     /// Restores all links.
     pub fn heal(&self) {
         self.net.heal();

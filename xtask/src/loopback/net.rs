@@ -82,6 +82,12 @@ impl Net {
         self.cuts.lock().unwrap_or_else(PoisonError::into_inner).insert((from, to));
     }
 
+    /// Whether no link between these nodes is cut.
+    pub fn connects(&self, ids: &[u8]) -> bool {
+        let cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        !cuts.iter().any(|(from, to)| ids.contains(from) && ids.contains(to))
+    }
+
     /// Restores all links.
     pub fn heal(&self) {
         self.cuts.lock().unwrap_or_else(PoisonError::into_inner).clear();
