@@ -126,10 +126,10 @@ fn ack_ends_the_wait_for_a_watchdog() {
     drop(agents.pop());
     agents[0].wait_line("is on the quorum disk");
     let (code, _, told) = ack();
-    assert_eq!((code, told.as_str()), (Some(0), "Accepted. `fences` shows when the view is released.\n"));
+    assert_eq!((code, told.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
     agents[0].wait_line("An operator requested `ack my-vm2`.");
     agents[0].wait_line("an operator confirmed that");
-    agents[0].wait_line("is released");
+    agents[0].wait_line("is active: ");
     assert_eq!(lab.quorate(1, &["status", "-q"]).0, Some(0));
     assert_eq!(lab.requests(1), ["An operator requested `ack my-vm2`."]);
 }

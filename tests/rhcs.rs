@@ -209,11 +209,11 @@ fn cman_tool_nodes_has_every_line_of_rhcs() {
     assert_eq!(found[2], want[2].replace("6580", "  12").replace("2015-10-29 14:01:40", "2026-11-22 15:23:20"));
 }
 
-/// The number of a view can have 17 digits, and a node any port.
+/// The number of a view can have 8 digits, and a node any port.
 #[test]
 fn long_numbers_keep_the_columns_and_the_port_is_the_configured_one() {
     let (mut cluster, mut status) = five();
-    status.view.as_mut().unwrap().0.id.epoch = 90_484_044_881_461_249;
+    status.view.as_mut().unwrap().0.id.epoch = u64::MAX;
     let (_, nodes) = answer("cman_tool nodes", &status, &cluster);
     let column = nodes.find("Name").unwrap();
     let names: Vec<&str> = nodes.lines().map(|line| &line[column..]).collect();

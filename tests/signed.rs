@@ -32,7 +32,7 @@ fn signing_can_begin_while_a_node_is_off() {
     let mut agents = lab.start_all();
     drop(agents.pop());
     agents[0].wait_line("Evicting my-vm3");
-    agents[0].wait_line("is released");
+    agents[0].wait_line("is active: ");
 
     let mut next = Cluster { version: 2, ..lab.cluster.clone() };
     next.qdisk.as_mut().unwrap().signing_key = Some(KEY);

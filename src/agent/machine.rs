@@ -9,6 +9,7 @@ use super::spaces::Spaces;
 use super::workload::Workload;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{Incarnation, Key, NodeId, NodeSet, ViewId};
+use crate::cluster::event::SelfFence;
 use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Image, Slot};
@@ -126,6 +127,9 @@ impl Machine {
                 }
             }
             Action::OpenGate { view } => self.open_gate(*view, step_ms),
+            Action::SelfFence(why @ (SelfFence::Evicted(_) | SelfFence::Excluded(_) | SelfFence::KeyGone { .. })) => {
+                reset::self_fence(format_args!("{}. Resetting now; it will rejoin", ResetReason(*why, cluster)))
+            }
             Action::SelfFence(why) => reset::self_fence(format_args!("{}", ResetReason(*why, cluster))),
             // `Resources::submit` takes it.
             Action::Resource { .. } => {}
@@ -201,6 +205,8 @@ pub const STALE: DiskError = DiskError::Stale;
 mod tests {
     use super::*;
     use crate::base::Nonce;
+    use crate::cluster::event::SelfFence;
+    use crate::cluster::event::SelfFence;
     use crate::config::Mount;
     use crate::config::build::Loopback;
     use crate::ui::{MountState, MountWait};

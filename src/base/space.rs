@@ -132,7 +132,7 @@ impl Change {
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.view.epoch, self.number)
+        write!(f, "{}.{}", self.view.number(), self.number)
     }
 }
 

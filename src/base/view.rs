@@ -45,6 +45,13 @@ pub struct ViewId {
 impl ViewId {
     /// Less than every real view.
     pub const ZERO: ViewId = ViewId { term: Term::ZERO, epoch: 0 };
+    /// The low bits of an epoch count the views. The others rank it above the epochs that all nodes have forgotten.
+    pub const NUMBER_BITS: u32 = 24;
+
+    /// The number by which people know the view. Unlike the id, it restarts if the cluster forgets all views.
+    pub const fn number(self) -> u64 {
+        self.epoch % (1 << ViewId::NUMBER_BITS)
+    }
 }
 
 impl fmt::Display for ViewId {

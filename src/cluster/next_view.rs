@@ -227,9 +227,9 @@ impl Node {
         let mut epoch = last.checked_add(1)?;
         if !holds_qdisk {
             // Without the disk a quorum may have forgotten all views, and would use their ids again. Incarnations only
-            // grow, and so does their sum.
+            // grow, and so does their sum. The low bits keep counting, for `ViewId::number`.
             let sum: u64 = incarnations.0.iter().map(|incarnation| u64::from(incarnation.0)).sum();
-            epoch = epoch.max(sum << 24);
+            epoch = epoch.max((sum << ViewId::NUMBER_BITS) + ViewId { term: leading.term, epoch }.number());
         }
         Some(epoch)
     }

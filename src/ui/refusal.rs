@@ -189,7 +189,7 @@ impl Display for Refusal {
                  `quorate leave --now`) leaves anyway.",
             ),
             Refusal::Stays(RequestRefused::NotReleased | RequestRefused::NotMember) => f.write_str(
-                "this node is not in a released view (see `status`), so the others cannot agree to its leaving. \
+                "this node is not in an active view (see `status`), so the others cannot agree to its leaving. \
                  `leave now` (in a shell `quorate leave --now`) leaves without asking them.",
             ),
             Refusal::Stays(RequestRefused::Votes { have, need }) => write!(
@@ -206,7 +206,7 @@ Refusal::Service(_) => f.write_str("see `services`."),
                     "a node does not fence itself. `leave` makes it leave the cluster, and `reboot` resets its machine.",
                 ),
                 RequestRefused::NotReleased => f.write_str(
-                    "this node is not in a released view (see `status`) and cannot evict others. Run it on one that \
+                    "this node is not in an active view (see `status`) and cannot evict others. Run it on one that \
                      is, or reset that machine.",
                 ),
                 RequestRefused::NotMember => {

@@ -154,7 +154,7 @@ impl Request {
     pub const fn accepted(self) -> &'static str {
         match self {
             Request::Fence(_) => "The other members are evicting that node; `fences` shows when it is fenced.",
-            Request::Ack(_) => "Accepted. `fences` shows when the view is released.",
+            Request::Ack(_) => "Accepted. `fences` shows when fencing is complete.",
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",

@@ -528,9 +528,14 @@ impl Display for ResetReason<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let device = |disk: u8| self.1.data.get(usize::from(disk)).map_or("?", |disk| disk.device.as_str());
         match self.0 {
-            SelfFence::Evicted(view) => write!(f, "view {view} evicted this node"),
-            SelfFence::Excluded(view) => write!(f, "view {view} excludes this node and was not withdrawn"),
-            SelfFence::KeyGone { disk } => write!(f, "this node's key is gone from data disk {}", device(disk)),
+            SelfFence::Evicted(view) | SelfFence::Excluded(view) => {
+                let by =
+                    view.term.node.and_then(|id| self.1.node(id)).map_or("another node", |node| node.name.as_str());
+                write!(f, "this node was evicted by {by} in view {}; `fences` there shows why", view.number())
+            }
+            SelfFence::KeyGone { disk } => {
+                write!(f, "this node's key is gone from data disk {}, so it is fenced", device(disk))
+            }
             SelfFence::NexusLost { disk } => write!(
                 f,
                 "this node's key on data disk {} is registered to an earlier I_T nexus, so the disk refuses its writes",

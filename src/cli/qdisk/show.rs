@@ -212,7 +212,7 @@ fn render_slots(image: &Image, watch: &Watch, out: &mut Wrap<'_>) -> fmt::Result
             SlotRead::Empty => {}
         }
         if let Some(Eviction { incarnation, by, view, .. }) = &image.evictions[node.index()] {
-            writeln!(out, "     evicted: incarnation {incarnation}, by node {by} in view {view}")?;
+            writeln!(out, "     evicted: incarnation {incarnation}, by node {by} in view {}", view.number())?;
         }
     }
     Ok(())

@@ -127,7 +127,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     let view = status.view.as_ref();
     let released = view.is_some_and(|(_, phase)| *phase == Phase::Released);
     one(out, "quorate", "1 if the view is quorate.", flag(status.quorate))?;
-    one(out, "view_epoch", "Number of the committed view.", view.and_then(|(view, _)| number(view.id.epoch)))?;
+    one(out, "view_epoch", "Number of the committed view.", view.and_then(|(view, _)| number(view.id.number())))?;
     one(out, "view_released", "1 if all victims of the view are proven fenced.", flag(released))?;
     one(out, "view_members", "Members of the committed view.", number(snapshot.members().count() as u64))?;
     one(out, "fencing_victims", "Evicted nodes that are not proven fenced.", {

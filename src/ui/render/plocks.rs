@@ -56,7 +56,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             )?;
         }
         _ if plocks.server.is_coordinator() && !plocks.server.serves() => {
-            out.write_str("No locks are granted until the view is released and quorate; see `status`.\n")?;
+            out.write_str("No locks are granted until the view is active and quorate; see `status`.\n")?;
         }
         _ if plocks.server.is_coordinator() => {
             out.write_str("This node is the lock server. These are the locks of all nodes.\n")?

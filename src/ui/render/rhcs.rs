@@ -203,7 +203,7 @@ fn group(row: &Service<'_>, out: &mut dyn Write) -> fmt::Result {
 
 /// A number that grows with every change of the members, like totem's ring number.
 fn generation(snapshot: &Snapshot<'_>) -> u64 {
-    snapshot.status.view.as_ref().map_or(0, |(view, _)| view.id.epoch)
+    snapshot.status.view.as_ref().map_or(0, |(view, _)| view.id.number())
 }
 
 fn addresses(snapshot: &Snapshot<'_>, node: NodeId, apart: &str, out: &mut dyn Write) -> fmt::Result {

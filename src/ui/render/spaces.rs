@@ -8,6 +8,7 @@ use super::super::words::{Age, WithNames};
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::NodeSet;
+use crate::base::ViewId;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.facts.spaces.is_empty() {
@@ -16,7 +17,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     for space in snapshot.facts.spaces {
         writeln!(out, "{}:", space.name)?;
         let (epoch, number) = space.change;
-        writeln!(out, "  id {:#010x}, change {epoch}.{number}", space.id)?;
+        writeln!(out, "  id {:#010x}, change {}.{number}", space.id, ViewId { epoch, ..ViewId::ZERO }.number())?;
         out.indent(12);
         writeln!(out, "  members {}", WithNames(snapshot, space.members))?;
         out.indent(4);

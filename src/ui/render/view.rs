@@ -13,7 +13,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let Some((view, how_far)) = &status.view else {
         return writeln!(out, "No view is committed yet. Waiting for {}.", WithNames(snapshot, status.waiting_for));
     };
-    writeln!(out, "View: {} (epoch/term.coordinator), {}", view.id, phase(*how_far))?;
+    writeln!(out, "View: {}, {}", view.id.number(), progress(*how_far))?;
     match view.coordinator() {
         Some(node) => writeln!(out, "Coordinator: {}", WithNames(snapshot, node))?,
         None => writeln!(out, "Coordinator: none")?,
@@ -29,8 +29,12 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     }
     let qdisk = if view.holds_qdisk { "needed for the quorum" } else { "not needed for the quorum" };
     writeln!(out, "Quorum disk: {qdisk}, uuid {}", Uuid(view.qdisk_uuid))?;
-    writeln!(out, "Config Version: {}", view.config.version)?;
-    writeln!(out, "Promised term: {}", status.promised)
+    writeln!(out, "Config Version: {}", view.config.version)
+}
+
+/// The phase of a committed view, for people.
+pub(super) fn progress(phase: Phase) -> &'static str {
+    if phase == Phase::Released { "active" } else { "committed; fencing is not complete" }
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
@@ -39,6 +43,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     let Some((view, how_far)) = &status.view else { return json.null("view") };
     json.object("view", |json| {
         json.text("id", view.id)?;
+        json.number("number", view.id.number())?;
         json.text("epoch", view.id.epoch)?;
         json.number("term", view.id.term.counter)?;
         json.text("phase", phase(*how_far))?;

@@ -2,7 +2,7 @@
 
 use core::fmt::{self, Display, Formatter};
 
-use super::{Age, Disk, Plain, SlotRefused, WithNames};
+use super::{Age, Count, Disk, Plain, SlotRefused, WithNames};
 use crate::base::limits::SPACES_MAX;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::trace::Trace;
@@ -22,11 +22,11 @@ impl Display for WithNames<'_, Trace> {
             Trace::Silent { node: peer, ms, suspect_ms } => {
                 write!(f, "{} was silent for {}; a node is evicted after {}.", node(peer), Age(ms), Age(suspect_ms))
             }
-            Trace::Proposing(term) => write!(f, "Proposing a view in term {term}."),
+            Trace::Proposing(_) => f.write_str("Trying to become the coordinator."),
             Trace::HeadStart(peer) => write!(f, "Waiting: the partition of {} is stronger.", node(peer)),
-            Trace::Withdrawn(view) => write!(f, "View {view} was withdrawn by its proposer."),
-            Trace::Committed(view, members) => write!(f, "View {view} is committed: {}.", nodes(members)),
-            Trace::Released(view, members) => write!(f, "View {view} is released: {}.", nodes(members)),
+            Trace::Withdrawn(view) => write!(f, "View {} was withdrawn by its proposer.", view.number()),
+            Trace::Committed(view, members) => write!(f, "View {} is committed: {}.", view.number(), nodes(members)),
+            Trace::Released(view, members) => write!(f, "View {} is active: {}.", view.number(), nodes(members)),
             Trace::Evicting(peer, incarnation) => write!(f, "Evicting {}, incarnation {incarnation}.", node(peer)),
             Trace::Preempted { disk: index, key } => {
                 write!(f, "Removed the key {key} from {} ({}).", disk(index), WithNames(snapshot, key))
@@ -38,7 +38,9 @@ impl Display for WithNames<'_, Trace> {
                     nodes(victims)
                 )
             }
-            Trace::Proven(view) => write!(f, "Verified keys and reservation of view {view} on every data disk."),
+            Trace::Proven(view) => {
+                write!(f, "Verified keys and reservation of view {} on every data disk.", view.number())
+            }
             Trace::Registered => f.write_str("Registered this node's key on every data disk."),
             Trace::Reserved { disk: index } => write!(f, "Created the reservation on {}.", disk(index)),
             Trace::OrderedToRegister { disk: index } => {
@@ -47,10 +49,12 @@ impl Display for WithNames<'_, Trace> {
             Trace::ReservationLost { disk: index } => {
                 write!(f, "ALARM: {} had lost its reservation; reserving it again.", disk(index))
             }
-            Trace::GateOpened(view) => write!(f, "Opened the gate in view {view}: shared storage may be mounted."),
+            Trace::GateOpened(view) => {
+                write!(f, "Opened the gate in view {}: shared storage may be mounted.", view.number())
+            }
             Trace::Quorate => f.write_str("Quorum reached."),
             Trace::Inquorate { have, need } => {
-                write!(f, "Lost quorum: {have} votes present, {need} needed; activity is blocked.")
+                write!(f, "Lost quorum: {} present, {need} needed; activity is blocked.", Count(have as usize, "vote"))
             }
             Trace::CannotFence => f.write_str("Could not prove its victims fenced in time; another node will try."),
             Trace::QdiskUp => f.write_str("Using the quorum disk."),
@@ -122,8 +126,10 @@ impl Display for WithNames<'_, Trace> {
             }
             Trace::Service(event) => WithNames(snapshot, event).fmt(f),
             Trace::Leaving => f.write_str("Ready to leave; waiting for a view without this node."),
-            Trace::Left(view) => write!(f, "Left the cluster with view {view}."),
-            Trace::Excluded(view) => write!(f, "View {view} excludes this node; checking whether it was withdrawn."),
+            Trace::Left(view) => write!(f, "Left the cluster with view {}.", view.number()),
+            Trace::Excluded(view) => {
+                write!(f, "The others are evicting this node, unless they withdraw view {}.", view.number())
+            }
             Trace::SelfFence(why) => write!(f, "RESETTING THIS MACHINE: {}.", WithNames(snapshot, why)),
         }
     }

@@ -114,12 +114,8 @@ fn a_victim_is_fenced_on_both_disks_in_order_before_the_release() {
         cluster.agent(roles.victim).kill()?;
         cluster.released(&roles.survivors())?;
         let said = cluster.agent(roles.coordinator).log_text().split_off(mark);
-        let steps = [
-            "from data disk data1/disk",
-            "from data disk data2/disk",
-            "Verified keys and reservation",
-            " is released: ",
-        ];
+        let steps =
+            ["from data disk data1/disk", "from data disk data2/disk", "Verified keys and reservation", " is active: "];
         let at = steps.map(|step| said.find(step).unwrap_or_else(|| panic!("{step:?} is not in {said}")));
         assert!(at.is_sorted(), "{said}");
         roles.live_on(cluster)
@@ -155,7 +151,7 @@ fn without_the_second_disk_no_view_is_released() {
         says(cluster, roles.coordinator, mark, CANNOT_FENCE)?;
         assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (roles.survivors(), ALL.to_vec()));
         let said = cluster.agent(roles.coordinator).log_text().split_off(mark);
-        assert!(!said.contains(" is released: "), "{said}");
+        assert!(!said.contains(" is active: "), "{said}");
         for id in roles.survivors() {
             cluster.mend_path(id, 1)?;
         }

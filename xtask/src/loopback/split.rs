@@ -93,7 +93,7 @@ impl Split {
         for id in cluster.ids() {
             let text = cluster.agent(id).log_text().split_off(self.marks[usize::from(id) - 1]);
             let released = text.lines().filter_map(released_view);
-            for (_, members) in released.filter(|(view, _)| *view != self.before.id) {
+            for (_, members) in released.filter(|(view, _)| view.parse() != Ok(self.before.number)) {
                 let stranger = members.iter().find(|name| winners.iter().all(|winner| winner != *name));
                 ensure!(stranger.is_none(), "TWO SIDES: node {id} saw a view of {members:?} released during the split");
                 lines += 1;
@@ -130,9 +130,9 @@ impl Outcome {
     }
 }
 
-/// The name and the members in a log line about a released view.
+/// The number and the members in a log line about a released view.
 fn released_view(line: &str) -> Option<(&str, Vec<&str>)> {
-    let (before, members) = line.split_once(" is released: ")?;
+    let (before, members) = line.split_once(" is active: ")?;
     let (_, view) = before.rsplit_once("View ")?;
     Some((view, members.trim_end_matches('.').split(", ").collect()))
 }
@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn a_released_view_is_parsed_from_its_line() {
-        let line = "[  12.345] quorate: View 7/3.1 is released: my-vm1, my-vm12.";
-        assert_eq!(released_view(line), Some(("7/3.1", vec!["my-vm1", "my-vm12"])));
-        assert_eq!(released_view("[  12.345] quorate: View 7/3.1 is committed: my-vm1."), None);
+        let line = "[  12.345] quorate: View 7 is active: my-vm1, my-vm12.";
+        assert_eq!(released_view(line), Some(("7", vec!["my-vm1", "my-vm12"])));
+        assert_eq!(released_view("[  12.345] quorate: View 7 is committed: my-vm1."), None);
     }
 }

@@ -42,6 +42,7 @@ pub struct Memory {
 #[derive(Debug, Clone, Deserialize)]
 pub struct View {
     pub id: String,
+    pub number: u64,
     pub phase: String,
     pub coordinator: Option<u8>,
     pub members: Vec<Member>,

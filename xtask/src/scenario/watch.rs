@@ -242,7 +242,7 @@ impl<'a> Watch<'a> {
     /// Waits until one of these nodes reports a released view of exactly these members. Returns the time since `since`,
     /// and the line.
     pub fn released(&self, ids: &[u8], marks: &Marks, since: Instant, within: Duration) -> Result<(Duration, String)> {
-        let words = format!("is released: {}.", self.names(ids));
+        let words = format!("is active: {}.", self.names(ids));
         wait::until(&format!("`{words}`"), within, || {
             for &id in ids {
                 let said = self.said(id, marks)?;
@@ -260,7 +260,7 @@ impl<'a> Watch<'a> {
         for id in self.ids() {
             for line in self.said(id, marks)?.lines() {
                 // A line without a full stop is incomplete, and will be read again later.
-                let names = line.split_once("is released: ").and_then(|(_, names)| names.trim_end().strip_suffix('.'));
+                let names = line.split_once("is active: ").and_then(|(_, names)| names.trim_end().strip_suffix('.'));
                 if let Some(names) = names {
                     found.push((id, names.to_owned()));
                 }

@@ -189,7 +189,7 @@ fn goes_over(
     }
     for id in stage.ids() {
         let said = watch.said(id, &console)?;
-        for line in said.lines().filter(|line| line.contains("onfiguration ") || line.contains("is released: ")) {
+        for line in said.lines().filter(|line| line.contains("onfiguration ") || line.contains("is active: ")) {
             story.saw(format_args!("the console of node {id}: {}", plain(line)));
         }
     }

@@ -223,5 +223,5 @@ pub fn start_after_ms(report: &Value) -> Result<u64> {
         event.and_then(|event| event["ms_ago"].as_u64()).with_context(|| format!("no event `{words}` in {report}"))
     };
     let started = ms_ago("is starting on")?;
-    Ok(ms_ago("is released")?.saturating_sub(started))
+    Ok(ms_ago("is active: ")?.saturating_sub(started))
 }
