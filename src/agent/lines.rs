@@ -6,11 +6,12 @@ use std::sync::{Mutex, PoisonError};
 use log::{LevelFilter, Log, Metadata, Record};
 
 use crate::drv::clock;
+use crate::ui::date::WallClock;
 
 /// Size of the buffer in bytes.
 const WAITING_BYTES_MAX: usize = 8 * 1024;
 /// Maximum line length in bytes; longer lines are truncated.
-const LINE_BYTES_MAX: usize = 320;
+const LINE_BYTES_MAX: usize = 336;
 
 struct Waiting {
     text: heapless::Vec<u8, WAITING_BYTES_MAX>,
@@ -47,7 +48,11 @@ pub fn install() {
 fn put(what: std::fmt::Arguments<'_>) {
     let mut line = heapless::String::<LINE_BYTES_MAX>::new();
     let now_ms = clock::boottime_ms();
-    let _ = write!(line, "[{:5}.{:03}] quorate: ", now_ms / 1000, now_ms % 1000);
+    let wall = WallClock::read();
+    let _ = match wall.date(now_ms).zip(wall.unix_ms(now_ms)) {
+        Some((date, unix_ms)) => write!(line, "[{}.{:03} {}] quorate: ", date.time(), unix_ms % 1000, wall.zone()),
+        None => write!(line, "[{:5}.{:03}] quorate: ", now_ms / 1000, now_ms % 1000),
+    };
     let _ = Truncated(&mut line).write_fmt(what);
     let mut waiting = WAITING.lock().unwrap_or_else(PoisonError::into_inner);
     let fits = waiting.text.len() + line.len() < waiting.text.capacity();

@@ -13,6 +13,7 @@
 //! | `login` | hashes of typed passwords |
 //! | `spaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`spaces`]) |
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
+//! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |
 //! | `async-io` | smol's: waits for sockets and the deadline |
 //!

@@ -43,7 +43,7 @@ use crate::config::Cluster;
 use crate::config::check::EXAMPLE_KEY;
 use crate::drv::dlm::OpenError;
 use crate::drv::udp::DATAGRAMS_PER_TURN;
-use crate::drv::{clock, plock, process, program, reset};
+use crate::drv::{clock, plock, process, program, reset, zone};
 use crate::heuristics::Note;
 use crate::scsi::PrError;
 use crate::ui::Pace;
@@ -136,6 +136,7 @@ impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
         let Setup { cluster, node, boot_id, emulate, payload, socket } = setup;
+        zone::follow()?;
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
         let qdisk = devices::qdisk_opener(&cluster, node, emulate.as_deref()).map(start_qdisk).transpose()?;

@@ -34,6 +34,7 @@ pub mod udp;
 pub mod uevent;
 pub mod watchdog;
 pub mod wwid;
+pub mod zone;
 
 pub use emu::EmuDisk;
 pub use sg::SgDisk;

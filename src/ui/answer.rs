@@ -11,7 +11,7 @@ use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
 use super::socket::head;
 use super::usage::{self, Misuse};
-use super::words::{WithNames, gate_line};
+use super::words::{Now, When, WithNames, gate_line};
 use super::wrap::Wrap;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, NodeSet};
@@ -238,7 +238,13 @@ fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
 fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     head(Exit::Ok, out)?;
     writeln!(out, "{}", snapshot.traces.next_number())?;
-    snapshot.traces.since(number).try_for_each(|entry| writeln!(out, "{}", render::sentence(snapshot, entry)))
+    for entry in snapshot.traces.since(number) {
+        writeln!(out, "{} {}", When(snapshot, entry.at_ms), render::sentence(snapshot, entry))?;
+    }
+    if number == 0 && snapshot.traces.next_number() > 0 {
+        writeln!(out, "Time now: {}", Now(snapshot))?;
+    }
+    Ok(())
 }
 
 /// Device, type and options, each on a line.

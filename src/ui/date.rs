@@ -2,6 +2,8 @@
 
 use core::fmt::{self, Display, Formatter};
 
+use crate::drv::{clock, zone};
+
 const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 /// The first of January 1970 was a Thursday.
 const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
@@ -75,6 +77,11 @@ pub struct WallClock {
 }
 
 impl WallClock {
+    /// The clock of this machine.
+    pub fn read() -> WallClock {
+        WallClock { boot_unix_ms: clock::boot_unix_ms(), offset_s: zone::offset_s() }
+    }
+
     /// The Unix time of a moment.
     pub fn unix_ms(self, at_ms: u64) -> Option<u64> {
         Some(self.boot_unix_ms?.saturating_add(at_ms))

@@ -55,6 +55,22 @@ impl Display for MaybeAge {
     }
 }
 
+/// The width of a time of day and the blank behind it.
+pub const TIME_COLUMNS: usize = 9;
+
+/// The present date and time, with the zone that all other times are in.
+pub struct Now<'a>(pub &'a Snapshot<'a>);
+
+impl Display for Now<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let facts = self.0.facts;
+        match facts.clock.date(facts.now_ms) {
+            Some(date) => write!(f, "{date} {}", facts.clock.zone()),
+            None => f.write_str("unknown, the clock is not set"),
+        }
+    }
+}
+
 /// A time on the event log's clock: `03:12:45`, with the date unless it is today, or `9.3 s ago` if the clock is not set.
 #[derive(Clone, Copy)]
 pub struct When<'a>(pub &'a Snapshot<'a>, pub u64);

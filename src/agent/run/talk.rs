@@ -7,7 +7,7 @@ use crate::agent::leaving::Leaving;
 use crate::agent::peers::Peers;
 use crate::agent::refusal::because;
 use crate::agent::{memory, space_facts};
-use crate::drv::{clock, process};
+use crate::drv::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
 use crate::ui::query::{Query, SocketQuery};
@@ -61,7 +61,7 @@ impl Agent {
                 cluster,
                 version: env!("CARGO_PKG_VERSION"),
                 now_ms,
-                clock: WallClock { boot_unix_ms: clock::boot_unix_ms(), offset_s: 0 },
+                clock: WallClock::read(),
                 uptime_ms: now_ms.saturating_sub(started_ms),
                 cpu_ms: process::cpu_ms().saturating_sub(started_cpu_ms),
                 memory: memory_facts(),

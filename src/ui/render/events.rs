@@ -4,9 +4,10 @@ use core::fmt::{self, Display, Write};
 
 use super::super::facts::{Happening, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, MaybeAge, WithNames};
+use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
 use super::nodes::OtherKey;
+use crate::base::NodeId;
 use crate::base::trace::Entry;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::trace::{ServiceEvent, Trace};
@@ -15,14 +16,14 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 const RECOVERY_MS_MAX: u64 = 600_000;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    out.indent(16);
-    let mut none = true;
-    for entry in snapshot.traces.iter() {
-        none = false;
-        let age = snapshot.facts.now_ms.saturating_sub(entry.at_ms);
-        writeln!(out, "{:>11} ago {}", MaybeAge(Some(age)), sentence(snapshot, entry))?;
+    if snapshot.traces.iter().next().is_none() {
+        return writeln!(out, "No events yet.");
     }
-    if none { writeln!(out, "No events yet.") } else { Ok(()) }
+    out.indent(TIME_COLUMNS);
+    for entry in snapshot.traces.iter() {
+        writeln!(out, "{} {}", When(snapshot, entry.at_ms), sentence(snapshot, entry))?;
+    }
+    writeln!(out, "Time now: {}", Now(snapshot))
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
@@ -36,6 +37,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("times", entry.times)?;
                 if let Some(phase) = phase(snapshot, entry, &mut recovery_until_ms) {
                     row.text("phase", phase)?;
+                    row.maybe_number("node", subject(snapshot, entry.what).map(NodeId::get))?;
                 }
                 row.text("text", WithNames(snapshot, entry.what))
             })?;
@@ -44,8 +46,20 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     })
 }
 
+/// The node that an event of a fail-over is about.
+fn subject(snapshot: &Snapshot<'_>, what: Happening) -> Option<NodeId> {
+    match what {
+        Happening::Fenced(Departure { node, .. }) | Happening::Core(Trace::PeerLost(node)) => Some(node),
+        Happening::Core(Trace::Service(ServiceEvent::State(_, node, _) | ServiceEvent::Failed(_, node, _))) => {
+            Some(node)
+        }
+        Happening::Core(Trace::Preempted { key, .. }) => Some(key.owner(snapshot.facts.cluster.id)?.0),
+        _ => None,
+    }
+}
+
 /// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks the
-/// time after a release, which the next view ends.
+/// time after a release, which the next view or request ends.
 fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &mut u64) -> Option<&'static str> {
     let departures = snapshot.facts.departures;
     let failed = |gone: &Departure| gone.reason != DepartureReason::Left;
@@ -79,6 +93,10 @@ fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &
         Trace::Released(..) if fencing => {
             *recovery_until_ms = entry.at_ms.saturating_add(RECOVERY_MS_MAX);
             Some("release")
+        }
+        Trace::Service(ServiceEvent::Amended(_)) | Trace::ConfigTaken(_) => {
+            *recovery_until_ms = 0;
+            None
         }
         Trace::SpaceStarting { .. } if recovering => Some("journal"),
         Trace::Service(ServiceEvent::State(..) | ServiceEvent::Failed(..)) if recovering => Some("service"),

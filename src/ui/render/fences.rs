@@ -4,8 +4,9 @@ use core::fmt::{self, Display, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::{Age, MaybeAge, WithNames};
+use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
+use crate::base::NodeSet;
 use crate::cluster::requests::{Departure, DepartureReason};
 
 impl Display for WithNames<'_, DepartureReason> {
@@ -33,24 +34,19 @@ impl Display for Took {
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    out.indent(16);
+    out.indent(TIME_COLUMNS);
     let now_ms = snapshot.facts.now_ms;
     for departure in snapshot.facts.departures {
-        let Departure { node, incarnation, view, reason, since_ms, .. } = *departure;
-        writeln!(
-            out,
-            "{:>11} ago {}, incarnation {incarnation}: {}; {}, view {view} by node {}",
-            MaybeAge(Some(now_ms.saturating_sub(since_ms))),
-            WithNames(snapshot, node),
-            WithNames(snapshot, reason),
-            Took(*departure, now_ms),
-            view.term.node.map_or(0, |node| node.get()),
-        )?;
+        let Departure { node, view, reason, since_ms, .. } = *departure;
+        let (when, took) = (When(snapshot, since_ms), Took(*departure, now_ms));
+        let by = WithNames(snapshot, view.term.node.map_or(NodeSet::EMPTY, NodeSet::of));
+        let (node, reason) = (WithNames(snapshot, node), WithNames(snapshot, reason));
+        writeln!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
     }
     if snapshot.facts.departures.is_empty() {
-        writeln!(out, "No evictions known since this agent started.")?;
+        return writeln!(out, "No evictions known since this agent started.");
     }
-    Ok(())
+    writeln!(out, "Time now: {}", Now(snapshot))
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {

@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::{MountFacts, MountState, MountWait, Snapshot};
 use super::super::json::Json;
-use super::super::words::Age;
+use super::super::words::{Age, When};
 use super::super::words::mounts::Trouble;
 use super::super::wrap::Wrap;
 use crate::config::Mount;
@@ -20,13 +20,14 @@ fn rows<'a>(snapshot: &Snapshot<'a>) -> impl Iterator<Item = (&'a Mount, &'a Mou
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     for (mount, facts) in rows(snapshot) {
         let age = Age(snapshot.facts.now_ms.saturating_sub(facts.since_ms));
+        let since = When(snapshot, facts.since_ms);
         write!(out, "Mounts: {} {}", mount.directory, word(facts.state))?;
         match facts.state {
             MountState::Waiting(_) => {}
-            MountState::Failed(_) | MountState::Unmounted => write!(out, " {age} ago")?,
+            MountState::Failed(_) | MountState::Unmounted => write!(out, " {since}")?,
             MountState::Mounting => write!(out, " for {age}")?,
-            MountState::Mounted { took_ms: None } => write!(out, " for {age}")?,
-            MountState::Mounted { took_ms: Some(ms) } => write!(out, " for {age}, took {}", Age(ms.into()))?,
+            MountState::Mounted { took_ms: None } => write!(out, " {since}")?,
+            MountState::Mounted { took_ms: Some(ms) } => write!(out, " {since}, took {}", Age(ms.into()))?,
         }
         write!(out, " ({}, {})", mount.device, mount.kind)?;
         match reason(snapshot, mount, facts) {
