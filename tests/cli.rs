@@ -60,9 +60,14 @@ fn status_of_a_healthy_cluster() {
     with(&released(), &cluster, |snapshot| {
         let mut text = String::new();
         render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
-        for line in
-            ["Nodes: 5", "Expected votes: 9", "Quorum device votes: 4", "Total votes: 9", "Node votes: 1", "Quorum: 5"]
-        {
+        for line in [
+            "Nodes: 5 of 5 online",
+            "Expected votes: 9",
+            "Quorum device votes: 4",
+            "Total votes: 9",
+            "Node votes: 1",
+            "Quorum: 5",
+        ] {
             assert!(text.lines().any(|l| l == line), "{line}");
         }
     });
@@ -452,10 +457,7 @@ fn may_mount_answers_with_the_reason_of_a_closed_gate() {
     let mut later = blocked();
     later.gate_open = Some(view_id());
     let shut = answer(&later, "may mount");
-    assert!(
-        shut.starts_with("quorate 1 1\nThe gate is open, but the view is not released yet. Waiting for votes"),
-        "{shut}"
-    );
+    assert!(shut.starts_with("quorate 1 1\nNew mounts are waiting for votes"), "{shut}");
     assert_eq!(answer(&released(), "mount /storage"), "quorate 1 0\nlun:0\ngfs2\nnoatime\n");
     let none = answer(&released(), "mount /other");
     assert!(none.starts_with("quorate 1 1\nthe configuration has no mount for /other; name the device"), "{none}");
@@ -724,32 +726,10 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
     }
     status.nodes[3].slot_ms_ago = Some(9_000);
     let shown = texts(&status, &cluster, &[Noun::Status, Noun::Nodes]);
-    let head = "Shared storage may be used on this node\nMissing: my-vm3, my-vm4. The quorum disk shows that my-vm3 is running: check the\n    \
-                network\n";
-    assert!(shown.starts_with(head), "{shown}");
+    assert!(shown.contains("\nUnreachable: my-vm3, still writing to the quorum disk; check the network\n"), "{shown}");
     let state =
         |name: &str| shown.lines().find(|line| line.get(4..).is_some_and(|rest| rest.starts_with(name))).unwrap();
     assert!(state("my-vm3").ends_with(" Alive on qdisk only") && state("my-vm4").ends_with(" Offline"), "{shown}");
-}
-
-/// `status` begins with whether shared storage may be used.
-#[test]
-fn status_begins_with_the_verdict() {
-    let cluster = cluster();
-    let verdict = |change: &dyn Fn(&mut Status)| {
-        let mut status = released();
-        change(&mut status);
-        texts(&status, &cluster, &[Noun::Status]).lines().next().unwrap().to_owned()
-    };
-    let may = "Shared storage may be used";
-    assert_eq!(verdict(&|_| ()), format!("{may} on this node"));
-    assert_eq!(verdict(&|status| status.stage = Stage::Committed), format!("{may}, but new mounts have to wait"));
-    let blocked = verdict(&|status| (status.stage, status.quorate) = (Stage::Blocked, false));
-    assert_eq!(blocked, "Shared storage is blocked: votes are missing, and cluster file systems are");
-    let shut = "Shared storage must not be used";
-    assert_eq!(verdict(&|status| status.gate_open = None), format!("{shut} on this node yet"));
-    let resets = verdict(&|status| status.self_fence = Some(SelfFence::Clone));
-    assert_eq!(resets, format!("{shut}: this machine is about to reset itself"));
 }
 
 /// The snapshot does not reflect a pending request yet, so another one cannot be checked. A leaving node evicts no other.
@@ -809,9 +789,11 @@ fn status_names_the_known_cause_of_a_silence() {
     ] {
         status.waiting_for = waiting;
         with(&status, &cluster(), |snapshot| {
-            let (facts, mut text) = (AgentFacts { other_key, leaving, now_ms, ..*snapshot.facts }, String::new());
+            let mismatches: Vec<_> = other_key.iter().map(|node| (node, quorate::ui::Mismatch::Key)).collect();
+            let (facts, mut text) =
+                (AgentFacts { mismatches: &mismatches, leaving, now_ms, ..*snapshot.facts }, String::new());
             render(Noun::Status, Form::Text, &Snapshot { facts: &facts, ..*snapshot }, &mut text).unwrap();
-            write!(all, "# {case}\n{}", text.split("Version:").next().unwrap()).unwrap();
+            write!(all, "# {case}\n{}", text.split("\nCluster:").next().unwrap()).unwrap();
         });
     }
     assert!(!all.contains("network"), "{all}");

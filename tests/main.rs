@@ -56,6 +56,7 @@ mod service_commands;
 mod service_texts;
 mod signed;
 mod standard_error;
+mod summary;
 mod terminal;
 mod votes;
 

@@ -309,7 +309,7 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Happening::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
         Happening::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
         Happening::ExampleKey => return Some((Kind::Alarm, None)),
-        Happening::OtherKey(node) => return Some((Kind::Alarm, Some(*node))),
+        Happening::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
         Happening::Heuristics(_)
         | Happening::Fenced(_)
         | Happening::JournalRecovered(..)

@@ -9,9 +9,9 @@ use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::config::hook::Kind;
 use crate::heuristics::Note;
-use crate::ui::Happening;
 use crate::ui::remark::Remark;
 use crate::ui::request::{Request, ServiceName};
+use crate::ui::{Happening, Mismatch};
 
 /// An alarm that repeats within this time is still the same occurrence: a clone raises one with every frame.
 const SAME_ALARM_MS: u64 = 2_000;
@@ -93,9 +93,9 @@ impl Journal {
         self.ring.record(now_ms, Happening::ExampleKey);
     }
 
-    /// Logs that a node uses another cluster key.
-    pub fn note_other_key(&mut self, now_ms: u64, node: NodeId) {
-        self.record(now_ms, Happening::OtherKey(node));
+    /// Logs that the frames of a node are refused.
+    pub fn note_mismatch(&mut self, now_ms: u64, node: NodeId, why: Mismatch) {
+        self.record(now_ms, Happening::Mismatch(node, why));
     }
 
     /// Logs a line from an operation on a resource.

@@ -35,6 +35,7 @@ pub mod lines;
 pub mod login;
 pub mod machine;
 pub mod memory;
+pub mod mismatches;
 pub mod mounts;
 pub mod payload;
 pub mod peers;

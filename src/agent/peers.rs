@@ -2,16 +2,14 @@
 
 use std::net::SocketAddr;
 
+use super::mismatches::{Mismatches, Signs};
 use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::drv::clock;
 use crate::drv::udp::Socket;
-use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Refusal, Sequences, Unheard, Verifier, seal, sender};
-
-/// How long a key mismatch is reported after the node's last mismatching frame.
-const OTHER_KEY_MS: u64 = 10_000;
+use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Unheard, Verifier, seal, sender};
 
 /// The sockets of this node, and the state needed to sign and verify frames.
 pub struct Peers {
@@ -30,9 +28,7 @@ pub struct Peers {
     /// Datagrams received.
     pub arrived: u64,
     suspect_ms: u64,
-    /// For each node, the time of its last valid frame, and of the last frame from its address that was signed with an unknown key.
-    good_ms: [u64; NODES_MAX],
-    other_key_ms: [u64; NODES_MAX],
+    signs: [Signs; NODES_MAX],
 }
 
 /// A socket cannot be bound.
@@ -84,8 +80,7 @@ impl Peers {
             sent: 0,
             arrived: 0,
             suspect_ms: cluster.timing.suspect_ms(),
-            good_ms: [clock::boottime_ms(); NODES_MAX],
-            other_key_ms: [0; NODES_MAX],
+            signs: [Signs::new(clock::boottime_ms()); NODES_MAX],
         })
     }
 
@@ -174,21 +169,18 @@ impl Peers {
         }
         let opened = self.verifier.open(frame);
         match (&opened, claimed) {
-            (Ok(opened), _) => self.good_ms[opened.from.index()] = now_ms,
-            (Err(Refusal::Tag), Some(node)) if is_its_own => self.other_key_ms[node.index()] = now_ms,
+            (Ok(opened), _) => self.signs[opened.from.index()].accepted(now_ms),
+            (Err(refusal), Some(node)) if is_its_own && node != self.me => {
+                self.signs[node.index()].refused(now_ms, *refusal, self.suspect_ms)
+            }
             _ => {}
         }
         Some(opened.ok())
     }
 
-    /// Nodes that use another cluster key. A node with recent valid frames is not listed: others may forge frames in its name, and while a
-    /// key is being replaced some frames are signed with the old one.
-    pub fn with_other_key(&self, now_ms: u64) -> NodeSet {
-        let has_other_key = |index: &usize| {
-            let at_ms = self.other_key_ms[*index];
-            at_ms > self.good_ms[*index] + self.suspect_ms && now_ms <= at_ms + OTHER_KEY_MS
-        };
-        (0..NODES_MAX).filter(has_other_key).filter_map(NodeId::from_index).collect()
+    /// The nodes whose frames are refused for a lasting reason.
+    pub fn mismatches(&self, now_ms: u64) -> Mismatches {
+        (0..NODES_MAX).filter_map(|index| NodeId::from_index(index).zip(self.signs[index].mismatch(now_ms))).collect()
     }
 
     /// Call this after each batch of frames. True during a flood of invalid frames.
@@ -198,7 +190,11 @@ impl Peers {
 
     /// The sender to greet after a refusal, if any.
     pub fn take_unheard(&mut self) -> Option<Unheard> {
-        self.verifier.take_unheard()
+        let unheard = self.verifier.take_unheard()?;
+        if unheard.nonce != self.verifier.address(unheard.node) {
+            self.signs[unheard.node.index()].other_session(clock::boottime_ms(), unheard.nonce, self.suspect_ms);
+        }
+        Some(unheard)
     }
 
     /// Number of networks.

@@ -23,6 +23,7 @@ use super::hooks::Hooks;
 use super::journal::Journal;
 use super::leaving::Leaving;
 use super::machine::{Machine, Refused, STALE};
+use super::mismatches::Mismatches;
 use super::peers::Peers;
 use super::probes::Probes;
 use super::reconfigure::Configs;
@@ -34,7 +35,7 @@ use super::workload::Workload;
 use super::{devices, early, memory};
 use crate::base::limits::{NETWORKS_MAX, SPACES_MAX};
 use crate::base::trace::Ring;
-use crate::base::{Incarnation, Key, NodeId, NodeSet, Nonce, SpaceError};
+use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
 use crate::cluster::event::{Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
@@ -108,8 +109,8 @@ pub struct Agent {
     consoles: Consoles,
     server: Option<Server>,
     leaving: Leaving,
-    /// Nodes whose key mismatch has been logged.
-    other_key: NodeSet,
+    /// The mismatches that have been logged.
+    mismatches: Mismatches,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
     /// An operator request is in progress; the status does not reflect it yet.
@@ -210,7 +211,7 @@ impl Agent {
             consoles,
             server: Some(server),
             leaving: Leaving::No,
-            other_key: NodeSet::EMPTY,
+            mismatches: Mismatches::new(),
             ended_ms: None,
             request_pending: false,
             emulated,
@@ -276,7 +277,7 @@ impl Agent {
     /// Makes all progress that is possible without blocking.
     pub fn turn(&mut self) {
         self.take_frames();
-        self.note_other_keys();
+        self.note_mismatches();
         self.take_disks();
         self.take_spaces();
         self.take_heuristics();
@@ -406,13 +407,13 @@ impl Agent {
         }
     }
 
-    fn note_other_keys(&mut self) {
+    fn note_mismatches(&mut self) {
         let now_ms = clock::boottime_ms();
-        let nodes = self.machine.peers.with_other_key(now_ms);
-        for node in nodes.without(self.other_key).iter() {
-            self.journal.note_other_key(now_ms, node);
+        let mismatches = self.machine.peers.mismatches(now_ms);
+        for (node, why) in mismatches.iter().filter(|mismatch| !self.mismatches.contains(mismatch)) {
+            self.journal.note_mismatch(now_ms, *node, *why);
         }
-        self.other_key = nodes;
+        self.mismatches = mismatches;
     }
 
     fn take_frames(&mut self) {

@@ -11,11 +11,11 @@ use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
 use super::socket::head;
 use super::usage::{self, Misuse};
-use super::words::{Now, When, WithNames, gate_line};
+use super::words::{Count, Now, When, WithNames};
 use super::wrap::Wrap;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, NodeSet};
-use crate::cluster::status::{NodeStatus, Stage};
+use crate::cluster::status::NodeStatus;
 use crate::disk::Standing;
 
 /// Writes the answer to a query, for both consoles and socket clients. Writes nothing for an invalid line: the caller reports the error.
@@ -152,31 +152,19 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let low = snapshot.status.nodes.iter().filter(low).map(|row| row.id).chain([snapshot.status.node]);
     writeln!(
         out,
-        "With configuration {}, the score of {} is too low to count the quorum disk. Correct the heuristics and apply them with a higher version.",
+        "With configuration {}, the score of {} is too low to count the quorum disk. Without its votes, {} may fail. \
+         Correct the heuristics and apply them with a higher version.",
         snapshot.status.config,
-        WithNames(snapshot, low.collect::<NodeSet>())
+        WithNames(snapshot, low.collect::<NodeSet>()),
+        Count(render::may_fail_with(snapshot, 0) as usize, "more node")
     )
 }
 
 /// `Ok` if shared storage may be mounted, otherwise `No` and the reason.
 fn may_mount(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let status = snapshot.status;
-    if let Some(leaving) = snapshot.facts.leaving {
-        head(Exit::No, out)?;
-        return writeln!(out, "This node is leaving the cluster, so nothing is mounted any more: {leaving}.");
-    }
-    match gate_line(snapshot) {
-        None if status.stage == Stage::Released => head(Exit::Ok, out),
-        None => {
-            head(Exit::No, out)?;
-            let waiting = WithNames(snapshot, status.waiting_for);
-            writeln!(out, "The gate is open, but the view is not released yet. Waiting for {waiting}.")
-        }
-        Some(line) => {
-            head(Exit::No, out)?;
-            writeln!(out, "{line}")
-        }
-    }
+    let Some(obstacle) = render::mount_obstacle(snapshot) else { return head(Exit::Ok, out) };
+    head(Exit::No, out)?;
+    writeln!(out, "{obstacle}")
 }
 
 /// `Ok` if this node has reached the state, otherwise `No` and the reason why it waits.
@@ -185,14 +173,16 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Res
     let reached = match goal {
         Goal::Member => snapshot.members().contains(status.node),
         Goal::Quorate => status.quorate,
-        // The view may be released before this node is admitted.
-        Goal::Released => status.stage == Stage::Released && status.gate_open.is_some(),
+        Goal::Released => snapshot.may_mount(),
     };
     if reached {
         return head(Exit::Ok, out);
     }
     head(Exit::No, out)?;
-    writeln!(out, "waiting for {}", WithNames(snapshot, status.waiting_for))
+    match snapshot.facts.leaving {
+        Some(_) => writeln!(out, "this node is leaving the cluster"),
+        None => writeln!(out, "waiting for {}", WithNames(snapshot, status.waiting_for)),
+    }
 }
 
 /// `Ok` if the node was evicted within the last `ms` and is proven fenced, otherwise `No` and what the fence is waiting for.

@@ -12,7 +12,7 @@ use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::services::{Overview, ServiceRefused};
-use crate::cluster::status::{NodeStatus, Status};
+use crate::cluster::status::{NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::drv::mount::Fault;
@@ -59,12 +59,25 @@ pub struct AgentFacts<'a> {
     pub departures: &'a [Departure],
     /// Peers that last used the previous cluster key.
     pub old_key: NodeSet,
-    /// Nodes that use a cluster key that this one does not have.
-    pub other_key: NodeSet,
+    /// Nodes whose frames are refused for a reason that an admin has to remove.
+    pub mismatches: &'a [(NodeId, Mismatch)],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
     pub emulated: bool,
+}
+
+/// A lasting reason why frames of a node are refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mismatch {
+    /// They are signed with an unknown key.
+    Key,
+    /// They have another version of the frame format.
+    Version,
+    /// They have another cluster id.
+    Cluster,
+    /// They come from a second machine, while the first is still heard.
+    Twin,
 }
 
 /// The core's knowledge of the services.
@@ -276,8 +289,8 @@ pub enum Happening {
     Requested(Request),
     /// An operator's configuration was accepted.
     Applied(ConfigStamp),
-    /// The given node uses a different cluster key.
-    OtherKey(NodeId),
+    /// Frames of the given node are refused.
+    Mismatch(NodeId, Mismatch),
     /// This cluster uses the key of the example files, which is public.
     ExampleKey,
     /// A line from an operation on a resource of this service.
@@ -323,6 +336,17 @@ impl<'a> Snapshot<'a> {
         self.facts.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
     }
 
+    /// The mismatch that keeps this node from hearing a peer.
+    pub fn mismatch(&self, node: NodeId) -> Option<Mismatch> {
+        self.facts.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Twin).map(|(_, why)| *why)
+    }
+
+    /// Whether shared storage may be mounted here. `gate`, `wait --released` and `mount` all give this answer.
+    pub fn may_mount(&self) -> bool {
+        // The view may be released before this node is admitted.
+        self.status.stage == Stage::Released && self.status.gate_open.is_some() && self.facts.leaving.is_none()
+    }
+
     /// Configured peers that we are not hearing from.
     pub fn missing(&self) -> NodeSet {
         let heard = |node: &&NodeStatus| node.alive || node.id == self.status.node;
@@ -340,7 +364,7 @@ impl<'a> Snapshot<'a> {
                 && gone.reason == DepartureReason::Left
                 && self.facts.now_ms <= gone.since_ms + 2 * fresh_ms
         });
-        let other_cause = just_left || node.other_config.is_some() || self.facts.other_key.contains(node.id);
+        let other_cause = just_left || node.other_config.is_some() || self.mismatch(node.id).is_some();
         reads && !node.alive && !other_cause && node.slot_ms_ago.is_some_and(|age_ms| age_ms <= fresh_ms)
     }
 

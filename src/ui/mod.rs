@@ -25,7 +25,7 @@ pub mod wrap;
 
 pub use exit::Exit;
 pub use facts::{
-    AgentFacts, Counter, Happening, Memory, MountFacts, MountState, MountWait, Pace, ServiceFacts, Snapshot,
+    AgentFacts, Counter, Happening, Memory, Mismatch, MountFacts, MountState, MountWait, Pace, ServiceFacts, Snapshot,
     SpaceFacts, SpaceState, SpaceWait,
 };
 pub use noun::{Form, Noun};

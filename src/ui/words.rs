@@ -6,7 +6,7 @@ pub mod services;
 
 use core::fmt::{self, Display, Formatter};
 
-use super::facts::Snapshot;
+use super::facts::{Mismatch, Snapshot};
 use crate::base::{NodeId, NodeSet, Phase, PrKey};
 use crate::cluster::event::SelfFence;
 use crate::cluster::status::{QdiskStatus, Stage, TargetRefusal, Waiting};
@@ -119,17 +119,40 @@ impl Display for WithNames<'_, PrKey> {
     }
 }
 
-/// Message listing the nodes that are unreachable because of a cluster key mismatch, with the remedy.
-pub struct OtherKeys<'a>(pub &'a Snapshot<'a>);
-
-impl Display for OtherKeys<'_> {
+impl Display for Plain<Mismatch> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let nodes = WithNames(self.0, self.0.facts.other_key);
-        write!(
-            f,
-            "The cluster key of {nodes} differs from this node's: boot the node with the wrong key from a new image"
-        )
+        f.write_str(match self.0 {
+            Mismatch::Key => "uses another cluster key",
+            Mismatch::Version => "runs an incompatible version of quorate",
+            Mismatch::Cluster => "uses another cluster name or id",
+            Mismatch::Twin => "has a twin: a second machine sends as this node",
+        })
     }
+}
+
+/// The node with its address, its mismatch, and the remedy.
+impl Display for WithNames<'_, (NodeId, Mismatch)> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, (node, why)) = *self;
+        WithNames(snapshot, NodeSet::of(node)).fmt(f)?;
+        if let Some(address) = snapshot.facts.cluster.node(node).and_then(|node| node.addresses.first()) {
+            write!(f, " ({})", address.ip)?;
+        }
+        let remedy = match why {
+            Mismatch::Key | Mismatch::Cluster => {
+                "Compile the same file on every node, and reboot those that had another"
+            }
+            Mismatch::Version => "Install the same version on every node, and reboot those that had another",
+            Mismatch::Twin => "Switch the copy off, or give it a node id of its own",
+        };
+        write!(f, " {}. {remedy}", Plain(why))
+    }
+}
+
+/// Names the first of these nodes that is not heard because of a mismatch.
+fn first_mismatch<'a>(snapshot: &'a Snapshot<'a>, nodes: NodeSet) -> Option<impl Display + 'a> {
+    let (node, why) = nodes.iter().find_map(|node| Some((node, snapshot.mismatch(node)?)))?;
+    Some(fmt::from_fn(move |f| write!(f, "{} {}; see `nodes`", snapshot.name(node), Plain(why))))
 }
 
 /// The lost slots of the quorum disk, and the remedy.
@@ -239,8 +262,8 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Votes { have, need } => {
                 write!(f, "votes: {have} present, {need} needed. ")?;
                 let (missing, qdisk) = (snapshot.missing(), snapshot.status.qdisk.as_ref());
-                if !snapshot.facts.other_key.is_empty() {
-                    return OtherKeys(snapshot).fmt(f);
+                if let Some(mismatch) = first_mismatch(snapshot, missing) {
+                    return mismatch.fmt(f);
                 }
                 if !snapshot.lost_slots().is_empty() {
                     let missing = WithNames(snapshot, missing);
@@ -261,8 +284,8 @@ impl Display for WithNames<'_, Waiting> {
                  is to replace the other one, switch the other one off, then `reboot` this one",
                 WithNames(snapshot, snapshot.status.node)
             ),
-            Waiting::Network(nodes) if !nodes.intersection(snapshot.facts.other_key).is_empty() => {
-                write!(f, "heartbeats from {}. {}", WithNames(snapshot, nodes), OtherKeys(snapshot))
+            Waiting::Network(nodes) if let Some(mismatch) = first_mismatch(snapshot, nodes) => {
+                write!(f, "heartbeats from {}. {mismatch}", WithNames(snapshot, nodes))
             }
             Waiting::Network(nodes) => write!(
                 f,
@@ -270,6 +293,10 @@ impl Display for WithNames<'_, Waiting> {
                  network, or switch off the nodes that this one cannot hear",
                 WithNames(snapshot, nodes)
             ),
+            Waiting::Coordinator(node) if node == snapshot.status.node => f.write_str("a new view to be agreed"),
+            Waiting::Coordinator(node) if snapshot.status.stage == Stage::Committed => {
+                write!(f, "{} to complete the new view. If this persists, see `status` there", WithNames(snapshot, node))
+            }
             Waiting::Coordinator(node) => {
                 write!(f, "{} to admit this node. If this persists, see `status` there", WithNames(snapshot, node))
             }

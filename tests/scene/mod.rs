@@ -351,7 +351,7 @@ pub fn with_plocks<T>(
         departures: &departures,
         request_pending: false,
         old_key: quorate::base::NodeSet::EMPTY,
-        other_key: quorate::base::NodeSet::EMPTY,
+        mismatches: &[],
         refused_config: None,
         emulated: false,
     };

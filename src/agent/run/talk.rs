@@ -43,7 +43,7 @@ impl Agent {
             plocks,
             leaving,
             pace,
-            other_key,
+            mismatches,
             host,
             resources,
             ..
@@ -83,7 +83,7 @@ impl Agent {
                 request_pending: request_pending || accepted.get().is_some(),
                 departures: node.departures(),
                 old_key: node.settings().nodes.iter().filter(|peer| machine.peers.keys().is_behind(*peer)).collect(),
-                other_key: *other_key,
+                mismatches,
                 refused_config: refused.as_ref().map(|(config, why)| (*config, why.as_str())),
                 emulated,
             };

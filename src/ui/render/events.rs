@@ -6,7 +6,6 @@ use super::super::facts::{Happening, Snapshot};
 use super::super::json::Json;
 use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
-use super::nodes::OtherKey;
 use crate::base::NodeId;
 use crate::base::trace::Entry;
 use crate::cluster::requests::{Departure, DepartureReason};
@@ -119,7 +118,7 @@ impl Display for WithNames<'_, Happening> {
             Happening::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),
             Happening::Requested(request) => write!(f, "An operator requested `{request}`."),
             Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
-            Happening::OtherKey(node) => write!(f, "ALARM: {}", OtherKey(self.0, node)),
+            Happening::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),
             Happening::Remark(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),
             Happening::ExampleKey => f.write_str(
                 "ALARM: this cluster accepts the public example key. `status` says what to do.",

@@ -7,52 +7,43 @@ use super::super::json::Json;
 use super::super::words::{WithNames, gate_line};
 use super::super::wrap::Wrap;
 use super::mounts;
-use crate::cluster::status::Stage;
-
-/// Whether shared storage may be mounted.
-pub(super) fn is_open(snapshot: &Snapshot<'_>) -> bool {
-    snapshot.status.gate_open.is_some() && snapshot.facts.leaving.is_none()
-}
-
-/// Whether shared storage may be used here. `status` begins with it.
-pub(super) fn verdict(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let status = snapshot.status;
-    out.write_str(match status.gate_open {
-        _ if status.self_fence.is_some() => "Shared storage must not be used: this machine is about to reset itself\n",
-        _ if snapshot.facts.leaving.is_some() => "Shared storage must not be used: this node is leaving the cluster\n",
-        None => "Shared storage must not be used on this node yet\n",
-        Some(_) if !status.quorate => {
-            "Shared storage is blocked: votes are missing, and cluster file systems are stalled\n"
-        }
-        Some(_) if status.stage != Stage::Released => "Shared storage may be used, but new mounts have to wait\n",
-        Some(_) => "Shared storage may be used on this node\n",
-    })
-}
 
 fn line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     match snapshot.status.gate_open {
+        Some(view) if snapshot.may_mount() => writeln!(out, "Gate: open since view {}", view.number()),
         Some(_) if snapshot.facts.leaving.is_some() => {
             writeln!(out, "Gate: shut again, this node is leaving the cluster")
         }
-        Some(view) => writeln!(out, "Gate: open since view {view}"),
+        Some(_) if !snapshot.status.quorate => {
+            writeln!(out, "Gate: blocked; without quorum, new mounts and locks wait")
+        }
+        Some(_) => writeln!(out, "Gate: blocked; new mounts wait until the new view is active"),
         None => writeln!(out, "Gate: shut, shared storage must not be mounted"),
     }
+}
+
+/// The reason why nothing may be mounted now, as a sentence.
+pub fn obstacle<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl fmt::Display + 'a> {
+    let sentence = fmt::from_fn(move |f| match (gate_line(snapshot), snapshot.facts.leaving) {
+        (Some(line), _) => write!(f, "{line}"),
+        (None, Some(leaving)) => {
+            write!(f, "This node is leaving the cluster, so nothing is mounted any more: {leaving}.")
+        }
+        (None, None) => write!(f, "New mounts are waiting for {}.", WithNames(snapshot, snapshot.status.waiting_for)),
+    });
+    (!snapshot.may_mount()).then_some(sentence)
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     line(snapshot, out)?;
     mounts::text(snapshot, out)?;
-    match (gate_line(snapshot), snapshot.facts.leaving) {
-        (Some(line), _) => writeln!(out, "{line}"),
-        (None, Some(leaving)) => writeln!(out, "Leaving: {leaving}"),
-        (None, None) => Ok(()),
-    }
+    obstacle(snapshot).map_or(Ok(()), |obstacle| writeln!(out, "{obstacle}"))
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    json.flag("open", is_open(snapshot))?;
+    json.flag("open", snapshot.may_mount())?;
     json.maybe_text("gate_open", snapshot.status.gate_open)?;
-    json.maybe_text("shut_because", gate_line(snapshot))?;
+    json.maybe_text("shut_because", obstacle(snapshot))?;
     json.maybe_text("leaving", snapshot.facts.leaving)?;
     json.maybe_text("self_fence", snapshot.status.self_fence.map(|why| WithNames(snapshot, why)))?;
     mounts::json(snapshot, json)

@@ -8,7 +8,7 @@ use super::super::services::row::{Condition, Row, rows};
 use super::super::words::waiting_kind;
 use crate::base::directives::Flags;
 use crate::base::{Durations, Phase};
-use crate::cluster::status::{DataStatus, NodeStatus};
+use crate::cluster::status::{DataStatus, NodeStatus, Waiting};
 use crate::heuristics::State;
 
 /// A sample's value.
@@ -127,19 +127,26 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     let view = status.view.as_ref();
     let released = view.is_some_and(|(_, phase)| *phase == Phase::Released);
     one(out, "quorate", "1 if the view is quorate.", flag(status.quorate))?;
+    one(
+        out,
+        "may_fail",
+        "Nodes that may still fail without loss of quorum.",
+        number(super::summary::may_fail(snapshot)),
+    )?;
     one(out, "view_epoch", "Number of the committed view.", view.and_then(|(view, _)| number(view.id.number())))?;
     one(out, "view_released", "1 if all victims of the view are proven fenced.", flag(released))?;
     one(out, "view_members", "Members of the committed view.", number(snapshot.members().count() as u64))?;
     one(out, "fencing_victims", "Evicted nodes that are not proven fenced.", {
-        number(view.map_or(0, |(view, _)| view.victims.count() as u64))
+        number(status.nodes.iter().filter(|node| node.victim).count() as u64)
     })?;
     one(out, "votes_expected", "Votes of all nodes and of the quorum disk.", number(status.expected_votes))?;
     one(out, "votes_quorum", "Votes needed for quorum.", number(status.quorum))?;
     one(out, "votes_present", "Votes that count now.", number(status.total_votes))?;
     one(out, "votes_qdisk", "Votes of the quorum disk that count now.", number(status.qdisk_votes.unwrap_or(0)))?;
-    one(out, "gate_open", "1 if shared storage may be used.", flag(status.gate_open.is_some()))?;
-    head(out, "waiting", "The reason label says what the node waits for; always 1.")?;
-    writeln!(out, "quorate_waiting{{reason=\"{}\"}} 1", waiting_kind(&status.waiting_for))?;
+    one(out, "gate_open", "1 if shared storage may be used.", flag(snapshot.may_mount()))?;
+    head(out, "waiting", "1 if the node waits; the reason label says for what.")?;
+    let waits = u8::from(status.waiting_for != Waiting::Nothing);
+    writeln!(out, "quorate_waiting{{reason=\"{}\"}} {waits}", waiting_kind(&status.waiting_for))?;
     let help = "A node that is silent for longer is evicted.";
     one(out, "suspect_seconds", help, Some(Value::Ms(facts.cluster.timing.suspect_ms())))?;
     for (name, help, value) in NODES {

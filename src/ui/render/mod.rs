@@ -22,7 +22,9 @@ mod view;
 pub use configuration::text as config_status;
 pub use disks::reservation_type;
 pub use events::sentence;
+pub use gate::obstacle as mount_obstacle;
 pub use heuristics::failures as heuristic_failures;
+pub use summary::may_fail_with;
 
 use core::fmt::{self, Write};
 
@@ -38,7 +40,7 @@ use crate::config::show;
 pub fn says_no(query: &Query, snapshot: &Snapshot<'_>) -> bool {
     match query {
         Query::Show(Noun::Status, _) => !snapshot.status.quorate,
-        Query::Show(Noun::Gate, _) => !gate::is_open(snapshot),
+        Query::Show(Noun::Gate, _) => !snapshot.may_mount(),
         Query::ConfigStatus(_) => configuration::waits(snapshot),
         Query::Rhcs(query) => rhcs::says_no(query, snapshot),
         _ => false,

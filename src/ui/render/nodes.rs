@@ -2,24 +2,26 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
+use super::super::facts::{Mismatch, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, MaybeAge};
+use super::super::words::{Age, MaybeAge, WithNames};
 use super::super::wrap::Wrap;
-use crate::base::NodeId;
 use crate::cluster::status::NodeStatus;
 use crate::disk::Standing;
 
 /// The status of a node.
 fn words(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
     let own = node.id == snapshot.status.node;
+    let mismatch = snapshot.mismatch(node.id);
     match (node.member, node.alive || own, own) {
-        _ if snapshot.facts.other_key.contains(node.id) => "Other key",
+        _ if mismatch == Some(Mismatch::Key) => "Other key",
+        _ if mismatch == Some(Mismatch::Version) => "Other version",
+        _ if mismatch == Some(Mismatch::Cluster) => "Other cluster",
         _ if node.other_config.is_some() => "Other config",
         (true, true, true) => "Online, Local",
         (true, true, false) => "Online",
         (_, false, _) if snapshot.is_on_qdisk(node) && !node.victim => "Alive on qdisk only",
-        (true, false, _) => "Offline, unheard",
+        (true, false, _) => "Offline, not evicted",
         (false, _, _) if node.victim => "Offline, in fencing",
         (false, true, true) => "Joining, Local",
         (false, true, false) => "Joining",
@@ -40,25 +42,6 @@ fn lack(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
         (true, false) => ", no qdisk",
         (false, false) => ", no disks",
     }
-}
-
-/// The message for a node with a mismatched cluster key.
-pub(super) struct OtherKey<'a>(pub &'a Snapshot<'a>, pub NodeId);
-
-impl fmt::Display for OtherKey<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let OtherKey(snapshot, node) = *self;
-        f.write_str(snapshot.name(node))?;
-        if let Some(address) = snapshot.facts.cluster.node(node).and_then(|node| node.addresses.first()) {
-            write!(f, " ({})", address.ip)?;
-        }
-        f.write_str(" uses another cluster key. Give both nodes the same configuration.")
-    }
-}
-
-/// Writes the nodes that use another cluster key, for `status` and `nodes`.
-pub(super) fn other_keys(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    snapshot.facts.other_key.iter().try_for_each(|node| writeln!(out, "{}", OtherKey(snapshot, node)))
 }
 
 /// Width of the column of names.
@@ -91,7 +74,9 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, snapshot.qdisk_device(), qdisk.votes, "-", "-")?;
         writeln!(out, "{:>10} {}, Quorum Disk", MaybeAge(qdisk.good_ms_ago), online(status.qdisk_votes.is_some()))?;
     }
-    other_keys(snapshot, out)?;
+    for mismatch in snapshot.facts.mismatches {
+        writeln!(out, "{}.", WithNames(snapshot, *mismatch))?;
+    }
     if status.nodes.iter().any(|node| node.longest_silence_ms > 0) {
         write!(out, "Longest silence in the last hour (evicted after {}):", Age(suspect_ms(snapshot)))?;
         let others = status.nodes.iter().filter(|node| node.id != status.node);
@@ -155,6 +140,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
             row.text("name", snapshot.qdisk_device())?;
             row.number("votes", qdisk.votes)?;
             row.text("status", format_args!("{}, Quorum Disk", online(status.qdisk_votes.is_some())))?;
+            row.flag("alive", qdisk.usable)?;
             row.maybe_number("slot_ms_ago", qdisk.good_ms_ago)
         })
     })

@@ -27,7 +27,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     dropped(snapshot, out)
 }
 
-pub(super) fn memory(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+fn memory(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let memory = snapshot.facts.memory;
     write!(out, "Memory: {} of {} KiB arena used at most", kib(memory.high_water), kib(memory.arena))?;
     match memory.resident {
@@ -36,12 +36,12 @@ pub(super) fn memory(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result
     }
 }
 
-pub(super) fn cpu(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+fn cpu(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (cpu_ms, uptime_ms) = (snapshot.facts.cpu_ms, snapshot.facts.uptime_ms);
     writeln!(out, "CPU: {} ({})", Age(cpu_ms), Share(cpu_ms, uptime_ms))
 }
 
-pub(super) fn dropped(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+fn dropped(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     out.write_str("Dropped:")?;
     let mut none = true;
     for counter in snapshot.facts.drops.iter().filter(|counter| counter.value > 0) {

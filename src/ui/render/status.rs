@@ -1,15 +1,12 @@
-//! `status`: first whether shared storage may be used, and what is missing; then the lines of `cman_tool status`, which people and scripts
-//! know; then those that RHCS did not have.
+//! `status`: first the summary and whatever needs attention, then the details. The votes are written as by `cman_tool status`.
 
 use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
-use super::super::words::{
-    Age, Disk, LostSlots, OtherKeys, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
-};
+use super::super::words::{Age, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind};
 use super::super::wrap::Wrap;
-use super::{gate, stats, summary};
+use super::{stats, summary};
 use crate::base::NodeSet;
 use crate::cluster::status::Waiting;
 use crate::config::Demand;
@@ -18,23 +15,45 @@ use crate::config::check::EXAMPLE_KEY;
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (status, facts) = (snapshot.status, snapshot.facts);
     let gone = facts.leaving == Some(Leaving::Gone);
-    let member = snapshot.members().contains(status.node) && !gone;
-    gate::verdict(snapshot, out)?;
+    summary::lines(snapshot, &mut |line| writeln!(out, "{line}"))?;
     super::services::down_line(snapshot, out)?;
     if status.waiting_for != Waiting::Nothing && !gone {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
     }
-    // Peers do not reply to a node outside the cluster, so it cannot tell whether they are missing.
-    if !gone && !matches!(status.waiting_for, Waiting::Copy | Waiting::Removed(_)) {
-        missing(snapshot, out)?;
+    if !gone
+        && !matches!(status.waiting_for, Waiting::Startup | Waiting::Copy | Waiting::Removed(_) | Waiting::Network(_))
+    {
+        unreachable(snapshot, out)?;
     }
-    writeln!(out, "Version: {}", facts.version)?;
-    writeln!(out, "Config Version: {}", status.config.version)?;
-    writeln!(out, "Cluster Name: {}", facts.cluster.name)?;
-    writeln!(out, "Cluster Id: {} ({:#x})", facts.cluster.id.0, facts.cluster.id.0)?;
-    writeln!(out, "Cluster Member: {}", if member { "Yes" } else { "No" })?;
-    writeln!(out, "Membership state: {}", stage(status.stage))?;
-    writeln!(out, "Nodes: {}", snapshot.members().count())?;
+    alarms(snapshot, |alarm| writeln!(out, "ALARM: {alarm}"))?;
+    if let Some(trouble) = qdisk_trouble(snapshot) {
+        writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
+    }
+    if let Some(leaving) = facts.leaving {
+        writeln!(out, "Leaving: {leaving}")?;
+    }
+    if let Some(why) = status.self_fence {
+        writeln!(out, "Reset: {}", WithNames(snapshot, why))?;
+    }
+    super::mounts::text(snapshot, out)?;
+    super::services::status_line(snapshot, out)?;
+    details(snapshot, out)?;
+    residues(snapshot, |residue| writeln!(out, "Warning: {residue}"))?;
+    writeln!(out, "Time now: {}; the agent has run for {}", Now(snapshot), Age(facts.uptime_ms))
+}
+
+fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let (status, cluster) = (snapshot.status, snapshot.facts.cluster);
+    writeln!(out, "\nCluster: {} (id {}), configuration {}", cluster.name, cluster.id.0, status.config.version)?;
+    write!(out, "This node: {}", WithNames(snapshot, status.node))?;
+    for address in cluster.node(status.node).iter().flat_map(|node| &node.addresses) {
+        write!(out, ", {}", address.ip)?;
+    }
+    writeln!(out, ", quorate {}", snapshot.facts.version)?;
+    match &status.view {
+        Some((view, how_far)) => writeln!(out, "View: {}, {}", view.id.number(), super::view::progress(*how_far))?,
+        None => writeln!(out, "View: none yet")?,
+    }
     writeln!(out, "Expected votes: {}", status.expected_votes)?;
     if let Some(votes) = status.qdisk_votes {
         writeln!(out, "Quorum device votes: {votes}")?;
@@ -42,73 +61,23 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "Total votes: {}", status.total_votes)?;
     writeln!(out, "Node votes: {}", status.node_votes)?;
     writeln!(out, "Quorum: {}{}", status.quorum, if status.quorate { "" } else { " Activity blocked" })?;
-    writeln!(out, "Node name: {}", snapshot.name(status.node))?;
-    writeln!(out, "Node ID: {}", status.node)?;
-    out.write_str("Node addresses:")?;
-    for address in facts.cluster.node(status.node).iter().flat_map(|node| &node.addresses) {
-        write!(out, " {}", address.ip)?;
-    }
-    writeln!(out, "\nIncarnation: {}", status.incarnation)?;
     super::heuristics::score_line(snapshot, out)?;
-    if let Some(trouble) = qdisk_trouble(snapshot) {
-        writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
-    }
-    match &status.view {
-        Some((view, how_far)) => writeln!(out, "View: {}, {}", view.id, phase(*how_far))?,
-        None => writeln!(out, "View: none yet")?,
-    }
-    super::mounts::text(snapshot, out)?;
-    super::services::status_line(snapshot, out)?;
     super::nodes::nearest_miss(snapshot, out)?;
-    super::nodes::other_keys(snapshot, out)?;
-    if facts.cluster.fencing.watchdog.is_some() {
-        match status.renewed_ms_ago {
-            Some(ms) => writeln!(out, "Watchdog: may be fed, this node was not evicted as of {ms} ms ago")?,
-            None => writeln!(out, "Watchdog: its lease is not renewed yet, so the gate stays shut")?,
-        }
+    match status.renewed_ms_ago {
+        _ if cluster.fencing.watchdog.is_none() => Ok(()),
+        Some(ms) => writeln!(out, "Watchdog: may be fed, this node was not evicted as of {ms} ms ago"),
+        None => writeln!(out, "Watchdog: its lease is not renewed yet, so the gate stays shut"),
     }
-    alarms(snapshot, |alarm| writeln!(out, "ALARM: {alarm}"))?;
-    if let Some(leaving) = facts.leaving {
-        writeln!(out, "Leaving: {leaving}")?;
-    }
-    if let Some(why) = status.self_fence {
-        writeln!(out, "Reset: {}", WithNames(snapshot, why))?;
-    }
-    residues(snapshot, |residue| writeln!(out, "Residue: {residue}"))?;
-    writeln!(out, "Uptime: {}", Age(facts.uptime_ms))?;
-    stats::memory(snapshot, out)?;
-    stats::cpu(snapshot, out)?;
-    stats::dropped(snapshot, out)
 }
 
-/// Lists silent nodes, unless an earlier output line already names them.
-fn missing(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let (status, missing) = (snapshot.status, snapshot.missing());
-    let named = match status.waiting_for {
-        Waiting::Startup | Waiting::Votes { .. } => true,
-        Waiting::Network(nodes) => nodes == missing,
-        _ => missing.is_empty(),
-    };
-    if named {
+/// Lists the silent nodes that still write to the quorum disk.
+fn unreachable(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let on_qdisk = snapshot.status.nodes.iter().filter(|node| snapshot.is_on_qdisk(node)).map(|node| node.id);
+    let nodes = on_qdisk.collect::<NodeSet>().intersection(snapshot.missing());
+    if nodes.is_empty() {
         return Ok(());
     }
-    let on_qdisk = status.nodes.iter().filter(|node| snapshot.is_on_qdisk(node)).map(|node| node.id);
-    let on_qdisk = on_qdisk.collect::<NodeSet>().intersection(missing);
-    write!(out, "Missing: {}", WithNames(snapshot, missing))?;
-    if !snapshot.facts.other_key.is_empty() {
-        write!(out, ". {}", OtherKeys(snapshot))?;
-    }
-    match on_qdisk.count() {
-        0 => writeln!(out),
-        count => {
-            let verb = if count == 1 { "is" } else { "are" };
-            writeln!(
-                out,
-                ". The quorum disk shows that {} {verb} running: check the network",
-                WithNames(snapshot, on_qdisk)
-            )
-        }
-    }
+    writeln!(out, "Unreachable: {}, still writing to the quorum disk; check the network", WithNames(snapshot, nodes))
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
@@ -152,6 +121,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 
 /// Faults that do not block this node yet. `Waiting for` names the one that does.
 fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+    for mismatch in snapshot.facts.mismatches {
+        tell(format_args!("{}", WithNames(snapshot, *mismatch)))?;
+    }
     for node in snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0) {
         tell(format_args!(
             "{0} failed repeatedly and is kept out. It joins after {1} s more of uninterrupted heartbeats, or by \
@@ -184,7 +156,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
 fn residues(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     let fencing = snapshot.facts.cluster.fencing;
     if snapshot.facts.emulated {
-        tell(format_args!("the disks are files and reservations are emulated: nothing is actually fenced"))?;
+        tell(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
     }
     let cluster = snapshot.facts.cluster;
     if cluster.key == EXAMPLE_KEY {

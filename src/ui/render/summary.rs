@@ -3,7 +3,7 @@
 use core::fmt::{self, Formatter};
 
 use super::super::facts::{Leaving, Snapshot};
-use super::super::words::{Count, When};
+use super::super::words::{Count, Plain, When};
 use crate::base::limits::NODES_MAX;
 use crate::cluster::requests::DepartureReason;
 use crate::cluster::status::{NodeStatus, Stage, Waiting};
@@ -18,6 +18,11 @@ pub(super) fn lines(snapshot: &Snapshot<'_>, tell: &mut dyn FnMut(fmt::Arguments
 
 /// How many more nodes may fail without loss of quorum, whichever they are.
 pub(super) fn may_fail(snapshot: &Snapshot<'_>) -> u32 {
+    may_fail_with(snapshot, snapshot.status.qdisk_votes.unwrap_or(0))
+}
+
+/// How many more nodes may fail if the quorum disk adds these votes.
+pub fn may_fail_with(snapshot: &Snapshot<'_>, qdisk_votes: u16) -> u32 {
     let status = snapshot.status;
     if !status.quorate || has_left(snapshot) {
         return 0;
@@ -26,7 +31,7 @@ pub(super) fn may_fail(snapshot: &Snapshot<'_>) -> u32 {
     let claims = |node: &&NodeStatus| node.standing.contains(Standing::QDISK_OK | Standing::SCORE_OK);
     // The quorum disk's votes stay as long as one survivor can claim them. So quorum ends either in spite of these
     // votes, or after the failure of all nodes that can claim them.
-    let with_qdisk = fatal_failures(&mut online(), status.qdisk_votes.map_or(0, u32::from), status.quorum);
+    let with_qdisk = fatal_failures(&mut online(), qdisk_votes.into(), status.quorum);
     let claimants = online().filter(claims).count() as u32;
     let without_qdisk = claimants + fatal_failures(&mut online().filter(|node| !claims(node)), 0, status.quorum);
     with_qdisk.min(without_qdisk).saturating_sub(1)
@@ -102,8 +107,8 @@ fn why_offline(snapshot: &Snapshot<'_>, node: &NodeStatus, f: &mut Formatter<'_>
     let fenced = departure.filter(|_| !node.member).and_then(|gone| Some((gone.reason, gone.released_ms?)));
     let (what, at_ms) = match (fenced, node.heard_ms_ago) {
         _ if node.victim => return f.write_str(" (not fenced yet)"),
-        _ if snapshot.facts.other_key.contains(node.id) => return f.write_str(" (other key)"),
-        _ if node.other_config.is_some() => return f.write_str(" (other configuration)"),
+        _ if let Some(why) = snapshot.mismatch(node.id) => return write!(f, " ({})", Plain(why)),
+        _ if node.other_config.is_some() => return f.write_str(" (runs another configuration)"),
         (Some((DepartureReason::Left, at_ms)), _) => ("left", at_ms),
         (Some((_, at_ms)), _) => ("fenced", at_ms),
         (None, Some(ago_ms)) => ("last heard", snapshot.facts.now_ms.saturating_sub(ago_ms)),

@@ -63,7 +63,7 @@ pub fn with_snapshot<T>(
         departures: node.departures(),
         request_pending: false,
         old_key: quorate::base::NodeSet::EMPTY,
-        other_key: quorate::base::NodeSet::EMPTY,
+        mismatches: &[],
         refused_config: None,
         emulated,
     };

@@ -86,7 +86,7 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
 /// More requests at once than the agent serves in one turn, three of them to fence. The agent accepts one and refuses
 /// the others, including the last, which it processes while the first is in progress.
 fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) -> Result<()> {
-    let mut requests = vec!["gate".to_owned(); 9];
+    let mut requests = vec!["votes".to_owned(); 9];
     requests[0] = format!("fence {victim}");
     (requests[1], requests[8]) = (format!("fence {other}"), format!("fence {other}"));
     let agent = cluster.agent(by);

@@ -50,7 +50,7 @@ pub fn form(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     }
     let votes = watch.votes(ids.len());
     story.saw(format_args!(
-        "on every console `Nodes: {0}`, `Expected votes: {votes}`, `Total votes: {votes}`, `Quorum: {1}`; {0} nodes and \
+        "on every console `Nodes: {0} of {0} online`, `Expected votes: {votes}`, `Total votes: {votes}`, `Quorum: {1}`; {0} nodes and \
          the quorum disk Online",
         ids.len(),
         votes / 2 + 1
@@ -63,7 +63,7 @@ fn words(watch: &Watch<'_>, id: u8) -> Result<()> {
     let count = watch.ids().len();
     let votes = watch.votes(count);
     let wanted = [
-        format!("Nodes: {count}"),
+        format!("Nodes: {count} of {count} online"),
         format!("Expected votes: {votes}"),
         format!("Quorum device votes: {}", votes as usize - count),
         format!("Total votes: {votes}"),

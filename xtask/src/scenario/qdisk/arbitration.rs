@@ -125,7 +125,7 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
         }
         let text = watch.answer(side[0], "status")?;
         let told = |line: &&str| {
-            ["Membership", "Total", "Quorum", "Gate", "Waiting"].iter().any(|word| line.starts_with(word))
+            ["Quorate", "Total", "Quorum", "Storage", "Waiting"].iter().any(|word| line.starts_with(word))
         };
         story.saw(format_args!("node {}:\n{}", side[0], text.lines().filter(told).collect::<Vec<_>>().join("\n")));
     }

@@ -1,0 +1,122 @@
+//! The first lines of `status`, times of day, and the phases of a fail-over.
+
+use quorate::cluster::event::SelfFence;
+use quorate::cluster::status::{Stage, Status};
+use quorate::disk::Standing;
+use quorate::ui::date::WallClock;
+use quorate::ui::{AgentFacts, Snapshot, answer};
+use serde_json::Value;
+
+use crate::lab::Lab;
+use crate::process::wait_for;
+use crate::scene::{cluster, released, with};
+
+/// Whether the answer is positive, and its text.
+fn ask(line: &str, snapshot: &Snapshot<'_>) -> (bool, String) {
+    let mut said = String::new();
+    answer::answer(line, snapshot, &mut said).unwrap();
+    let (head, text) = said.split_once('\n').unwrap();
+    (head.ends_with(" 0"), text.into())
+}
+
+fn one_dead() -> Status {
+    let mut status = Status { total_votes: 8, ..released() };
+    (status.nodes[3].member, status.nodes[3].alive, status.nodes[3].slot_ms_ago) = (false, false, None);
+    status
+}
+
+#[test]
+fn status_begins_with_three_lines_and_fits_a_screen() {
+    let text = with(&one_dead(), &cluster(), |snapshot| ask("status", snapshot).1);
+    let want = "Quorate: yes, 8 of 9 votes, 5 needed (3 more may fail)\n\
+                Nodes: 4 of 5 online; offline: my-vm4 (fenced 15:29:20)\n\
+                Storage: may be used\n";
+    // This leaves room for the prompt, mounts, services and warnings.
+    assert!(text.starts_with(want) && text.lines().count() <= 15, "{text}");
+}
+
+#[test]
+fn may_fail_holds_for_every_choice_of_nodes() {
+    let cluster = cluster();
+    for votes in [[1, 1, 1, 1, 1], [1, 5, 1, 1, 1], [0, 0, 1, 1, 1], [3, 1, 3, 2, 0]] {
+        for (qdisk, counts) in [(0, false), (1, true), (4, true), (4, false), (20, true)] {
+            // Sets of nodes are bit masks.
+            for claimants in 1..32u32 {
+                let quorum = (votes.iter().sum::<u16>() + qdisk) / 2 + 1;
+                let is_quorate = |alive: u32| {
+                    let own: u16 = (0..5).filter(|node| alive >> node & 1 == 1).map(|node| votes[node]).sum();
+                    own + if counts && alive & claimants != 0 { qdisk } else { 0 } >= quorum
+                };
+                let fatal =
+                    (0..32).filter(|alive| !is_quorate(*alive)).map(|alive| 5 - alive.count_ones()).min().unwrap();
+                let mut status = Status { quorum: quorum.into(), qdisk_votes: counts.then_some(qdisk), ..released() };
+                for (index, node) in status.nodes.iter_mut().enumerate() {
+                    node.votes = votes[index];
+                    node.standing.set(Standing::SCORE_OK, claimants >> index & 1 == 1);
+                }
+                let json = with(&status, &cluster, |snapshot| ask("status json", snapshot).1);
+                let want = format!("\"may_fail\":{},", fatal.saturating_sub(1));
+                assert!(json.contains(&want), "{votes:?} {qdisk} {claimants:05b}: {want} in {json}");
+            }
+        }
+    }
+}
+
+#[test]
+fn status_gate_wait_and_mount_agree() {
+    for (status, storage) in [
+        (released(), "may be used"),
+        (Status { stage: Stage::Committed, ..released() }, "in use, but new mounts wait"),
+        (Status { stage: Stage::Blocked, quorate: false, ..released() }, "blocked"),
+        (Status { gate_open: None, ..released() }, "must not be used"),
+        (Status { stage: Stage::Fenced, self_fence: Some(SelfFence::Clone), ..released() }, "must not be used"),
+    ] {
+        with(&status, &cluster(), |snapshot| {
+            assert!(ask("status", snapshot).1.contains(&format!("\nStorage: {storage}")), "{storage}");
+            for line in ["gate", "wait released", "may mount"] {
+                assert_eq!(ask(line, snapshot).0, storage == "may be used", "{line}: {storage}");
+            }
+        });
+    }
+}
+
+#[test]
+fn times_have_a_zone_and_a_date_unless_they_are_today() {
+    let set = Some(1_795_361_350_000);
+    for (boot_unix_ms, offset_s, fenced, now) in [
+        (set, -18_000, "10:29:20", "2026-11-22 10:30:45 UTC-05:00"),
+        (set, 30_600, "2026-11-22 23:59:20", "2026-11-23 00:00:45 UTC+08:30"),
+        (None, 3_600, "1 min 24 s ago", "unknown, the clock is not set"),
+    ] {
+        with(&one_dead(), &cluster(), |snapshot| {
+            let facts = AgentFacts { clock: WallClock { boot_unix_ms, offset_s }, ..*snapshot.facts };
+            let text = ask("status", &Snapshot { facts: &facts, ..*snapshot }).1;
+            assert!(text.contains(&format!("(fenced {fenced})")) && text.contains(now), "{text}");
+        });
+    }
+}
+
+/// Without a quorum disk, the epoch jumps whenever a node joins.
+#[test]
+fn all_members_tell_a_fail_over_and_count_views_alike() {
+    let lab = Lab::new("timeline", 3, |cluster| cluster.qdisk = None);
+    let mut agents = lab.start_all();
+    let json = |node, noun| serde_json::from_str::<Value>(&lab.quorate(node, &[noun, "--json"]).1).unwrap();
+    let number = |node| json(node, "view")["view"]["number"].as_u64().unwrap();
+    drop(agents.pop());
+    for node in [1, 2] {
+        agents[usize::from(node) - 1].wait_line("Fenced my-vm3 (node 3)");
+        let events = json(node, "events");
+        let mut phases: Vec<_> =
+            events["events"].as_array().unwrap().iter().filter_map(|event| event["phase"].as_str()).collect();
+        // A member may learn of the view before it notices the silence.
+        phases.retain(|phase| *phase != "silence");
+        phases.dedup();
+        assert!(phases.starts_with(&["view", "fence"]) && phases.contains(&"release"), "{events}");
+    }
+    let before = number(1);
+    let mut third = lab.start(3);
+    third.wait_line("Opened the gate");
+    let after = wait_for("one number", || Some(number(3)).filter(|own| *own == number(1)).ok_or("they differ"));
+    assert!(before < after && after < 1000, "{before}, then {after}");
+}
