@@ -546,7 +546,7 @@ fn the_answer_carries_the_exit_code() {
     assert_eq!(code(&released(), "status json"), Exit::Ok.code());
     assert_eq!(code(&blocked(), "status"), Exit::No.code());
     assert_eq!(code(&blocked(), "nodes"), Exit::Ok.code());
-    assert_eq!(code(&released(), "reboot now"), Exit::Usage.code());
+    assert_eq!(code(&released(), "poweroff now"), Exit::Usage.code());
     assert_eq!(code(&released(), "reboot"), Exit::Ok.code());
     assert_eq!(code(&released(), "events since x"), Exit::Usage.code());
     assert_eq!(code(&released(), "events since 0"), Exit::Ok.code());

@@ -33,7 +33,7 @@ fn accepted_requests_are_recorded_and_refused_ones_are_not() {
         assert_eq!(lab.quorate(1, words).0, Some(1), "{words:?}");
     }
     // An emulated agent has no machine to reset.
-    let (exit, text) = socket::fetch(Some(&lab.socket(1)), "reboot").unwrap();
+    let (exit, text) = socket::fetch(Some(&lab.socket(1)), "reboot now").unwrap();
     assert!(exit == Exit::No && text.starts_with("Nothing was done: this agent is emulated"), "{text}");
     assert_eq!(lab.requests(1), [""; 0]);
     let (code, _, why) = lab.quorate(1, &["fence", "my-vm2", "--yes"]);
@@ -46,6 +46,19 @@ fn accepted_requests_are_recorded_and_refused_ones_are_not() {
     // The agent exits too soon to be asked for its events.
     agents[0].wait_line("An operator requested `leave now`.");
     assert!(agents[0].child.wait().unwrap().success());
+}
+
+#[test]
+fn a_node_leaves_before_it_is_switched_off() {
+    let lab = Lab::new("poweroff", 2, |_| ());
+    let mut agents = lab.start_all();
+    crate::process::wait_for("node 2 may leave", || match socket::fetch(Some(&lab.socket(2)), "may leave").unwrap() {
+        (Exit::Ok, _) => Ok(()),
+        (_, why) => Err(why),
+    });
+    assert_eq!(socket::fetch(Some(&lab.socket(2)), "poweroff").unwrap().0, Exit::Ok);
+    agents[0].wait_line("my-vm2 (node 2) has left the cluster.");
+    assert!(agents[1].child.wait().unwrap().success());
 }
 
 /// `quorate config apply` sends the configuration itself, without a file name.
@@ -100,11 +113,11 @@ fn a_requested_reset_is_recorded_before_it_happens() {
     agent.wait_line("Started as incarnation");
     // `quorate` does not trust an agent of another user, so the request is sent without it.
     let mut ask = UnixStream::connect(lab.socket(1)).unwrap();
-    ask.write_all(b"reboot\n").unwrap();
+    ask.write_all(b"reboot now\n").unwrap();
     let mut text = String::new();
     ask.read_to_string(&mut text).unwrap();
     assert_eq!(text, "quorate 1 0\nResetting this machine.\n");
-    agent.wait_line("An operator requested `reboot`.");
+    agent.wait_line("An operator requested `reboot now`.");
     assert_eq!(agent.child.wait().unwrap().code(), Some(Exit::SelfFence.code().into()));
 }
 

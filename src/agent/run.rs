@@ -48,6 +48,7 @@ use crate::drv::{clock, plock, process, program, reset, zone};
 use crate::heuristics::Note;
 use crate::scsi::PrError;
 use crate::ui::Pace;
+use crate::ui::request::Request;
 use crate::wire::{Message, Opened};
 
 /// Delay before output is retried on a console that did not accept all of it.
@@ -111,6 +112,8 @@ pub struct Agent {
     leaving: Leaving,
     /// The mismatches that have been logged.
     mismatches: Mismatches,
+    /// The request to restart or switch off the machine once the node has left.
+    shutdown: Option<Request>,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
     /// An operator request is in progress; the status does not reflect it yet.
@@ -212,6 +215,7 @@ impl Agent {
             server: Some(server),
             leaving: Leaving::No,
             mismatches: Mismatches::new(),
+            shutdown: None,
             ended_ms: None,
             request_pending: false,
             emulated,
@@ -304,7 +308,7 @@ impl Agent {
         self.talk(now_ms);
         self.drive_resources();
         if self.may_exit(now_ms) {
-            std::process::exit(0);
+            reset::shut_down(self.shutdown == Some(Request::Poweroff));
         }
     }
 

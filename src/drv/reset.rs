@@ -101,6 +101,15 @@ pub fn disarm_watchdog() {
     }
 }
 
+/// Ends the process after the node has left. PID 1 cannot exit: it restarts the machine, or switches it off.
+pub fn shut_down(power_off: bool) -> ! {
+    if process::is_init() {
+        let _ = reboot(if power_off { RebootCommand::PowerOff } else { RebootCommand::Restart });
+        self_fence(format_args!("the kernel refused to shut down"));
+    }
+    std::process::exit(0)
+}
+
 /// Resets the machine, or ends the process if set up that way. Does not allocate and does not return.
 pub fn self_fence(reason: fmt::Arguments<'_>) -> ! {
     end(None, reason)

@@ -80,6 +80,10 @@ fn typed(line: &str, query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write
             head(Exit::Ok, out)?;
             usage::help(false, out)
         }
+        Query::HelpOn(usage) => {
+            head(Exit::Ok, out)?;
+            usage.explain(out)
+        }
         Query::Declined(why) => {
             head(Exit::No, out)?;
             writeln!(Wrap::new(out, 0), "{why}")
@@ -210,7 +214,7 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
 /// `Ok` if this node has left, `No` and the progress while it is leaving, `Usage` if it is not.
 fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match snapshot.facts.leaving {
-        Some(Leaving::Gone) if std::process::id() == 1 => head(Exit::Ok, out),
+        Some(Leaving::Gone) if snapshot.facts.is_init => head(Exit::Ok, out),
         // Any text tells the client to wait for the exit.
         Some(Leaving::Gone) => head(Exit::Ok, out).and_then(|()| out.write_str("the agent is exiting\n")),
         Some(leaving) => {

@@ -6,7 +6,7 @@ pub const VOTES: &str = "Votes are part of the configuration, so that all nodes 
 
 /// `cman_tool version -r`.
 pub(super) const REREAD: &str =
-    "A running cluster is reconfigured from a file, not by its version: `config apply BLOB`.";
+    "A running cluster is reconfigured from a file, not by its version: `config apply FILE`.";
 /// `cman_tool join`.
 pub(super) const JOIN: &str =
     "A node joins by itself when its agent starts. One that has left joins again after `reboot`.";
@@ -24,12 +24,19 @@ pub(super) const MIGRATE: &str =
 const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven fenced. \
                     `status` shows what it is waiting for; `leave` shuts it.";
 
+const SHELL: &str = "That command needs a shell. If this machine has none, run it on another machine that has quorate \
+                     and sees the same disks.";
+const LOCAL_SHELL: &str =
+    "That command needs a shell on this machine. After `reboot` all configured file systems are mounted again.";
+
 /// Explains why a command rejects an argument that other cluster managers accept, as in `votes 3`. `None` for any other line.
 pub(super) fn sentence<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<&'static str> {
     match (first, rest.next()) {
         ("votes", Some(number)) if number.parse::<u32>().is_ok() => Some(VOTES),
         ("expected", Some(_)) => Some(VOTES),
         ("gate", Some("open" | "close" | "shut")) => Some(GATE),
+        ("pr" | "setup" | "check-disk", _) | ("qdisk", Some("format" | "list" | "show")) => Some(SHELL),
+        ("mount" | "umount", Some(_)) => Some(LOCAL_SHELL),
         _ => None,
     }
 }

@@ -65,6 +65,8 @@ pub struct AgentFacts<'a> {
     pub refused_config: Option<(ConfigStamp, &'a str)>,
     /// The disks are files and reservations are emulated: nothing is actually fenced.
     pub emulated: bool,
+    /// The agent is PID 1, so no other program shuts the machine down.
+    pub is_init: bool,
 }
 
 /// A lasting reason why frames of a node are refused.

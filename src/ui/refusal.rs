@@ -7,7 +7,7 @@ use super::facts::Snapshot;
 use super::request::{NodeName, Request};
 use super::services::requests;
 use super::services::row::rows;
-use super::words::{Count, WithNames};
+use super::words::{Age, Count, WithNames};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::ServiceRefused;
@@ -22,7 +22,10 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         return Some(Refusal::Busy);
     }
     match request {
-        Request::Reboot => snapshot.facts.emulated.then_some(Refusal::Emulated),
+        Request::Reset => snapshot.facts.emulated.then_some(Refusal::Emulated),
+        Request::Reboot | Request::Poweroff if !snapshot.facts.is_init && !snapshot.facts.emulated => {
+            Some(Refusal::NotInit)
+        }
         Request::Fence(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
             Some(id) if id == status.node => Some(Refusal::Core(RequestRefused::Myself)),
@@ -56,7 +59,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         }
         Request::Leave => core(status.node).map(if is_alone(snapshot) { |_| Refusal::Alone } else { Refusal::Stays }),
         // The agent exits after leaving, which would drop any pending eviction that it requested.
-        Request::LeaveNow => {
+        Request::LeaveNow | Request::Reboot | Request::Poweroff => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
         Request::Apply(_) => None,
@@ -92,12 +95,7 @@ impl Display for Consequences<'_> {
         let node = |name: &NodeName| WithNames(snapshot, snapshot.find(name).unwrap_or(snapshot.status.node));
         let alone = is_alone(snapshot);
         match &request {
-            Request::Fence(name) => write!(
-                f,
-                "The other members evict {} and remove its reservation key from every data disk. If it is running, it resets itself, as \
-                 after a power cut.",
-                node(name)
-            ),
+            Request::Fence(name) => fence_question(node(name), f),
             Request::Ack(name) if replaces_slot(&request, snapshot) => write!(
                 f,
                 "DANGER: the damaged slot of {} on the quorum disk is replaced by an empty one. If a node that this \
@@ -105,10 +103,13 @@ impl Display for Consequences<'_> {
                  that all missing nodes are off before you type yes.",
                 node(name)
             ),
-Request::Service(command) => requests::consequences(command, snapshot, f),
-Request::Ack(name) if only_releases_services(&request, snapshot) => write!(f,
+            Request::Service(command) => requests::consequences(command, snapshot, f),
+            Request::Ack(name) if only_releases_services(&request, snapshot) => write!(
+                f,
                 "DANGER: if {} is still running, its services do their work twice. Make sure that it is off before \
-                 you type yes.", node(name)),
+                 you type yes.",
+                node(name)
+            ),
             Request::Ack(name) => write!(
                 f,
                 "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still running, both sides write \
@@ -135,13 +136,14 @@ Request::Ack(name) if only_releases_services(&request, snapshot) => write!(f,
             Request::Apply(_) => f.write_str(
                 "The running cluster switches to that configuration, without a restart, as soon as all members have it.",
             ),
-            Request::Reboot => {
+            Request::Reboot | Request::Poweroff => shutdown(request, snapshot, f),
+            Request::Reset => {
                 let others = if alone { "" } else { ", and the others fence this node" };
                 write!(f, "This machine resets at once, as after a power cut: nothing is unmounted{others}.")
             }
         }?;
         match &request {
-            Request::Leave | Request::LeaveNow => {
+            Request::Leave | Request::LeaveNow | Request::Reboot | Request::Poweroff => {
                 requests::evacuation(snapshot.status.node, "will be stopped and STAY DOWN: it is frozen", snapshot, f)
             }
             Request::Ack(name) => rows(snapshot)
@@ -152,11 +154,45 @@ Request::Ack(name) if only_releases_services(&request, snapshot) => write!(f,
     }
 }
 
+/// Names the victim and its state.
+fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::Result {
+    let WithNames(snapshot, id) = victim;
+    write!(f, "Fence {victim}? ")?;
+    match snapshot.status.nodes.iter().find(|node| node.id == id && !node.alive) {
+        None => f.write_str("It is online and will be reset, as by a power cut.")?,
+        Some(node) => write!(
+            f,
+            "It has been silent for {}. If it still runs, it will be reset, as by a power cut.",
+            Age(node.heard_ms_ago.unwrap_or(snapshot.facts.uptime_ms))
+        )?,
+    }
+    f.write_str(" The other members cut it off from every data disk.")?;
+    rows(snapshot)
+        .filter(|row| row.owner() == Some(id))
+        .try_for_each(|row| write!(f, "\nIt holds service {}.", row.name()))
+}
+
+/// The consequences of `reboot` and `poweroff`.
+fn shutdown(request: Request, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
+    let then = match request {
+        _ if snapshot.facts.emulated => "its emulated agent exits",
+        Request::Poweroff => "the machine is switched off",
+        _ => "the machine restarts",
+    };
+    write!(f, "This node stops its payload, unmounts what it mounted, and leaves the cluster. Then {then}.")?;
+    match refusal(Request::Leave, snapshot) {
+        Some(Refusal::Stays(RequestRefused::Votes { .. })) => f.write_str(" THE OTHER NODES LOSE QUORUM."),
+        _ => Ok(()),
+    }
+}
+
 /// Why a request is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// An emulated agent has no machine to reset.
     Emulated,
+    /// The operating system shuts this machine down, not the agent.
+    NotInit,
     /// The configuration has no such node.
     NoNode,
     /// The core's reason.
@@ -182,28 +218,30 @@ impl Display for Refusal {
             Refusal::Emulated => {
                 f.write_str("this agent is emulated and has no machine to reset. Stop its process instead.")
             }
+            Refusal::NotInit => f.write_str(
+                "the operating system shuts this machine down: use `systemctl reboot` or `systemctl poweroff` in a \
+                 shell. `reboot now` on this console resets it, as by a power cut.",
+            ),
             // No name is suggested: the nearest one may be that of a healthy node.
             Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
             Refusal::Alone => f.write_str(
-                "no other node is a member, so the cluster ends when this one leaves. `leave now` (in a shell \
-                 `quorate leave --now`) leaves anyway.",
+                "no other node is a member, so the cluster ends when this one leaves. `leave now` leaves anyway.",
             ),
             Refusal::Stays(RequestRefused::NotReleased | RequestRefused::NotMember) => f.write_str(
                 "this node is not in an active view (see `status`), so the others cannot agree to its leaving. \
-                 `leave now` (in a shell `quorate leave --now`) leaves without asking them.",
+                 `leave now` leaves without asking them.",
             ),
             Refusal::Stays(RequestRefused::Votes { have, need }) => write!(
                 f,
-                "without this node the others have {}, need {need}, and would stop. Start another node first, or `leave now` (in a shell \
-                 `quorate leave --now`).",
+                "without this node the others have {}, need {need}, and would stop. Start another node first, or `leave now`.",
                 Count(*have as usize, "vote")
             ),
-Refusal::Service(_) => f.write_str("see `services`."),
+            Refusal::Service(_) => f.write_str("see `services`."),
             Refusal::AskAt(name) => write!(f, "only the coordinator can do this: run it on {}.", name.as_str()),
             Refusal::Core(why) | Refusal::Stays(why) => match why {
                 RequestRefused::Unknown => Refusal::NoNode.fmt(f),
                 RequestRefused::Myself => f.write_str(
-                    "a node does not fence itself. `leave` makes it leave the cluster, and `reboot` resets its machine.",
+                    "a node does not fence itself. `leave` makes it leave the cluster; or fence it from another node.",
                 ),
                 RequestRefused::NotReleased => f.write_str(
                     "this node is not in an active view (see `status`) and cannot evict others. Run it on one that \

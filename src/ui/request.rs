@@ -126,8 +126,12 @@ pub enum Request {
     LeaveNow,
     /// Switch the cluster to the configuration in this file.
     Apply(FilePath),
-    /// Reset this machine.
+    /// Leave the cluster, then restart this machine.
     Reboot,
+    /// Leave the cluster, then switch this machine off.
+    Poweroff,
+    /// Reset this machine at once.
+    Reset,
     /// Change where, or whether, services run.
     Service(ServiceCommand),
 }
@@ -146,6 +150,8 @@ impl Request {
             ("leave", None, None) => Some(Request::Leave),
             ("leave", Some("now" | "--now"), None) => Some(Request::LeaveNow),
             ("reboot", None, None) => Some(Request::Reboot),
+            ("reboot", Some("now" | "--now"), None) => Some(Request::Reset),
+            ("poweroff", None, None) => Some(Request::Poweroff),
             _ => None,
         }
     }
@@ -159,7 +165,8 @@ impl Request {
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
             Request::Service(_) => "Accepted. `services` shows the result.",
-            Request::Reboot => "Resetting this machine.",
+            Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
+            Request::Reset => "Resetting this machine.",
         }
     }
 }
@@ -176,19 +183,23 @@ impl Display for Request {
             Request::Apply(file) => write!(f, "config apply {}", file.as_str()),
             Request::Service(command) => command.fmt(f),
             Request::Reboot => f.write_str("reboot"),
+            Request::Poweroff => f.write_str("poweroff"),
+            Request::Reset => f.write_str("reboot now"),
         }
     }
 }
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 12] = [
+pub(super) const LINES: [&str; 14] = [
     "fence my-vm3",
     "ack 3",
     "admit 3",
     "leave",
     "leave now",
     "reboot",
+    "reboot now",
+    "poweroff",
     "config apply /run/new.config",
     "service start web",
     "service move web my-vm2 --force",

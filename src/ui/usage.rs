@@ -3,6 +3,7 @@
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::noun::Noun;
+use super::wrap::Wrap;
 use crate::base::nearest::nearest;
 
 /// The effect of a command.
@@ -31,6 +32,13 @@ pub struct Usage {
     pub kind: Kind,
 }
 
+impl Usage {
+    /// Writes the answer to `help COMMAND`.
+    pub fn explain(&self, out: &mut dyn Write) -> fmt::Result {
+        writeln!(Wrap::new(out, 4), "Usage: {} {}\n  {}", self.word, self.takes, self.does)
+    }
+}
+
 const fn row(
     kind: Kind,
     word: &'static str,
@@ -48,7 +56,7 @@ const fn noun(noun: Noun) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 33] = [
+pub static WORDS: [Usage; 34] = [
     noun(Noun::Status),
     noun(Noun::Nodes),
     noun(Noun::Services),
@@ -89,8 +97,8 @@ pub static WORDS: [Usage; 33] = [
     row(
         Kind::Show,
         "config",
-        "[show] | status [json] | apply BLOB; for the rest use `quorate config` in a shell",
-        "the configuration; `config status`, `config apply BLOB`",
+        "[show] | status [json] | apply FILE, a compiled one; for the rest use `quorate config` in a shell",
+        "the configuration; `config status`, `config apply FILE`",
         &["show", "status", "apply"],
     ),
     row(
@@ -112,9 +120,10 @@ pub static WORDS: [Usage; 33] = [
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
-    row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; `leave now`: without asking", &["now"]),
-    row(Kind::Change, "reboot", "", "reset this machine; asks first", &[]),
-    row(Kind::Show, "help", "", "this list", &[]),
+    row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; `leave now`: even if quorum ends", &["now"]),
+    row(Kind::Change, "reboot", "[now]", "leave and restart; `reboot now`: reset, as by a power cut", &["now"]),
+    row(Kind::Change, "poweroff", "", "leave the cluster and switch this machine off; asks first", &[]),
+    row(Kind::Show, "help", "[COMMAND]", "this list; `help fence`: one command", &[]),
     row(
         Kind::Console,
         "watch",
@@ -215,7 +224,7 @@ mod tests {
             ("fence", "Usage: fence NODE, by its name or its number in `nodes`."),
             ("status xml", "Usage: status [json]."),
             ("status jsno", "Usage: status [json]; did you mean `status json`?"),
-            ("reboot now", "Usage: reboot, without arguments."),
+            ("poweroff now", "Usage: poweroff, without arguments."),
             (
                 "terminal dum",
                 "Usage: terminal length LINES | dumb | ansi; LINES are 0 (no pause) to 65535; did you mean `terminal dumb`?",

@@ -352,6 +352,7 @@ pub fn with_plocks<T>(
         request_pending: false,
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
+        is_init: true,
         refused_config: None,
         emulated: false,
     };

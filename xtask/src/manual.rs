@@ -133,6 +133,7 @@ const CHAPTERS: [(&str, &str, &[&str]); 7] = [
             "plocks",
             "events",
             "fences",
+            "watch",
             "stats",
             "metrics",
             "version",
@@ -227,7 +228,7 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("CONSOLE");
     page.paragraph(
         "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
-         \"Status\" and \"Services\", `fence`, `ack`, `leave` and `reboot`, `config show`, `config status`, \
+         \"Status\" and \"Services\", `fence`, `ack`, `leave`, `reboot`, `poweroff`, `config show`, `config status`, \
          `clustat`, `clusvcadm` and `cman_tool`. \
          Line editing works as in bash. Tab completes keywords and names; `help` lists everything.",
     );

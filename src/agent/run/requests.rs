@@ -32,8 +32,17 @@ impl Agent {
         }
     }
 
+    fn begin_leaving(&mut self, now_ms: u64, asks: bool) {
+        // The time limit of the workload begins after that of the services.
+        self.leaving.begin(now_ms + self.resources.stop_ms(), asks);
+        self.close_workload(now_ms);
+    }
+
     /// Executes the next step of leaving.
     pub(super) fn leave_further(&mut self, now_ms: u64) {
+        if self.leaving == Leaving::No && self.shutdown.take().is_some() {
+            log::error!("the machine stays up; `reboot now` on its console resets it");
+        }
         self.close_workload(now_ms);
         let Machine { workload, spaces, has_left, .. } = &mut *self.machine;
         let closed = workload.is_closing()
@@ -70,8 +79,8 @@ impl Agent {
         }
         // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
-        log::info!("{end}; reboot the machine to rejoin");
-        if std::process::id() != 1 {
+        log::info!("{end}; {}", if self.shutdown.is_some() { "shutting down" } else { "reboot the machine to rejoin" });
+        if std::process::id() != 1 || self.shutdown.is_some() {
             self.ended_ms = Some(now_ms);
         }
     }
@@ -94,17 +103,21 @@ impl Agent {
             }
             Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
             Request::Fence(_) => node.into_iter().for_each(|node| self.step(Event::Fence(node))),
-            Request::Leave | Request::LeaveNow => {
-                // The time limit of the workload begins after that of the services.
-                self.leaving.begin(now_ms + self.resources.stop_ms(), request == Request::Leave);
-                self.close_workload(now_ms);
+            Request::Leave | Request::LeaveNow => self.begin_leaving(now_ms, request == Request::Leave),
+            Request::Reboot | Request::Poweroff => {
+                self.shutdown = Some(request);
+                match self.leaving {
+                    Leaving::No => self.begin_leaving(now_ms, self.node.may_leave().is_ok()),
+                    Leaving::Gone => self.ended_ms = Some(now_ms),
+                    Leaving::Closing { .. } | Leaving::Asking { .. } => {}
+                }
             }
             Request::Apply(file) => {
                 if !self.config_file.read(file) {
                     log::error!("config apply {} ignored: another file is still being read", file.as_str());
                 }
             }
-            Request::Reboot => reset::self_fence(format_args!("requested by an operator")),
+            Request::Reset => reset::self_fence(format_args!("requested by an operator")),
         }
     }
 }

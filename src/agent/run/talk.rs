@@ -86,6 +86,7 @@ impl Agent {
                 mismatches,
                 refused_config: refused.as_ref().map(|(config, why)| (*config, why.as_str())),
                 emulated,
+                is_init: process::is_init(),
             };
             use_snapshot(&Snapshot { status: &status, facts: &facts, traces: journal.ring() });
         };
@@ -109,7 +110,12 @@ impl Agent {
                 let node = match request {
                     Request::Fence(name) | Request::Ack(name) | Request::Admit(name) => snapshot.find(&name),
                     Request::Service(command) => requests::resolve(&command, snapshot).and_then(|request| request.node),
-                    Request::Leave | Request::LeaveNow | Request::Apply(_) | Request::Reboot => None,
+                    Request::Leave
+                    | Request::LeaveNow
+                    | Request::Apply(_)
+                    | Request::Reboot
+                    | Request::Poweroff
+                    | Request::Reset => None,
                 };
                 accepted.set(Some((request, node)));
             }

@@ -51,7 +51,7 @@ pub(super) fn parse(line: &str) -> Input {
         ("watch", Some(_), ..) => watch(&line.trim_start()[first.len()..], WATCH_MS),
         ("clustat", Some(_), ..) => clustat_interval(line.split_ascii_whitespace().skip(1))
             .and_then(|every_s| watch(line, u64::from(every_s) * 1000)),
-        ("events", Some("follow"), None, None) => Some(Builtin::Follow),
+        ("events", Some("follow" | "--follow" | "-f"), None, None) => Some(Builtin::Follow),
         ("terminal", Some("length"), Some(lines), None) => lines.parse().ok().map(Builtin::Length),
         ("terminal", Some("dumb"), None, None) => Some(Builtin::Ansi(false)),
         ("terminal", Some("ansi"), None, None) => Some(Builtin::Ansi(true)),
@@ -144,7 +144,7 @@ impl<'a> Choices<'a> {
             }
         };
         match before.trim() {
-            "" => usage::WORDS.iter().map(|usage| usage.word).for_each(&mut offer),
+            "" | "help" => usage::WORDS.iter().map(|usage| usage.word).for_each(&mut offer),
             "watch" => looks.for_each(&mut offer),
             word => usage::of(word).into_iter().flat_map(|usage| usage.next).copied().for_each(&mut offer),
         }

@@ -353,6 +353,7 @@ impl Console {
         // Writing to the ring cannot fail: it drops what does not fit.
         let _ = match query {
             Query::Help => usage::help(true, &mut self.output),
+            Query::HelpOn(usage) => usage.explain(&mut self.output),
             _ => render(&mut self.output),
         };
         match self.mode {

@@ -18,6 +18,8 @@ pub enum Query {
     Empty,
     /// The list of commands.
     Help,
+    /// The usage of one command.
+    HelpOn(&'static Usage),
     /// One noun.
     Show(Noun, Form),
     /// All counters and gauges, for Prometheus.
@@ -63,7 +65,7 @@ impl Query {
     pub fn shows(&self) -> bool {
         match self {
             Query::Show(..) | Query::Metrics | Query::Config | Query::ConfigStatus(_) | Query::Rhcs(_) => true,
-            Query::Empty | Query::Help | Query::Do(_) | Query::May(_) | Query::Names => false,
+            Query::Empty | Query::Help | Query::HelpOn(_) | Query::Do(_) | Query::May(_) | Query::Names => false,
             Query::Declined(_) | Query::Misused(_) | Query::Unknown => false,
         }
     }
@@ -83,6 +85,7 @@ impl Display for Query {
             Query::Do(request) => request.fmt(f),
             Query::May(request) => write!(f, "may {request}"),
             Query::Help => f.write_str("help"),
+            Query::HelpOn(usage) => write!(f, "help {}", usage.word),
             Query::Empty | Query::Names | Query::Declined(_) | Query::Misused(_) | Query::Unknown => Ok(()),
         }
     }
@@ -94,6 +97,7 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
         return Some(Query::Do(request));
     }
     match first {
+        "help" if words.clone().count() == 1 => return usage::of(words.next()?).map(Query::HelpOn),
         "clustat" => return clustat(words),
         "clusvcadm" => return clusvcadm(words),
         "cman_tool" => return cman_tool(words),
@@ -277,6 +281,7 @@ mod tests {
             "nodes json",
             "metrics",
             "help",
+            "help fence",
             "config show",
             "config status",
             "config status json",
@@ -345,7 +350,7 @@ mod tests {
     fn surplus_and_wrong_words_are_refused() {
         let long = format!("clustat -m {}", "x".repeat(65));
         for line in [
-            "reboot now",
+            "poweroff now",
             "reboot json",
             "fence",
             "fence my-vm3 now",

@@ -57,7 +57,7 @@ pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt
         Query::ConfigStatus(Form::Text) => configuration::text(snapshot, &mut Wrap::new(out, 4)),
         Query::ConfigStatus(Form::Json) => configuration::json(snapshot, out),
         Query::Rhcs(query) => rhcs::text(query, snapshot, out),
-        Query::Empty | Query::Help | Query::Do(_) | Query::May(_) | Query::Names => Ok(()),
+        Query::Empty | Query::Help | Query::HelpOn(_) | Query::Do(_) | Query::May(_) | Query::Names => Ok(()),
         Query::Declined(_) | Query::Misused(_) | Query::Unknown => Ok(()),
     }
 }

@@ -64,6 +64,7 @@ pub fn with_snapshot<T>(
         request_pending: false,
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
+        is_init: true,
         refused_config: None,
         emulated,
     };

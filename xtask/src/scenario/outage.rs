@@ -47,10 +47,10 @@ pub fn run(story: &mut Story, watch: &Watch<'_>, rounds: u32) -> Result<()> {
         watch.together(&watch.but(&[COPIED, copy]))?;
         watch.lab.heal();
         let marks = watch.marks();
-        for line in ["reboot", "yes"] {
+        for line in ["reboot now", "yes"] {
             watch.lab.node(copy)?.console().type_line(line)?;
         }
-        story.did("connected the copy to the others' network, and typed `reboot` on its console");
+        story.did("connected the copy to the others' network, and typed `reboot now` on its console");
         let (took, line) = watch.released(&ids, &marks, Instant::now(), TOGETHER_WITHIN)?;
         story.saw(format_args!("after {} ms: {line}", took.as_millis()));
         watch.lab.node(copy)?.kill();

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, ensure};
 use super::faults;
 use super::stage::{RECOVERED_WITHIN, Stage};
 use super::talk::{back, talk};
-use crate::scenario::steps::RESETS;
 use crate::scenario::story::Story;
 
 /// The last message of an agent that has left.
@@ -65,11 +64,9 @@ fn leaves(story: &mut Story, stage: &Stage<'_>, leaver: u8) -> Result<()> {
         talk(story, stage, if noun == "status" { leaver } else { left[0] }, noun)?;
     }
     let (console, lines) = (watch.marks(), stage.marks()?);
-    // The node resets before it can reply.
     for line in ["reboot", "yes"] {
         watch.lab.node(leaver)?.console().type_line(line)?;
     }
-    watch.heard(leaver, RESETS, &console, RECOVERED_WITHIN)?;
     back(story, stage, leaver, &console, &lines)
 }
 

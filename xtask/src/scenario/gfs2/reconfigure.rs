@@ -235,11 +235,14 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
     let (console, lines) = (watch.marks(), stage.marks()?);
     let since = Instant::now();
     // The node resets before it can reply.
-    for line in ["reboot", "yes"] {
+    for line in ["reboot now", "yes"] {
         watch.lab.node(id)?.console().type_line(line)?;
     }
     watch.heard(id, RESETS, &console, RECOVERED_WITHIN)?;
-    story.did(format_args!("`reboot` on the console of node {id}, whose image has version {}", watch.cluster.version));
+    story.did(format_args!(
+        "`reboot now` on the console of node {id}, whose image has version {}",
+        watch.cluster.version
+    ));
     stage.forget_workers(&[id]);
     let (released, line) = watch.released(&left, &console, since, RECOVERED_WITHIN)?;
     story.saw(format_args!("the others have evicted it after {} ms; {line}", released.as_millis()));
