@@ -215,7 +215,7 @@ fn invalid_command_lines_exit_with_usage() {
     assert_eq!(quorate(&["agent", "--node", "65"]).0, Some(2));
     let (code, out, _) = quorate(&["--help"]);
     assert_eq!(code, Some(0));
-    assert!(out.contains("Exit codes"));
+    assert!(out.contains("Exit codes") && out.contains("\n  config ") && !out.contains("payload-writer"), "{out}");
 }
 
 #[test]

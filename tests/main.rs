@@ -43,6 +43,7 @@ mod plocks;
 mod pr_commands;
 mod priority;
 mod probes;
+mod proposals;
 mod qdisk_commands;
 mod qdisk_records;
 mod qdisk_show;

@@ -6,6 +6,7 @@ use super::by_hand::{AckCommand, AdmitCommand, FenceCommand, LeaveCommand};
 use super::check_disk::CheckDiskCommand;
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
+use super::follow::{EventsCommand, WatchCommand};
 use super::mount::{MountCommand, UmountCommand};
 use super::pr::PrCommandLine;
 use super::qdisk::QdiskCommand;
@@ -13,8 +14,8 @@ use super::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
 use super::setup::SetupCommand;
 use super::shell::ConsoleCommand;
 use super::show::{
-    EventsCommand, FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand,
-    PlocksCommand, ReservationCommand, ServicesCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
+    FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand, PlocksCommand,
+    ReservationCommand, ServicesCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
 };
 use super::system::SystemCommand;
 use super::wait::WaitCommand;
@@ -57,6 +58,7 @@ pub enum Command {
     Fences(FencesCommand),
     Gate(GateCommand),
     Stats(StatsCommand),
+    Watch(WatchCommand),
     Service(ServiceCommandLine),
     Drain(DrainCommand),
     Undrain(UndrainCommand),

@@ -20,6 +20,7 @@ pub mod check_disk;
 pub mod child;
 pub mod command;
 pub mod config;
+pub mod follow;
 pub mod mount;
 pub mod pr;
 pub mod qdisk;
@@ -41,6 +42,22 @@ use crate::ui::options::{AgentCommand, PayloadCommand};
 use crate::ui::{Exit, Noun, usage};
 use command::{Arguments, Command};
 
+/// Commands that the binary runs itself. No user types them.
+pub const INTERNAL: [&str; 3] = ["payload-writer", "child", "read-area"];
+
+/// The answer to `quorate` without a command.
+const OVERVIEW: &str = "\
+Usage: quorate COMMAND
+
+  setup      create a cluster, or add a machine to it
+  status     quorum, nodes, and whether shared storage may be used
+  services   where each service runs
+  events     what happened, and when
+  console    a prompt with completion and history
+
+`quorate --help` lists all commands.
+";
+
 /// Parses the command line and runs the command. `agent` and `payload` run the agent and its payload writer.
 pub fn main(
     agent: impl FnOnce(AgentCommand) -> ExitCode,
@@ -61,40 +78,25 @@ pub fn main(
     if let Some(code) = rhcs::run(&words) {
         return code;
     }
+    if words.is_empty() {
+        eprint!("{OVERVIEW}");
+        return Exit::Usage.into();
+    }
     if let Some(unknown) = unknown_command(&words) {
         config::complain(format_args!("quorate: {unknown}"));
         return Exit::Usage.into();
     }
-    // `config new` is the part of `setup` that writes the file.
-    if let ["config", "new", rest @ ..] = &words[..] {
-        let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
-        words = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
-    }
-    // Arguments after `child` belong to another program.
-    if words.first() != Some(&"child") {
-        if words.iter().any(|word| ["-V", "--version"].contains(word)) {
-            words = vec!["version"];
-        }
-        // argh supports only the long options. Also accept the console syntax `status json`.
-        let shows = words.first().is_some_and(|word| Noun::from_word(word).is_some());
-        for word in &mut words {
-            match *word {
-                "-h" => *word = "--help",
-                "json" if shows => *word = "--json",
-                _ => {}
-            }
-        }
-    }
-    let command = match Arguments::from_args(&["quorate"], &words) {
-        Ok(arguments) => arguments.command,
+    let command = match parse(&words) {
+        Ok(command) => command,
         Err(early) if early.status.is_ok() => {
-            println!("{}", early.output);
+            print_help(&early.output);
             return Exit::Ok.into();
         }
         Err(early) => {
             eprintln!("{}", early.output.trim_end());
-            if let Some(command) = words.first().filter(|word| !word.starts_with('-')) {
-                eprintln!("`quorate {command} --help` shows the usage.");
+            match words.first().filter(|word| !word.starts_with('-')) {
+                Some(command) => eprintln!("`quorate {command} --help` shows the usage."),
+                None => eprintln!("`quorate --help` lists all commands."),
             }
             return Exit::Usage.into();
         }
@@ -121,6 +123,7 @@ pub fn main(
         Command::Fences(command) => command.run().into(),
         Command::Gate(command) => command.run().into(),
         Command::Stats(command) => command.run().into(),
+        Command::Watch(command) => command.run().into(),
         Command::Services(command) => command.run().into(),
         Command::Service(command) => command.run().into(),
         Command::Drain(command) => command.run().into(),
@@ -143,8 +146,55 @@ pub fn main(
     }
 }
 
+/// Parses the words after `quorate`. The syntax of the console is accepted too, because the agent's messages propose it.
+pub fn parse(words: &[&str]) -> Result<Command, argh::EarlyExit> {
+    let mut words = words.to_vec();
+    // `config new` is the part of `setup` that writes the file.
+    if let ["config", "new", rest @ ..] = &words[..] {
+        let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
+        words = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
+    }
+    let first = words.first().copied().unwrap_or_default();
+    // Arguments after `child` belong to another program.
+    if first != "child" {
+        if words.iter().any(|word| ["-V", "--version"].contains(word)) {
+            words = vec!["version"];
+        }
+        if matches!(words[..], ["qdisk"] | ["qdisk", "json" | "--json" | "--socket", ..]) {
+            words.insert(1, "status");
+        }
+        for word in &mut words {
+            *word = match (first, *word) {
+                (_, "-h") => "--help",
+                (_, "json") if Noun::from_word(first).is_some() => "--json",
+                ("leave", "now") => "--now",
+                ("events", "follow") => "--follow",
+                (_, word) => word,
+            };
+        }
+    }
+    Arguments::from_args(&["quorate"], &words).map(|arguments| arguments.command)
+}
+
+/// Prints argh's help without the entries of internal commands.
+fn print_help(help: &str) {
+    let mut hidden = false;
+    for line in help.lines() {
+        // Lines with a deeper indentation continue an entry.
+        if !line.starts_with("   ") {
+            hidden = line
+                .strip_prefix("  ")
+                .and_then(|entry| entry.split(' ').next())
+                .is_some_and(|name| INTERNAL.contains(&name));
+        }
+        if !hidden {
+            println!("{line}");
+        }
+    }
+}
+
 /// The message for an unknown command, which is shorter than argh's list of all commands.
-fn unknown_command(words: &[&str]) -> Option<String> {
+pub fn unknown_command(words: &[&str]) -> Option<String> {
     let typed = words[..words.len().min(2)].join(" ");
     if let Some(meant) = usage::synonym(&typed) {
         return Some(format!("There is no command `{typed}`; did you mean `{meant}`?"));
@@ -158,6 +208,10 @@ fn unknown_command(words: &[&str]) -> Option<String> {
         })
     };
     match words {
+        [word @ ("reboot" | "poweroff"), ..] => {
+            Some(format!("Use `systemctl {word}`: the node leaves the cluster first."))
+        }
+        ["qdisk", "json", ..] => None,
         ["qdisk", word, ..] => unknown(word, "qdisk ", &qdisk::words().collect::<Vec<_>>()),
         ["config", word, ..] => unknown(word, "config ", &config::WORDS),
         ["pr", word, ..] => unknown(word, "pr ", &pr::WORDS),

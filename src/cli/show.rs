@@ -39,7 +39,7 @@ show!(
     StatusCommand,
     "status",
     Status,
-    "Show votes, quorum, gate, and what the node waits for. Exit code 1: not quorate."
+    "Show quorum, nodes, storage, and what the node waits for. Exit code 1: not quorate."
 );
 show!(NodesCommand, "nodes", Nodes, "Show every node: online or not, incarnation, last heard.");
 show!(ServicesCommand, "services", Services, "Show where each service runs, or why it does not.");
@@ -56,7 +56,6 @@ show!(
 show!(HeuristicsCommand, "heuristics", Heuristics, "Show this node's heuristics and their score.");
 show!(LockspacesCommand, "lockspaces", Lockspaces, "Show the lockspaces of the kernel's DLM, as dlm_tool ls.");
 show!(PlocksCommand, "plocks", Plocks, "Show the POSIX locks on cluster file systems, as dlm_tool plocks.");
-show!(EventsCommand, "events", Events, "Show recent events.");
 show!(FencesCommand, "fences", Fences, "Show recent evictions: why, and how long fencing took.");
 show!(StatsCommand, "stats", Stats, "Show CPU time, memory and dropped frames of the agent.");
 show!(QdiskStatusCommand, "status", Qdisk, "Show the quorum disk as this node's agent sees it.");

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use argh::{ArgsInfo, CommandInfoWithArgs, FlagInfo, FlagInfoKind, FromArgs, Optionality};
 use fs_err as fs;
+use quorate::cli::INTERNAL;
 use quorate::cli::command::Arguments;
 use quorate::cli::rhcs;
 use quorate::ui::Exit;
@@ -65,9 +66,6 @@ pub fn files() -> Result<Vec<File>> {
         file("quorate.fish", "usr/share/fish/vendor_completions.d/quorate.fish", completion::fish(&commands)),
     ])
 }
-
-/// Commands that the binary runs itself. No user types them.
-const INTERNAL: [&str; 3] = ["payload-writer", "child", "read-area"];
 
 /// The tree of commands.
 pub struct Commands(CommandInfoWithArgs);

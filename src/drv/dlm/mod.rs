@@ -70,9 +70,11 @@ impl From<FileError> for OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            OpenError::NoModule => f.write_str(
-                "the kernel's DLM is not loaded; run `modprobe dlm`, or add `dlm` to the modules of the image",
-            ),
+            OpenError::NoModule => f.write_str(if super::process::is_init() {
+                "this image has no DLM; to use GFS2, add `dlm` to its modules"
+            } else {
+                "the kernel's DLM is not loaded; run `modprobe dlm` before the agent starts"
+            }),
             OpenError::InUse(path) => {
                 write!(f, "{path} is in use and its other members are unknown; reset this machine")
             }
