@@ -46,6 +46,19 @@ fn the_log_can_go_to_a_socket() {
     assert!(lines.any(|line| line.contains("Opened the gate")), "the log was closed or went silent");
 }
 
+/// After `script > log 2>&1` the agent shares the file and its offset with other programs.
+#[test]
+fn other_writers_of_the_log_file_overwrite_nothing() {
+    let lab = Lab::new("stderr-file", 1, |_| ());
+    let path = lab.folder.join("log");
+    let file = std::fs::File::create(&path).unwrap();
+    let _agent = start(&lab, file.try_clone().unwrap().into());
+    let read = || std::fs::read_to_string(&path).unwrap();
+    let before = wait_for("the agent logs", || Some(read()).filter(|log| log.contains("Started as")).ok_or("not yet"));
+    rustix::io::write(&file, b"the script\n").unwrap();
+    assert!(read().starts_with(&before) && read().contains("the script\n"), "{}", read());
+}
+
 /// An agent that must reset exits, even if nobody reads its log.
 #[test]
 fn a_full_pipe_does_not_block_a_reset() {

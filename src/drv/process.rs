@@ -147,6 +147,10 @@ pub fn new_session() -> std::io::Result<()> {
 /// Standard error in non-blocking mode. It is reopened if possible, so that other processes keep their mode. Sockets (from a service
 /// manager) and pipes of other users cannot be reopened; their mode changes for all processes that share them.
 pub fn standard_error() -> std::io::Result<OwnedFd> {
+    // A reopened file would have its own offset, and other writers would overwrite our lines. Files have no non-blocking mode.
+    if rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(stderr())?.st_mode).is_file() {
+        return Ok(fcntl_dupfd_cloexec(stderr(), 3)?);
+    }
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::APPEND | OFlags::CLOEXEC;
     if let Ok(fd) = rustix::fs::open("/proc/self/fd/2", flags, Mode::empty()) {
         return Ok(fd);
