@@ -43,7 +43,7 @@ fn state(activity: Activity, recovering: bool) -> SpaceState {
     }
 }
 
-/// What a lockspace is waiting for. Only the coordinator knows which nodes are outstanding; other nodes can only report
+/// The condition that a lockspace waits for. Only the coordinator knows which nodes are outstanding; other nodes can only report
 /// their own kernel or the coordinator.
 fn waits_for(node: &Node, space: &SpaceStatus, waits: Option<WaitingFor>) -> Option<SpaceWait> {
     match waits {

@@ -175,7 +175,7 @@ impl State {
 pub enum Obstacle {
     /// The service's `nodes` does not list it.
     NotListed,
-    /// It is not a member.
+    /// The node is not a member.
     NotMember,
     /// An operator has drained it.
     Drained,
@@ -185,7 +185,7 @@ pub enum Obstacle {
     Booting,
     /// Its system is shutting down, or it is leaving the cluster.
     ShuttingDown,
-    /// It is still stopping a service that a new configuration has changed or removed.
+    /// The node is still stopping a service that a new configuration has changed or removed.
     OldConfig,
     /// An operator stopped the service on this node while it had no quorum.
     StoppedHere,
@@ -220,7 +220,7 @@ pub struct ServiceReport {
     pub failure: Option<Failure>,
     /// How often the node has given the service up since then.
     pub give_ups: u8,
-    /// What may be done about `State::Stuck`.
+    /// The permitted response to `State::Stuck`.
     pub on_stuck: OnStuck,
     /// The service ran here until a new configuration changed its resources.
     pub was_here: bool,

@@ -1,7 +1,7 @@
 //! The coordinator's part of joining: it tells a member when it may open its gate.
 //!
 //! A member reports that it is registered. The coordinator then makes a fresh check and reads the keys on all disks.
-//! What it knew before may be outdated: another coordinator may have evicted the member since the release.
+//! Its earlier knowledge may be outdated: another coordinator may have evicted the member since the release.
 
 use super::node::Node;
 use super::proposer_state::{Check, JoinRound};

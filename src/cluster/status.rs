@@ -225,7 +225,7 @@ pub struct QdiskStatus {
     pub hung: bool,
     /// The last error, until the next good cycle.
     pub error: Option<DiskError>,
-    /// It is on the LUN of the first data disk.
+    /// The quorum disk is on the LUN of the first data disk.
     pub shares_lun: bool,
     /// Its uuid; 0 if it was not read yet.
     pub uuid: u128,

@@ -32,11 +32,11 @@ const TAIL: usize = 4;
 /// Why a blob is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BlobError {
-    /// It is truncated.
+    /// The input is truncated.
     Short,
     /// It does not begin with [`MAGIC`].
     Magic,
-    /// It is a TOML text.
+    /// The input is TOML text.
     Text,
     /// It has an unknown format.
     Version(u16),

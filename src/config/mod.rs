@@ -62,7 +62,7 @@ fn is_unicast(ip: IpAddr) -> bool {
 pub enum Demand {
     /// A target without it is refused.
     Required,
-    /// It is used if the target has it. If not, the status says what is lost.
+    /// The capability is used if the target has it. If not, the status says what is lost.
     Preferred,
 }
 

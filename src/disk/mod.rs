@@ -103,7 +103,7 @@ bitflags::bitflags! {
         const REGISTERED = 1 << 1;
         /// The members of its view currently have quorum.
         const QUORATE = 1 << 2;
-        /// It is the coordinator, could not prove its victims fenced in time, and yields to another node.
+        /// The node is the coordinator, could not prove its victims fenced in time, and yields to another node.
         const CANNOT_FENCE = 1 << 3;
         /// It can read and write the quorum disk.
         const QDISK_OK = 1 << 4;
@@ -115,7 +115,7 @@ bitflags::bitflags! {
         const SCORE_OK = 1 << 7;
         /// Its latest heuristic runs failed, and its score will be too low if that continues.
         const UNANSWERED = 1 << 8;
-        /// It is about to rewrite the damaged slots of other nodes. Set on the quorum disk only.
+        /// The node is about to rewrite the damaged slots of other nodes. Set on the quorum disk only.
         const REPAIRS_SLOTS = 1 << 9;
     }
 }

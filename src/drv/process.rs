@@ -22,7 +22,7 @@ pub const ROUND_ROBIN_PRIORITY: i32 = 1;
 
 /// A setting that was refused.
 pub struct Refused {
-    /// What was attempted.
+    /// The operation that failed.
     pub what: &'static str,
     /// The kernel's error.
     pub why: std::io::Error,

@@ -77,7 +77,7 @@ pub fn remove_address(address: &Assigned) -> io::Result<()> {
 pub struct Link {
     /// The interface. Its MAC address is zero if it has none.
     pub card: Interface,
-    /// It is up and has a carrier.
+    /// The interface is up and has a carrier.
     pub carrier: bool,
 }
 

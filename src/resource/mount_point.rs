@@ -109,7 +109,7 @@ pub fn detach(process: &Path, path: &str, id: &str) -> io::Result<()> {
         .and_then(|()| mount_change(".", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC))
         .and_then(|()| rustix::mount::unmount(".", UnmountFlags::DETACH));
     if move_into_link_name_space(home.as_fd(), None).and_then(|()| fchdir(root)).and_then(|()| chroot(".")).is_err() {
-        // What this process would see from here proves nothing. Without a report, the stop has failed.
+        // A check from this mount namespace would prove nothing. Without a report, the stop has failed.
         std::process::exit(1);
     }
     Ok(detached?)

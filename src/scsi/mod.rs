@@ -216,7 +216,7 @@ pub type PrOutcome = Result<PrReply, PrError>;
 
 /// Probes whether the target supports PREEMPT AND ABORT. Sent before anything is registered.
 ///
-/// It is a PREEMPT AND ABORT in which both keys are the one that this incarnation *will* register. No nexus has that key yet. A target that
+/// The probe is a PREEMPT AND ABORT in which both keys are the one that this incarnation *will* register. No nexus has that key yet. A target that
 /// supports the service action must answer RESERVATION CONFLICT, because the sender is not registered with the key (SPC-4 5.13.11.2.6);
 /// others answer ILLEGAL REQUEST. Even a target that checks nothing could only remove a key that nobody has. If an earlier boot left a
 /// registration of this nexus, it has another incarnation, and the answer is the same.

@@ -182,7 +182,7 @@ pub enum MountState {
     Waiting(MountWait),
     /// The kernel is mounting it.
     Mounting,
-    /// It is mounted.
+    /// The file system is mounted.
     Mounted {
         /// How long the kernel took; `None` if it was mounted already.
         took_ms: Option<u32>,

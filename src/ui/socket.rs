@@ -72,7 +72,7 @@ pub fn fetch(socket: Option<&str>, request: impl Display) -> Result<(Exit, std::
     fetch_within(socket, request, DEADLINE)
 }
 
-/// The same with another deadline for the answer.
+/// Like `fetch`, with another deadline for the answer.
 pub fn fetch_within(
     socket: Option<&str>,
     request: impl Display,

@@ -39,7 +39,7 @@ pub enum FileError {
     Read(io::Error),
     /// The blob is invalid.
     Blob(BlobError),
-    /// It is neither TOML nor a blob.
+    /// The file is neither TOML nor a blob.
     Neither,
 }
 

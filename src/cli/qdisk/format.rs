@@ -88,7 +88,7 @@ pub enum FormatError {
     DataDisk(PathBuf, String),
     /// There is data on it.
     Occupied(PathBuf, Vec<Signature>),
-    /// It is a quorum disk that these nodes are using.
+    /// The device is a quorum disk that these nodes are using.
     Living(PathBuf, Vec<String>),
     /// `--adopt` asserts that no node is running, but these nodes are.
     LivingAdopt(PathBuf, Vec<String>),

@@ -1,4 +1,4 @@
-//! What the services need from the rest of the core, and what they give to it.
+//! The interface between the services and the rest of the core.
 
 use super::spec::ServiceSpec;
 use crate::base::service::Operation;

@@ -17,7 +17,7 @@ use crate::cluster::trace::ServiceEvent;
 
 /// Time between two probes of a service that this node does not own.
 const PROBE_MS: u64 = 30_000;
-/// The same while a placement may depend on the result.
+/// Interval between probes while a placement may depend on the result.
 const URGENT_PROBE_MS: u64 = 2_000;
 /// Pause before a failed stop is repeated.
 const STOP_RETRY_MS: u64 = 1_000;
@@ -25,7 +25,7 @@ const STOP_RETRY_MS: u64 = 1_000;
 const PAUSE_MS: u32 = 5_000;
 const DOUBLINGS_MAX: u8 = 6;
 
-/// What this node has to do with a service.
+/// This node's goal for a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Duty {
     /// Start it, and restart it when it fails.

@@ -27,7 +27,7 @@ pub struct ServiceSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub struct ResourceSpec {
-    /// It is an address or a port.
+    /// The resource is an address or a port.
     pub endpoint: bool,
     pub start_ms: u32,
     pub stop_ms: u32,

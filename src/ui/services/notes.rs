@@ -120,7 +120,7 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     }
 }
 
-/// What the view has recorded about the service.
+/// Reports the view's directives for the service.
 fn directive(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     let name = row.name();
     if row.has(Flags::CONFLICT) {
@@ -153,7 +153,7 @@ fn directive(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     Ok(())
 }
 
-/// What the coordinator does with a node that cannot stop a service (rule V3).
+/// The coordinator's response to a node that cannot stop a service (rule V3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// The node is reset.

@@ -19,9 +19,9 @@ pub enum Condition {
     Stopping,
     /// Its owner cannot stop it.
     Stuck,
-    /// It is active on a node on which the cluster has not started it.
+    /// The service is active on a node on which the cluster has not started it.
     Found,
-    /// It is or was active on several nodes.
+    /// The service is or was active on several nodes.
     Conflict,
     /// An operator has stopped it.
     Stopped,

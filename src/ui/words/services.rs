@@ -117,7 +117,7 @@ impl Display for Plain<Fault> {
     }
 }
 
-/// What an operator does about a failure on some node.
+/// The operator's remedy for a failure on some node.
 pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'static str {
     if let Some((_, remedy)) = special(kind_of(snapshot, id, failure.resource).as_ref(), failure.fault) {
         return remedy;

@@ -11,9 +11,9 @@ const TABLE: &str = include_str!("reasons.txt");
 /// How the import treats an element or attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It is converted, or not needed.
+    /// The setting is converted, or not needed.
     Carried,
-    /// It is not converted, for this reason.
+    /// The setting is not converted, for this reason.
     Left(&'static str),
 }
 

@@ -14,7 +14,7 @@ use crate::ui::words::Count;
 
 /// rgmanager started the children of a service in this order, and then all others in the order of the file.
 const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport", "nfsclient", "ip", "smb", "script"];
-/// The same for the children of a file system.
+/// The order in which rgmanager starts the children of a file system.
 const FILE_SYSTEM_ORDER: [&str; 3] = ["fs", "clusterfs", "nfsexport"];
 
 /// rgmanager's waits were often a few seconds. Here a stop that takes longer than its limit may reset the node.

@@ -29,7 +29,7 @@ pub struct Element {
     pub attributes: Vec<(String, String)>,
     /// Number of similar elements that were left out.
     pub more: usize,
-    /// It is beyond the number of such elements that are converted.
+    /// The element is beyond the number of such elements that are converted.
     pub surplus: bool,
 }
 
