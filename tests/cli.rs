@@ -10,7 +10,6 @@ use quorate::base::{
     ClusterId, ConfigStamp, Incarnation, NodeSet, PLOCK_ITEMS, Plock, PlockItem, PlockRequest, PlockResult, PrKey,
     Term, View, ViewId,
 };
-use quorate::cluster::event::SelfFence;
 use quorate::cluster::plocks::Plocks;
 use quorate::cluster::requests::RequestRefused;
 use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};

@@ -225,7 +225,6 @@ const WRONG_LINES: [&str; 16] = [
     "terminal length -1",
     "terminal dum",
     "poweroff now",
-    "help fence",
     "exit now",
     "clustat -z",
     "cman_tool ndoes",
