@@ -563,9 +563,9 @@ fn events_since_returns_only_newer_events() {
         };
         let all = ask(0);
         let next: u64 = all[0].parse().unwrap();
-        assert_eq!(all.len(), snapshot.traces.iter().count() + 1);
+        assert_eq!(all.len(), snapshot.traces.iter().count() + 2, "the first answer ends with the time and its zone");
         assert_eq!(ask(next), [all[0].clone()]);
-        assert_eq!(ask(next - 1), [all[0].clone(), all.last().unwrap().clone()]);
+        assert_eq!(ask(next - 1), [all[0].clone(), all[all.len() - 2].clone()]);
     });
 }
 
@@ -708,7 +708,7 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
         let refused = answer("may leave");
         assert!(refused.contains("no other node is a member, so the cluster ends when this one leaves"), "{refused}");
         for (line, words) in
-            [("may leave now", "leaves the cluster, which ends with it"), ("may reboot", "is unmounted.")]
+            [("may leave now", "leaves the cluster, which ends with it"), ("may reboot now", "is unmounted.")]
         {
             let consequences = answer(line);
             assert!(consequences.contains(words) && !consequences.contains("others"), "{consequences}");

@@ -96,7 +96,7 @@ fn config_status_fails_for_another_configuration() {
 #[test]
 fn long_output_is_paged() {
     in_session(|session| {
-        session.type_in(b"terminal length 8\r");
+        session.type_in(b"terminal length 5\r");
         session.screen.look();
         session.step("status, Enter", b"status\r");
         session.step("Enter: a line", b"\r");

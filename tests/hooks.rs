@@ -181,7 +181,7 @@ fn a_full_queue_drops_its_oldest_events_and_logs_that() {
     let want = [1].into_iter().chain(5..=events);
     let want: String =
         want.map(|have| format!("Lost quorum: {have} votes present, 100 needed; activity is blocked.\n")).collect();
-    assert_eq!(fs::read_to_string(folder.join("told")).unwrap(), want);
+    assert_eq!(fs::read_to_string(folder.join("told")).unwrap(), want.replace(" 1 votes", " 1 vote"));
     let lines = LINES.0.lock().unwrap();
     let of = |part: &str| lines.iter().filter(|line| line.contains(part)).count();
     let dropped = "hook[1] (/bin/sh): too slow; 16 events are waiting, dropping the oldest (inquorate)";

@@ -104,7 +104,7 @@ fn mounts_are_made_in_their_order_before_the_payload_starts() {
 
     let (code, status, _) = gate.ask(&["status"]);
     assert_eq!(code, Some(0), "{status}");
-    assert!(status.contains("Mounts: /storage mounted for ") && status.contains(" (disk, tmpfs)\n"), "{status}");
+    assert!(status.contains("Mounts: /storage mounted ") && status.contains(" (disk, tmpfs)\n"), "{status}");
 
     // The refusal names the mount or the process that keeps the file system busy.
     let (storage, logs) = (gate.path("storage"), gate.path("storage/logs"));

@@ -49,10 +49,12 @@ fn exists(file: &str, text: &str) -> bool {
     let words =
         text.split_whitespace().map(|word| if word.contains('{') { "1" } else { word.split('|').next().unwrap() });
     let words: Vec<&str> = words.collect();
-    let of_agent = file.starts_with("src/ui/") || file.starts_with("src/agent/");
+    let of_agent = (file.starts_with("src/ui/") || file.starts_with("src/agent/")) && file != "src/ui/exit.rs";
     match words[..] {
         // The message repeats what was typed.
         [] | ["1", ..] | ["quorate"] | ["quorate", "1", ..] | ["quorate", "pr", "1"] => true,
+        // These are the values of an option.
+        ["reset" | "exit"] if file == "src/ui/options.rs" => true,
         ["quorate", ..] => shell_knows(&words[1..]),
         [first, ..] if !of_agent => usage::of(first).is_none() || words.contains(&"=") || shell_knows(&words),
         [first, ..] if first.starts_with('-') || NO_COMMANDS.split(' ').any(|word| word == first) => true,

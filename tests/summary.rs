@@ -1,15 +1,19 @@
 //! The first lines of `status`, times of day, and the phases of a fail-over.
 
+use quorate::base::service::State;
+use quorate::base::trace::Ring;
+use quorate::base::{ServiceId, SpaceName};
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::status::{Stage, Status};
+use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::disk::Standing;
 use quorate::ui::date::WallClock;
-use quorate::ui::{AgentFacts, Snapshot, answer};
+use quorate::ui::{AgentFacts, Happening, Snapshot, answer};
 use serde_json::Value;
 
 use crate::lab::Lab;
 use crate::process::wait_for;
-use crate::scene::{cluster, released, with};
+use crate::scene::{cluster, departures, node, released, set, view_id, with};
 
 /// Whether the answer is positive, and its text.
 fn ask(line: &str, snapshot: &Snapshot<'_>) -> (bool, String) {
@@ -33,6 +37,53 @@ fn status_begins_with_three_lines_and_fits_a_screen() {
                 Storage: may be used\n";
     // This leaves room for the prompt, mounts, services and warnings.
     assert!(text.starts_with(want) && text.lines().count() <= 15, "{text}");
+}
+
+#[test]
+fn a_node_that_has_just_left_is_not_joining() {
+    for (incarnation, want) in [(6, "; offline: my-vm3 (left 15:29:40)\n"), (7, "; joining: my-vm3\n")] {
+        let mut status = released();
+        (status.nodes[2].member, status.nodes[2].incarnation.0) = (false, incarnation);
+        let text = with(&status, &cluster(), |snapshot| ask("status", snapshot).1);
+        assert!(text.contains(want), "{text}");
+    }
+}
+
+#[test]
+fn a_question_before_a_fence_names_the_victim_and_its_state() {
+    let mut status = released();
+    status.nodes[3].alive = false;
+    with(&status, &cluster(), |snapshot| {
+        assert!(ask("may fence 3", snapshot).1.starts_with("Fence my-vm3 (node 3)? It is online and will be reset"));
+        assert!(ask("may fence 4", snapshot).1.starts_with("Fence my-vm4 (node 4)? It has been silent for 160 ms"));
+    });
+}
+
+/// In the sample, node 4 was fenced from 10,000 to 10,733 ms, and node 3 left at 30,000 ms.
+#[test]
+fn only_the_events_of_a_fail_over_have_a_phase() {
+    let (core, view, members) = (Happening::Core, view_id(), set(&[1, 2]));
+    let service = core(Trace::Service(ServiceEvent::State(ServiceId::of("web"), node(2), State::Running)));
+    let events = [
+        (9_990, core(Trace::PeerLost(node(4))), Some("silence")),
+        (10_000, core(Trace::Committed(view, members)), Some("view")),
+        (10_733, Happening::Fenced(departures()[0]), Some("fence")),
+        (10_733, core(Trace::Released(view, members)), Some("release")),
+        (11_000, Happening::JournalRecovered(SpaceName::new("storage").unwrap(), 3), Some("journal")),
+        (12_000, service, Some("service")),
+        (30_000, core(Trace::Committed(view, members)), None),
+        (30_250, core(Trace::Released(view, members)), None),
+        (31_000, service, None),
+        (34_000, core(Trace::PeerLost(node(3))), None),
+    ];
+    let mut traces = Ring::new();
+    events.iter().for_each(|(at_ms, what, _)| traces.push(*at_ms, *what));
+    let text =
+        with(&released(), &cluster(), |snapshot| ask("events json", &Snapshot { traces: &traces, ..*snapshot }).1);
+    let json: Value = serde_json::from_str(&text).unwrap();
+    for (index, (_, what, phase)) in events.iter().enumerate() {
+        assert_eq!(json["events"][index]["phase"].as_str(), *phase, "{what:?}");
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::ui::exit::Exit;
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::request::{NodeName, Request};
 use crate::ui::socket::{self, Failure};
+use crate::ui::wrap::COLUMNS;
 
 /// Interval between polls of the progress.
 const EVERY: Duration = Duration::from_millis(200);
@@ -187,7 +188,11 @@ fn name(word: &str) -> Result<NodeName, Failure> {
 
 pub(super) fn end(tool: &str, result: Result<Exit, Failure>) -> Exit {
     result.unwrap_or_else(|(exit, why)| {
-        eprintln!("{tool}: {why}");
+        // The agent has wrapped a long refusal already, which leaves no room for a prefix.
+        match why.starts_with("Nothing was done") && tool.len() + 2 + why.len() > COLUMNS {
+            true => eprintln!("{why}"),
+            false => eprintln!("{tool}: {why}"),
+        }
         exit
     })
 }

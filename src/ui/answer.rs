@@ -11,7 +11,7 @@ use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
 use super::socket::head;
 use super::usage::{self, Misuse};
-use super::words::{Count, Now, When, WithNames};
+use super::words::{Now, When, WithNames};
 use super::wrap::Wrap;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, NodeSet};
@@ -156,11 +156,11 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let low = snapshot.status.nodes.iter().filter(low).map(|row| row.id).chain([snapshot.status.node]);
     writeln!(
         out,
-        "With configuration {}, the score of {} is too low to count the quorum disk. Without its votes, {} may fail. \
+        "With configuration {}, the score of {} is too low to count the quorum disk. Nodes that may fail without its votes: {}. \
          Correct the heuristics and apply them with a higher version.",
         snapshot.status.config,
         WithNames(snapshot, low.collect::<NodeSet>()),
-        Count(render::may_fail_with(snapshot, 0) as usize, "more node")
+        render::may_fail_with(snapshot, 0)
     )
 }
 

@@ -338,6 +338,12 @@ impl<'a> Snapshot<'a> {
         self.facts.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
     }
 
+    /// Whether a peer is heard, or this node itself. An evicted incarnation does not count: it is about to end.
+    pub fn is_heard(&self, node: &NodeStatus) -> bool {
+        let is_gone = |gone: &Departure| (gone.node, gone.incarnation) == (node.id, node.incarnation);
+        node.id == self.status.node || (node.alive && (node.member || !self.facts.departures.iter().any(is_gone)))
+    }
+
     /// The mismatch that keeps this node from hearing a peer.
     pub fn mismatch(&self, node: NodeId) -> Option<Mismatch> {
         self.facts.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Twin).map(|(_, why)| *why)

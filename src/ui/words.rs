@@ -574,7 +574,7 @@ impl Display for ResetReason<'_> {
             SelfFence::Evicted(view) | SelfFence::Excluded(view) => {
                 let by =
                     view.term.node.and_then(|id| self.1.node(id)).map_or("another node", |node| node.name.as_str());
-                write!(f, "this node was evicted by {by} in view {}; `fences` there shows why", view.number())
+                write!(f, "the others have evicted this node (view {}); `fences` on {by} shows why", view.number())
             }
             SelfFence::KeyGone { disk } => {
                 write!(f, "this node's key is gone from data disk {}, so it is fenced", device(disk))

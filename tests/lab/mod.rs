@@ -136,7 +136,7 @@ impl Lab {
 
     /// The events about operator requests.
     pub fn requests(&self, node: u8) -> Vec<String> {
-        self.events(node).into_iter().filter(|event| event.contains("requested")).collect()
+        self.events(node).into_iter().filter(|event| event.contains("operator requested")).collect()
     }
 }
 

@@ -117,7 +117,7 @@ impl Target {
         self.personality
     }
 
-    /// The same target and capabilities on another platform.
+    /// A copy of this target, with its capabilities, on another platform.
     pub fn on(self, personality: Personality) -> Target {
         Target { personality, ..self }
     }

@@ -13,7 +13,7 @@ use crate::disk::Standing;
 fn words(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
     let own = node.id == snapshot.status.node;
     let mismatch = snapshot.mismatch(node.id);
-    match (node.member, node.alive || own, own) {
+    match (node.member, snapshot.is_heard(node), own) {
         _ if mismatch == Some(Mismatch::Key) => "Other key",
         _ if mismatch == Some(Mismatch::Version) => "Other version",
         _ if mismatch == Some(Mismatch::Cluster) => "Other cluster",

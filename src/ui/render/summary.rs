@@ -54,12 +54,8 @@ fn has_left(snapshot: &Snapshot<'_>) -> bool {
     snapshot.facts.leaving == Some(Leaving::Gone)
 }
 
-fn is_heard(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
-    node.alive || node.id == snapshot.status.node
-}
-
 fn is_online(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
-    node.member && is_heard(snapshot, node)
+    node.member && snapshot.is_heard(node)
 }
 
 fn quorum(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
@@ -90,7 +86,7 @@ fn nodes(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let online = status.nodes.iter().filter(|node| is_online(snapshot, node)).count();
     write!(f, "{online} of {} online", status.nodes.len())?;
     for (heading, heard) in [("; joining: ", true), ("; offline: ", false)] {
-        let group = status.nodes.iter().filter(|node| !is_online(snapshot, node) && is_heard(snapshot, node) == heard);
+        let group = status.nodes.iter().filter(|node| !is_online(snapshot, node) && snapshot.is_heard(node) == heard);
         for (position, node) in group.enumerate() {
             write!(f, "{}{}", if position == 0 { heading } else { ", " }, snapshot.name(node.id))?;
             if !heard {
