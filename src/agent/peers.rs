@@ -197,6 +197,11 @@ impl Peers {
         Some(unheard)
     }
 
+    /// Frees the ports.
+    pub fn close(&mut self) {
+        self.sockets.clear();
+    }
+
     /// Number of networks.
     pub fn networks(&self) -> usize {
         self.sockets.len()

@@ -308,6 +308,8 @@ impl Agent {
         self.talk(now_ms);
         self.drive_resources();
         if self.may_exit(now_ms) {
+            // `quorate leave` returns when the agent's socket is gone, and an exit may close that one first.
+            self.machine.peers.close();
             reset::shut_down(self.shutdown == Some(Request::Poweroff));
         }
     }
