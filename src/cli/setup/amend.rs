@@ -8,6 +8,7 @@ use super::survey::{Survey, network};
 use crate::cluster::Settings;
 use crate::config::device::lun_of;
 use crate::config::{Cluster, Node};
+use crate::ui::words::Count;
 
 /// The node that a machine is, by its name, or else its MAC address, or else its IP address.
 pub(super) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {
@@ -124,6 +125,14 @@ fn add(machine: &Survey, cluster: &Cluster, source: &mut Source, plan: &mut Plan
     // The default would grow with the nodes, but the disk keeps the votes that it was formatted with.
     if let Some(qdisk) = &cluster.qdisk {
         source.set("[qdisk]", 0, "votes", &qdisk.votes.to_string());
+        let is_enough = |cluster: &Cluster| u32::from(qdisk.votes) + u32::from(model.votes) >= cluster.quorum();
+        if is_enough(cluster) && source.cluster().is_ok_and(|larger| !is_enough(&larger)) {
+            plan.warn(format!(
+                "The quorum disk keeps its {}, so the last node can no longer go on alone. To restore that, stop the \
+                 cluster, raise `votes` in [qdisk], and format it again with `quorate qdisk format`.",
+                Count(qdisk.votes.into(), "vote")
+            ));
+        }
     }
 }
 

@@ -63,6 +63,10 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
     let way_out = "The disk may take them for one machine. Write a name from `iscsi-iname` into \
                    /etc/iscsi/initiatorname.iscsi on one of them, and reboot it.";
     distinct(machines, &initiators, "iSCSI initiator name", way_out, plan);
+    let hosts: Vec<_> = machines.iter().map(|machine| machine.one("nvme-host").into()).collect();
+    let way_out = "The disk takes them for one machine. Write a new UUID into /etc/nvme/hostid and hostnqn on one of \
+                   them, and reboot it.";
+    distinct(machines, &hosts, "NVMe host id", way_out, plan);
 }
 
 /// Checks each machine's address in the cluster's network.
@@ -112,8 +116,9 @@ pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Pla
     let is_plain = directory.strip_prefix('/').is_some_and(|path| path.split('/').all(|part| !"..".contains(part)));
     if !is_plain || quote(directory) != directory || SYSTEM_DIRECTORIES.split(' ').any(|system| system == directory) {
         return plan.refuse(format!(
-            "`{directory}` cannot be the mount point. Name a directory of its own, without blanks or a final slash: \
-             --gfs2 /storage, or --service web:/srv/web."
+            "`{}` names no usable mount point. Choose a directory of its own, without blanks or a final slash: \
+             --gfs2 /storage, or --service web:/srv/web.",
+            choices.service.as_deref().unwrap_or(directory)
         ));
     }
     let is_taken = |machine: &Survey| {
@@ -165,7 +170,8 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             continue;
         }
         let Some(cluster) = cluster else { continue };
-        let version = claims.iter().flatten().map(|(_, version)| *version).max().unwrap_or(0);
+        let of_source = machine.one("source-version").parse().unwrap_or(0);
+        let version = claims.iter().flatten().map(|(_, version)| *version).fold(of_source, u32::max);
         if version > cluster.version {
             plan.refuse(format!(
                 "{name} has version {version} of the configuration, and {SOURCE} here only version {}. Copy the newer \

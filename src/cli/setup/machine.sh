@@ -18,6 +18,8 @@ grep -hxE 'corosync|pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm |
 	sed 's/^/rival /;q'
 [ -z "$(ls /sys/class/iscsi_session)" ] ||
 	sed -n 's/^InitiatorName=/initiator /p' /etc/iscsi/initiatorname.iscsi
+grep -qvx pcie /sys/class/nvme/*/transport &&
+	echo "nvme-host $(cat /etc/nvme/hostid)"
 
 ip -o address show up scope global | while read -r _ card _ address flags; do
 	case "$card $flags" in
@@ -48,6 +50,7 @@ fi
 [ -z "$agent" ] || ! quorate gate --json | grep -q '"gate_open":[^n]' || echo member
 [ ! -e "/run/quorate/gate-$(echo "$boot" | tr -d -)" ] || echo gate-was-open
 echo "source $(sha256sum </etc/quorate/cluster.toml)"
+sed -n 's/^ *version *= *\([0-9]*\).*/source-version \1/p' /etc/quorate/cluster.toml
 echo "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"
 grep '' /etc/quorate/allowed | sed 's/^/allowed /'
 for image in /boot/initr*-"$kernel" /boot/initr*-"$kernel".img; do

@@ -22,9 +22,9 @@ use std::io::IsTerminal;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::config::{self, differences};
+use super::config::{self, differences, preview};
 use crate::ui::Exit;
-use crate::ui::socket::Failure;
+use crate::ui::socket::{self, Failure};
 use hosts::Hosts;
 use options::Start;
 use report::{Report, ask};
@@ -147,7 +147,11 @@ impl SetupCommand {
     fn show_configuration(&self, report: &Report, own: &Survey, goal: &Goal) {
         match (own.installed(), &goal.cluster) {
             (Some(before), Some(after)) if before != *after => {
-                report.say(&format!("Changes:\n  {}", differences(&before, after).join("\n  ")));
+                let mut lines = differences(&before, after);
+                if let Ok((Exit::Ok, services)) = socket::fetch(None, "services json") {
+                    lines.extend(preview(&before, after, &services));
+                }
+                report.say(&format!("Changes:\n  {}", lines.join("\n  ")));
             }
             _ if self.dry_run && goal.is_new && !self.json => print!("{}", goal.source.without_secrets()),
             _ => {}

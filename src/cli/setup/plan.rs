@@ -222,6 +222,15 @@ impl Planner<'_> {
                         Then run `quorate setup --start reboot`";
             plan.refuse(format!("{SOURCE}: {}.", why.to_string().replace(change::REBOOT, stop)));
         }
+        for node in self.machines[at].installed().iter().flat_map(|before| &before.nodes) {
+            if self.cluster.node(node.id).is_none() {
+                plan.warn(format!(
+                    "{} is removed, but still has the cluster key. It must have left; then run `apt purge quorate` \
+                     there, or delete the machine.",
+                    node.name
+                ));
+            }
+        }
         let text = format!("Apply version {} to the running cluster", self.cluster.version);
         match at {
             0 => plan.on(at, &text, Action::Run, format!("quorate config apply {SOURCE} --yes")),

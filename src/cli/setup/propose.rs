@@ -189,7 +189,7 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
     ));
     if let Some(qdisk) = &choices.qdisk {
         source.0 += &format!(
-            "\n# With the votes of the quorum disk, the last node goes on alone.\n\
+            "\n# With one vote less than all nodes have, it lets the last one go on alone.\n\
              [qdisk]\ndevice = \"{qdisk}\"\nlabel = \"{name}-qdisk\"\nvotes = {}\nsigning_key = \"{signing_key}\"\n{}",
             machines.len().max(2) - 1,
             heuristic(&choices.network, machines)

@@ -138,8 +138,22 @@ impl Storage<'_> {
         Ok(())
     }
 
+    /// Whether a machine was set up with a file system on this device. Zeros at its start then prove nothing.
+    fn has_used(&self, machine: &Survey, device: &str) -> bool {
+        let mounts = self.choices.gfs2.as_ref().is_none_or(|directory| !machine.about("fstab", directory).is_empty());
+        let is_on_it = |data: &str| data == device || lun_of(data).0 == device;
+        mounts && machine.installed().is_some_and(|installed| is_on_it(&installed.data[0].device))
+    }
+
     fn check_writable(&self, device: &str, volume: Volume<'_>, bytes_min: u64) -> Result<(), String> {
         let (title, path) = (self.title(device), self.machines[0].path(device));
+        if self.machines.iter().any(|machine| self.has_used(machine, device)) {
+            return Err(format!(
+                "{title} should have the cluster's file system, but holds {}. It may be damaged: stop the cluster, and \
+                 repair or restore it. To start afresh instead, also remove /etc/quorate/config on all nodes.",
+                volume.contents()
+            ));
+        }
         if !volume.is_blank() {
             return Err(format!(
                 "{title} holds {}, and setup never overwrites data. Choose another disk, or ERASE this one yourself: \
