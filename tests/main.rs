@@ -55,6 +55,8 @@ mod scsi_golden;
 mod scsi_target;
 mod service_commands;
 mod service_texts;
+mod setup;
+mod setup_plan;
 mod signed;
 mod standard_error;
 mod summary;

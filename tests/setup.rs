@@ -1,0 +1,104 @@
+//! `quorate setup` with its real scripts, on machines that are namespaces and disks that are files. No agent starts
+//! here: the VMs test that.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use crate::folder::Folder;
+use crate::namespace::inside;
+
+const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --start later";
+
+struct Machines(Folder);
+
+impl Machines {
+    fn new(test: &str) -> Option<Machines> {
+        inside(&format!("setup::{test}"), "true").then(|| {
+            let folder = Folder::new(test);
+            let arguments = ["-c", include_str!("setup/machines.sh"), "sh", env!("CARGO_BIN_EXE_quorate")];
+            assert!(Command::new("sh").args(arguments).current_dir(&folder.0).status().unwrap().success());
+            Machines(folder)
+        })
+    }
+
+    fn run(&self, host: &str, command: &str) -> String {
+        let mut ssh = Command::new(self.0.0.join("bin/ssh"));
+        let output = ssh.args([host, command]).stderr(Stdio::inherit()).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{command}: {text}");
+        text
+    }
+
+    /// Runs quorate on n1, and checks its exit code and that each text is part of a line. Returns all lines.
+    fn expect(&self, arguments: &str, code: u8, texts: &[&str]) -> String {
+        let output = self.run("n1", &format!("quorate {arguments} --json; [ $? = {code} ]"));
+        let lines: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(lines.last().unwrap()["ok"], code == 0, "{output}");
+        texts.iter().for_each(|text| assert!(output.contains(text), "no `{text}` in {output}"));
+        output
+    }
+
+    fn file(&self, host: &str) -> Option<String> {
+        fs::read_to_string(self.0.0.join(host).join("quorate/cluster.toml")).ok()
+    }
+}
+
+#[test]
+fn a_second_run_continues() {
+    let Some(machines) = Machines::new("a_second_run_continues") else { return };
+    let plan = machines.expect(&format!("{SETUP} --dry-run"), 0, &["mkfs.ext4 -q /dev/sdb", r#""role":"qdisk""#]);
+    assert!(!plan.contains(r#""problem""#) && machines.file("n1").is_none(), "{plan}");
+
+    machines.run("n1", "echo No space left >/etc/quorate/full");
+    let first = machines.expect(&format!("{SETUP} --yes"), 1, &["Test the reserv", "failed on n1", "No space left"]);
+    let (file, identity) = (machines.file("n1").unwrap(), machines.run("n2", "blkid -p /dev/sdb; cksum /dev/sdc"));
+    let key = file.lines().find_map(|line| line.strip_prefix("key = ")).unwrap();
+    assert!(!first.contains(key.trim_matches('"')));
+
+    machines.run("n1", "rm /etc/quorate/full");
+    machines.run("n3", "rm /etc/quorate/*");
+    machines.expect(&format!("{SETUP} --yes"), 0, &["is set up on n1, n2, n3"]);
+    machines.expect("setup --start later --yes", 0, &["Nothing is left to do on n1, n2, n3"]);
+    assert_eq!(machines.run("n2", "blkid -p /dev/sdb; cksum /dev/sdc"), identity);
+    assert_eq!(machines.file("n3"), Some(file));
+    assert_eq!(machines.run("n3", "cd /etc/quorate; stat -c %a c*; cat allowed"), "600\n600\nmount /srv/web\n");
+}
+
+#[test]
+fn one_run_names_all_mistakes() {
+    let Some(machines) = Machines::new("one_run_names_all_mistakes") else { return };
+    machines.run("n2", "ip rule add to 10.0.0.3 ipproto 17 dport 5405 blackhole");
+    machines.run("n3", "ip rule add to 10.0.0.1 ipproto 6 dport 21064 blackhole");
+    machines.run("n1", "echo x | dd of=/dev/sdb bs=1M seek=9 conv=notrunc status=none");
+    let mistakes = [
+        "Cannot log in to n4",
+        "n2 and n2 are the same machine",
+        "\"n2 cannot reach UDP port 5405 of n3",
+        "\"n3 cannot reach TCP port 21064 of n1",
+        "/dev/sdb of n1 holds unknown",
+    ];
+    let output = machines.expect("setup n2 n2 n3 n4 --yes", 1, &mistakes);
+    assert_eq!(output.matches(r#""problem""#).count(), mistakes.len(), "{output}");
+    assert_eq!(machines.file("n1"), None);
+}
+
+#[test]
+fn a_disk_that_is_taken_during_the_run_is_kept() {
+    let Some(machines) = Machines::new("a_disk_that_is_taken_during_the_run_is_kept") else { return };
+    // Saving the configuration calls sync, after the plan is made and before anything is formatted.
+    let script = r"printf '#!/bin/sh\nmkswap -q /dev/sdb\n' >${PATH%%:*}/sync; chmod +x ${PATH%%:*}/sync";
+    machines.run("n1", script);
+    machines.expect(&format!("{SETUP} --yes"), 1, &["Make an ext4", "/dev/sdb of n1 holds swap"]);
+    assert_eq!(machines.run("n1", "blkid -p -o value -s TYPE /dev/sdb"), "swap\n");
+}
+
+#[test]
+fn config_new_only_writes_the_file() {
+    let Some(machines) = Machines::new("config_new_only_writes_the_file") else { return };
+    machines.expect("config new n2 n3 --yes", 0, &["Wrote /etc/quorate/cluster.toml"]);
+    machines.run("n1", "quorate config check /etc/quorate/cluster.toml && cmp -n 4M /dev/sdc /dev/zero");
+    assert_eq!(machines.file("n2"), None);
+    machines.expect("config new n2 n3 --yes", 2, &["exists, and its key may be in use"]);
+}

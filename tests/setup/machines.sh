@@ -1,0 +1,51 @@
+# Makes the machines n1, n2 and n3 out of namespaces, in the current directory.
+# They share the files sdb and sdc as disks. `bin/ssh HOST COMMAND` enters one.
+set -e
+mount -t tmpfs none /run
+mkdir bin /run/dev /run/lib /run/lib/quorate
+truncate -s 160M sdb
+truncate -s 4M sdc
+ln -s "$PWD/sdb" "$PWD/sdc" /run/dev
+cp -a /dev/null /dev/zero /dev/urandom /run/dev
+for disk in sdb sdc; do
+	mkdir -p block/$disk/device
+	echo naa.$disk >block/$disk/device/wwid
+	echo FILE >block/$disk/device/model
+	echo $(($(stat -c %s $disk) / 512)) >block/$disk/size
+done
+
+ln -s "$1" bin/quorate
+for program in systemctl udevadm modprobe; do ln -s /bin/true bin/$program; done
+printf '#!/bin/sh\n! grep -s . /etc/quorate/full\n' >/run/lib/quorate/refresh-initramfs
+chmod +x /run/lib/quorate/refresh-initramfs
+mount -t overlay none -o lowerdir=/run/lib:/usr/lib /usr/lib
+
+ip link add switch up type bridge
+for n in 1 2 3; do
+	ip netns add n$n
+	ip link add port$n up master switch type veth peer eth0 netns n$n
+	ip -n n$n address add 10.0.0.$n/24 dev eth0
+	ip -n n$n link set eth0 up
+	mkdir -p n$n/quorate n$n-card/device
+	ip netns exec n$n cat /sys/class/net/eth0/address >n$n-card/address
+	cp -a /etc/alternatives /etc/ld.so.cache /etc/mke2fs.conf n$n
+	printf '10.0.0.%s n%s\n' 1 1 2 2 3 3 >n$n/hosts
+	echo PRETTY_NAME=Debian >n$n/os-release
+done
+
+cat >bin/ssh <<END
+#!/bin/sh
+while [ "\${1#-}" != "\$1" ]; do shift; done
+cd "$PWD"
+[ -d "\$1" ] || { echo "connect to host \$1: Connection refused" >&2; exit 255; }
+export PATH="$PWD/bin:\$PATH"
+exec nsenter -t $PPID -m ip netns exec "\$1" unshare -u sh -ec '
+	hostname \$0
+	mount --bind "$PWD/block" /sys/block
+	mount --bind "$PWD/\$0-card" /sys/class/net/eth0
+	[ ! -d /sys/class/watchdog ] || mount -t tmpfs none /sys/class/watchdog
+	mount --bind /run/dev /dev
+	mount --bind "$PWD/\$0" /etc
+	exec sh -c "\$1"' "\$@"
+END
+chmod +x bin/ssh
