@@ -220,6 +220,8 @@ fn command_page(commands: &Commands) -> Result<String> {
     }
     page.end_list();
     let documented = configuration()?;
+    page.section("SETTING UP A CLUSTER");
+    markdown::write(&mut page, markdown::section(include_str!("../../docs/commands.md"), "## Set up a cluster")?)?;
     page.section("MANAGING CONFIGURATIONS AND DISKS");
     let text = markdown::section(&documented, "## Commands")?;
     markdown::write(&mut page, text)?;
@@ -248,6 +250,7 @@ fn closing(page: &mut Page) {
             "/.extra/credentials/quorate.cred",
             "The configuration in a firmware-booted image, used if the file above does not exist.",
         ),
+        ("/etc/quorate/cluster.toml", "The source of the configuration, which `quorate setup` keeps on every node."),
         ("/etc/quorate/modules", "Kernel modules for the initramfs (Debian package)."),
         (
             "/usr/sbin/clustat, /usr/sbin/clusvcadm, /usr/sbin/cman_tool, /usr/sbin/mkqdisk",
@@ -270,6 +273,7 @@ fn closing(page: &mut Page) {
     page.end_list();
     page.section("EXAMPLES");
     for (what, lines) in [
+        ("Make a cluster of this machine and two others:", "quorate setup my-vm2 my-vm3"),
         ("Check the health of the cluster:", "quorate status\nquorate nodes"),
         (
             "Wait in a script until the shared storage may be used, reporting progress every ten seconds:",

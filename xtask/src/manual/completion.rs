@@ -29,7 +29,8 @@ fn of_option(flag: &FlagInfo<'_>) -> Option<Value> {
     let FlagInfoKind::Option { .. } = flag.kind else { return None };
     Some(match flag.long {
         "--config" | "--output" | "--after" | "--pid-file" | "--emulate" | "--watchdog" | "--console" | "--device"
-        | "--data" => Value::Files,
+        | "--data" | "--qdisk" | "--package" => Value::Files,
+        "--start" => Value::Words(&["now", "reboot", "later"]),
         "--backend" => Value::Words(&["sg", "ioctl"]),
         "--self-fence" => Value::Words(&["reset", "exit"]),
         _ => Value::Unknown,
@@ -46,7 +47,7 @@ fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 3] {
         "pr" => [Value::Words(&pr::WORDS), Value::Files],
         "cman_tool" => [Value::Words(&rhcs::CMAN_WORDS), Value::Unknown],
         _ => match command.positionals.first().map(|positional| positional.name) {
-            None => [Value::Unknown; 2],
+            None | Some("hosts") => [Value::Unknown; 2],
             Some("node") => [Value::Nodes, Value::Unknown],
             Some(_) => [Value::Files; 2],
         },
