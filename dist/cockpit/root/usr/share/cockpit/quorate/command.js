@@ -9,7 +9,7 @@ export const READ = { timeoutMs: 8000 };
  * Resolves to the exit `code` (null if there is none), standard output as `out`, and standard error as `error`.
  * With `onOutput`, both streams go to that function as they arrive.
  */
-export function run(argv, { input = "", timeoutMs, onOutput } = {}) {
+export function run(argv, { input, timeoutMs, onOutput } = {}) {
     return new Promise(resolve => {
         const process = cockpit.spawn(argv, { superuser: "try", err: onOutput ? "out" : "message" });
         let out = "";
@@ -25,7 +25,8 @@ export function run(argv, { input = "", timeoutMs, onOutput } = {}) {
             out += text;
             onOutput?.(text);
         });
-        process.input(input);
+        // Cockpit 287 sometimes loses input that is closed at once, so a command with input must know its length.
+        process.input(input, input !== undefined);
         process.then(() => end(EXIT.ok, ""), failure =>
             end(failure.exit_status ?? null, failure.problem ? `${argv[0]}: ${failure.message}` : failure.message));
     });

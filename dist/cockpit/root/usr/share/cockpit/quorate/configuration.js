@@ -12,8 +12,8 @@ import { button, card, facts, hint, notice, rowButton, state, table } from "./wi
 /** The file's `text` and its differences from the `running` and the `boot` configuration, or an `error`. */
 export async function loadSource() {
     try {
-        const text = await read();
-        return { text, running: await inspect(["diff", "--running"]), boot: await inspect(["diff", COMPILED]) };
+        const [text, running, boot] = await Promise.all([read(), inspect(["diff", "--running"]), inspect(["diff", COMPILED])]);
+        return { text, running, boot };
     } catch (error) {
         return { error: error.message };
     }
@@ -21,10 +21,15 @@ export async function loadSource() {
 
 export function drift({ text, running, boot, error }) {
     if (error) return null;
-    if (running.code !== EXIT.ok) {
-        const apply = () => change("Apply the file", text, h("p", `Bring the cluster to ${SOURCE} as it is now.`), () => {});
-        return notice("warn", "cluster.toml is not the configuration in force", h("pre", running.text), button("Apply the file", apply));
+    if (running.text.startsWith("Takes effect") && boot.code === EXIT.ok) {
+        return notice("warn", "Some changes wait for a reboot of this node", h("pre", running.text));
     }
+    if (running.code === EXIT.no) {
+        const apply = () => change("Apply the file", text, h("p", `Bring the cluster to ${SOURCE} as it is now.`), () => {});
+        return notice("warn", "cluster.toml is not the configuration in force",
+            h("pre", running.text), button("Apply the file", apply));
+    }
+    if (running.code !== EXIT.ok) return notice("warn", "Cannot check cluster.toml", h("pre", running.text));
     return boot.code !== EXIT.ok
         && notice("warn", "This node would boot with another configuration", button("Update all machines", repair));
 }

@@ -21,7 +21,10 @@ export const read = async () => hide(await must(run(["cat", SOURCE], READ)));
 async function withDraft(text, use) {
     const path = (await must(run(["mktemp", "/etc/quorate/draft-XXXXXX.toml"]))).trim();
     try {
-        await must(run(["dd", `of=${path}`, "conv=fsync", "status=none"], { input: reveal(text) }));
+        const input = reveal(text);
+        const length = ["iflag=count_bytes,fullblock", `count=${new Blob([input]).size}`];
+        await must(run(["dd", `of=${path}`, ...length, "conv=fsync", "status=none"], { input, timeoutMs: 60_000 }));
+        if (await must(run(["cat", path])) !== input) throw new Error(`${path} was not written completely.`);
         return await use(path);
     } finally {
         await run(["rm", "-f", path]);

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { move, request } from "./requests.js";
 import { lockspaces, quorumDisk, reservations } from "./storage.js";
 import { timeline } from "./timeline.js";
-import { capital, card, count, hint, notice, rowButton, seconds, state, table } from "./widgets.js";
+import { capital, card, count, hint, notice, rowButton, duration, state, table } from "./widgets.js";
 
 const verdict = (title, tone, words, ...details) => h(`section.card.verdict.${tone}`, { "aria-label": title },
     h("h2", title), h("p.answer", { role: "status" }, state(tone, words)), details);
@@ -13,12 +13,13 @@ export const unknownVerdicts = () =>
     h("div.thirds", ["Shared storage", "Quorum", "Redundancy"].map(title => verdict(title, "idle", "Unknown")));
 
 function storage({ status, gate }) {
-    if (!gate.open) return verdict("Shared storage", "bad", "Must not be used", hint(capital(gate.shut_because ?? "")));
-    if (!status.quorate) return verdict("Shared storage", "bad", "Blocked", hint("The cluster has no quorum."));
-    if (status.phase !== "released") {
-        return verdict("Shared storage", "warn", "Locks are paused", hint("Until the new view is released."));
+    if (gate.open && status.quorate && !status.self_fence) {
+        return verdict("Shared storage", "good", "May be used", hint(`${status.node_name} may mount and write.`));
     }
-    return verdict("Shared storage", "good", "May be used", hint(`The gate of ${status.node_name} is open.`));
+    const why = hint(gate.shut_because);
+    if (!status.gate_open || status.leaving || status.self_fence) return verdict("Shared storage", "bad", "Must not be used", why);
+    if (!status.quorate) return verdict("Shared storage", "bad", "Blocked", why);
+    return verdict("Shared storage", "warn", "New mounts wait", why);
 }
 
 function quorum({ status, votes, name }) {
@@ -34,22 +35,24 @@ function redundancy({ status, nodes }) {
     const online = `${nodes.length - missing.length} of ${count(nodes.length, "node")} online`;
     const details = hint(missing.length ? `${online}; missing: ${missing.join(", ")}` : online);
     if (!status.quorate) return verdict("Redundancy", "bad", "None", details);
+    // The agent still counts a silent node, so its number would be too high.
+    if (nodes.some(node => node.online && node.silent)) return verdict("Redundancy", "warn", "A node is silent", details);
     // An agent keeps running through a package upgrade, so it can be older than this page.
     if (status.may_fail === undefined) return verdict("Redundancy", "idle", "Unknown", details);
-    const words = status.may_fail ? `${count(status.may_fail, "node")} may fail` : "No node may fail";
+    const words = status.may_fail ? `${count(status.may_fail, missing.length ? "more node" : "node")} may fail` : "No node may fail";
     return verdict("Redundancy", status.may_fail && !missing.length ? "good" : "warn", words, details);
 }
 
 export const alarms = ({ status }) => [
     status.self_fence && notice("bad", "This machine is about to reset", h("p", capital(status.self_fence))),
     status.leaving && notice("warn", "This node is leaving", h("p", capital(status.leaving))),
-    status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting", h("p", status.waiting_for.text)),
+    status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting", h("p", `For ${status.waiting_for.text}.`)),
     status.alarms.length > 0 && notice("bad", "Alarm", status.alarms.map(alarm => h("p", alarm))),
 ];
 
 function nodeState(node, cluster) {
     const words = node.status.replace(", Local", "");
-    if (node.online && node.silent) return state("warn", `Silent for ${seconds(node.heard_ms_ago)}`);
+    if (node.online && node.silent) return state("warn", `Silent for ${duration(node.heard_ms_ago)}`);
     if (!node.online) return state(words === "Joining" ? "warn" : "bad", words);
     const limits = [
         !node.standing.includes("data-ok") && "no data disk",

@@ -1,6 +1,6 @@
 // Operator requests: fence, leave, drain, and those about services.
 
-import { EXIT, READ, quorate } from "./command.js";
+import { EXIT, quorate } from "./command.js";
 import { Dialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { capital, field, notice, select } from "./widgets.js";
@@ -16,7 +16,7 @@ function confirm(dialog, label, words, consequences, danger) {
 /** For commands that ask first. Without `--yes` and a terminal they only print the agent's view of the consequences. */
 async function preview(dialog, label, words) {
     dialog.wait();
-    const { code, out, error } = await quorate(words, READ);
+    const { code, out, error } = await quorate(words);
     if (code === EXIT.usage && out) confirm(dialog, label, words, out, true);
     else dialog.tell(notice("bad", "Not possible", h("p", error)));
 }

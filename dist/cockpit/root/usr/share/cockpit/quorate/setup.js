@@ -40,7 +40,7 @@ function plan({ all }) {
     return [
         all("problem").length > 0 && notice("warn", "Warning", warnings(all)),
         h("ol.plan", all("plan").map(step => h("li", capital(step.text), hint(`On ${step.machines.join(", ")}`)))),
-        h("details", h("summary", "Commands"), h("pre.output", all("plan").map(step => `${step.command}\n`))),
+        h("details", h("summary", "Commands"), h("pre.output", all("plan").map(step => `# Step ${step.step}\n${step.command}\n\n`))),
         file && h("details", h("summary", "cluster.toml"), h("pre.output", file)),
     ];
 }

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { refresh } from "./refresh.js";
-import { button, capital, card, clock, hint, seconds, state } from "./widgets.js";
+import { button, capital, card, clock, hint, duration, state } from "./widgets.js";
 
 const PHASES = {
     silence: "Contact lost",
@@ -10,7 +10,7 @@ const PHASES = {
     fence: "Cut off from disks",
     release: "Storage released",
     journal: "GFS2 recovery",
-    service: "Last change",
+    service: "Services changed",
 };
 const REASONS = { lost: "fell silent", ordered: "was evicted by an operator", rebooted: "rebooted" };
 /** `events` and `fences` are separate answers, and each converts its times with its own reading of the clock. */
@@ -28,17 +28,24 @@ function silence(nodes, { suspect_ms }) {
     const longest = Math.max(...nodes.map(node => node.heard_ms_ago));
     return [
         h("p", state("warn", `No heartbeat from ${nodes.map(node => node.name).join(", ")}.`)),
-        track({ silence: [seconds(longest), `The limit is ${seconds(suspect_ms)}`] }, "Not yet"),
+        track({ silence: [duration(longest), `The limit is ${duration(suspect_ms)}`] }, "Not yet"),
     ];
 }
 
 function failover(fence, { events, status, name }) {
     const before = events.filter(event => event.phase === "silence" && event.time_ms <= fence.time_ms + SLACK_MS);
-    const lost = fence.why === "lost" && before.findLast(event => event.text.includes(name(fence.node)));
-    const after = events.filter(event => event.phase && event.phase !== "silence" && event.time_ms >= fence.time_ms - SLACK_MS);
+    const lost = fence.why === "lost" && before.findLast(event => event.node === fence.node);
+    const after = events.filter(event => event.phase && event.time_ms >= fence.time_ms - SLACK_MS);
     const beginMs = lost ? lost.time_ms - status.suspect_ms : fence.time_ms;
-    const reached = Object.fromEntries([lost || [], after].flat().map(({ phase, time_ms }) =>
-        [phase, [`+${seconds(Math.max(0, time_ms - beginMs))}`, PHASES[phase]]]));
+    const reached = {};
+    let endMs = beginMs;
+    for (const [phase, words] of Object.entries(PHASES)) {
+        const last = phase === "silence" ? lost : after.findLast(event => event.phase === phase);
+        if (!last) continue;
+        const tookMs = Math.max(0, last.time_ms - endMs);
+        reached[phase] = [`+${duration(tookMs)}`, words];
+        endMs += tookMs;
+    }
     const story = `${name(fence.node)} ${REASONS[fence.why] ?? "was evicted"} at ${clock(beginMs)}`;
     if (fence.took_ms === null) return [h("p", state("warn", `${story}, and is not fenced yet.`)), track(reached, "Not yet")];
     return [h("p", `Last fail-over: ${story}, and was fenced.`), after.length > 0 && track(reached, "No event")];
@@ -46,8 +53,8 @@ function failover(fence, { events, status, name }) {
 
 function entry({ number, time_ms, ms_ago, phase, text, times }) {
     const words = times > 1 ? `${text} (${times} times)` : text;
-    return h("li", { "data-key": number }, h("time", clock(time_ms ?? Date.now() - ms_ago)), h("span.tag", phase),
-        text.startsWith("ALARM") ? state("bad", words) : h("span", words));
+    return h("li", { "data-key": number }, h("time", clock(time_ms ?? Date.now() - ms_ago)),
+        text.startsWith("ALARM") ? state("bad", words) : h("span", words), h("span.tag", phase));
 }
 
 function toggle() {

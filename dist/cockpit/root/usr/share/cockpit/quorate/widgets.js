@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 
 export const capital = text => text.charAt(0).toUpperCase() + text.slice(1);
 export const count = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
-export const seconds = ms => `${(ms / 1000).toFixed(1)} s`;
+export const duration = ms => ms < 1000 ? `${ms} ms` : `${(ms / 1000).toFixed(1)} s`;
 
 /** The time of day in the browser's zone, with the date unless it is today. */
 export function clock(unixMs) {
