@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use argh::FromArgs;
+use quorate::drv::sys::end_signals;
 use quorate::scsi::target::Personality;
 
 use crate::loopback::{Cluster, Options};
@@ -46,12 +47,13 @@ impl Demo {
         println!("Five real agents on loopback UDP. The disks are files and their reservations are");
         println!("EMULATED (like `{}` in docs/targets.md): nothing is actually fenced.", self.personality);
         println!("A pause is SIGSTOP, and a reset is exit code 86.");
-        let screen = self.play.then(Screen::open).transpose()?;
+        // Blocked before any thread starts: one that received a signal would end the process without cleanup.
+        let signals = self.play.then(end_signals).transpose()?;
         let options = Options { binary: &binary, payload: !self.play, patience: PATIENCE };
         let mut cluster = Cluster::prepare_on(self.personality, 5, &options)?;
         println!("Files: {}", cluster.files().display());
-        let done = match screen {
-            Some(screen) => play::run(&mut cluster, screen),
+        let done = match signals {
+            Some(signals) => Screen::open(signals).and_then(|screen| play::run(&mut cluster, screen)),
             None => tour(&mut cluster).context("the demo failed"),
         };
         // The files of a failed tour are evidence.

@@ -4,7 +4,6 @@ use std::io::{Write, stdin, stdout};
 use std::os::fd::OwnedFd;
 
 use anyhow::Result;
-use quorate::drv::sys::end_signals;
 use quorate::drv::terminal::{self, Terminal};
 use quorate::ui::console::Console;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -32,10 +31,10 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// Call this before any thread starts: one that does not block the signals would end the process without cleanup.
-    pub fn open() -> Result<Screen> {
+    /// `signals` becomes readable when the process is asked to end.
+    pub fn open(signals: OwnedFd) -> Result<Screen> {
         let terminal = terminal::is_there().then(Terminal::open).transpose()?;
-        Ok(Screen { terminal, signals: end_signals()?, line: Vec::new() })
+        Ok(Screen { terminal, signals, line: Vec::new() })
     }
 
     pub fn is_terminal(&self) -> bool {
