@@ -205,8 +205,6 @@ pub const STALE: DiskError = DiskError::Stale;
 mod tests {
     use super::*;
     use crate::base::Nonce;
-    use crate::cluster::event::SelfFence;
-    use crate::cluster::event::SelfFence;
     use crate::config::Mount;
     use crate::config::build::Loopback;
     use crate::ui::{MountState, MountWait};
