@@ -47,7 +47,7 @@ const INSTALLED: &str = "/etc/quorate/config";
 #[argh(
     subcommand,
     name = "config",
-    example = "quorate config new node2 node3 [-o FILE.toml]\nquorate config check FILE.toml --after OLD\nquorate config compile FILE.toml -o BLOB\nquorate config show [BLOB] | --running\nquorate config diff OLD NEW\nquorate config apply FILE.toml; quorate config status\nquorate config password\nquorate config import cluster.conf -o FILE.toml --address n1=10.0.0.1/24 --data lun:0",
+    example = "quorate config new node2 node3 [-o FILE.toml]\nquorate config check FILE.toml --after OLD\nquorate config compile FILE.toml -o COMPILED\nquorate config show [COMPILED] | --running\nquorate config diff OLD NEW\nquorate config apply FILE.toml; quorate config status\nquorate config password\nquorate config import cluster.conf -o FILE.toml --address n1=10.0.0.1/24 --data lun:0",
     error_code(
         1,
         "diff: they differ; apply: not confirmed, or in force but its heuristics or services fail; status: one is staged and not in force yet"
@@ -192,7 +192,7 @@ impl ConfigCommand {
     fn compile(&self) -> Result<Exit, Failure> {
         let [path] = self.files(&["--output"])?;
         let Some(output) = &self.output else {
-            return Err((Exit::Usage, "compile: -o is missing: the blob to write".into()));
+            return Err((Exit::Usage, "compile: -o is missing: the compiled configuration to write".into()));
         };
         let loaded = load_for_use(path)?;
         let blob = file::encode(path, &loaded.cluster)?;

@@ -57,10 +57,10 @@ impl fmt::Display for BlobError {
         match self {
             BlobError::Short => f.write_str("the compiled configuration is truncated; rebuild the image"),
             BlobError::Magic => f.write_str(
-                "this is not a compiled configuration; make one with `quorate config compile FILE.toml -o BLOB`",
+                "this is not a compiled configuration; make one with `quorate config compile FILE.toml -o COMPILED`",
             ),
             BlobError::Text => f.write_str(
-                "this is text, not a compiled configuration; compile it with `quorate config compile FILE -o BLOB`, \
+                "this is text, not a compiled configuration; compile it with `quorate config compile FILE -o COMPILED`, \
                  or apply it with `quorate config apply FILE` in a shell",
             ),
             BlobError::Version(found) => write!(

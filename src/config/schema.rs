@@ -34,7 +34,7 @@ use findings::Findings;
 use names::Value;
 
 /// Builds a configuration from the entries, fills in the defaults, and cross-checks the keys. Its nodes are in file order.
-/// It is valid only if there are no findings.
+/// The result is valid only if there are no findings.
 fn cluster(entries: &Entries, findings: &RefCell<Findings>) -> Result<Cluster, CheckError> {
     let at = At { entries, findings, key: &show::ROOT, place: "cluster".into() };
     let Some(mut cluster) = Cluster::read(&at)? else {
