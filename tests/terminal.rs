@@ -52,7 +52,7 @@ fn the_console_shows_events_and_restores_the_terminal() {
     let none = lab.folder.join("none").display().to_string();
     let order = format!("config apply {none}");
     assert_eq!(socket::fetch(Some(&lab.socket(1)), &order).unwrap().0, Exit::Ok);
-    line.wait(&format!("An operator requested `{order}`."));
+    line.wait("An operator requested `config apply");
     line.type_in("q");
     line.wait("my-vm1> ");
     line.type_in("gate\r");

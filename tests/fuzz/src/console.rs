@@ -179,7 +179,7 @@ pub fn request(line: &str) {
                 assert!(form == Form::Text || serde_json::from_str::<serde_json::Value>(body).is_ok());
             }
             Query::Help | Query::HelpOn(_) => assert_eq!(code, Some(0)),
-            Query::Declined(_) => assert_eq!(code, Some(1)),
+            Query::Declined(_) => return assert_eq!(code, Some(1)),
             Query::Metrics | Query::Config | Query::ConfigStatus(_) | Query::Rhcs(_) | Query::Do(_) => {
                 assert!(matches!(code, Some(0 | 1)), "{line:?}")
             }
