@@ -79,11 +79,12 @@ struct Up {
 /// commands, compared with the target model, without any agent. services: Apache on two nodes with Debian, with every
 /// kind of fault; services-postgres: PostgreSQL with random faults, without the loss of a commit; services-pacemaker:
 /// the same Apache under Pacemaker and under quorate; services-short: a failover and a move in our own image.
+/// check-disk: the verdict of `quorate check-disk` on the target.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "run")]
 struct Scenario {
     /// five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, pr, services,
-    /// services-postgres, services-pacemaker or services-short
+    /// services-postgres, services-pacemaker, services-short or check-disk
     #[argh(positional)]
     which: Which,
     /// target: lio (default), istgt or tgt

@@ -1,6 +1,7 @@
 //! Scenarios on real VMs: the acceptance run, a short version of it, and the agent's behaviour with unsuitable targets
 //! and disks.
 
+mod check_disk;
 mod debian;
 mod gfs2;
 mod input;
@@ -66,6 +67,8 @@ pub enum Which {
     ServicesShort,
     /// Random reservation commands, compared with the target model.
     Pr,
+    /// `quorate check-disk` on a real target.
+    CheckDisk,
 }
 
 impl std::str::FromStr for Which {
@@ -89,9 +92,10 @@ impl std::str::FromStr for Which {
             "services-postgres" => Ok(Self::ServicesPostgres),
             "services-pacemaker" => Ok(Self::ServicesPacemaker),
             "services-short" => Ok(Self::ServicesShort),
+            "check-disk" => Ok(Self::CheckDisk),
             "pr" => Ok(Self::Pr),
             _ => Err(format!(
-                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, services, services-postgres, services-pacemaker, services-short and pr"
+                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, services, services-postgres, services-pacemaker, services-short, check-disk and pr"
             )),
         }
     }
@@ -155,6 +159,7 @@ impl Run {
             Which::ServicesPacemaker => services::pacemaker::run(&self, &mut story),
             Which::ServicesShort => services::short::run(&self, &mut story),
             Which::Pr => pr::run(&self, &mut story),
+            Which::CheckDisk => check_disk::run(&self, &mut story),
         };
         story.table();
         match &done {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use super::Run;
 use super::story::Story;
@@ -30,19 +30,42 @@ until [ -b "$(nexus 0)" ] && [ -b "$(nexus 1)" ] && [ -b "$(nexus 2)" ] && [ -b 
 nexuses=$(nexus 0),$(nexus 1),$(nexus 2),$(nexus 3)
 "#;
 
-/// Boots target and guest, runs the comparison, and prints its report.
+/// Runs the comparison and prints its report.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    let program = Extras::default().with_program("bin/program", &build::static_test("scsi_differential")?);
+    with_guest(run, story, &program, |story, guest| {
+        story.step("the same commands to the target and to the model", |story| {
+            let line = format!(
+                "QUORATE_PR_DISKS=$nexuses QUORATE_PR_TARGET={} QUORATE_PR_SEED={} QUORATE_PR_ROUNDS={} \
+             /bin/program --nocapture --test-threads=1",
+                run.target, run.seed, run.commands
+            );
+            let (status, report) = guest.shell(&line, DONE_WITHIN)?;
+            story.saw(&report);
+            if status != 0 {
+                bail!("the comparison failed");
+            }
+            Ok(())
+        })
+    })
+}
+
+/// Boots the target, and a guest with these programs in which `nexus N` prints the device of a nexus.
+pub fn with_guest(
+    run: &Run,
+    story: &mut Story,
+    programs: &Extras,
+    act: impl FnOnce(&mut Story, &Node) -> Result<()>,
+) -> Result<()> {
     debian::ensure_for_vms(run.target)?;
     let board = Board::for_qemu(&run.board)?;
     let kernel = Kernel::fetch(&board.kernel.package, None)?;
-    let test = build::static_test("scsi_differential")?;
     let files = RunDir::create()?;
     let accelerator = Accelerator::choose(run.kvm);
     let place = Place { board: &board, kernel: &kernel, accelerator, run: &files, data_bytes: DATA_BYTES };
     let target = story.step("the target starts", |_| Target::start(run.target, Layout::TwoLuns, &place))?;
     let initrd = files.file("initiators.cpio");
-    let program = Extras::default().with_program("bin/program", &test);
-    toolbox::initramfs_with(&program, &board, &kernel, &[], SETUP, &initrd)?;
+    toolbox::initramfs_with(programs, &board, &kernel, &[], SETUP, &initrd)?;
     let mut vm = Vm::describe("initiators", &board, &kernel, &initrd, &[], accelerator, &files);
     attach_nexuses(&mut vm, &board, &target, NEXUSES);
     let guest = Node::new(vm, Guest::Toolbox);
@@ -50,17 +73,5 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         guest.boot()?;
         guest.wait_ready(lab::BOOT_WITHIN)
     })?;
-    story.step("the same commands to the target and to the model", |story| {
-        let line = format!(
-            "QUORATE_PR_DISKS=$nexuses QUORATE_PR_TARGET={} QUORATE_PR_SEED={} QUORATE_PR_ROUNDS={} \
-             /bin/program --nocapture --test-threads=1",
-            run.target, run.seed, run.commands
-        );
-        let (status, report) = guest.shell(&line, DONE_WITHIN)?;
-        story.saw(&report);
-        if status != 0 {
-            bail!("the comparison failed; files in {}", files.files().display());
-        }
-        Ok(())
-    })
+    act(story, &guest).with_context(|| format!("files in {}", files.files().display()))
 }
