@@ -1,6 +1,6 @@
-//! Builds a Debian package: the static binary, links with the names of RHCS commands, the hooks for initramfs-tools and
-//! dracut, and systemd units. The files of dist/debian are copied unchanged; manual pages and completions are
-//! generated.
+//! Builds the Debian packages. quorate has the static binary, links with the names of RHCS commands, the hooks for
+//! initramfs-tools and dracut, and systemd units; cockpit-quorate has the web page. The files of dist/debian and
+//! dist/cockpit are copied unchanged; manual pages and completions are generated.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -11,15 +11,15 @@ use argh::FromArgs;
 use fs_err as fs;
 use quorate::cli::rhcs;
 
-use crate::{build, manual, paths, process};
+use crate::{build, debian, manual, paths, process};
 
-/// Build the Debian package and list its contents.
+/// Build the Debian packages quorate and cockpit-quorate, and list their contents.
 ///
 /// The build is reproducible.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "deb")]
 pub struct Deb {
-    /// output file (default: quorate_VERSION_amd64.deb in the lab's subdirectory of the target directory)
+    /// output directory (default: the lab's subdirectory of the target directory)
     #[argh(option)]
     out: Option<PathBuf>,
 }
@@ -33,45 +33,66 @@ const DOCS: &str = "usr/share/doc/quorate";
 
 impl Deb {
     pub fn run(self) -> Result<()> {
-        let out = match self.out {
-            Some(out) => out,
-            None => default_out(),
-        };
-        write(&build::binary()?, &out)?;
-        print!("{}", listing(&out)?);
-        println!("{}: {} bytes", out.display(), fs::metadata(&out)?.len());
+        for deb in both(&self.out.unwrap_or_else(paths::lab))? {
+            print!("{}", listing(&deb)?);
+            println!("{}: {} bytes", deb.display(), fs::metadata(&deb)?.len());
+        }
         Ok(())
     }
 }
 
-fn default_out() -> PathBuf {
-    paths::lab().join(format!("quorate_{}_amd64.deb", env!("CARGO_PKG_VERSION")))
+/// Builds the binary and both packages. Returns their paths.
+fn both(folder: &Path) -> Result<[PathBuf; 2]> {
+    let path = |name: &str, machine: &str| folder.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
+    let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
+    write(&build::binary()?, &agent)?;
+    pack("cockpit-quorate", "cockpit", &page, |_| Ok(()))?;
+    Ok([agent, page])
 }
 
-/// Builds binary and package. Returns the path of the package.
+/// Builds binary and packages. Returns the path of the package quorate.
 pub fn package() -> Result<PathBuf> {
-    let out = default_out();
-    write(&build::binary()?, &out)?;
-    Ok(out)
+    both(&paths::lab()).map(|[agent, _]| agent)
 }
 
-/// Writes the package with this binary.
+/// Builds both packages, and fails if lintian finds an error in them.
+pub fn lint() -> Result<()> {
+    debian::ensure_for_packages()?;
+    process::run(Command::new("lintian").args(["--allow-root", "--fail-on", "error"]).args(both(&paths::lab())?))
+}
+
+/// Writes the package quorate with this binary.
 fn write(binary: &Path, out: &Path) -> Result<()> {
+    pack("quorate", "debian", out, |tree| {
+        put(binary, &tree.join(BINARY), 0o755)?;
+        copy(&paths::workspace().join("docs"), &tree.join(DOCS))?;
+        copy(&paths::workspace().join("configs"), &tree.join(DOCS).join("examples"))?;
+        manual::install(&mut |from, to| put(from, &tree.join(to), 0o644))?;
+        for tool in rhcs::TOOLS {
+            symlink("quorate", tree.join(BINARY).with_file_name(tool))?;
+            symlink("quorate.8.gz", tree.join(format!("usr/share/man/man8/{tool}.8.gz")))?;
+        }
+        Ok(())
+    })
+}
+
+/// Writes a package from a directory of dist, with the files that `add` puts into its tree.
+fn pack(name: &str, source: &str, out: &Path, add: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     if let Some(folder) = out.parent() {
         fs::create_dir_all(folder)?;
     }
     let scratch = tempfile::tempdir()?;
-    let tree = scratch.path().join("quorate");
-    let source = paths::workspace().join("dist/debian");
-    copy(&source.join("root"), &tree)?;
-    copy(&source.join("DEBIAN"), &tree.join("DEBIAN"))?;
-    put(binary, &tree.join(BINARY), 0o755)?;
-    for tool in rhcs::TOOLS {
-        symlink("quorate", tree.join(BINARY).with_file_name(tool))?;
+    let (tree, dist) = (scratch.path().join(name), paths::workspace().join("dist"));
+    copy(&dist.join(source).join("root"), &tree)?;
+    copy(&dist.join(source).join("DEBIAN"), &tree.join("DEBIAN"))?;
+    add(&tree)?;
+    let docs = tree.join("usr/share/doc").join(name);
+    for file in ["copyright", "changelog"] {
+        put(&dist.join(file), &docs.join(file), 0o644)?;
     }
-    copy(&paths::workspace().join("docs"), &tree.join(DOCS))?;
-    put(&paths::workspace().join("LICENSE-MIT"), &tree.join(DOCS).join("LICENSE-MIT"), 0o644)?;
-    manual::install(&mut |from, to| put(from, &tree.join(to), 0o644))?;
+    process::output(Command::new("gzip").args(["-9", "--no-name"]).arg(docs.join("changelog")))?;
+    let sums = "umask 022; find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum >DEBIAN/md5sums";
+    process::output(Command::new("sh").args(["-c", sums]).current_dir(&tree))?;
     let control = tree.join("DEBIAN/control");
     let text = fs::read_to_string(&control)?;
     let text = text.replace("@VERSION@", env!("CARGO_PKG_VERSION"));
@@ -159,6 +180,8 @@ mod tests {
         let control = String::from_utf8_lossy(&control);
         assert!(control.contains(&format!("Version: {}\n", env!("CARGO_PKG_VERSION"))), "{control}");
         assert!(!control.contains("@KIB@"), "{control}");
+        let changelog = fs::read_to_string(paths::workspace().join("dist/changelog")).unwrap();
+        assert!(changelog.starts_with(&format!("quorate ({})", env!("CARGO_PKG_VERSION"))), "{changelog}");
     }
 
     /// Files that run as root during boot must be valid shell scripts.

@@ -62,6 +62,11 @@ pub fn ensure_for_resources() -> Result<()> {
     ensure(FOR_RESOURCES)
 }
 
+/// Ensures that Debian packages can be checked.
+pub fn ensure_for_packages() -> Result<()> {
+    ensure(&[need("/usr/bin/lintian", "lintian")])
+}
+
 /// Ensures that disks can be converted.
 pub fn ensure_for_disks() -> Result<()> {
     ensure(FOR_DISKS)

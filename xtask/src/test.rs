@@ -9,7 +9,7 @@ use fs_err as fs;
 
 use crate::size::BINARY_BYTES_MAX;
 use crate::target::Kind;
-use crate::{build, debian, demo, paths, process};
+use crate::{build, deb, debian, demo, paths, process};
 
 /// Simulated clusters: a minute or two on two cores.
 const SEEDS: &str = "500";
@@ -43,7 +43,7 @@ const PARTS: [Part; 13] = [
     Part { name: "explore", what: "one deviation at every output of small clusters", run: explore },
     Part { name: "mutants", what: "each rule of the core is removed in turn, and a test fails", run: mutants },
     Part { name: "model", what: "every state of a few small models", run: model },
-    Part { name: "binary", what: "the static binary, and its size", run: binary },
+    Part { name: "binary", what: "the size of the static binary; lintian on the packages", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
     Part { name: "play", what: "cargo xtask demo --play, from a pipe", run: demo::script::test },
     Part {
@@ -88,6 +88,7 @@ impl Test {
 
 fn packages() -> Result<()> {
     debian::ensure_for_resources()?;
+    debian::ensure_for_packages()?;
     debian::ensure_for_vms(Kind::Lio)
 }
 
@@ -149,7 +150,7 @@ fn binary() -> Result<()> {
     let bytes = fs::metadata(build::binary()?)?.len();
     println!("{bytes} bytes, at most {BINARY_BYTES_MAX}");
     ensure!(bytes <= BINARY_BYTES_MAX, "the static binary has {bytes} bytes, above {BINARY_BYTES_MAX}");
-    Ok(())
+    deb::lint()
 }
 
 fn loopback() -> Result<()> {
