@@ -176,7 +176,7 @@ fn a_live_quorum_disk_is_refused_even_if_forced() {
 fn the_key_of_a_third_machine_survives_the_cleanup() {
     let rig = Rig::new("third", Personality::Spc4);
     let register = "quorate pr register disk --key 7 --force --socket none >&2";
-    rig.fails(&midway(register), &[], "0x");
+    rig.fails(&midway(register), &[], "a third machine has begun to use the disk");
     assert_eq!(rig.keys(), [PrKey(7)]);
 }
 

@@ -88,7 +88,7 @@ pub fn check(device: &str, with: &Machine, has_data_ok: bool) -> Result<Report, 
                 if left.contains(" may ") { left } else { format!("Keys may remain. {}.", how_to_clear(&name)) };
             Err((Exit::Device, format!("{result} Cleaning up FAILED on both machines. {advice}")))
         }
-        _ if ready.is_ok() => report.map_err(|(exit, why)| (exit, format!("{why} The disk is as it was found."))),
+        _ if ready.is_ok() => report.map_err(|(exit, why)| (exit, format!("{why} The check has undone its changes."))),
         _ => report,
     }
 }

@@ -131,6 +131,10 @@ pub fn run(ask: &mut Ask<'_>) -> Result<Findings, String> {
         for step in trial.steps.split(", ") {
             let (request, wanted) = step[2..].split_once(": ").unwrap_or((&step[2..], "good"));
             let (request, answer) = found.send(ask, usize::from(step.starts_with('B')), request)?;
+            // Only foreign keys are shown as numbers. They are no fault of the target.
+            if request == "read-keys" && answer.split(' ').any(|key| key.starts_with("0x") && key != "0x0") {
+                return Err(format!("a third machine has begun to use the disk (keys: {answer})."));
+            }
             if wanted != "*" && answer != wanted {
                 found.fault =
                     Some(format!("machine {}, {request}: expected \"{wanted}\", got \"{answer}\"", &step[..1]));
