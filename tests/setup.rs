@@ -97,8 +97,9 @@ fn a_disk_that_is_taken_during_the_run_is_kept() {
 #[test]
 fn config_new_only_writes_the_file() {
     let Some(machines) = Machines::new("config_new_only_writes_the_file") else { return };
-    machines.expect("config new n2 n3 --yes", 0, &["Wrote /etc/quorate/cluster.toml"]);
+    machines.expect("config new anna@n2 n3 --yes", 0, &["Wrote /etc/quorate/cluster.toml"]);
     machines.run("n1", "quorate config check /etc/quorate/cluster.toml && cmp -n 4M /dev/sdc /dev/zero");
+    assert!(machines.file("n1").unwrap().contains("# setup: ssh n2 = anna@n2\n# setup: ssh n1 = anna@n1\n"));
     assert_eq!(machines.file("n2"), None);
     machines.expect("config new n2 n3 --yes", 2, &["exists, and its key may be in use"]);
 }

@@ -183,7 +183,10 @@ fn last_line(text: &str) -> &str {
 }
 
 fn login_failure(host: &str, why: &str) -> String {
-    let way_out = if why.contains("Permission denied") {
+    let is_root = !host.contains('@') || host.starts_with("root@");
+    let way_out = if why.contains("Permission denied") && !is_root {
+        format!("A password can only be typed on a terminal. To use a key, run `ssh-copy-id {host}` as root here.")
+    } else if why.contains("Permission denied") {
         format!(
             "Debian refuses root's password over ssh. Name a user who may use sudo, as USER@HOST, or give root of this \
              machine a key that {host} accepts."
@@ -347,6 +350,12 @@ mod tests {
             assert_eq!(Machine::local().run(&format!("printf %s {}", quote(word)), 60).unwrap(), word);
         }
         assert!(Machine::connect("-oProxyCommand").is_err_and(|why| why.contains("is not a machine")));
+    }
+
+    #[test]
+    fn a_refused_login_has_the_way_out_for_its_user() {
+        assert!(login_failure("n2", "Permission denied").contains("USER@HOST"));
+        assert!(login_failure("anna@n2", "Permission denied").contains("ssh-copy-id anna@n2"));
     }
 
     #[test]

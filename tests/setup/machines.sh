@@ -36,6 +36,7 @@ done
 cat >bin/ssh <<END
 #!/bin/sh
 while [ "\${1#-}" != "\$1" ]; do shift; done
+set -- "\${1#*@}" "\$2"
 cd "$PWD"
 [ -d "\$1" ] || { echo "connect to host \$1: Connection refused" >&2; exit 255; }
 export PATH="$PWD/bin:\$PATH"

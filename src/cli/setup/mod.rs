@@ -22,7 +22,7 @@ use std::io::IsTerminal;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::config::{self, differences, preview};
+use super::config::{self, Loaded, differences, preview};
 use crate::ui::Exit;
 use crate::ui::socket::{self, Failure};
 use hosts::Hosts;
@@ -125,7 +125,8 @@ impl SetupCommand {
 
     fn survey(&mut self, plan: &mut Plan) -> Result<(Origin, Hosts), Failure> {
         if self.output.is_none() && Path::new(SOURCE).exists() {
-            let cluster = config::load_and_warn(Path::new(SOURCE))?.cluster;
+            let Loaded { cluster, warnings, .. } = config::load_and_warn(Path::new(SOURCE))?;
+            warnings.lines().for_each(|line| plan.warn(line.replacen("warning: ", "", 1)));
             let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
             let mut hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
             hosts.add_nodes(&self.hosts, &cluster, &source, plan);

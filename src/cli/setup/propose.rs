@@ -217,6 +217,12 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
             source.add_node(id, machine, &[address]);
         }
     }
+    // A later run on another node has to log in here, probably as the same user.
+    if let [own, other, ..] = machines
+        && let Some((user, _)) = other.host.rsplit_once('@')
+    {
+        source.remember_host(own.name(), &format!("{user}@{}", own.name()));
+    }
     source
 }
 

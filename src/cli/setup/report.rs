@@ -83,7 +83,7 @@ impl Report {
         }
         self.say("Disks:");
         for disk in propose::disks(machines) {
-            let (name, bytes, shared) = (disk.name.as_str(), disk.volume.bytes, disk.seen_by == machines.len());
+            let (name, bytes, shared) = (disk.name.as_str(), disk.volume.bytes, disk.seen_by == machines.len().max(2));
             let (path, model) = (disk.machine.path(name), disk.machine.about_volume("model", name));
             let size = if bytes < 10 << 30 { format!("{} MiB", bytes >> 20) } else { format!("{} GiB", bytes >> 30) };
             let seers = names(machines, &|machine| !shared && machine.volume(name).is_some());
