@@ -121,3 +121,32 @@ fn troubleshooting_explains_every_reason() {
     }
     assert!(reasons > 20, "the kinds of `Waiting` were not found");
 }
+
+#[test]
+fn every_hook_event_has_an_entry() {
+    let page = fs::read_to_string("docs/alarms.md").unwrap();
+    let has_entry = |word: &String| page.lines().any(|line| line.starts_with("### ") && line.contains(word));
+    let words = quorate::config::hook::Kind::ALL.iter().map(|kind| format!("`{}`", kind.word()));
+    assert_none("docs/alarms.md lacks", words.filter(|word| !has_entry(word)).collect());
+}
+
+/// A reader who searches for the words of an alarm finds them in a heading or in a quotation.
+#[test]
+fn every_alarm_has_an_entry() {
+    let page = fs::read_to_string("docs/alarms.md").unwrap().to_lowercase();
+    let titles: String = page.lines().filter_map(|line| line.strip_prefix("###").or(line.strip_prefix('>'))).collect();
+    let code: String = files("src/ui", "rs").into_iter().map(|(_, text)| text).collect();
+    let of_status = code.split_once("fn alarms(").unwrap().1.split_once("\n}\n").unwrap().0;
+    let of_status = of_status.split("format_args!(").skip(1).map(|rest| &rest.trim_start()[1..]);
+    let mismatches = code.split_once("for Plain<Mismatch>").unwrap().1.split_once("\n}\n").unwrap().0;
+    let of_events = code.split("\"ALARM: ").skip(1).chain(mismatches.split("=> \"").skip(1));
+    let alarms: Vec<String> = of_events.chain(of_status).map(longest_fixed_part).collect();
+    assert!(alarms.len() > 18, "the alarms were not found");
+    assert_none("docs/alarms.md lacks", alarms.into_iter().filter(|words| !titles.contains(words)).collect());
+}
+
+/// The longest text between the placeholders in the first clause of a format string.
+fn longest_fixed_part(format: &str) -> String {
+    let clause = format.split(['"', '.', ':', ';', '\\']).next().unwrap();
+    clause.split(['{', '}']).step_by(2).max_by_key(|part| part.len()).unwrap().trim().to_lowercase()
+}

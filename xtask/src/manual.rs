@@ -257,7 +257,7 @@ fn closing(page: &mut Page) {
             "Links to quorate, which acts as the RHCS tool of that name (Debian package).",
         ),
         ("/run/quorate/quorate", "The agent's socket. `--socket` takes another name in /run/quorate, or a path."),
-        ("/usr/share/doc/quorate", "Further documentation (Debian package): README.md, configuration.md, debian.md."),
+        ("/usr/share/doc/quorate", "Further documentation (Debian package): README.md, first-cluster.md, alarms.md."),
     ] {
         page.raw_item(&format!("Pa {}", argument(path)));
         page.paragraph(what);
