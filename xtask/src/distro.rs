@@ -33,8 +33,10 @@ impl Tool {
 /// The files from which VMs boot.
 #[derive(Clone, Debug)]
 pub struct Installed {
+    /// The kernel, or a boot loader that finds it on the disk.
     pub kernel: PathBuf,
-    pub initrd: PathBuf,
+    /// None with a boot loader.
+    pub initrd: Option<PathBuf>,
     /// A raw disk without partitions. It is never written to, because each VM has its own overlay.
     pub root: PathBuf,
     /// The size of the initramfs in bytes, with and without the agent.
@@ -114,10 +116,15 @@ pub struct Tree {
 impl Tree {
     /// A system with LVM, Apache, PostgreSQL and Pacemaker. No server is enabled.
     pub fn with_servers(run: &RunDir) -> Result<Self> {
-        debian::ensure_for_systems()?;
-        let tree = Self::unpack(&cached("servers", |tree| extend(tree, ADD_SERVERS))?, run)?;
+        let tree = Self::extended("servers", ADD_SERVERS, run)?;
         tree.add_unit("lab-second-shell.service", &SHELL_UNIT.replace("ttyS0", "ttyS1"))?;
         Ok(tree)
+    }
+
+    /// The smallest system after this script has run in it. The result is cached under the name.
+    pub fn extended(name: &str, script: &str, run: &RunDir) -> Result<Self> {
+        debian::ensure_for_systems()?;
+        Self::unpack(&cached(name, |tree| extend(tree, script))?, run)
     }
 
     fn unpack(archive: &Path, run: &RunDir) -> Result<Self> {
@@ -154,7 +161,7 @@ impl Tree {
     }
 
     /// Adds a unit that is started at every boot.
-    fn add_unit(&self, name: &str, text: &str) -> Result<()> {
+    pub fn add_unit(&self, name: &str, text: &str) -> Result<()> {
         self.add_file(&format!("{UNITS}/{name}"), 0o644, text)?;
         let wants = self.root.join(UNITS).join("multi-user.target.wants");
         fs::create_dir_all(&wants)?;
@@ -168,9 +175,27 @@ impl Tree {
 
     /// Writes the disk.
     pub fn into_disk(self, run: &RunDir) -> Result<Installed> {
-        let (kernel, initrd, root) = (run.file("debian.vmlinux"), run.file("debian.initrd"), run.file("debian.root"));
+        let (kernel, initrd) = (run.file("debian.vmlinux"), run.file("debian.initrd"));
         kernel::unpack(&one_of(&self.root.join("boot"), "vmlinuz-")?, &kernel)?;
-        let initrd_bytes = fs::copy(one_of(&self.root.join("boot"), "initrd.img-")?, &initrd)?;
+        fs::copy(one_of(&self.root.join("boot"), "initrd.img-")?, &initrd)?;
+        self.write(kernel, Some(initrd), run)
+    }
+
+    /// Writes a disk that GRUB boots, so that each VM uses the initramfs that it has last built. Needs grub-pc-bin.
+    pub fn into_disk_with_grub(self, board: &Board, run: &RunDir) -> Result<Installed> {
+        // Clearing pages and animating the console are slow under emulation.
+        let words = board.command_line(&["init_on_alloc=0 systemd.show_status=error".into()]);
+        let script = format!("search.file /vmlinuz root\nlinux /vmlinuz {words}\ninitrd /initrd.img\nboot\n");
+        self.add_file("boot/lab.cfg", 0o644, script)?;
+        self.run("grub-mkimage -O i386-pc -p / -c /boot/lab.cfg -o /boot/lab.img biosdisk ext2 search_fs_file linux")?;
+        let grub = run.file("debian.grub");
+        fs::copy(self.root.join("boot/lab.img"), &grub)?;
+        self.write(grub, None, run)
+    }
+
+    fn write(self, kernel: PathBuf, initrd: Option<PathBuf>, run: &RunDir) -> Result<Installed> {
+        let root = run.file("debian.root");
+        let initrd_bytes = fs::metadata(one_of(&self.root.join("boot"), "initrd.img-")?)?.len();
         let mut make = Command::new("/sbin/mke2fs");
         process::run(make.args(["-q", "-t", "ext4", "-d"]).arg(&self.root).arg(&root).arg(format!("{DISK_MIB}M")))?;
         Ok(Installed { kernel, initrd, root, initrd_bytes: (initrd_bytes, self.plain_initrd_bytes) })

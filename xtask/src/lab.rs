@@ -93,6 +93,7 @@ impl LabOptions {
     fn layout(&self) -> Result<Layout> {
         Ok(match &self.config {
             Some(config) if config.cluster()?.shares_lun() => Layout::OneLun,
+            None if self.installed.is_some() => Layout::WithSpare,
             _ => Layout::TwoLuns,
         })
     }
@@ -231,7 +232,8 @@ impl Lab {
         let paths = ids.iter().map(|&id| layout.luns().iter().map(|&lun| wire(id, lun)).collect());
         let paths = paths.collect::<Result<Vec<Vec<_>>>>()?;
         let nodes = ids.iter().zip(&paths).map(|(&id, wires)| {
-            let disks: Vec<Disk> = wires.iter().map(|wire| wire.disk.clone()).collect();
+            let attached = wires.len() - usize::from(layout == Layout::WithSpare);
+            let disks: Vec<Disk> = wires[..attached].iter().map(|wire| wire.disk.clone()).collect();
             let name = format!("node{id}");
             let mut vm = match (&options.installed, firmware) {
                 (Some(system), _) => {

@@ -118,10 +118,11 @@ impl Vm {
         process::run(&mut create)?;
         let mut vm = Self::bare(name, board, accelerator, run);
         vm.add(&["-kernel", &system.kernel.display().to_string()]);
-        vm.add(&["-initrd", &system.initrd.display().to_string()]);
-        vm.add(&["-append", &board.command_line(words)]);
+        if let Some(initrd) = &system.initrd {
+            vm.add(&["-initrd", &initrd.display().to_string(), "-append", &board.command_line(words)]);
+        }
         vm.add(&["-drive", &format!("if=none,id=root,format=qcow2,file={}", layer.display())]);
-        vm.add(&["-device", "virtio-blk-pci,drive=root"]);
+        vm.add(&["-device", "virtio-blk-pci,drive=root,bootindex=1"]);
         Ok(vm)
     }
 

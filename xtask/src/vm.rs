@@ -80,11 +80,13 @@ struct Up {
 /// kind of fault; services-postgres: PostgreSQL with random faults, without the loss of a commit; services-pacemaker:
 /// the same Apache under Pacemaker and under quorate; services-short: a failover and a move in our own image.
 /// check-disk: the verdict of `quorate check-disk` on the target.
+/// setup: docs/first-cluster.md, typed into three machines with stock Debian; setup-mistakes: typical mistakes on that
+/// way; operations: docs/gfs2.md and docs/operations.md.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "run")]
 struct Scenario {
     /// five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, pr, services,
-    /// services-postgres, services-pacemaker, services-short or check-disk
+    /// services-postgres, services-pacemaker, services-short, check-disk, setup, setup-mistakes or operations
     #[argh(positional)]
     which: Which,
     /// target: lio (default), istgt or tgt
@@ -102,7 +104,7 @@ struct Scenario {
     /// leave the VMs running afterwards, and accept commands
     #[argh(switch)]
     keep: bool,
-    /// qdisk, gfs2, services and services-pacemaker only: run only this trial; can be repeated
+    /// qdisk, gfs2, operations, services and services-pacemaker only: run only this trial; can be repeated
     #[argh(option)]
     only: Vec<String>,
     /// split, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)

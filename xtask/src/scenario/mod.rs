@@ -13,6 +13,7 @@ mod qdisk;
 mod rounds;
 mod same_lun;
 mod services;
+mod setup;
 mod split;
 mod steps;
 mod story;
@@ -57,6 +58,12 @@ pub enum Which {
     Uefi,
     /// Three nodes with Debian.
     Debian,
+    /// From three machines with stock Debian to a mounted GFS2.
+    Setup,
+    /// Typical mistakes on that way, and an interrupted run.
+    SetupMistakes,
+    /// The procedures of the documentation, on the cluster that `quorate setup` makes.
+    Operations,
     /// A web server that fails over between two nodes with Debian.
     Services,
     /// The same with PostgreSQL and random faults.
@@ -88,6 +95,9 @@ impl std::str::FromStr for Which {
             "gfs2-short" => Ok(Self::Gfs2Short),
             "uefi" => Ok(Self::Uefi),
             "debian" => Ok(Self::Debian),
+            "setup" => Ok(Self::Setup),
+            "setup-mistakes" => Ok(Self::SetupMistakes),
+            "operations" => Ok(Self::Operations),
             "services" => Ok(Self::Services),
             "services-postgres" => Ok(Self::ServicesPostgres),
             "services-pacemaker" => Ok(Self::ServicesPacemaker),
@@ -95,7 +105,7 @@ impl std::str::FromStr for Which {
             "check-disk" => Ok(Self::CheckDisk),
             "pr" => Ok(Self::Pr),
             _ => Err(format!(
-                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, services, services-postgres, services-pacemaker, services-short, check-disk and pr"
+                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, setup, setup-mistakes, operations, services, services-postgres, services-pacemaker, services-short, check-disk and pr"
             )),
         }
     }
@@ -111,7 +121,7 @@ pub struct Run {
     pub kvm: bool,
     /// Leave the VMs running afterwards, and accept commands.
     pub keep: bool,
-    /// Run only these trials of `Qdisk`, `Gfs2`, `Services` or `ServicesPacemaker`; all if empty.
+    /// Run only these trials of `Qdisk`, `Gfs2`, `Operations`, `Services` or `ServicesPacemaker`; all if empty.
     pub only: Vec<String>,
     /// The number of rounds of `Split` and `ServicesPacemaker`, and of some trials of `Gfs2`.
     pub rounds: u32,
@@ -136,6 +146,7 @@ impl Run {
             Which::Gfs2 => gfs2::check_names(&self.only)?,
             Which::Services => services::web::check_names(&self.only)?,
             Which::ServicesPacemaker => services::pacemaker::check_names(&self.only)?,
+            Which::Operations => setup::operations::check_names(&self.only)?,
             _ => qdisk::check_names(&self.only)?,
         }
         ensure!(self.rounds > 0, "--rounds must be at least 1");
@@ -154,6 +165,11 @@ impl Run {
             Which::Uefi => self.installed(&mut story),
             Which::Input => input::run(&self, &mut story),
             Which::Debian => debian::run(&self, &mut story),
+            Which::Setup => setup::run(&self, &mut story, setup::first_cluster),
+            Which::SetupMistakes => setup::run(&self, &mut story, setup::mistakes::run),
+            Which::Operations => {
+                setup::run(&self, &mut story, |story, admin| setup::operations::run(story, admin, &self.only))
+            }
             Which::Services => services::web::run(&self, &mut story),
             Which::ServicesPostgres => services::postgres::run(&self, &mut story),
             Which::ServicesPacemaker => services::pacemaker::run(&self, &mut story),

@@ -91,13 +91,15 @@ pub enum Layout {
     TwoLuns,
     /// The quorum disk is the first partition of the only LUN, and the data disk is the second.
     OneLun,
+    /// Two empty LUNs. The second is a spare of twice the size, which nodes see only when it is plugged in.
+    WithSpare,
 }
 
 impl Layout {
     /// The LUNs as numbered in the guests.
     pub fn luns(self) -> &'static [u8] {
         match self {
-            Self::TwoLuns => &[0, 1],
+            Self::TwoLuns | Self::WithSpare => &[0, 1],
             Self::OneLun => &[0],
         }
     }
@@ -151,8 +153,8 @@ impl Target {
         let mut luns = vec![lun(kind.first_lun(), "data", &first)];
         let [qdisk, data] = match layout {
             Layout::OneLun => first.partition(QDISK_PARTITION_BYTES)?,
-            Layout::TwoLuns => {
-                let second = file("qdisk", QDISK_BYTES)?;
+            Layout::TwoLuns | Layout::WithSpare => {
+                let second = file("qdisk", if layout == Layout::TwoLuns { QDISK_BYTES } else { 2 * place.data_bytes })?;
                 luns.push(lun(kind.first_lun() + 1, "qdisk", &second));
                 [second, first]
             }

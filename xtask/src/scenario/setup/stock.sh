@@ -1,0 +1,35 @@
+# Adds to the smallest system the parts of a standard installation that matter
+# to `quorate setup`, and removes gfs2-utils.
+printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+chmod +x /usr/sbin/policy-rc.d
+apt-get install -y --no-install-recommends openssh-server ifupdown nftables \
+	fdisk iputils-ping procps grub-pc-bin
+rm /usr/sbin/policy-rc.d
+apt-get purge -y gfs2-utils
+
+# The VMs reach no mirror, so a directory takes its place.
+mkdir /srv/mirror
+cd /srv/mirror
+apt-get download gfs2-utils
+apt-cache show --no-all-versions gfs2-utils |
+	sed 's|^Filename: .*/|Filename: ./|' >Packages
+echo 'deb [trusted=yes] file:/srv/mirror ./' >/etc/apt/sources.list
+
+# The VMs build their initramfs again and again, which takes minutes under
+# emulation unless it is small.
+printf '%s\n' MODULES=list BUSYBOX=n COMPRESSLEVEL=1 RESUME=none \
+	>/etc/initramfs-tools/conf.d/lab
+printf '%s\n' virtio_pci virtio_blk virtio_net virtio_scsi sd_mod \
+	crc32c_generic ext4 >>/etc/initramfs-tools/modules
+cd /usr/share/initramfs-tools/hooks
+rm dmsetup fsck keymap resume thermal
+
+# They also boot and log in often: leave out what only costs time.
+printf 'blacklist %s\n' kvm_amd ahci pcspkr psmouse i2c_i801 lpc_ich evdev \
+	button serio_raw qemu_fw_cfg >/etc/modprobe.d/lab.conf
+systemctl mask timers.target getty.target e2scrub_reap \
+	systemd-binfmt modprobe@drm modprobe@fuse modprobe@loop modprobe@dm_mod \
+	modprobe@efi_pstore dev-hugepages.mount dev-mqueue.mount \
+	sys-kernel-debug.mount sys-kernel-tracing.mount
+echo KexAlgorithms curve25519-sha256 >/etc/ssh/ssh_config.d/lab.conf
+update-initramfs -u
