@@ -28,7 +28,7 @@ impl Report {
     }
 
     /// The settings that differ from the defaults, each with its consequence.
-    fn settings(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+    pub(in crate::cli) fn settings(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let (usable, found) = (self.usable(), &self.found);
         let all = [
             (!usable && found.passed > 0, "method = \"watchdog\"", "needs a quorum disk; unsafe if a VM is paused"),

@@ -80,7 +80,7 @@ fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<
 /// Tests the reservations, and puts the settings that the disk needs into a new configuration.
 fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
     let result = check_disk::check(disk, &hosts.links[1], false).map_err(|(_, why)| why)?;
-    let (verdict, mut settings) = (result.verdict(), result.fencing());
+    let verdict = result.verdict();
     if !result.usable() {
         return Err(format!(
             "{verdict} Use another disk, or see `quorate check-disk {disk} --with {}` for the [fencing] that this one \
@@ -88,15 +88,23 @@ fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Res
             hosts.links[1].name()
         ));
     }
-    settings.retain(|setting| !goal.source.0.lines().any(|line| line.trim_start().starts_with(setting)));
-    let list = settings.join(", ");
-    match (settings.is_empty(), goal.is_new) {
-        (true, _) => {}
-        (false, false) => return Err(format!("{verdict} Write {list} under [fencing] in {SOURCE}.")),
-        (false, true) => {
-            goal.source.0 += &format!("\n# As found by `quorate check-disk`.\n[fencing]\n{}\n", settings.join("\n"));
-            report.problem(&Problem { fatal: false, text: format!("{verdict} The configuration gets {list}.") });
+    let mut table = String::new();
+    for (setting, reason) in result.settings() {
+        if goal.source.0.lines().any(|line| line.trim_start().starts_with(setting)) {
+            continue;
         }
+        let text = format!("This disk needs {setting} ({reason}).");
+        if !goal.is_new {
+            return Err(format!("{text} Write that under [fencing] in {SOURCE}."));
+        }
+        table += &format!("{setting} # {reason}\n");
+        // Waiting longer costs no protection.
+        if !setting.starts_with("drain_ms") {
+            report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
+        }
+    }
+    if !table.is_empty() {
+        goal.source.0 += &format!("\n# As found by `quorate check-disk`.\n[fencing]\n{table}");
     }
     Ok(())
 }
