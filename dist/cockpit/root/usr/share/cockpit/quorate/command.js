@@ -25,8 +25,7 @@ export function run(argv, { input, timeoutMs, onOutput } = {}) {
             out += text;
             onOutput?.(text);
         });
-        // Cockpit 287 sometimes loses input that is closed at once, so a command with input must know its length.
-        process.input(input, input !== undefined);
+        process.input(input);
         process.then(() => end(EXIT.ok, ""), failure =>
             end(failure.exit_status ?? null, failure.problem ? `${argv[0]}: ${failure.message}` : failure.message));
     });

@@ -12,7 +12,9 @@ export class Dialog {
     constructor(title) {
         this.#element = h("dialog", {
             "aria-label": title,
-            oncancel: event => this.#busy && event.preventDefault(),
+            oncancel: event => {
+                if (this.#busy) event.preventDefault();
+            },
             onclose: () => this.#element.remove(),
         }, h("h2", title), this.#content);
         document.body.append(this.#element);

@@ -22,8 +22,8 @@ async function withDraft(text, use) {
     const path = (await must(run(["mktemp", "/etc/quorate/draft-XXXXXX.toml"]))).trim();
     try {
         const input = reveal(text);
-        const length = ["iflag=count_bytes,fullblock", `count=${new Blob([input]).size}`];
-        await must(run(["dd", `of=${path}`, ...length, "conv=fsync", "status=none"], { input, timeoutMs: 60_000 }));
+        // Not dd: it closes its standard output, and Cockpit 287 then drops the input.
+        await must(run(["tee", path], { input }));
         if (await must(run(["cat", path])) !== input) throw new Error(`${path} was not written completely.`);
         return await use(path);
     } finally {
@@ -42,5 +42,6 @@ export const inspectDraft = (words, text) => withDraft(text, path => inspect(wor
 /** Replaces the file atomically, unless it has changed since it was read as `original`. */
 export const save = (text, original) => withDraft(text, async path => {
     if (await read() !== original) throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
+    await must(run(["sync", path]));
     await must(run(["mv", path, SOURCE]));
 });

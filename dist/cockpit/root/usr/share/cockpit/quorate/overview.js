@@ -83,7 +83,7 @@ function serviceState(service, cluster) {
     const doubt = cluster.nodes.some(node => node.name === service.owner && (!node.online || node.silent));
     const tone = SERVICE_TONES[service.state] ?? "bad";
     const words = [capital(service.state), service.frozen && "frozen", doubt && "node silent"].filter(Boolean);
-    return [state(tone === "good" && words.length > 1 ? "warn" : tone, words.join(", ")), service.notes.map(hint)];
+    return state(tone === "good" && words.length > 1 ? "warn" : tone, words.join(", "));
 }
 
 function serviceActions(service, { nodes }) {
@@ -98,7 +98,8 @@ const servicesCard = (cluster, admin) => card("Services", null, table(["Name", "
     cluster.services.services.map(service => [
         service.name, serviceState(service, cluster), service.holders.map(cluster.name).join(", ") || "None",
         admin && serviceActions(service, cluster),
-    ]), "No services are configured. A service runs on one node at a time, and fails over."));
+    ]), "No services are configured. A service runs on one node at a time, and fails over."),
+    cluster.services.services.map(service => service.notes.map(note => hint(`${service.name}: ${note}`))));
 
 export const overview = (cluster, admin) => [
     h("div.thirds", storage(cluster), quorum(cluster), redundancy(cluster)),
