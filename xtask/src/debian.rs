@@ -44,6 +44,17 @@ const FOR_SYSTEMS: &[Need] = &[
 /// Required by the tests of resources.
 const FOR_RESOURCES: &[Need] = &[need("/usr/sbin/mke2fs", "e2fsprogs"), need("/usr/bin/ip", "iproute2")];
 
+/// Required by the test of the Cockpit page. cockpit-bridge starts no service, and brings Cockpit's libraries.
+const FOR_PAGE: &[Need] = &[
+    need("/usr/bin/chromedriver", "chromium-driver"),
+    need("/usr/lib/python3/dist-packages/selenium", "python3-selenium"),
+    need("/usr/lib/python3/dist-packages/PIL", "python3-pil"),
+    need("/usr/bin/cockpit-bridge", "cockpit-bridge"),
+    need("/usr/bin/ping", "iputils-ping"),
+    need("/usr/share/doc/libjson-glib-1.0-0", "libjson-glib-1.0-0"),
+    need("/usr/bin/ip", "iproute2"),
+];
+
 /// Required by the userspace targets.
 const FOR_ISTGT: &[Need] = &[need("/usr/sbin/istgt", "istgt")];
 const FOR_TGT: &[Need] = &[need("/usr/sbin/tgtd", "tgt")];
@@ -65,6 +76,12 @@ pub fn ensure_for_resources() -> Result<()> {
 /// Ensures that Debian packages can be checked.
 pub fn ensure_for_packages() -> Result<()> {
     ensure(&[need("/usr/bin/lintian", "lintian")])
+}
+
+/// Ensures that the Cockpit page can be tested, which requires root.
+pub fn ensure_for_page() -> Result<()> {
+    ensure!(is_root()?, "the test of the page creates namespaces; run it as root");
+    ensure(FOR_PAGE)
 }
 
 /// Ensures that disks can be converted.
@@ -234,6 +251,12 @@ pub fn unpack(name: &str, packages: &[&str]) -> Result<PathBuf> {
             fetch(name, &Lists::default(), packages, |_| Ok(()))
         }
     }
+}
+
+/// Like `unpack`, with the packages of another suite.
+pub fn unpack_from(suite: &str, name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let name = format!("{name}-{suite}");
+    unpacked(&name)?.map_or_else(|| fetch(&name, &Lists::of(suite)?, packages, |_| Ok(())), Ok)
 }
 
 fn unpacked(name: &str) -> Result<Option<PathBuf>> {

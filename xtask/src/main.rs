@@ -26,6 +26,7 @@ mod loopback;
 mod manual;
 mod model;
 mod node;
+mod page;
 mod paths;
 mod process;
 mod qemu;
@@ -70,6 +71,7 @@ enum Command {
     Latency(latency::Latency),
     Manual(manual::Manual),
     Model(model::Model),
+    Page(page::Page),
     Sim(sim::Sim),
     Size(size::Size),
     Split(split::Split),
@@ -89,6 +91,7 @@ fn main() -> ExitCode {
         Command::Latency(latency) => latency.run(),
         Command::Manual(manual) => manual.run(),
         Command::Model(model) => model.run(),
+        Command::Page(page) => page.run(),
         Command::Sim(sim) => sim.run(),
         Command::Size(size) => size.run(),
         Command::Split(split) => split.run(),

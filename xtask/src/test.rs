@@ -22,7 +22,7 @@ const MODELS: [&str; 4] = ["2 + q, 1 crash", "3 of votes 2 1 1", "2 + q, two dat
 #[derive(FromArgs)]
 #[argh(subcommand, name = "test")]
 pub struct Test {
-    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, model, binary, loopback, play, vm)
+    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, model, binary, loopback, page, play, vm)
     #[argh(positional)]
     parts: Vec<String>,
 }
@@ -45,6 +45,7 @@ const PARTS: [Part; 13] = [
     Part { name: "model", what: "every state of a few small models", run: model },
     Part { name: "binary", what: "the size of the static binary; lintian on the packages", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
+    Part { name: "page", what: "the Cockpit page in a browser (cargo xtask page)", run: page },
     Part { name: "play", what: "cargo xtask demo --play, from a pipe", run: demo::script::test },
     Part {
         name: "vm",
@@ -157,6 +158,10 @@ fn loopback() -> Result<()> {
     this(&["demo", "--release"])?;
     this(&["apply"])?;
     this(&["split", "--rounds", SPLITS])
+}
+
+fn page() -> Result<()> {
+    this(&["page"])
 }
 
 fn vm() -> Result<()> {

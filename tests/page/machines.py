@@ -1,0 +1,150 @@
+"""Machines made of namespaces: each has its own name, network card, /etc, /var and /run.
+
+quorate, its setup and Cockpit are real. The programs in stand-ins/ replace what needs a whole machine or a SCSI disk.
+"""
+
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+
+from browser import until
+
+HERE = Path(__file__).parent
+DIST = HERE.parent.parent / "dist"
+# The run's directory, as all machines see it.
+LAB = Path("/usr/local/lab")
+SOURCE = "/etc/quorate/cluster.toml"
+
+WWID = "naa.600140500000000"
+
+OVERLAY = """overlay() {
+    mkdir -p /run/upper$1 /run/work$1
+    mount -t overlay -o lowerdir=$1,upperdir=/run/upper$1,workdir=/run/work$1 overlay $1
+}
+mount -t tmpfs -o mode=755 tmpfs /run
+"""
+
+# Setup formats disks, so the machines must not see a single device of the host. They share one /dev, because
+# check-disk keeps emulated reservations in a file beside the disk.
+HARDWARE = """
+mount -t sysfs sysfs /sys
+mkdir -p /run/class/net/eth0/device /run/class/block
+for fact in address carrier flags ifindex operstate; do cat /sys/class/net/eth0/$fact > /run/class/net/eth0/$fact; done
+mount --bind /run/class /sys/class
+mount -t tmpfs tmpfs /sys/block
+mount --bind /usr/local/dev /dev
+"""
+
+
+def sh(script, *words, enter=(), input=""):
+    done = subprocess.run([*enter, "sh", "-ec", script, "sh", *words], input=input, text=True, capture_output=True, timeout=300)
+    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def golden(name):
+    """The JSON values in a golden file."""
+    text = (HERE.parent / "golden" / name).read_text()
+    return [json.loads(value) for value in re.findall(r"^[{\[]$.*?^[}\]]$", text, re.MULTILINE | re.DOTALL)]
+
+
+def prepare(directory, binary, cockpit):
+    """Installs everything into a /usr that lies in memory, and creates the switch and the shared disks."""
+    assert os.getpid() == 1, "this must run in namespaces of its own: cargo xtask page"
+    os.environ.clear()
+    os.environ.update(PATH="/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin", HOME="/run", TMPDIR="/run", LANG="C.UTF-8")
+    os.umask(0o022)
+    sh(OVERLAY + f"""
+        overlay /usr
+        rm -rf /usr/share/cockpit
+        cp -r --remove-destination "$2/usr" "$3/debian/root/usr" "$3/cockpit/root/usr" /
+        echo '{{"preload": []}}' > /usr/share/cockpit/systemd/override.json
+        chmod -R a+rX /usr/share/cockpit
+        install "$4"/stand-ins/* /usr/local/sbin
+        install "$5" /usr/sbin/quorate
+        mkdir {LAB} /usr/local/dev
+        mount -t tmpfs -o mode=755 tmpfs /usr/local/dev
+        cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/std* /usr/local/dev
+        mount --bind "$1" {LAB}
+        ip link set lo up
+        ip link add switch type bridge
+        ip address add 10.0.0.254/24 dev switch
+        ip link set switch up
+        truncate -s 20G {LAB}/wwid:{WWID}1
+        truncate -s 64M {LAB}/wwid:{WWID}2
+        truncate -s 8G {LAB}/wwid:{WWID}3
+    """, directory, cockpit, DIST, HERE, binary)
+
+
+class Machine:
+    def __init__(self, number):
+        self.name, self.address = f"node{number}", f"10.0.0.{number}"
+        holder = subprocess.Popen(["unshare", "--mount", "--net", "--uts", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
+        holder.stdout.readline()
+        self.enter = ["nsenter", "--target", str(holder.pid), "--mount", "--net", "--uts"]
+        (LAB / f"{self.name}.pid").write_text(str(holder.pid))
+        sh(f"ip link add {self.name} master switch up type veth peer eth0 netns {holder.pid}")
+        self.sh(OVERLAY + f"""
+            overlay /etc
+            overlay /var
+            for private in /tmp /boot /srv; do mount -t tmpfs tmpfs $private; done
+            rm -rf /etc/quorate /etc/cockpit
+            mkdir /etc/quorate
+            hostname {self.name}
+            printf '%032d\\n' {number} > /etc/machine-id
+            for n in 1 2 3 4; do echo 10.0.0.$n node$n; done > /etc/hosts
+            sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf
+            ip link set lo up
+            ip address add {self.address}/24 dev eth0
+            ip link set eth0 up
+            ip route add default via 10.0.0.254
+        """ + HARDWARE)
+        self.attach("sdb", f"{WWID}1")
+        self.attach("sdc", f"{WWID}2")
+        if number == 1:
+            self.attach("sdd", f"{WWID}3")
+
+    def attach(self, disk, wwid):
+        """Makes a file look like a SCSI disk. quorate emulates the reservations of a file."""
+        self.sh(f"""
+            touch /dev/{disk}
+            mount --bind {LAB}/wwid:{wwid} /dev/{disk}
+            mkdir -p /sys/block/{disk}/device
+            ln -s /sys/block/{disk} /sys/class/block
+            cd /sys/block/{disk}
+            echo $(($(stat -Lc %s /dev/{disk}) / 512)) > size
+            echo {wwid} > device/wwid
+            echo Emulated > device/vendor
+            echo disk > device/model
+        """)
+
+    def sh(self, script, input=""):
+        return sh(script, enter=self.enter, input=input)
+
+    def ask(self, query):
+        return json.loads(self.sh(f"quorate {query} --json || [ $? = 1 ]"))
+
+    def source(self):
+        return self.sh(f"cat {SOURCE}")
+
+    def replay(self, answer):
+        """Lets a command print this answer, in place of the agent's."""
+        self.sh(f"cat > /run/answer; mv /run/answer /run/{answer['kind']}.json", input=json.dumps(answer))
+
+    def signal(self, name):
+        self.sh(f"kill -{name} $(cat /run/agent.pid)")
+
+    def reboot(self):
+        """Starts a new agent as soon as the old one has exited. Its services end as they would at a reset."""
+        self.sh("flock /run/agent.lock true; rm -f /run/*.active; systemctl start quorate.service")
+
+    def serve_cockpit(self, port, user):
+        """Starts a Cockpit without a login, which only the test's own network can reach. Returns its address."""
+        become = ["setpriv", "--reuid", user, "--regid", "nogroup", "--clear-groups", "env", "HOME=/tmp"]
+        server = ["/usr/lib/cockpit/cockpit-ws", "--no-tls", "--port", str(port), "--local-session=cockpit-bridge"]
+        with open(LAB / f"cockpit-{user}.log", "a") as log:
+            subprocess.Popen(self.enter + become + server, stdout=log, stderr=log)
+        until("Cockpit", lambda: self.sh(f"ss -Hltn sport = {port}"))
+        return f"http://{self.address}:{port}"
