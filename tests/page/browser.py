@@ -112,4 +112,4 @@ class Browser:
     def errors(self):
         """The page's errors on the console, which include violations of the content security policy."""
         entries = [entry["message"] for entry in self.driver.get_log("browser") if entry["level"] == "SEVERE"]
-        return [entry for entry in entries if "/quorate/" in entry or "/fonts/" in entry]
+        return [entry for entry in entries if "/quorate/" in entry or "/static/fonts/" in entry]

@@ -8,7 +8,7 @@ import { COMPILED, SOURCE, exists } from "./file.js";
 import { alarms, overview, unknownVerdicts } from "./overview.js";
 import { poll, refresh } from "./refresh.js";
 import { repair } from "./setup.js";
-import { button, capital, clock, hint, notice } from "./widgets.js";
+import { button, clock, hint, notice } from "./widgets.js";
 import { wizard } from "./wizard.js";
 
 /** Each of these answers with a list or an object of its own name. */
@@ -60,7 +60,7 @@ function failureNotice({ failure, source }) {
             h("p", "The other nodes may still be working. A node that has left joins again when it reboots."),
             hint(failure.message), source?.text && button("Continue setup", repair));
     }
-    return notice("bad", "The state of the cluster is unknown", h("p", capital(failure.message)));
+    return notice("bad", "The state of the cluster is unknown", h("p", failure.message));
 }
 
 function header(cluster, editing) {
