@@ -41,6 +41,9 @@ if ! grep -qE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
 		# The driver of the chipset creates the device of this watchdog.
 		[ "${driver##*/}" != iTCO_wdt ] || echo "watchdog lpc_ich"
 		echo "watchdog ${driver##*/}"
+	elif grep -q i6300ESB $watchdog/identity; then
+		# The driver of QEMU's watchdog makes no link to its device.
+		echo "watchdog i6300esb"
 	elif modprobe -qn softdog; then
 		echo "watchdog softdog"
 	fi
