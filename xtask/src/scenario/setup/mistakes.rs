@@ -62,6 +62,7 @@ pub fn run(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     story.step("a disk that one node does not see", |story| missing_disk(story, admin))?;
     story.step("two nodes with one address", |story| same_address(story, admin))?;
     story.step("a run that is interrupted twice, and continued", |story| interrupted(story, admin))?;
+    super::shorten_initramfs_updates(admin)?;
     story.step("another key", |story| other_key(story, admin))
 }
 

@@ -91,7 +91,7 @@ pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     ensure!(fingerprints(admin)? == before, "the second run has changed a machine");
     admin.follow(story, PAGE, "5. Reboot a node")?;
     story.step("its agent ran in the initramfs, and its network is complete", |story| {
-        admin.check(2, "dmesg | grep 'switched to the real root' && ip route | grep default")?;
+        admin.check(2, "dmesg | sed /EXT4-fs/q | grep 'this is node 2' && ip route | grep default")?;
         admin.check(2, "systemctl is-system-running --wait")?;
         admin.share_storage(story, &THREE)
     })?;
@@ -108,6 +108,11 @@ pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 fn create(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     ["1. Install", "2. Set up", "3. Look at it"].iter().try_for_each(|heading| admin.follow(story, PAGE, heading))?;
     admin.share_storage(story, &THREE)
+}
+
+/// From now on, an update of the initramfs only replaces the configuration in it.
+fn shorten_initramfs_updates(admin: &mut Admin<'_>) -> Result<()> {
+    THREE.iter().try_for_each(|&id| admin.write(id, "/usr/sbin/update-initramfs", include_str!("update-initramfs.sh")))
 }
 
 /// The times of all files that setup writes, and the registrations, which change with any restart of an agent.

@@ -35,9 +35,7 @@ pub fn check_names(only: &[String]) -> Result<()> {
 /// Makes the first cluster, and runs all trials or the named ones.
 pub fn run(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
     super::create(story, admin)?;
-    for id in THREE {
-        admin.write(id, "/usr/sbin/update-initramfs", include_str!("update-initramfs.sh"))?;
-    }
+    super::shorten_initramfs_updates(admin)?;
     let mut chosen = TRIALS.iter().filter(|(name, _)| only.is_empty() || only.iter().any(|wanted| wanted == name));
     chosen.try_for_each(|(_, trial)| trial(story, admin))
 }
