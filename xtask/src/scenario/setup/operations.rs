@@ -64,8 +64,6 @@ fn nodes(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 }
 
 fn disks(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
-    admin.check(1, "dd if=/dev/zero of=/dev/sda1 bs=1M count=4 oflag=direct")?;
-    admin.until(1, "quorate qdisk status | grep 'NOT usable'")?;
     admin.follow(story, PAGE, "Format the quorum disk again")?;
     admin.until(1, "quorate qdisk status | grep ', counted'")?;
 
