@@ -320,7 +320,11 @@ impl Display for WithNames<'_, Waiting> {
                 "the quorum disk to be adopted: this cluster has not seen it before. Start all nodes. If no node of \
                  this cluster is running anywhere, you can format it instead with `quorate qdisk format --adopt`",
             ),
-            Waiting::SlotRefused => write!(f, "its slot on the quorum disk: {}", SlotRefused { shares_lun }),
+            // A running cluster would admit this node in spite of the reservation, if it could understand it.
+            Waiting::SlotRefused => match first_mismatch(snapshot, snapshot.missing()) {
+                Some(mismatch) => write!(f, "the other nodes: {mismatch}"),
+                None => write!(f, "its slot on the quorum disk: {}", SlotRefused { shares_lun }),
+            },
             Waiting::DataDisk { disk: index } => {
                 write!(f, "{}, which does not answer. Check that it is still attached", disk(index))
             }
