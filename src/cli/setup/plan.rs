@@ -14,6 +14,8 @@ use super::step::{Action, Plan};
 use super::storage::Storage;
 use super::survey::{Survey, names};
 use crate::cli::remote::quote;
+use crate::cluster::Settings;
+use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::check::secret_key;
 use crate::config::device::lun_of;
 use crate::config::{Cluster, change};
@@ -215,12 +217,19 @@ impl Planner<'_> {
     fn apply(&self, plan: &mut Plan) {
         let is_behind = |machine: &Survey| machine.has("member") && self.runs_older(machine);
         let Some(at) = self.machines.iter().position(is_behind) else { return };
-        if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version)
-            && let Err(why) = change::allowed(&before, self.cluster, self.cluster.nodes[0].id)
-        {
+        if let Some(before) = self.machines[at].installed().filter(|before| before.version < self.cluster.version) {
             let stop = "stop it first: on every node, unmount the shared file systems and run `quorate leave --now`. \
                         Then run `quorate setup --start reboot`";
-            plan.refuse(format!("{SOURCE}: {}.", why.to_string().replace(change::REBOOT, stop)));
+            let next = Settings::from_cluster(self.cluster);
+            let added = next.nodes.without(Settings::from_cluster(&before).nodes);
+            if let Err(why) = change::allowed(&before, self.cluster, self.cluster.nodes[0].id) {
+                plan.refuse(format!("{SOURCE}: {}.", why.to_string().replace(change::REBOOT, stop)));
+            } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
+                plan.refuse(format!(
+                    "The cluster would have no quorum until the new nodes have joined. Add fewer at a time, or \
+                     {stop} with their names."
+                ));
+            }
         }
         for node in self.machines[at].installed().iter().flat_map(|before| &before.nodes) {
             if self.cluster.node(node.id).is_none() {
