@@ -21,14 +21,14 @@ const SYSTEM_DIRECTORIES: &str = "/bin /boot /dev /etc /lib /proc /root /run /sb
 pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Plan) {
     let own = machines[0].name();
     for machine in machines {
-        let (name, is_new) = (machine.name(), !machine.has("member"));
+        let (name, joins) = (machine.name(), !machine.has("member"));
         let version = machine.one("quorate");
         if !["", VERSION].contains(&version) && options.package.is_none() {
             let text = format!(
                 "{name} has quorate {version}, and {own} has {VERSION}. Install the same version on all machines, or \
                  name the package of {VERSION} with --package."
             );
-            plan.problem(is_new, text);
+            plan.problem(joins, text);
         }
         let ahead_s: i64 = machine.one("clock").parse().unwrap_or(0);
         if let off_s @ CLOCK_WARNING_S.. = ahead_s.unsigned_abs() {
@@ -42,7 +42,7 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
                 "The clock of {name} is {count} {unit} {} that of {own}. Set the clocks: `timedatectl set-ntp true`.",
                 if ahead_s > 0 { "ahead of" } else { "behind" }
             );
-            plan.problem(is_new && off_s >= CLOCK_ERROR_S, text);
+            plan.problem(joins && off_s >= CLOCK_ERROR_S, text);
         }
         if let [rival, ..] = *machine.all("rival") {
             plan.refuse(format!(
@@ -152,6 +152,10 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
     const RELEASE: &str = "run `rm /etc/quorate/config; update-initramfs -u; reboot` there";
     for machine in machines.iter().filter(|machine| machine.has("agent") || !machine.config.is_empty()) {
         let (name, installed, running) = (machine.name(), machine.installed(), machine.running());
+        if machine.has("agent silent") && installed.is_some() {
+            plan.refuse(format!("The agent of {name} does not answer. Reset that machine, or switch it off."));
+            continue;
+        }
         if machine.has("agent") != running.is_some() || machine.config.is_empty() != installed.is_none() {
             plan.refuse(format!(
                 "Cannot tell which cluster {name} belongs to. See `quorate status` and `quorate config show` there. If \

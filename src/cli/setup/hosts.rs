@@ -5,7 +5,7 @@ use super::source::Source;
 use super::step::Plan;
 use super::survey::{self, Survey};
 use crate::cli::remote::{Machine, quote};
-use crate::config::Cluster;
+use crate::config::{Cluster, Node};
 
 /// Bounds the memory for the output of commands.
 const PARALLEL_MAX: usize = 8;
@@ -59,9 +59,7 @@ impl Hosts {
             if self.surveys.iter().any(|machine| node_of(cluster, machine).is_some_and(|own| own.id == node.id)) {
                 continue;
             }
-            let resolves = || self.links[0].run(&format!("getent hosts {}", quote(&node.name)), 30).is_ok();
-            let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
-            hosts.push(host.map_or(node.addresses[0].ip.to_string(), String::from));
+            hosts.push(self.login(node, source));
         }
         hosts.retain(|host| !given.contains(host));
         for why in self.add(&hosts) {
@@ -69,6 +67,43 @@ impl Hosts {
                 plan.warn(format!("{why} It is left out: run `quorate setup` again when it is back."));
             } else {
                 plan.refuse(why);
+            }
+        }
+    }
+
+    /// The `[USER@]HOST` of a node.
+    fn login(&self, node: &Node, source: &Source) -> String {
+        let resolves = || self.links[0].run(&format!("getent hosts {}", quote(&node.name)), 30).is_ok();
+        let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
+        host.map_or(node.addresses[0].ip.to_string(), String::from)
+    }
+
+    /// Refuses to start a smaller cluster beside nodes that still run: it would fence them.
+    pub fn check_removed(&self, cluster: &Cluster, source: &Source, plan: &mut Plan) {
+        let is_stopped = !self.surveys.iter().any(|machine| machine.has("member"));
+        let Some(before) = self.surveys[0].installed().filter(|_| is_stopped) else { return };
+        for node in before.nodes.iter().filter(|node| cluster.node(node.id).is_none()) {
+            if Machine::connect(&self.login(node, source)).and_then(|link| link.run("quorate stats", 30)).is_ok() {
+                plan.refuse(format!(
+                    "{} is no longer in the file, but its agent runs, and the smaller cluster would fence it. See \
+                     `quorate status` there. Switch it off, or put it back into the file.",
+                    node.name
+                ));
+            }
+        }
+    }
+
+    /// Refuses a new mount point that would hide files.
+    pub fn check_mount_point(&self, directory: &str, plan: &mut Plan) {
+        let script = format!("ls -A {} | grep -q .", quote(directory));
+        for (link, machine) in self.links.iter().zip(&self.surveys) {
+            let is_new = ["fstab", "mounted"].iter().all(|list| machine.about(list, directory).is_empty());
+            if is_new && !machine.has("member") && link.run(&script, 30).is_ok() {
+                plan.refuse(format!(
+                    "{directory} is not empty on {}, and the mount would hide its files. Move them, or choose another \
+                     directory.",
+                    machine.name()
+                ));
             }
         }
     }

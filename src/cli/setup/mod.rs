@@ -76,6 +76,7 @@ impl SetupCommand {
             report.candidates(machines, &goal.choices);
         }
         if self.output.is_none() {
+            goal.choices.directory().into_iter().for_each(|directory| hosts.check_mount_point(directory, &mut plan));
             probe::ports(&hosts, goal, &mut plan);
         }
         plan.problems.iter().for_each(|problem| report.problem(problem));
@@ -130,6 +131,7 @@ impl SetupCommand {
             let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
             let mut hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
             hosts.add_nodes(&self.hosts, &cluster, &source, plan);
+            hosts.check_removed(&cluster, &source, plan);
             return Ok((Origin::File(source.0), hosts));
         }
         if self.hosts.is_empty() && self.asks() {

@@ -19,6 +19,7 @@ use crate::cluster::votes::{expected, quorum, votes_of};
 use crate::config::check::secret_key;
 use crate::config::device::lun_of;
 use crate::config::{Cluster, change};
+use crate::disk::Expect;
 
 /// The package that `repack.sh` builds.
 const REPACKED: &str = "/run/quorate-copy.deb";
@@ -123,6 +124,7 @@ impl Planner<'_> {
     fn plan(&self, plan: &mut Plan) {
         let disk_steps = std::mem::take(&mut plan.steps);
         let runs = |program: &str| disk_steps.iter().any(|step| step.commands[0].1.contains(program));
+        self.check_changes(runs("qdisk format"), plan);
         self.install(plan);
         self.install_tools(&runs, plan);
         self.check_disk(plan);
@@ -139,6 +141,30 @@ impl Planner<'_> {
             Start::Now => self.start(plan),
             Start::Reboot => self.reboot(plan),
             Start::Later => {}
+        }
+    }
+
+    /// Compares the file with the configuration that this machine boots with.
+    fn check_changes(&self, formats_qdisk: bool, plan: &mut Plan) {
+        let Some(before) = self.machines[0].installed() else { return };
+        for node in before.nodes.iter().filter(|node| self.cluster.node(node.id).is_none()) {
+            plan.warn(format!(
+                "{} is removed, but still has the cluster key. It must have left; then run `apt purge quorate` there, \
+                 or delete the machine.",
+                node.name
+            ));
+        }
+        // A running cluster refuses such changes by itself.
+        let is_stopped = !self.machines.iter().any(|machine| machine.has("member"));
+        let header = |cluster| Expect::of(cluster).map(|all| (all.cluster, all.label, all.votes, all.disk_interval_ms));
+        if let (Some(old), Some(new), true) = (&before.qdisk, &self.cluster.qdisk, is_stopped && !formats_qdisk)
+            && old.device == new.device
+            && (header(&before) != header(self.cluster) || old.signing_key != new.signing_key)
+        {
+            plan.warn(format!(
+                "The quorum disk was formatted for the old settings, and its votes will NOT count. Before any agent \
+                 starts, run `quorate qdisk format --config {SOURCE} --force --adopt`."
+            ));
         }
     }
 
@@ -194,7 +220,7 @@ impl Planner<'_> {
     fn save(&self, machine: &Survey) -> Option<String> {
         let digest: String = Sha256::digest(&self.source.0).iter().map(|byte| format!("{byte:02x}")).collect();
         let command =
-            "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv cluster.new cluster.toml; sync .";
+            "cd /etc/quorate; (umask 077; cat >cluster.new)\nsync cluster.new; mv -b cluster.new cluster.toml; sync .";
         (!machine.one("source").starts_with(&digest)).then(|| command.into())
     }
 
@@ -228,15 +254,6 @@ impl Planner<'_> {
                 plan.refuse(format!(
                     "The cluster would have no quorum until the new nodes have joined. Add fewer at a time, or \
                      {stop} with their names."
-                ));
-            }
-        }
-        for node in self.machines[at].installed().iter().flat_map(|before| &before.nodes) {
-            if self.cluster.node(node.id).is_none() {
-                plan.warn(format!(
-                    "{} is removed, but still has the cluster key. It must have left; then run `apt purge quorate` \
-                     there, or delete the machine.",
-                    node.name
                 ));
             }
         }

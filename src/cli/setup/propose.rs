@@ -30,6 +30,13 @@ pub struct Choices {
     pub(super) service: Option<String>,
 }
 
+impl Choices {
+    /// The mount point of the file system.
+    pub(super) fn directory(&self) -> Option<&str> {
+        self.gfs2.as_deref().or_else(|| Some(self.service.as_ref()?.split_once(':')?.1))
+    }
+}
+
 /// A disk that at least one machine sees.
 pub(super) struct Disk<'a> {
     pub name: String,

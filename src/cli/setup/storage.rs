@@ -1,7 +1,7 @@
 //! Plans partitions, quorum disk and file system. This is the only place that decides to overwrite a disk.
 //!
 //! A volume is overwritten only if all nodes were surveyed and run no agent, all see it blank, none uses its disk, and
-//! the disk has no registration. No option and no record of an earlier run overrides that.
+//! none can read a registration from it. No option and no record of an earlier run overrides that.
 
 use super::propose::Choices;
 use super::source::SOURCE;
@@ -39,6 +39,7 @@ impl Storage<'_> {
             found &= self.check_shared(device).map_err(|why| plan.refuse(why)).is_ok();
         }
         let Some(data) = data.first().filter(|_| found) else { return };
+        self.check_label(data, plan);
         let unit = lun_of(data).0;
         let is_split = *data == format!("{unit}-part2") && *qdisk == Some(format!("{unit}-part1"));
         // Partitions of another origin may be blank and yet be somebody's, such as a boot loader's.
@@ -78,6 +79,22 @@ impl Storage<'_> {
         let name = &self.choices.name;
         let existing = self.data().filter(|volume| volume.is_gfs2_of(name));
         existing.map_or(format!("{name}:storage"), |volume| volume.label.into())
+    }
+
+    /// /etc/fstab names the GFS2 by its label, so a node could mount a namesake, which no fence protects.
+    fn check_label(&self, data: &str, plan: &mut Plan) {
+        let label = self.gfs2_label();
+        let has_namesake = |machine: &Survey| {
+            let all =
+                machine.all("volume").into_iter().filter(|line| line.ends_with(&format!(" gfs2 {label}"))).count();
+            all > usize::from(machine.volume(data).is_some_and(|volume| volume.label == label))
+        };
+        if let Some(names) = names(self.machines, &has_namesake).filter(|_| self.choices.gfs2.is_some()) {
+            plan.refuse(format!(
+                "Another disk of {names} has a GFS2 with the label {label}, and could be mounted by mistake. Detach it; \
+                 `lsblk -f` shows which it is."
+            ));
+        }
     }
 
     /// The size of a further journal: the default of GFS2, or on a small disk the least that gfs2_jadd takes.
