@@ -28,7 +28,8 @@ impl Rig {
     fn new(name: &str, personality: Personality) -> Rig {
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("check-{name}-{}", std::process::id()));
         fs::create_dir_all(&folder).unwrap();
-        let data = b"old!".repeat(1 << 18);
+        let mut data = b"old!".repeat(1 << 18);
+        data[..4096].fill(0);
         fs::write(folder.join("disk"), &data).unwrap();
         symlink(env!("CARGO_BIN_EXE_quorate"), folder.join("quorate")).unwrap();
         symlink(fs::canonicalize("tests/samples/ssh").unwrap(), folder.join("ssh")).unwrap();
@@ -199,4 +200,11 @@ fn the_disk_is_restored_after_a_signal() {
         assert!(start.elapsed() < Duration::from_secs(60), "{}", rig.third.describe().unwrap());
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+#[test]
+fn data_without_a_signature_needs_force() {
+    let rig = Rig::new("unknown", Personality::Spc4);
+    rig.third.write(100, b"secret").unwrap();
+    rig.fails(PLAIN, &[], "holds unknown data");
 }

@@ -48,6 +48,14 @@ pub struct Device {
     backend: Backend,
 }
 
+fn needs_force(contents: &dyn std::fmt::Display) -> Failure {
+    let why = format!(
+        "the disk holds {contents}, which a third machine may be using. If you are sure that none does, run check-disk \
+         with --force; the data is kept"
+    );
+    (Exit::No, why)
+}
+
 impl Device {
     /// Claims the disk. A regular file is an emulated disk, which is used as this nexus.
     pub fn claim(path: PathBuf, nexus: u32) -> Result<Device, Failure> {
@@ -142,16 +150,17 @@ impl Device {
         let mut watch_ms = WATCH_MS;
         for &start in &starts {
             let head = self.read_from(start, &mut buffer)?;
+            // Encrypted volumes and raw databases have no signature.
+            let has_data = head.iter().take(BLOCK_BYTES).any(|byte| *byte != 0);
+            if has_data && !has_data_ok && at_start(head).into_iter().next().is_none() {
+                return Err(needs_force(&"unknown data"));
+            }
             for signature in at_start(head) {
                 // A table without partitions may be newer than this kernel's knowledge of it.
                 let is_known_table =
                     start == 0 && starts.len() > 1 && matches!(signature, Signature::Gpt | Signature::Mbr);
                 if !is_known_table && !has_data_ok {
-                    let why = format!(
-                        "the disk holds {signature}, which a third machine may be using. If you are sure that none \
-                         does, run check-disk with --force; the data is kept"
-                    );
-                    return Err((Exit::No, why));
+                    return Err(needs_force(&signature));
                 }
                 watch_ms = watch_ms.max(self.heartbeat_within_ms(signature, head));
             }
