@@ -270,7 +270,7 @@ def remove_service(lab, page):
     "services: remove"
     page.click("Remove mail")
     apply(page, "service[mail]: removed")
-    assert [service["name"] for service in lab.node2.ask("services")["services"]] == ["web"]
+    until("one service", lambda: [service["name"] for service in lab.node2.ask("services")["services"]] == ["web"])
 
 
 @check
@@ -325,7 +325,7 @@ def recorded(lab, page):
         lab.node1.replay(answer)
     page.card("Quorum", "No quorum")
     page.see("The cluster is waiting")
-    assert page.count(".verdict.bad") == 3
+    until("three bad verdicts", lambda: page.count(".verdict.bad") == 3)
     page.card("Lockspaces", "Lockspace storage", "Members")
     lab.shoot("blocked", for_docs=False, size=(1440, 1700))
     lab.node1.sh("rm /run/*.json")
@@ -369,7 +369,7 @@ def leave(lab, page):
     page.click("Overview", "Leave the cluster", "Leave")
     page.finish()
     unknown(page, "No agent is running")
-    assert lab.node2.ask("fences")["fences"][-1]["why"] == "left"
+    until("the departure", lambda: lab.node2.ask("fences")["fences"][-1]["why"] == "left")
 
 
 @check

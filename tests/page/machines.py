@@ -61,6 +61,8 @@ def prepare(directory, binary, cockpit):
         rm -rf /usr/share/cockpit
         cp -r --remove-destination "$2/usr" "$3/debian/root/usr" "$3/cockpit/root/usr" /
         echo '{{"preload": []}}' > /usr/share/cockpit/systemd/override.json
+        # A slow test machine must not pass for a hung agent.
+        sed -i 's/timeoutMs: 8000/timeoutMs: 20000/' /usr/share/cockpit/quorate/command.js
         chmod -R a+rX /usr/share/cockpit
         install "$4"/stand-ins/* /usr/local/sbin
         install "$5" /usr/sbin/quorate

@@ -2,6 +2,7 @@
 # They share the files sdb and sdc as disks. `bin/ssh HOST COMMAND` enters one.
 set -e
 mount -t tmpfs none /run
+[ ! -d /boot ] || mount -t tmpfs none /boot
 mkdir bin /run/dev /run/lib /run/lib/quorate
 truncate -s 160M sdb
 truncate -s 4M sdc

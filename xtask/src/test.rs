@@ -90,6 +90,7 @@ impl Test {
 fn packages() -> Result<()> {
     debian::ensure_for_resources()?;
     debian::ensure_for_packages()?;
+    debian::ensure_for_page()?;
     debian::ensure_for_vms(Kind::Lio)
 }
 

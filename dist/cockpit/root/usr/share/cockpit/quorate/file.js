@@ -33,7 +33,7 @@ async function withDraft(text, use) {
 
 /** Runs `quorate config WORDS PATH`, and returns its exit code and everything that it printed. */
 export async function inspect(words, path = SOURCE) {
-    const { code, out, error } = await quorate(["config", ...words, path], { ...READ, onOutput() {} });
+    const { code, out, error } = await quorate(["config", ...words, path], { timeoutMs: 60000, onOutput() {} });
     return { code, text: hide(out || error).replaceAll(path, "cluster.toml").trimEnd() };
 }
 
@@ -44,4 +44,5 @@ export const save = (text, original) => withDraft(text, async path => {
     if (await read() !== original) throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
     await must(run(["sync", path]));
     await must(run(["mv", path, SOURCE]));
+    await must(run(["sync", "/etc/quorate"]));
 });
