@@ -97,24 +97,27 @@ pub fn exchange(
         let most = REQUEST_BYTES_MAX - 1;
         return Err((Exit::Usage, format!("the request is too long: an agent takes at most {most} bytes")));
     }
-    let path =
-        match socket {
-            Some(given) => path(given),
-            None => {
-                let mut names = names();
-                if names.len() > 1 {
-                    return Err((
-                        Exit::NoAgent,
-                        format!("several agents are running; choose one: --socket {}", names.join("|")),
-                    ));
-                }
-                let only = names.pop();
-                path(&only.ok_or((
+    let path = match socket {
+        Some(given) => path(given),
+        None => {
+            let mut names = names();
+            if names.len() > 1 {
+                return Err((
                     Exit::NoAgent,
-                    "no agent is running on this machine; start it with `quorate agent`".into(),
-                ))?)
+                    format!("several agents are running; choose one: --socket {}", names.join("|")),
+                ));
             }
-        };
+            let only = names.pop();
+            path(
+                &only.ok_or((
+                    Exit::NoAgent,
+                    "no agent is running on this machine. A node that has left joins again with its next boot; \
+                     `quorate setup` makes a new cluster"
+                        .into(),
+                ))?,
+            )
+        }
+    };
     let failed = |error: Errno| match error {
         Errno::AGAIN => hung(&path, deadline),
         error => (Exit::NoAgent, format!("lost the connection to the agent at {}: {error}", path.display())),

@@ -140,7 +140,8 @@ impl Display for WithNames<'_, (NodeId, Mismatch)> {
         }
         let remedy = match why {
             Mismatch::Key | Mismatch::Cluster => {
-                "Compile the same file on every node, and reboot those that had another"
+                "Give every node the same file, and reboot those that had another: `quorate setup --start reboot` \
+                 in a shell on a member does both"
             }
             Mismatch::Version => "Install the same version on every node, and reboot those that had another",
             Mismatch::Twin => "Switch the copy off, or give it a node id of its own",
