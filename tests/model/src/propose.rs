@@ -53,6 +53,7 @@ impl Steps<'_> {
         let lost_disks = if base.is_some() && reregister != 0 { base_lost | n.lost } else { 0 };
         let mut epoch = base.map_or(0, |base| base.view.id.epoch as u8).max(n.epoch) + 1;
         if !qdisk && self.model.has(Rule::LivesInNames) {
+            // Unlike the core, the model restarts the low bits here, since its bound on views counts them.
             epoch = epoch.max(incarnations.iter().sum::<u8>() << LIVES_SHIFT);
         }
         if u16::from(epoch & ((1 << LIVES_SHIFT) - 1)) > self.model.faults.tries + self.model.faults.views as u16 - 1 {
