@@ -4,7 +4,7 @@ import { EXIT, query } from "./command.js";
 import { Dialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { inspectDraft, save } from "./file.js";
-import { carryOut } from "./setup.js";
+import { carryOut, dryRun } from "./setup.js";
 import { Toml } from "./toml.js";
 import { hint, notice } from "./widgets.js";
 
@@ -33,12 +33,23 @@ export function change(title, original, body, edit) {
     });
 }
 
+/** Commands that set up a machine, to which the user has not agreed by looking at the differences. */
+const BEYOND_A_CHANGE = /dpkg |apt-get |gfs2_jadd |systemctl enable |\/etc\/fstab/;
+
 const LIVE = {
     label: "Apply",
     about: () => hint("Setup changes the running cluster over, and no node restarts. It also gives every machine the file, "
         + "any lines for /etc/quorate/allowed, and a new initramfs."),
-    // An agent that somebody has stopped must not start as a side effect.
-    finish: log => carryOut(["--start", "later"], log, "The file is applied, and the machines that setup reached boot with it."),
+    async finish(log) {
+        // An agent that somebody has stopped must not start as a side effect.
+        const words = ["--start", "later"];
+        const { all } = await dryRun(words);
+        if (all("plan").some(step => BEYOND_A_CHANGE.test(step.command))) {
+            return notice("warn", "Saved, but not in force",
+                h("p", "Setup has more to do than this change. “Update all machines” shows its plan."));
+        }
+        return carryOut(words, log, "The file is applied, and the machines that setup reached boot with it.");
+    },
 };
 
 const OUTAGE = "On every node, unmount the shared file systems and run `quorate leave --now`. "
