@@ -103,3 +103,9 @@ fn config_new_only_writes_the_file() {
     assert_eq!(machines.file("n2"), None);
     machines.expect("config new n2 n3 --yes", 2, &["exists, and its key may be in use"]);
 }
+
+#[test]
+fn a_mount_point_hides_no_files() {
+    let Some(machines) = Machines::new("a_mount_point_hides_no_files") else { return };
+    machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &["/usr/share is not empty on n2"]);
+}

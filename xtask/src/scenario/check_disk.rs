@@ -39,7 +39,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
             Ok(())
         };
         // The kernel reports each refused write on the console.
-        shell("dmesg -n 1; yes old | head -c 2097152 | dd of=$a bs=64k conv=fsync")?;
+        shell("dmesg -n 1; yes old | head -c 2097152 | dd of=$a bs=64k seek=1 conv=fsync")?;
         let before = shell(STATE)?;
         story.step("the verdict", |story| match run.target {
             Kind::Lio => expect(story, CHECK, 0, "[fencing] drain_ms"),
