@@ -33,7 +33,7 @@ enum Coming {
 }
 
 struct Machine {
-    node: Node,
+    node: Box<Node>,
     nonce: Nonce,
     /// The nonces of the other nodes, as last heard. The incarnations follow.
     nonces: [Nonce; 64],
@@ -111,7 +111,7 @@ impl World {
         let nonce = Nonce(u64::from(*boots) * 1000 + u64::from(id.get()));
         let clock_s = if self.clockless { 0 } else { 100 * *boots };
         let boot = Boot { node: id, nonce, boot_id: 1, clock_s, random: u64::from(id.get()) };
-        let node = Node::new(self.settings.clone(), boot, self.now_ms);
+        let node = Box::new(Node::new(self.settings.clone(), boot, self.now_ms));
         self.machines[id.index()] = Some(Machine {
             node,
             nonce,
