@@ -85,9 +85,11 @@ impl Storage<'_> {
     fn check_label(&self, data: &str, plan: &mut Plan) {
         let label = self.gfs2_label();
         let has_namesake = |machine: &Survey| {
-            let all =
-                machine.all("volume").into_iter().filter(|line| line.ends_with(&format!(" gfs2 {label}"))).count();
-            all > usize::from(machine.volume(data).is_some_and(|volume| volume.label == label))
+            let own = format!("{} ", data.replacen(lun_of(data).0, machine.disk(data), 1));
+            machine
+                .all("volume")
+                .iter()
+                .any(|line| line.ends_with(&format!(" gfs2 {label}")) && !line.starts_with(&own))
         };
         if let Some(names) = names(self.machines, &has_namesake).filter(|_| self.choices.gfs2.is_some()) {
             plan.refuse(format!(
