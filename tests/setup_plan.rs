@@ -92,7 +92,7 @@ impl World {
     }
 
     fn surveys(&self) -> Vec<Survey> {
-        let hosts = ["", "n2", "n3", "n4"];
+        let hosts = ["", "n2", "n3", "n4", "n5", "n6", "n7", "n8"];
         self.machines.iter().zip(hosts).map(|(facts, host)| Survey::parse(host, &facts.join("\n"))).collect()
     }
 
