@@ -146,7 +146,7 @@ impl Run {
             Which::Gfs2 => gfs2::check_names(&self.only)?,
             Which::Services => services::web::check_names(&self.only)?,
             Which::ServicesPacemaker => services::pacemaker::check_names(&self.only)?,
-            Which::Operations => setup::operations::check_names(&self.only)?,
+            Which::Operations | Which::SetupMistakes => setup::operations::check_names(&self.only)?,
             _ => qdisk::check_names(&self.only)?,
         }
         ensure!(self.rounds > 0, "--rounds must be at least 1");
@@ -166,7 +166,9 @@ impl Run {
             Which::Input => input::run(&self, &mut story),
             Which::Debian => debian::run(&self, &mut story),
             Which::Setup => setup::run(&self, &mut story, setup::first_cluster),
-            Which::SetupMistakes => setup::run(&self, &mut story, setup::mistakes::run),
+            Which::SetupMistakes => {
+                setup::run(&self, &mut story, |story, admin| setup::mistakes::run(story, admin, &self.only))
+            }
             Which::Operations => {
                 setup::run(&self, &mut story, |story, admin| setup::operations::run(story, admin, &self.only))
             }

@@ -174,6 +174,7 @@ impl<'a> Admin<'a> {
     }
 }
 
+/// Output arrives in pieces, so a colon at the end of the text so far does not make a question.
 fn is_question(line: &str) -> bool {
-    ["]: ", "[y/N] ", "[Y/n] ", "to do this: "].iter().any(|end| line.ends_with(end))
+    ["]: ", "to do this: ", "[y/N] ", "[y/n] "].iter().any(|end| line.ends_with(end))
 }

@@ -49,8 +49,8 @@ const MISTAKES: [Mistake; 4] = [
     },
 ];
 
-/// Makes one mistake after the other, and ends with a working cluster.
-pub fn run(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+/// Makes one mistake after the other, and ends with a working cluster. The named trials of `operations` then run on it.
+pub fn run(story: &mut Story, admin: &mut Admin<'_>, trials: &[String]) -> Result<()> {
     admin.follow(story, PAGE, "1. Install")?;
     for Mistake { name, make, undo, says } in MISTAKES {
         story.step(name, |story| {
@@ -63,7 +63,9 @@ pub fn run(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     story.step("two nodes with one address", |story| same_address(story, admin))?;
     story.step("a run that is interrupted twice, and continued", |story| interrupted(story, admin))?;
     super::shorten_initramfs_updates(admin)?;
-    story.step("another key", |story| other_key(story, admin))
+    story.step("another key", |story| other_key(story, admin))?;
+    admin.follow(story, PAGE, "3. Look at it")?;
+    if trials.is_empty() { Ok(()) } else { super::operations::trials(story, admin, trials) }
 }
 
 /// Checks that the command reports this problem and no other, and has written neither configuration nor disk.

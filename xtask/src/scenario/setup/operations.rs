@@ -23,7 +23,7 @@ const ERASE: &str = "sg_turs $data; sg_persist -n -o -I -S 1 $data && sg_persist
 type Trial = fn(&mut Story, &mut Admin<'_>) -> Result<()>;
 
 /// Each can run on a new cluster. The last one leaves a single node.
-const TRIALS: [(&str, Trial); 3] = [("gfs2", file_system), ("nodes", nodes), ("disks", disks)];
+const TRIALS: [(&str, Trial); 4] = [("gfs2", file_system), ("nodes", nodes), ("replace", replace), ("disks", disks)];
 
 /// Fails if a name is not that of a trial.
 pub fn check_names(only: &[String]) -> Result<()> {
@@ -36,6 +36,11 @@ pub fn check_names(only: &[String]) -> Result<()> {
 pub fn run(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
     super::create(story, admin)?;
     super::shorten_initramfs_updates(admin)?;
+    trials(story, admin, only)
+}
+
+/// Runs all trials, or the named ones, on a new cluster.
+pub fn trials(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
     let mut chosen = TRIALS.iter().filter(|(name, _)| only.is_empty() || only.iter().any(|wanted| wanted == name));
     chosen.try_for_each(|(_, trial)| trial(story, admin))
 }
@@ -53,7 +58,10 @@ fn nodes(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     works(story, admin, &[1, 2, 3, 4])?;
     admin.follow(story, PAGE, "Remove a node")?;
     admin.machine(4)?.kill();
-    works(story, admin, &THREE)?;
+    works(story, admin, &THREE)
+}
+
+fn replace(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     story.step("node 3 is destroyed, and a fresh machine gets its name and address", |_| {
         admin.machine(3)?.kill();
         admin.vms[2] = MACHINES;
