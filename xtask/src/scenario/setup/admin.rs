@@ -174,7 +174,7 @@ impl<'a> Admin<'a> {
     }
 }
 
-/// Output arrives in pieces, so a colon at the end of the text so far does not make a question.
+/// Output arrives in pieces, and an indented line such as `node[id 4]: removed` begins like a question.
 fn is_question(line: &str) -> bool {
-    ["]: ", "to do this: ", "[y/N] ", "[y/n] "].iter().any(|end| line.ends_with(end))
+    !line.starts_with(' ') && ["]: ", "[y/N] ", "[Y/n] ", "to do this: "].iter().any(|end| line.ends_with(end))
 }
