@@ -2,7 +2,7 @@
 
 use crate::samples::*;
 use crate::text;
-use quorate::base::limits::{FRAME_BYTES_MAX, NODES_MAX, SPACE_NAME_BYTES_MAX, SPACES_MAX};
+use quorate::base::limits::{FRAME_BYTES_MAX, NODES_MAX, PAGE_SPACES_MAX, SPACE_NAME_BYTES_MAX};
 use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Order, Plan, ServiceReport, State};
 use quorate::base::{
     Change, ConfigStamp, Incarnation, NodeSet, Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest,
@@ -13,7 +13,7 @@ use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
 use quorate::wire::verifier::NOISE_MAX;
 use quorate::wire::{
     Envelope, EvictionRequest, Heartbeat, Key, Keys, Message, Opened, Refusal, Sequences, ServicesReport, SpaceOrder,
-    SpaceReport, Verifier, seal,
+    SpaceReport, SpacesPage, Verifier, seal,
 };
 
 const KEY: [u8; 32] = [0x42; 32];
@@ -96,7 +96,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("registered", Message::Registered { id, nonce }),
         ("join-answer", Message::JoinAnswer { id, nonce }),
         ("withdrawn", Message::Withdrawn { id }),
-        ("spaces", Message::Spaces { view: id, version: 9, spaces: spaces() }),
+        ("spaces", SpacesPage { view: id, version: 9, index: 0, count: 1, spaces: spaces() }.into()),
         ("space-stop", Message::SpaceOrder { change: change(4), name: storage, order: SpaceOrder::Stop }),
         ("space-start", Message::SpaceOrder { change: change(4), name: storage, order: start() }),
         ("plock-ask", Message::PlockRequests { term: term(4, 2), batch: 6, items: plock_items(), heard: 2 }),
@@ -114,6 +114,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("removed", Message::Removed { config: ConfigStamp { version: 8, digest: 0x8765_4321 } }),
         ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
         ("services", services()),
+        ("spaces-page", SpacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() }.into()),
     ]
 }
 
@@ -177,7 +178,7 @@ fn change(number: u32) -> Change {
 }
 
 /// Three lockspaces: one runs, one waits to leave, and one could not be started.
-fn spaces() -> [Option<SpaceReport>; SPACES_MAX] {
+fn spaces() -> [Option<SpaceReport>; PAGE_SPACES_MAX] {
     let report = |name, stay| SpaceReport {
         name: SpaceName::new(name).unwrap(),
         stay: Stay(stay),
@@ -186,7 +187,7 @@ fn spaces() -> [Option<SpaceReport>; SPACES_MAX] {
         stopped: 0,
         failed: 0,
     };
-    let mut all = [None; SPACES_MAX];
+    let mut all = [None; PAGE_SPACES_MAX];
     all[0] = Some(SpaceReport { running: Some((change(3), NodeSet(0b1_0110))), ..report("storage", 1) });
     all[1] = Some(SpaceReport { stopped: 4, leaving: true, ..report("home", 2) });
     all[7] = Some(SpaceReport { failed: 2, ..report("clvmd", 300) });
@@ -218,7 +219,7 @@ fn spaces_max() -> Message {
             failed: u32::MAX,
         })
     });
-    Message::Spaces { view: view_id_max(), version: u32::MAX, spaces }
+    SpacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, spaces }.into()
 }
 
 #[test]

@@ -29,11 +29,12 @@ use super::probes::Probes;
 use super::reconfigure::Configs;
 use super::server::Server;
 use super::services::Resources;
+use super::spaces::table::ENTRIES_MAX;
 use super::spaces::{CannotStart, Spaces};
 use super::system::Host;
 use super::workload::Workload;
 use super::{devices, early, memory};
-use crate::base::limits::{NETWORKS_MAX, SPACES_MAX};
+use crate::base::limits::NETWORKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
 use crate::cluster::event::{Actions, Boot, Event, Score, System};
@@ -90,7 +91,7 @@ pub struct Agent {
     log: Box<Ring<Trace>>,
     plocks: Box<Plocks>,
     /// Ids of the lockspaces that the kernel had joined at the last check.
-    joined: heapless::Vec<u32, SPACES_MAX>,
+    joined: heapless::Vec<u32, ENTRIES_MAX>,
     machine: Box<Machine>,
     probes: Box<Probes>,
     /// The score last reported to the core.

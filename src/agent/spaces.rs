@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use self::table::{ENTRIES_MAX, Entry, Happened, Stage, Table};
 use super::worker::{WORKER_STACK_BYTES, Worker};
-use crate::base::limits::NODES_MAX;
+use crate::base::limits::{NODES_MAX, SPACES_MAX};
 use crate::base::{
     Incarnations, NodeId, NodeSet, Plock, PlockRequest, PlockResult, SpaceCommand, SpaceError, SpaceName,
 };
@@ -104,7 +104,8 @@ impl Spaces {
     pub fn start(cluster: &Cluster, node: NodeId) -> Result<Spaces, CannotStart> {
         // Open this first, so that no uevent is missed after the DLM is initialized.
         let uevents = Uevents::open().map_err(CannotStart::Listen)?;
-        let mut dlm = Dlm::open(&setup(cluster, node)).map_err(CannotStart::Open)?;
+        // Boxed, because a closure is copied several times on its thread's small stack.
+        let mut dlm = Box::new(Dlm::open(&setup(cluster, node)).map_err(CannotStart::Open)?);
         let plocks =
             Plocks::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")).ok();
         let plocks = plocks.map(Arc::new);
@@ -388,7 +389,7 @@ fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceN
     }
     drop(heard);
     for name in no_room {
-        log::error!("lockspace {name}: refused, because {ENTRIES_MAX} are already in use");
+        log::error!("lockspace {name}: refused, because at most {SPACES_MAX} can be in use");
         if let Err(error) = dlm::refuse(files, name, Errno::NOSPC) {
             log::error!("lockspace {name}: {error}");
         }

@@ -44,17 +44,19 @@ pub const HOOKS_MAX: usize = 8;
 pub const HOOK_QUEUE_MAX: usize = 16;
 /// Bytes of the event description passed to a hook. Longer ones are truncated.
 pub const HOOK_TEXT_BYTES_MAX: usize = 200;
-/// DLM lockspaces that a node can be in at the same time.
-pub const SPACES_MAX: usize = 8;
+/// DLM lockspaces of the whole cluster.
+pub const SPACES_MAX: usize = 32;
+/// Lockspaces whose reports fit into one frame.
+pub const PAGE_SPACES_MAX: usize = 8;
 /// Bytes of a lockspace name (the kernel's DLM_LOCKSPACE_LEN).
 pub const SPACE_NAME_BYTES_MAX: usize = 64;
 /// Bytes of an encoded configuration, including its envelope.
 pub const BLOB_BYTES_MAX: usize = 16 * 1024;
 /// Events kept in the event log.
 pub const TRACE_RING: usize = 128;
-/// Actions that one step of the core may emit: a heartbeat and a reply for every peer, commands for every lockspace, an
-/// operation for every service, and some spare.
-pub const ACTIONS_MAX: usize = 2 * NODES_MAX + 3 * SPACES_MAX + SERVICES_MAX + 32;
+/// Actions that one step of the core may emit: a heartbeat and a reply for every peer, a repeated and a new order for
+/// every lockspace, an operation for every service, and some spare.
+pub const ACTIONS_MAX: usize = 2 * NODES_MAX + 2 * SPACES_MAX + SERVICES_MAX + 32;
 /// How many times the watchdog is fed within its timeout.
 pub const WATCHDOG_FEEDS: u64 = 4;
 /// POSIX locks of the whole cluster. A request beyond that fails with ENOLCK.

@@ -20,7 +20,7 @@ use super::trace::Trace;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, Phase, PrKey, View, ViewId};
-use crate::wire::Message;
+use crate::wire::{Message, SpacesPage};
 
 /// Maximum number of polls per step. Polling repeats while it makes progress; exceeding this limit means a livelock.
 const POLLS_MAX: u32 = 64;
@@ -450,7 +450,10 @@ impl Node {
             Message::Registered { id, nonce } => self.report(from, id, nonce, step),
             Message::JoinAnswer { id, nonce } => self.join_answer(id, nonce, step),
             Message::Withdrawn { id } => self.withdrawn_by(from, id, step),
-            Message::Spaces { view, version, spaces } => self.spaces_reported(from, view, version, &spaces, step),
+            Message::Spaces { view, version, spaces } => {
+                self.spaces_reported(from, &SpacesPage { view, version, index: 0, count: 1, spaces }, step)
+            }
+            Message::SpacesPage(page) => self.spaces_reported(from, &page, step),
             Message::SpaceOrder { change, name, order } => self.space_order(from, change, name, &order, step),
             Message::Services(report) => self.services_reported(from, &report, step),
             Message::Removed { config } => self.learn_removal(config, step),

@@ -7,7 +7,7 @@ use super::step::Step;
 use super::trace::Trace;
 use crate::base::limits::SPACES_MAX;
 use crate::base::{Change, NodeId, NodeSet, Phase, SpaceCommand, SpaceError, SpaceName, View, ViewId};
-use crate::wire::{Message, SpaceOrder, SpaceReport};
+use crate::wire::{Message, SpaceOrder, SpacesPage};
 
 impl Node {
     /// The kernel waits to enter a lockspace.
@@ -98,7 +98,7 @@ impl Node {
         let (me, version) = (self.me(), self.spaces.version());
         match version {
             0 => self.space_coordinator.announced(me, state.view.id, version),
-            _ => self.space_coordinator.reported(me, state.view.id, version, &self.spaces.report(state)),
+            _ => self.spaces.report(state).for_each(|page| self.space_coordinator.reported(me, &page)),
         }
         let mut orders = Orders::new();
         self.space_coordinator.poll(state, &mut orders);
@@ -133,9 +133,7 @@ impl Node {
         let Some(coordinator) = state.view.coordinator().filter(|coordinator| *coordinator != self.me()) else {
             return;
         };
-        let spaces = self.spaces.report(state);
-        let message = Message::Spaces { view: state.view.id, version: self.spaces.version(), spaces };
-        step.push(Action::Send { to: NodeSet::of(coordinator), message });
+        self.spaces.report(state).for_each(|page| step.send(NodeSet::of(coordinator), page.into()));
     }
 
     /// Retransmits orders and reports with every heartbeat, because frames may be lost.
@@ -152,17 +150,10 @@ impl Node {
         }
     }
 
-    /// Handles a member's report.
-    pub(super) fn spaces_reported(
-        &mut self,
-        from: NodeId,
-        view: ViewId,
-        version: u32,
-        spaces: &[Option<SpaceReport>; SPACES_MAX],
-        step: &mut Step<'_>,
-    ) {
+    /// Handles a page of a member's report.
+    pub(super) fn spaces_reported(&mut self, from: NodeId, page: &SpacesPage, step: &mut Step<'_>) {
         if self.committed.is_some_and(|committed| committed.has_member(from, self.incarnation_of(from))) {
-            self.space_coordinator.reported(from, view, version, spaces);
+            self.space_coordinator.reported(from, page);
             step.progressed = true;
         }
     }

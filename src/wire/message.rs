@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::directives::ServiceRequest;
-use crate::base::limits::{BLOB_BYTES_MAX, SERVICES_MAX, SPACES_MAX};
+use crate::base::limits::{BLOB_BYTES_MAX, PAGE_SPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceReport};
 use crate::base::{
     Change, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal,
@@ -90,7 +90,7 @@ pub enum Message {
         /// The proposal.
         id: ViewId,
     },
-    /// To the coordinator: the state of the sender's lockspaces. Repeated with every heartbeat.
+    /// To the coordinator: the state of the sender's lockspaces, if it fits into one frame. Repeated with every heartbeat.
     Spaces {
         /// The committed view that the sender follows. It no longer starts changes from older views.
         view: ViewId,
@@ -98,7 +98,7 @@ pub enum Message {
         version: u32,
         /// Every lockspace that the sender is in, is joining or is leaving.
         #[serde(with = "serde_array")]
-        spaces: [Option<SpaceReport>; SPACES_MAX],
+        spaces: [Option<SpaceReport>; PAGE_SPACES_MAX],
     },
     /// From the coordinator: one step of a lockspace change. Repeated until the reports show it done.
     SpaceOrder {
@@ -170,6 +170,8 @@ pub enum Message {
     },
     /// To all members: the state of the sender's services. Sent when it changes, and repeated.
     Services(ServicesReport),
+    /// Takes the place of `Spaces` if the report needs several frames.
+    SpacesPage(SpacesPage),
 }
 
 impl Message {
@@ -205,6 +207,32 @@ pub struct ServicesReport {
 pub const CONFIG_PIECE_BYTES: usize = 1024;
 
 const _: () = assert!(BLOB_BYTES_MAX <= u16::MAX as usize);
+
+/// One frame's share of a member's report on its lockspaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SpacesPage {
+    /// The committed view that the sender follows.
+    pub view: ViewId,
+    /// The version of the report. Only pages of one view and version belong together.
+    pub version: u32,
+    /// The position of this page, from 0.
+    pub index: u8,
+    /// The number of pages.
+    pub count: u8,
+    /// The lockspaces on this page.
+    #[serde(with = "serde_array")]
+    pub spaces: [Option<SpaceReport>; PAGE_SPACES_MAX],
+}
+
+impl From<SpacesPage> for Message {
+    /// Releases without pages can read a report of one page, and never take a part of a longer one for the whole.
+    fn from(page: SpacesPage) -> Message {
+        match page {
+            SpacesPage { view, version, count: 1, spaces, .. } => Message::Spaces { view, version, spaces },
+            _ => Message::SpacesPage(page),
+        }
+    }
+}
 
 /// The state of one lockspace on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -13,5 +13,5 @@ pub mod verifier;
 pub use crate::base::Key;
 pub use envelope::{Envelope, Sequences, seal, sender};
 pub use keys::Keys;
-pub use message::{EvictionRequest, Heartbeat, Message, ServicesReport, SpaceOrder, SpaceReport};
+pub use message::{EvictionRequest, Heartbeat, Message, ServicesReport, SpaceOrder, SpaceReport, SpacesPage};
 pub use verifier::{Drops, Opened, Refusal, Unheard, Verifier};

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::{Message, SpaceOrder, SpaceReport};
+use super::{Message, SpaceOrder, SpaceReport, SpacesPage};
 use crate::base::{Phase, Proposal, View};
 
 struct ViewText<'a>(&'a View);
@@ -91,6 +91,10 @@ impl fmt::Display for Message {
             Message::Withdrawn { id } => write!(f, "withdrawn {id}"),
             Message::Spaces { view, version, spaces } => {
                 write!(f, "spaces {version} under {view}")?;
+                spaces.iter().flatten().try_for_each(|space| SpaceText(space).fmt(f))
+            }
+            Message::SpacesPage(SpacesPage { view, version, index, count, spaces }) => {
+                write!(f, "spaces {version} under {view} page {index} of {count}")?;
                 spaces.iter().flatten().try_for_each(|space| SpaceText(space).fmt(f))
             }
             Message::SpaceOrder { change, name, order: SpaceOrder::Stop } => write!(f, "stop {name} for {change}"),

@@ -5,7 +5,7 @@ use crate::agent::journal::Journal;
 use crate::agent::leaving::Leaving;
 use crate::agent::machine::Machine;
 use crate::agent::spaces::Spaces;
-use crate::base::limits::SPACES_MAX;
+use crate::agent::spaces::table::ENTRIES_MAX;
 use crate::base::{Incarnation, NodeId, NodeSet, Plock, PlockRequest, PlockResult};
 use crate::drv::clock;
 use crate::wire::Message;
@@ -20,7 +20,7 @@ impl Agent {
         let Agent { plocks, machine, joined, journal, .. } = self;
         let Machine { spaces, peers, incarnation, .. } = &mut **machine;
         if let Some(spaces) = spaces {
-            let now: heapless::Vec<u32, SPACES_MAX> = spaces.states().iter().map(|entry| entry.name.id()).collect();
+            let now: heapless::Vec<u32, ENTRIES_MAX> = spaces.states().iter().map(|entry| entry.name.id()).collect();
             joined.iter().filter(|id| !now.contains(id)).for_each(|id| plocks.client.leave_space(*id));
             *joined = now;
             while plocks.client.has_room()

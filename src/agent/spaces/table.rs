@@ -9,8 +9,8 @@ use crate::base::{SpaceError, SpaceName};
 use crate::cluster::Event;
 use crate::drv::dlm::{Progress, Seen};
 
-/// Room for all active lockspaces, plus as many being torn down.
-pub const ENTRIES_MAX: usize = 2 * SPACES_MAX;
+/// Room for all active lockspaces, plus some that are being refused or torn down.
+pub const ENTRIES_MAX: usize = SPACES_MAX + 8;
 /// A new lockspace's uevent is considered lost after this time.
 const EVENT_LOST_MS: u64 = 1_000;
 

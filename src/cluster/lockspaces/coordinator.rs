@@ -3,13 +3,17 @@
 
 use heapless::Vec;
 
-use super::NodeState;
-use crate::base::limits::{NODES_MAX, SPACES_MAX};
+use super::{NodeState, Table, free_place};
+use crate::base::limits::{NODES_MAX, PAGE_SPACES_MAX, SPACES_MAX};
 use crate::base::{Change, NodeId, NodeSet, SpaceName, Stay, Stays, ViewId};
-use crate::wire::{SpaceOrder, SpaceReport};
+use crate::wire::{SpaceOrder, SpaceReport, SpacesPage};
 
 /// Pause after a change that failed in the kernel of some node.
 const FAILED_PAUSE_MS: u64 = 2_000;
+/// Pages of the longest report.
+const PAGES_MAX: u8 = SPACES_MAX.div_ceil(PAGE_SPACES_MAX) as u8;
+/// A bit for each of them.
+const ALL_PAGES: u8 = (1 << PAGES_MAX) - 1;
 
 /// Orders to send: the receivers, the change, the lockspace, and the order. At most one for each lockspace.
 pub type Orders = Vec<(NodeSet, Change, SpaceName, SpaceOrder), SPACES_MAX>;
@@ -25,7 +29,11 @@ pub struct SpaceCoordinator {
     /// By node: the highest version of its report that it has announced, and the version of the last report received.
     announced_version: [u32; NODES_MAX],
     reported_version: [u32; NODES_MAX],
-    lockspaces: [Option<Lockspace>; SPACES_MAX],
+    /// By node: a bit for each page of that report that has not arrived.
+    missing_pages: [u8; NODES_MAX],
+    /// Nodes that have reported a lockspace for which there was no room.
+    truncated: NodeSet,
+    lockspaces: Table<Lockspace>,
 }
 
 /// One lockspace, and the current step of its change.
@@ -33,6 +41,8 @@ pub struct SpaceCoordinator {
 struct Lockspace {
     name: SpaceName,
     reports: [Option<NodeReport>; NODES_MAX],
+    /// The latest change that any node has reported as running, and its members.
+    latest: (Change, NodeSet),
     step: Step,
     not_before_ms: u64,
 }
@@ -42,7 +52,8 @@ struct Lockspace {
 struct NodeReport {
     stay: Stay,
     leaving: bool,
-    running: Option<(Change, NodeSet)>,
+    /// The kernel runs `Lockspace::latest`.
+    runs_latest: bool,
     stopped: u32,
     failed: u32,
 }
@@ -82,7 +93,9 @@ impl SpaceCoordinator {
             followers: NodeSet::EMPTY,
             announced_version: [0; NODES_MAX],
             reported_version: [0; NODES_MAX],
-            lockspaces: [const { None }; SPACES_MAX],
+            missing_pages: [0; NODES_MAX],
+            truncated: NodeSet::EMPTY,
+            lockspaces: Table::new(),
         }
     }
 
@@ -102,35 +115,49 @@ impl SpaceCoordinator {
         }
     }
 
-    /// Records a member's report, unless it is older than the last one.
-    pub fn reported(&mut self, from: NodeId, view: ViewId, version: u32, spaces: &[Option<SpaceReport>; SPACES_MAX]) {
+    /// Records a page of a member's report, unless that is older than the last one.
+    pub fn reported(&mut self, from: NodeId, page: &SpacesPage) {
+        let SpacesPage { view, version, index, count, .. } = *page;
+        if index >= count || count > PAGES_MAX {
+            return;
+        }
         self.announced(from, view, version);
         let reported_version = &mut self.reported_version[from.index()];
         // A repeated report is processed again, because there may now be room for a lockspace that did not fit before.
         if view != self.view || version < *reported_version {
             return;
         }
-        *reported_version = version;
-        for lockspace in self.lockspaces.iter_mut().flatten() {
-            lockspace.reports[from.index()] = None;
+        if core::mem::replace(reported_version, version) != version {
+            self.missing_pages[from.index()] = ALL_PAGES;
+            self.lockspaces.iter_mut().flatten().for_each(|lockspace| lockspace.reports[from.index()] = None);
         }
-        for report in spaces.iter().flatten() {
-            let SpaceReport { name, stay, leaving, running, stopped, failed } = *report;
-            let known = self
-                .lockspaces
-                .iter()
-                .position(|lockspace| lockspace.as_ref().is_some_and(|lockspace| lockspace.name == name));
-            // If there is no room for another lockspace, the kernels that want to enter it wait.
-            let Some(index) = known.or_else(|| self.lockspaces.iter().position(Option::is_none)) else { continue };
-            let lockspace = self.lockspaces[index].get_or_insert_with(|| Lockspace::new(name));
-            lockspace.reports[from.index()] = Some(NodeReport { stay, leaving, running, stopped, failed });
+        self.missing_pages[from.index()] &= ((1 << count) - 1) & !(1 << index);
+        for report in page.spaces.iter().flatten() {
+            match self.find_or_add(report.name) {
+                Some(lockspace) => lockspace.record(from, report),
+                // The kernels that want to enter it wait.
+                None => self.truncated.insert(from),
+            }
         }
+    }
+
+    fn find_or_add(&mut self, name: SpaceName) -> Option<&mut Lockspace> {
+        if let Some(index) = self.lockspaces.iter().position(|place| place.as_ref().is_some_and(|it| it.name == name)) {
+            return self.lockspaces[index].as_mut();
+        }
+        let index = free_place(&mut self.lockspaces)?;
+        // These nodes may be running this very lockspace, so nothing starts before they have reported again.
+        for node in core::mem::replace(&mut self.truncated, NodeSet::EMPTY).iter() {
+            self.missing_pages[node.index()] = ALL_PAGES;
+        }
+        Some(self.lockspaces[index].insert(Lockspace::new(name)))
     }
 
     /// Members of the view whose latest report has not arrived.
     fn unreported(&self, state: &NodeState<'_>) -> NodeSet {
         let reported = |node: &NodeId| {
             self.followers.contains(*node)
+                && self.missing_pages[node.index()] == 0
                 && self.reported_version[node.index()] >= self.announced_version[node.index()]
         };
         state.view.members.iter().filter(|node| !reported(node)).collect()
@@ -197,7 +224,23 @@ impl Default for SpaceCoordinator {
 
 impl Lockspace {
     fn new(name: SpaceName) -> Lockspace {
-        Lockspace { name, reports: [None; NODES_MAX], step: Step::Idle, not_before_ms: 0 }
+        Lockspace {
+            name,
+            reports: [None; NODES_MAX],
+            latest: (Change::ZERO, NodeSet::EMPTY),
+            step: Step::Idle,
+            not_before_ms: 0,
+        }
+    }
+
+    fn record(&mut self, from: NodeId, report: &SpaceReport) {
+        let SpaceReport { stay, leaving, running, stopped, failed, .. } = *report;
+        if let Some(later) = running.filter(|(change, _)| *change > self.latest.0) {
+            self.latest = later;
+            self.reports.iter_mut().flatten().for_each(|other| other.runs_latest = false);
+        }
+        let runs_latest = running == Some(self.latest);
+        self.reports[from.index()] = Some(NodeReport { stay, leaving, runs_latest, stopped, failed });
     }
 
     fn reports(&self) -> impl Iterator<Item = (NodeId, NodeReport)> + '_ {
@@ -246,13 +289,8 @@ impl Lockspace {
 
     /// Is the lockspace settled? True if all nodes with it run the same change, and are exactly its members.
     fn is_stable(&self) -> bool {
-        let nodes = self.nodes();
-        let mut change = None;
-        self.reports().all(|(_, report)| {
-            let Some((running, members)) = report.running else { return false };
-            let same = *change.get_or_insert(running) == running;
-            same && members == nodes && !report.leaving && report.failed == 0
-        })
+        self.latest.1 == self.nodes()
+            && self.reports().all(|(_, report)| report.runs_latest && !report.leaving && report.failed == 0)
     }
 
     /// Nodes that have not carried out the start of the current change.

@@ -27,7 +27,16 @@ mod spaces;
 pub use coordinator::{Orders, SpaceCoordinator, WaitingFor};
 pub use spaces::{Activity, KernelCommand, SpaceStatus, Spaces};
 
+use crate::base::limits::SPACES_MAX;
 use crate::base::{NodeId, View};
+
+/// Places for lockspaces. It grows on demand, because every step of the core walks through it.
+type Table<T> = heapless::Vec<Option<T>, SPACES_MAX>;
+
+/// The index of the first free place; `None` if the table is full.
+fn free_place<T>(table: &mut Table<T>) -> Option<usize> {
+    table.iter().position(Option::is_none).or_else(|| table.push(None).ok().map(|()| table.len() - 1))
+}
 
 /// The part of the node's state on which the lockspaces depend.
 #[derive(Debug, Clone, Copy)]

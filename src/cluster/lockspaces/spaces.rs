@@ -2,13 +2,13 @@
 
 use heapless::Vec;
 
-use super::NodeState;
-use crate::base::limits::SPACES_MAX;
+use super::{NodeState, Table, free_place};
+use crate::base::limits::{PAGE_SPACES_MAX, SPACES_MAX};
 use crate::base::{
     Change, Incarnations, NodeId, NodeSet, Roster, SpaceCommand, SpaceError, SpaceName, Stay, View, ViewId,
 };
 use crate::cluster::event::Op;
-use crate::wire::{SpaceOrder, SpaceReport};
+use crate::wire::{SpaceOrder, SpaceReport, SpacesPage};
 
 /// Pause before a command that the kernel refused is sent again.
 const RETRY_MS: u64 = 1_000;
@@ -16,7 +16,7 @@ const RETRY_MS: u64 = 1_000;
 /// The lockspaces of this node's kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Spaces {
-    table: [Option<Space>; SPACES_MAX],
+    table: Table<Space>,
     /// Version of the report. Increases whenever the report changes; 0 before the first lockspace.
     version: u32,
     /// The most recently assigned stay number.
@@ -131,7 +131,7 @@ impl Spaces {
     /// No lockspace.
     pub fn new() -> Spaces {
         Spaces {
-            table: [const { None }; SPACES_MAX],
+            table: Table::new(),
             version: 0,
             last_stay: 0,
             refused: Vec::new(),
@@ -154,7 +154,7 @@ impl Spaces {
             // Duplicate event.
             return true;
         }
-        let place = self.table.iter_mut().find(|place| place.is_none());
+        let place = free_place(&mut self.table);
         let (Some(stay), Some(place)) = (self.last_stay.checked_add(1), place) else {
             if !self.refused.contains(&name) {
                 // If this list is full as well, the next scan of the kernel's lockspaces repeats the event.
@@ -163,7 +163,7 @@ impl Spaces {
             return false;
         };
         self.last_stay = stay;
-        *place = Some(Space {
+        self.table[place] = Some(Space {
             name,
             stay: Stay(stay),
             leaving: false,
@@ -323,10 +323,13 @@ impl Spaces {
 
     /// The report to the coordinator of this view. While the gate is shut no lockspace can be started here, so those
     /// that the kernel is waiting to enter are left out. Otherwise the other members would wait for this node.
-    pub fn report(&self, state: &NodeState<'_>) -> [Option<SpaceReport>; SPACES_MAX] {
+    pub fn report(&self, state: &NodeState<'_>) -> impl Iterator<Item = SpacesPage> {
         let is_reported = |space: &&Space| state.gate_open || space.kernel != Kernel::Entering;
-        core::array::from_fn(|index| {
-            self.table[index].as_ref().filter(is_reported).map(|space| self.report_of(space, state.view.id))
+        let mut rest = self.table.iter().flatten().filter(is_reported);
+        let (view, count) = (state.view.id, rest.clone().count().div_ceil(PAGE_SPACES_MAX).max(1) as u8);
+        (0..count).map(move |index| {
+            let spaces = core::array::from_fn(|_| rest.next().map(|space| self.report_of(space, view)));
+            SpacesPage { view, version: self.version, index, count, spaces }
         })
     }
 

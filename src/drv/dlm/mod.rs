@@ -272,7 +272,7 @@ impl Progress {
 }
 
 /// Maximum lockspaces examined per scan. Any others are found once some of these are gone.
-pub const SEEN_MAX: usize = 4 * SPACES_MAX;
+pub const SEEN_MAX: usize = 2 * SPACES_MAX;
 
 /// Makes a mount that is waiting to join a lockspace fail with this error. Other nodes are not involved.
 pub fn refuse(files: &mut impl Files, name: SpaceName, errno: Errno) -> Result<(), FileError> {

@@ -10,7 +10,7 @@ use crate::drv::file_error::{FileError, path};
 /// Contains a directory for each GFS2.
 const FOLDER: &str = "/sys/fs/gfs2";
 /// More file systems than a node mounts. Beyond that, some would be acknowledged repeatedly.
-const ANSWERED_MAX: usize = 16;
+const ANSWERED_MAX: usize = super::SEEN_MAX;
 
 /// The file systems that have been acknowledged.
 pub struct Withdrawals {

@@ -9,6 +9,7 @@ use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::NodeSet;
 use crate::base::ViewId;
+use crate::base::limits::SPACES_MAX;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.facts.spaces.is_empty() {
@@ -30,7 +31,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             writeln!(out, "  last error: {error}")?;
         }
     }
-    Ok(())
+    writeln!(out, "Lockspaces in use here: {} of at most {SPACES_MAX}.", snapshot.facts.spaces.len())
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {

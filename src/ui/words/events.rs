@@ -104,7 +104,10 @@ impl Display for WithNames<'_, Trace> {
             Trace::SpaceEntering(name) => write!(f, "The kernel wants to join lockspace {name}."),
             Trace::SpaceLeaving(name) => write!(f, "The kernel wants to leave lockspace {name}."),
             Trace::SpaceRefused(name) => {
-                write!(f, "Refused lockspace {name}: this node is already in {SPACES_MAX}. Unmount one first.")
+                write!(
+                    f,
+                    "Refused lockspace {name}: the limit is {SPACES_MAX}. Unmount a file system or stop a volume group."
+                )
             }
             Trace::SpaceStopping(name) => write!(f, "Stopping the locks of lockspace {name}."),
             Trace::SpaceStarting { name, change, members } => {

@@ -1,7 +1,7 @@
 //! Values of the product's types, read from a script. Small numbers are likely, so that ids, incarnations and terms
 //! collide; the largest numbers also occur.
 
-use quorate::base::limits::{NODES_MAX, SPACES_MAX};
+use quorate::base::limits::{NODES_MAX, PAGE_SPACES_MAX};
 use quorate::base::view::Incarnations;
 use quorate::base::{
     Change, ClusterId, ConfigStamp, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal,
@@ -179,8 +179,8 @@ pub fn space_report(input: &mut Input<'_>) -> SpaceReport {
 }
 
 /// A name is repeated only if the script contains it twice.
-pub fn space_reports(input: &mut Input<'_>) -> [Option<SpaceReport>; SPACES_MAX] {
-    let count = usize::from(input.below(1 + SPACES_MAX as u8));
+pub fn space_reports(input: &mut Input<'_>) -> [Option<SpaceReport>; PAGE_SPACES_MAX] {
+    let count = usize::from(input.below(1 + PAGE_SPACES_MAX as u8));
     std::array::from_fn(|index| (index < count).then(|| space_report(input)))
 }
 

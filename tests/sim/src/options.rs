@@ -115,7 +115,7 @@ pub struct Options {
     /// Commands of an ended incarnation may still be executed after the node has booted again. Real fabrics abort them
     /// at the new login.
     pub late_after_reboot: bool,
-    /// The number of lockspaces that every node mounts and unmounts, 0..=8.
+    /// The number of lockspaces that every node mounts and unmounts, 0..=32.
     pub lockspaces: u8,
     /// The number of services in the first configuration, 0..=16.
     pub services: u8,

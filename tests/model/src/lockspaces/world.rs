@@ -15,7 +15,7 @@ use quorate::base::{
     Change, Incarnation, NodeId, NodeSet, Roster, SpaceCommand, SpaceError, SpaceName, Term, View, ViewId,
 };
 use quorate::cluster::lockspaces::{KernelCommand, NodeState, Orders, SpaceCoordinator, Spaces};
-use quorate::wire::{SpaceOrder, SpaceReport};
+use quorate::wire::{SpaceOrder, SpacesPage};
 
 use super::Bounds;
 
@@ -30,7 +30,7 @@ pub enum Said {
 }
 
 /// A report, as sent.
-type Report = (ViewId, u32, [Option<SpaceReport>; 8]);
+type Report = SpacesPage;
 /// An order, as sent.
 type Order = (Change, SpaceOrder);
 
@@ -473,10 +473,10 @@ impl World {
     fn hear(&mut self, said: Said) {
         match said {
             Said::Report { from, to, report } => {
-                let (view, version, spaces) = self.book.0.borrow().0[report];
+                let page = self.book.0.borrow().0[report];
                 let follows = self.nodes[to].follows;
                 if self.is_member(from, follows) {
-                    self.nodes[to].space_coordinator.reported(id(from), view, version, &spaces);
+                    self.nodes[to].space_coordinator.reported(id(from), &page);
                 }
             }
             Said::Order { from, to, order } => {
@@ -523,8 +523,7 @@ impl World {
             self.nodes[node].space_coordinator.follow(view.id);
             for _ in 0..4 {
                 let of = &mut self.nodes[node];
-                let report = of.spaces.report(&state);
-                of.space_coordinator.reported(me, view.id, of.spaces.version(), &report);
+                of.spaces.report(&state).for_each(|page| of.space_coordinator.reported(me, &page));
                 let mut orders = Orders::new();
                 of.space_coordinator.poll(&state, &mut orders);
                 self.send(node, &orders, &state);
@@ -545,11 +544,10 @@ impl World {
                 KernelCommand::Disconnect(..) => _ = of.spaces.done(of.op, Ok(()), self.now_ms),
             }
         }
-        let report = (view.id, of.spaces.version(), of.spaces.report(&state));
+        let report = of.spaces.report(&state).next().expect("one lockspace takes one page");
         let leader = view.coordinator().expect("a view has a coordinator").index();
         if leader == node {
-            let (id, version, spaces) = report;
-            self.nodes[node].space_coordinator.reported(me, id, version, &spaces);
+            self.nodes[node].space_coordinator.reported(me, &report);
         } else {
             let report = self.book.report(report);
             // The last report of a node under a view includes all earlier ones, which may still be in flight.

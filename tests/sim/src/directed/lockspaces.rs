@@ -1,9 +1,10 @@
 //! Orders for a lockspace that arrive late or twice, and kernels that fail. Random runs hardly ever depend on these
 //! sequences, so the scenarios drive one node's `Spaces` directly.
 
+use quorate::base::limits::{DATA_DISKS_MAX, SPACES_MAX};
 use quorate::base::space::{Change, SpaceCommand, SpaceError, SpaceName, Stay, Stays};
-use quorate::cluster::lockspaces::{KernelCommand, NodeState, Spaces};
-use quorate::wire::SpaceOrder;
+use quorate::cluster::lockspaces::{KernelCommand, NodeState, Orders, SpaceCoordinator, Spaces};
+use quorate::wire::{SpaceOrder, SpacesPage};
 
 use super::*;
 
@@ -116,4 +117,62 @@ pub(super) fn locks_evicted_peer_is_disconnected_without_a_start() {
          peer evicted => stop
          poll => disconnect",
     );
+}
+
+/// Runs a test with the coordinator of a released view of nodes 1 and 2.
+fn coordinate(test: impl FnOnce(&mut SpaceCoordinator, &NodeState<'_>)) {
+    let mut world = world(2, &[1, 2]);
+    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+    let (view, _) = world.view_of(node(1)).unwrap();
+    let state = NodeState { now_ms: 0, me: node(1), view: &view, released: true, quorate: true, gate_open: true };
+    let mut coordinator = SpaceCoordinator::new();
+    coordinator.follow(view.id);
+    coordinator.announced(node(1), view.id, 0);
+    test(&mut coordinator, &state);
+}
+
+/// The report of a node that waits to enter the lockspaces with these numbers.
+fn report(state: &NodeState<'_>, version: u32, numbers: std::ops::Range<usize>) -> Vec<SpacesPage> {
+    let mut spaces = Spaces::new();
+    numbers.for_each(|number| assert!(spaces.online(SpaceName::new(&format!("store{number}")).unwrap(), 0)));
+    spaces.report(state).map(|page| SpacesPage { version, ..page }).collect()
+}
+
+/// The number of new orders after these pages have arrived.
+fn orders_after(coordinator: &mut SpaceCoordinator, state: &NodeState<'_>, from: u8, pages: &[SpacesPage]) -> usize {
+    pages.iter().for_each(|page| coordinator.reported(node(from), page));
+    let mut orders = Orders::new();
+    coordinator.poll(state, &mut orders);
+    orders.len()
+}
+
+/// A missing page may name a lockspace that its node is running. A page of another version does not replace it.
+pub(super) fn locks_report_counts_with_all_its_pages() {
+    coordinate(|coordinator, state| {
+        let (old, new) = (report(state, 1, 0..SPACES_MAX), report(state, 2, 0..SPACES_MAX));
+        for (pages, orders) in [(&old[..1], 0), (&new[1..], 0), (&old[..1], 0), (&new[..1], SPACES_MAX)] {
+            assert_eq!(orders_after(coordinator, state, 2, pages), orders);
+        }
+    });
+}
+
+/// Node 2 has a lockspace that did not fit. Once it fits, node 1 must not get it alone.
+pub(super) fn locks_report_without_room_is_awaited_again() {
+    coordinate(|coordinator, state| {
+        let extra = SPACES_MAX..SPACES_MAX + 1;
+        for (from, version, numbers, orders) in [
+            (1, 1, 0..SPACES_MAX, 0),
+            (2, 1, extra.clone(), SPACES_MAX),
+            (1, 2, 0..0, 0),
+            (1, 3, extra.clone(), 0),
+            (2, 1, extra, 1),
+        ] {
+            assert_eq!(orders_after(coordinator, state, from, &report(state, version, numbers)), orders);
+        }
+    });
+}
+
+/// The limits themselves, which random worlds stay far below.
+pub(super) fn locks_most_lockspaces_and_disks_recover() {
+    todo!()
 }
