@@ -2,8 +2,8 @@
 
 /// Highest node id, and the largest number of nodes.
 pub const NODES_MAX: usize = 64;
-/// Data disks with reservations.
-pub const DATA_DISKS_MAX: usize = 4;
+/// Data disks with reservations. `View::lost_disks` has a bit for each, in frames and on the quorum disk.
+pub const DATA_DISKS_MAX: usize = 8;
 /// Networks, and so addresses of a node.
 pub const NETWORKS_MAX: usize = 2;
 /// Registered keys read from one disk. More are reported as `Overflow`; the list is never truncated.

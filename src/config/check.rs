@@ -369,4 +369,4 @@ const _: () = assert!(TIMING.check().is_ok());
 // `abort = "preferred"` must be usable with the default times too.
 const _: () = assert!(TIMING.fence_timeout_ms >= TIMING.io_timeout_ms + drain_ms(Demand::Preferred));
 // The core counts disks in a u8, and has one bit of a u64 for each node.
-const _: () = assert!(DATA_DISKS_MAX <= u8::MAX as usize && NODES_MAX == 64);
+const _: () = assert!(DATA_DISKS_MAX <= u8::BITS as usize && NODES_MAX == 64);

@@ -67,7 +67,7 @@ struct Arguments {
     /// number of lockspaces that every node mounts and unmounts, 0 to 32
     #[argh(option)]
     lockspaces: Option<u8>,
-    /// number of data disks, 1 to 4
+    /// number of data disks, 1 to 8
     #[argh(option)]
     disks: Option<u8>,
     /// put the quorum disk on the LUN of the first data disk
@@ -114,10 +114,10 @@ pub fn command(name: &str, words: &[&str]) -> ExitCode {
         }
     };
     if arguments.nodes.is_some_and(|nodes| !(2..=64).contains(&nodes))
-        || arguments.disks.is_some_and(|disks| !(1..=4).contains(&disks))
+        || arguments.disks.is_some_and(|disks| !(1..=8).contains(&disks))
         || arguments.lockspaces.is_some_and(|lockspaces| lockspaces > 32)
     {
-        note(format_args!("sim: out of range: 2 to 64 nodes, 1 to 4 data disks, 0 to 32 lockspaces"));
+        note(format_args!("sim: out of range: 2 to 64 nodes, 1 to 8 data disks, 0 to 32 lockspaces"));
         return ExitCode::from(2);
     }
     let adds_faults = arguments.faults.is_some() || arguments.seconds.is_some() || arguments.applies;

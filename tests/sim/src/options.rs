@@ -50,7 +50,7 @@ pub struct Options {
     pub sector_bytes: u32,
     /// Nodes test a router, and claim the qdisk only while it answers.
     pub heuristics: bool,
-    /// The number of data disks, 1..=4.
+    /// The number of data disks, 1..=8.
     pub data_disks: u8,
     /// The qdisk is on the LUN of the first data disk, whose reservation refuses slot writes of unregistered nodes.
     pub shares_lun: bool,

@@ -1,5 +1,6 @@
 //! I3, I5 and I6: keys on the data disks, the proof before a release, and the opening of the gate.
 
+use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::{Incarnation, NodeId, PrKey, View, ViewId};
 use quorate::disk::{SlotRead, Standing};
 use quorate::scsi::{Held, TYPE_WERO};
@@ -156,7 +157,7 @@ impl Checker {
     /// cannot tell that from the loss.
     pub(super) fn ordered_again(&mut self, view: &View) {
         for node in view.reregister.intersection(view.members).iter() {
-            for disk in (0..4).filter(|disk| view.lost_disks & 1 << disk != 0) {
+            for disk in (0..DATA_DISKS_MAX as u8).filter(|disk| view.lost_disks & 1 << disk != 0) {
                 let state = self.register_state((node, view.incarnations.of(node)), disk);
                 if state.from_outside {
                     (state.preempted, state.from_outside) = (false, false);

@@ -174,5 +174,19 @@ pub(super) fn locks_report_without_room_is_awaited_again() {
 
 /// The limits themselves, which random worlds stay far below.
 pub(super) fn locks_most_lockspaces_and_disks_recover() {
-    todo!()
+    let (lockspaces, data_disks) = (SPACES_MAX as u8, DATA_DISKS_MAX as u8);
+    let mut world = World::new(Options { lockspaces, data_disks, target_persists: false, ..Options::calm(3, true) });
+    world.heal();
+    reach(&mut world, "all share every lockspace", World::all_locked);
+    let (last, key) = (DATA_DISKS_MAX - 1, world.key_of(node(2)));
+    world.reset_target(last);
+    reach(&mut world, "all have registered again", |world| {
+        world.keys(last).len() == 3 && world.all_in(set(&[1, 2, 3]))
+    });
+    world.power_off(node(1));
+    world.power_on(node(1), 10 * S);
+    reach(&mut world, "node 1 is fenced everywhere", |world| (0..=last).all(|disk| world.keys(disk).len() == 2));
+    reach(&mut world, "all share every lockspace again", World::all_locked);
+    assert_eq!(world.key_of(node(2)), key, "a survivor was reset");
+    holds(&world);
 }

@@ -162,7 +162,7 @@ impl World {
             return self.kill(node, "its gate was open in this boot");
         }
         let machine = &mut self.machines[node];
-        (machine.qdisk_busy, machine.pr_busy) = (false, [false; 4]);
+        (machine.qdisk_busy, machine.pr_busy) = (false, [false; _]);
         machine.incarnation = Incarnation::NONE;
         self.counters.agent_starts += 1;
         self.tell(|| format!("n{}: agent restarts in the same boot", node + 1));

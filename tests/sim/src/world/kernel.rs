@@ -246,7 +246,7 @@ impl World {
     }
 
     /// Whether all nodes run every lockspace together, without waiting for a node that is gone.
-    pub(super) fn all_locked(&self) -> bool {
+    pub(crate) fn all_locked(&self) -> bool {
         let incarnations: BTreeSet<IncarnationId> = self.machines.iter().map(Machine::incarnation_id).collect();
         if self.machines.iter().any(|machine| !machine.kernel.connected.is_subset(&incarnations)) {
             return false;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use quorate::base::directives::ServiceRequest;
+use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
 use quorate::base::{Incarnation, NodeId, Phase, PrKey, SpaceError, SpaceName, View};
@@ -99,7 +100,7 @@ pub(super) struct Machine {
     pub well_since: Micros,
     /// Commands in flight in the driver: the qdisk, then one for each data disk.
     pub qdisk_busy: bool,
-    pub pr_busy: [bool; 4],
+    pub pr_busy: [bool; DATA_DISKS_MAX],
     /// A directed test keeps the machine off.
     pub stays_off: bool,
     /// The boot id of the kernel.
@@ -164,7 +165,7 @@ impl Machine {
             pauses: 0,
             well_since: 0,
             qdisk_busy: false,
-            pr_busy: [false; 4],
+            pr_busy: [false; _],
             stays_off: false,
             boot_id: 0,
             wall_off_s: 0,
