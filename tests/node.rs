@@ -509,6 +509,7 @@ fn disk_error(error: DiskError) -> &'static str {
 fn refusal(why: TargetRefusal) -> &'static str {
     match why {
         TargetRefusal::NoPreemptAbort => "no PREEMPT AND ABORT",
+        TargetRefusal::OtherReservation(_) => "it has a reservation of another type",
         TargetRefusal::NoPersistence => "registrations do not outlive a power loss",
         TargetRefusal::NoReservations(_) => "no reservations",
         TargetRefusal::Multipath => "it belongs to dm-multipath",

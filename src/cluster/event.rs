@@ -275,6 +275,8 @@ pub enum TargetRefusal {
     NoReservations(PrError),
     /// It belongs to dm-multipath (see `PrError::Multipath`).
     Multipath,
+    /// Other software holds a reservation of this type, under which no registration counts.
+    OtherReservation(u8),
 }
 
 /// The actions of a step. The core asserts that they fit.

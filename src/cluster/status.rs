@@ -12,7 +12,7 @@ use super::votes::{expected, quorum, votes_of};
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
 use crate::disk::{DiskError, HeaderFault, Standing};
-use crate::scsi::{Held, PrError};
+use crate::scsi::{Held, PrError, TYPE_WERO};
 
 /// Everything the status commands print.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -359,7 +359,8 @@ impl Node {
         let released = self.gate.is_some() && self.committed_phase == Phase::Released;
         for (index, data) in self.disks.iter().enumerate() {
             let disk = index as u8;
-            if let Some(why) = data.refused {
+            let other = data.reservation.filter(|held| held.kind != TYPE_WERO);
+            if let Some(why) = data.refused.or(other.map(|held| TargetRefusal::OtherReservation(held.kind))) {
                 return Some(Waiting::TargetRefused { disk, why });
             }
             // A foreign key blocks only the release of a view.

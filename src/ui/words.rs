@@ -406,6 +406,11 @@ impl Display for Plain<TargetRefusal> {
                 "refused: it does not support PREEMPT AND ABORT, so a queued write of a fenced node could still reach \
                  it. Use a target that does, or accept a drain time with fencing.abort = \"preferred\"",
             ),
+            TargetRefusal::OtherReservation(kind) => write!(
+                f,
+                "refused: other software holds a reservation of type {kind}, and fencing needs type 5. If that is LVM, \
+                 run `vgchange --setpersist n GROUP`. Then clear the reservation while no machine uses the disk"
+            ),
             TargetRefusal::NoPersistence => f.write_str(
                 "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a target \
                  that keeps them, or accept that with fencing.persist = \"preferred\"",

@@ -3,7 +3,9 @@
 
 use quorate::base::limits::{DATA_DISKS_MAX, SPACES_MAX};
 use quorate::base::space::{Change, SpaceCommand, SpaceError, SpaceName, Stay, Stays};
+use quorate::cluster::event::TargetRefusal;
 use quorate::cluster::lockspaces::{KernelCommand, NodeState, Orders, SpaceCoordinator, Spaces};
+use quorate::cluster::status::Waiting;
 use quorate::wire::{SpaceOrder, SpacesPage};
 
 use super::*;
@@ -189,4 +191,15 @@ pub(super) fn locks_most_lockspaces_and_disks_recover() {
     reach(&mut world, "all share every lockspace again", World::all_locked);
     assert_eq!(world.key_of(node(2)), key, "a survivor was reset");
     holds(&world);
+}
+
+/// LVM reserves the disks of a shared volume group with type 7, and those of any other with type 1.
+pub(super) fn reservation_of_lvm_is_refused_with_the_reason() {
+    for kind in [1, 7] {
+        let mut world = world(2, &[1, 2]);
+        world.reserve_from_outside_initiator(0, kind);
+        assert!(!world.run_until(30 * S, |world| world.gate_open(node(1)) || world.gate_open(node(2))));
+        let refused = Waiting::TargetRefused { disk: 0, why: TargetRefusal::OtherReservation(kind) };
+        assert_eq!(world.status_of(node(1)).unwrap().waiting_for, refused);
+    }
 }

@@ -194,6 +194,7 @@ macro_rules! each_directed_scenario {
             e8_silence_of_one_suspect_time_resets_no_node,
             locks_late_start_of_an_older_change_is_ignored,
             locks_repeated_start_is_ignored,
+            reservation_of_lvm_is_refused_with_the_reason,
             locks_report_counts_with_all_its_pages,
             locks_report_without_room_is_awaited_again,
             locks_most_lockspaces_and_disks_recover,
