@@ -317,6 +317,12 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
         render(Noun::Lockspaces, Form::Text, snapshot, &mut text).unwrap();
         fits(&text);
         golden("lockspaces.txt", &text);
+        text.clear();
+        for arguments in ["ls", "ls d", "ls none", "status", "plocks none"] {
+            writeln!(text, "# dlm_tool {arguments}").unwrap();
+            answer::answer(&format!("dlm_tool {arguments}"), snapshot, &mut text).unwrap();
+        }
+        golden("dlm-tool.txt", &text);
         let mut objects = String::new();
         for (noun, part) in [(Noun::Lockspaces, "lockspaces"), (Noun::Status, "mounts")] {
             let mut json = String::new();
@@ -356,6 +362,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
             render(Noun::Plocks, Form::Text, snapshot, &mut shown).unwrap();
             fits(&shown);
             write!(text, "# {what}\n{shown}").unwrap();
+            answer::answer("dlm_tool plocks storage", snapshot, &mut text).unwrap();
             let mut json = String::new();
             render(Noun::Plocks, Form::Json, snapshot, &mut json).unwrap();
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));

@@ -230,7 +230,7 @@ fn every_command_knows_the_usual_options_for_help_and_version() {
         assert_eq!(short, long, "{command:?}");
         assert!(short.0 == Some(0) && short.1.to_lowercase().starts_with("usage:"), "{command:?}: {short:?}");
     }
-    for tool in ["clustat", "clusvcadm", "cman_tool", "mkqdisk"] {
+    for tool in ["clustat", "clusvcadm", "cman_tool", "dlm_tool", "mkqdisk"] {
         let (code, out, _) = quorate(&[tool, "--version"]);
         assert!(
             code == Some(0) && out.starts_with(tool) && out.trim_end().ends_with(env!("CARGO_PKG_VERSION")),

@@ -74,6 +74,7 @@ pub enum Command {
     Clustat(ClustatCommand),
     Clusvcadm(ClusvcadmCommand),
     CmanTool(CmanToolCommand),
+    DlmTool(DlmToolCommand),
     Mkqdisk(MkqdiskCommand),
     Qdisk(QdiskCommand),
     Version(VersionCommand),
@@ -106,4 +107,5 @@ macro_rules! old_tool {
 old_tool!(ClustatCommand, "clustat", "Show members and services as RHCS did: `quorate clustat -h`.");
 old_tool!(ClusvcadmCommand, "clusvcadm", "Start, stop and move services as RHCS did: `quorate clusvcadm -h`.");
 old_tool!(CmanToolCommand, "cman_tool", "Show and wait as RHCS did: `quorate cman_tool -h`.");
+old_tool!(DlmToolCommand, "dlm_tool", "Show lockspaces and locks for scripts: `quorate dlm_tool -h`.");
 old_tool!(MkqdiskCommand, "mkqdisk", "Show and create quorum disks as RHCS did: `quorate mkqdisk -h`.");

@@ -137,7 +137,11 @@ pub fn main(
         Command::Metrics(command) => ask::ask(command.socket.as_deref(), "metrics", false).into(),
         Command::System(command) => command.run().into(),
         Command::Wait(command) => command.run().into(),
-        Command::Clustat(_) | Command::Clusvcadm(_) | Command::CmanTool(_) | Command::Mkqdisk(_) => Exit::Usage.into(),
+        Command::Clustat(_)
+        | Command::Clusvcadm(_)
+        | Command::CmanTool(_)
+        | Command::DlmTool(_)
+        | Command::Mkqdisk(_) => Exit::Usage.into(),
         Command::Qdisk(command) => command.run().into(),
         Command::Version(_) => {
             println!("quorate {}", env!("CARGO_PKG_VERSION"));

@@ -1,4 +1,4 @@
-//! The commands `clustat`, `clusvcadm`, `cman_tool` and `mkqdisk`, with the options, texts and exit codes of RHCS 3. A link with such a name runs them
+//! The commands `clustat`, `clusvcadm`, `cman_tool`, `dlm_tool` and `mkqdisk`, with the options, texts and exit codes of RHCS 3. A link with such a name runs them
 //! too. The agent renders their answers (`render::rhcs`).
 
 mod clusvcadm;
@@ -13,14 +13,14 @@ use std::time::Duration;
 use self::options::{Options, code, refuse};
 use super::ask;
 use crate::ui::exit::Exit;
-use crate::ui::query::{Goal, SocketQuery};
+use crate::ui::query::{Goal, RhcsQuery, SocketQuery};
 use crate::ui::services::rgmanager::DOWN;
 use crate::ui::socket;
 
 pub use cman_tool::WORDS as CMAN_WORDS;
 
 /// The names of the RHCS tools.
-pub const TOOLS: [&str; 4] = ["clustat", "clusvcadm", "cman_tool", "mkqdisk"];
+pub const TOOLS: [&str; 5] = ["clustat", "clusvcadm", "cman_tool", "dlm_tool", "mkqdisk"];
 
 /// Runs the tool that `words` begins with; `None` if it begins with none of them.
 pub fn run(words: &[&str]) -> Option<ExitCode> {
@@ -43,6 +43,7 @@ pub fn run(words: &[&str]) -> Option<ExitCode> {
         "clustat" => clustat(socket, words),
         "clusvcadm" => clusvcadm::run(socket, words),
         "cman_tool" => cman_tool::run(socket, words),
+        "dlm_tool" => dlm_tool(socket, words),
         _ => mkqdisk::run(words),
     })
 }
@@ -53,8 +54,28 @@ pub fn usage(tool: &str) -> Option<&'static str> {
         "clustat" => Some(CLUSTAT_USAGE),
         "clusvcadm" => Some(clusvcadm::USAGE),
         "cman_tool" => Some(cman_tool::USAGE),
+        "dlm_tool" => Some(DLM_TOOL_USAGE),
         "mkqdisk" => Some(mkqdisk::USAGE),
         _ => None,
+    }
+}
+
+const DLM_TOOL_USAGE: &str = "\
+usage: dlm_tool <command>
+    ls [lockspace]     Display the lockspaces and their members
+    status             Display quorum and the members of the cluster
+    plocks <lockspace> Display POSIX locks: on the coordinator those of all
+                       nodes, elsewhere this node's
+";
+
+fn dlm_tool(socket: Option<&str>, words: &[&str]) -> ExitCode {
+    match RhcsQuery::of_dlm_tool(&words.join(" ")) {
+        Some(query) => code(ask::ask_as("dlm_tool", socket, &query.to_string(), false)),
+        None if words == ["-h"] => {
+            print!("{DLM_TOOL_USAGE}");
+            ExitCode::SUCCESS
+        }
+        None => refuse("dlm_tool", "the commands are ls [NAME], status and plocks NAME"),
     }
 }
 

@@ -253,7 +253,7 @@ fn closing(page: &mut Page) {
         ("/etc/quorate/cluster.toml", "The source of the configuration, which `quorate setup` keeps on every node."),
         ("/etc/quorate/modules", "Kernel modules for the initramfs (Debian package)."),
         (
-            "/usr/sbin/clustat, /usr/sbin/clusvcadm, /usr/sbin/cman_tool, /usr/sbin/mkqdisk",
+            "/usr/sbin/clustat, /usr/sbin/clusvcadm, /usr/sbin/cman_tool, /usr/sbin/dlm_tool, /usr/sbin/mkqdisk",
             "Links to quorate, which acts as the RHCS tool of that name (Debian package).",
         ),
         ("/run/quorate/quorate", "The agent's socket. `--socket` takes another name in /run/quorate, or a path."),

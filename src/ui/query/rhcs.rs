@@ -1,4 +1,4 @@
-//! The queries of `clustat` and `cman_tool`, the commands of RHCS.
+//! The queries of `clustat`, `cman_tool` and `dlm_tool`, the commands of RHCS.
 
 use core::fmt::{self, Display, Formatter};
 
@@ -7,10 +7,10 @@ use heapless::{String, Vec};
 /// Maximum number of columns for `cman_tool nodes -F`.
 pub const FIELDS_MAX: usize = 10;
 
-/// The name of a node or a service as it was typed; no configured name is longer.
+/// The name of a node, a service or a lockspace as it was typed; no configured name is longer.
 pub type TypedName = String<64>;
 
-/// A query of `clustat` or `cman_tool`, answered in the format of RHCS.
+/// A query of `clustat`, `cman_tool` or `dlm_tool`, answered in the format of RHCS.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RhcsQuery {
     /// `clustat`.
@@ -37,6 +37,26 @@ pub enum RhcsQuery {
     CmanExpected,
     /// `cman_tool votes`.
     CmanVotes,
+    /// `dlm_tool ls [LOCKSPACE]`.
+    DlmList(Option<TypedName>),
+    /// `dlm_tool status`.
+    DlmStatus,
+    /// `dlm_tool plocks LOCKSPACE`.
+    DlmPlocks(TypedName),
+}
+
+impl RhcsQuery {
+    /// Parses the arguments of `dlm_tool`. It takes no options.
+    pub fn of_dlm_tool(arguments: &str) -> Option<RhcsQuery> {
+        let mut words = arguments.split(' ');
+        Some(match (words.next()?, words.next().map(TypedName::try_from).transpose().ok()?, words.next()) {
+            (_, Some(option), _) if option.starts_with('-') => return None,
+            ("ls", only, None) => RhcsQuery::DlmList(only),
+            ("status", None, None) => RhcsQuery::DlmStatus,
+            ("plocks", Some(name), None) => RhcsQuery::DlmPlocks(name),
+            _ => return None,
+        })
+    }
 }
 
 /// Options of `cman_tool nodes`.
@@ -109,6 +129,10 @@ impl Display for RhcsQuery {
             RhcsQuery::CmanVersion => "cman_tool version",
             RhcsQuery::CmanExpected => "cman_tool expected",
             RhcsQuery::CmanVotes => "cman_tool votes",
+            RhcsQuery::DlmList(None) => "dlm_tool ls",
+            RhcsQuery::DlmList(Some(name)) => return write!(f, "dlm_tool ls {name}"),
+            RhcsQuery::DlmStatus => "dlm_tool status",
+            RhcsQuery::DlmPlocks(name) => return write!(f, "dlm_tool plocks {name}"),
         })
     }
 }

@@ -2,6 +2,7 @@
 
 use core::fmt::{self, Display, Formatter};
 
+use super::rhcs::RhcsQuery;
 use super::typed::Query;
 use crate::base::ConfigStamp;
 use crate::ui::request::{NodeName, ServiceCommand};
@@ -100,6 +101,8 @@ impl<'a> SocketQuery<'a> {
                     }
                 } else if let Some(command) = line.strip_prefix("progress ") {
                     SocketQuery::Progress(service_command(command)?)
+                } else if let Some(arguments) = line.strip_prefix("dlm_tool ") {
+                    SocketQuery::Typed(Query::Rhcs(RhcsQuery::of_dlm_tool(arguments)?))
                 } else if let Some(name) = line.strip_prefix("settled ") {
                     SocketQuery::Settled(name)
                 } else if let Some(command) = line.strip_prefix("verdict ") {
@@ -230,6 +233,8 @@ mod tests {
         for line in [
             "wait for-me",
             "events since x",
+            "dlm_tool plocks",
+            "dlm_tool ls -n",
             "config status 7",
             "config put 0",
             "fenced 3",

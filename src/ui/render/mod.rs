@@ -3,6 +3,7 @@
 
 mod configuration;
 mod disks;
+mod dlm_tool;
 mod events;
 mod fences;
 mod gate;

@@ -9,19 +9,26 @@ use super::super::wrap::Wrap;
 use crate::base::{NodeId, Plock, PlockRequest};
 
 /// A lock that is held or waited for.
-struct Row {
-    node: NodeId,
-    lock: Plock,
-    waits: bool,
+pub(super) struct Row {
+    pub node: NodeId,
+    pub lock: Plock,
+    pub waits: bool,
 }
 
 /// Maximum rows shown: a full table does not fit in an answer.
-const ROWS_MAX: usize = 400;
+pub(super) const ROWS_MAX: usize = 400;
 
-/// Shows the rows up to that limit, and returns the total count.
-fn rows(snapshot: &Snapshot<'_>, show: &mut dyn FnMut(&Row) -> fmt::Result) -> Result<usize, fmt::Error> {
+/// Shows the rows of one lockspace or of all, up to that limit, and returns the total count.
+pub(super) fn rows(
+    snapshot: &Snapshot<'_>,
+    only: Option<u32>,
+    show: &mut dyn FnMut(&Row) -> fmt::Result,
+) -> Result<usize, fmt::Error> {
     let mut count = 0;
     let mut each = |row: &Row| {
+        if only.is_some_and(|space| space != row.lock.space) {
+            return Ok(());
+        }
         count += 1;
         if count <= ROWS_MAX { show(row) } else { Ok(()) }
     };
@@ -84,7 +91,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         0 => {}
         count => writeln!(out, "Local requests that failed with ENOLCK: {count}")?,
     }
-    let count = rows(snapshot, &mut |row| {
+    let count = rows(snapshot, None, &mut |row| {
         let Row { node, lock, waits } = row;
         let kind = if lock.exclusive { "WR" } else { "RD" };
         let waits = if *waits { "waiting for " } else { "" };
@@ -113,7 +120,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.number("refused", plocks.client.refusals())?;
     let mut count = 0;
     json.list("locks", |list| {
-        count = rows(snapshot, &mut |row| {
+        count = rows(snapshot, None, &mut |row| {
             list.object("", |json| {
                 let Row { node, lock, waits } = row;
                 json.text("lockspace", Space(snapshot, lock.space))?;

@@ -8,6 +8,7 @@ use super::super::facts::Snapshot;
 use super::super::query::{Field, NodeOptions, RhcsQuery};
 use super::super::services::rgmanager::{self, DOWN, NO_QUORUM};
 use super::super::services::row::{Row as Service, rows as services};
+use super::dlm_tool;
 use crate::base::NodeId;
 use crate::base::directives::Flags;
 use crate::base::nearest::{Meant, nearest};
@@ -34,6 +35,7 @@ pub(super) fn says_no(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
                 || Service::named(snapshot, name).is_none_or(|row| DOWN.contains(&rgmanager::state(row.condition())))
         }
         RhcsQuery::ClustatQuorate => !snapshot.status.quorate,
+        RhcsQuery::DlmPlocks(name) => dlm_tool::find(name, snapshot).is_none(),
         _ => false,
     }
 }
@@ -58,6 +60,9 @@ pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Wri
             Some(_) => service_table(Some(name), snapshot, out),
             None => writeln!(out, "There is no service `{name}`; `clustat` lists them."),
         },
+        RhcsQuery::DlmList(only) => dlm_tool::list(only.as_deref(), snapshot, out),
+        RhcsQuery::DlmStatus => dlm_tool::status(generation(snapshot), snapshot, out),
+        RhcsQuery::DlmPlocks(name) => dlm_tool::plocks(name, snapshot, out),
         RhcsQuery::CmanStatus => cman_status(snapshot, out),
         RhcsQuery::CmanNodes(nodes) => cman_nodes(nodes, snapshot, out),
         RhcsQuery::CmanVersion => writeln!(out, "{} config {}", snapshot.facts.version, status.config.version),

@@ -45,6 +45,7 @@ fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 3] {
         }
         "config" => [Value::Words(&config::WORDS), Value::Files],
         "pr" => [Value::Words(&pr::WORDS), Value::Files],
+        "dlm_tool" => [Value::Words(&["ls", "status", "plocks"]), Value::Unknown],
         "cman_tool" => [Value::Words(&rhcs::CMAN_WORDS), Value::Unknown],
         _ => match command.positionals.first().map(|positional| positional.name) {
             None | Some("hosts") => [Value::Unknown; 2],

@@ -1,0 +1,57 @@
+//! `dlm_tool`, with the lines that scripts rely on. Counters and times that only dlm_controld keeps are 0.
+
+use core::fmt::{self, Write};
+
+use super::super::facts::{Snapshot, SpaceFacts, SpaceState, SpaceWait};
+use super::plocks::{ROWS_MAX, Row, rows};
+
+/// The lockspace with this name, if this node is in it.
+pub(super) fn find<'a>(name: &str, snapshot: &Snapshot<'a>) -> Option<&'a SpaceFacts> {
+    snapshot.facts.spaces.iter().find(|space| space.name.as_str() == name)
+}
+
+/// Prints nothing if there is no such lockspace.
+pub(super) fn list(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let spaces = snapshot.facts.spaces.iter().filter(|space| only.is_none_or(|name| name == space.name.as_str()));
+    for (index, space) in spaces.enumerate() {
+        out.write_str(if index == 0 { "dlm lockspaces\n" } else { "" })?;
+        let flags = match space.state {
+            SpaceState::Running | SpaceState::Recovering => "0x00000000",
+            SpaceState::Starting | SpaceState::Stopping | SpaceState::Stopped => "0x00000004 kern_stop",
+            SpaceState::Entering => "0x00000005 kern_stop,join",
+            SpaceState::Leaving => "0x00000006 kern_stop,leave",
+        };
+        writeln!(out, "name          {}\nid            {:#010x}\nflags         {flags}", space.name, space.id)?;
+        let (count, (_, number)) = (space.members.count(), space.change);
+        writeln!(out, "change        member {count} joined 0 remove 0 failed 0 seq {number},{number}")?;
+        writeln!(out, "members       {}", space.members)?;
+        out.write_str(match space.waits {
+            None | Some(SpaceWait::Kernel) => "\n",
+            Some(_) if !snapshot.status.quorate => "new status    wait quorum\n\n",
+            Some(_) if snapshot.status.nodes.iter().any(|node| node.victim) => "new status    wait fencing\n\n",
+            Some(_) => "new status    wait messages 1\n\n",
+        })?;
+    }
+    Ok(())
+}
+
+pub(super) fn status(ring: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let status = snapshot.status;
+    writeln!(out, "cluster nodeid {} quorate {} ring seq {ring} {ring}", status.node, u8::from(status.quorate))?;
+    writeln!(out, "daemon now {} fence_pid 0", snapshot.facts.now_ms / 1_000)?;
+    status.nodes.iter().try_for_each(|node| {
+        writeln!(out, "node {} {} add 0 rem 0 fail 0 fence 0 at 0 0", node.id, if node.member { 'M' } else { 'X' })
+    })
+}
+
+/// The owner is shown as 0, because it is an address in the kernel.
+pub(super) fn plocks(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let Some(space) = find(name, snapshot) else {
+        return writeln!(out, "There is no lockspace `{name}`; `dlm_tool ls` lists them.");
+    };
+    let count = rows(snapshot, Some(space.id), &mut |Row { node, lock, waits }| {
+        write!(out, "{} {} {}-{} ", lock.inode, if lock.exclusive { "WR" } else { "RD" }, lock.start, lock.end)?;
+        writeln!(out, "nodeid {node} pid {} owner 0 rown 0{}", lock.pid, if *waits { " WAITING" } else { "" })
+    })?;
+    if count > ROWS_MAX { writeln!(out, "and {} more", count - ROWS_MAX) } else { Ok(()) }
+}
