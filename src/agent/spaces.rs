@@ -372,6 +372,8 @@ fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceN
     files.kernel_log(&mut |line| {
         if let Some(name) = known.iter().find(|&&name| dlm::is_leaving(name, line)) {
             let _ = leaving.push(*name);
+        } else if let Some(name) = dlm::replay_skipped(line) {
+            shared.heard().table.leaves(name, true);
         }
     });
     // Check for a withdrawn GFS2 after reading the log: the log does not say why a lockspace is leaving, and the withdrawal precedes the
@@ -538,6 +540,23 @@ mod tests {
             kernel.log.extend(logged.then(|| LEAVES.into()));
             scan(&shared, &mut kernel, 1_000, &[]);
             assert_eq!(leaves(&shared), told, "withdrawn {withdrawn}, newer {newer}, logged {logged}");
+        }
+    }
+
+    #[test]
+    fn an_older_kernel_leaves_its_journal_if_nobody_replays_it() {
+        for (line, told) in [
+            ("gfs2: fsid=vault:storage.2: Journal recovery skipped for jid 2 until next mount.", Some(true)),
+            ("gfs2: fsid=vault:storage.2: Journal recovery complete for jid 2.", None),
+            ("gfs2: fsid=vault:storage.s: Journal recovery skipped for jid 0 until next mount.", None),
+        ] {
+            // The kernel's request to leave may reach the core before the log is read.
+            let (shared, mut kernel) = entered();
+            shared.heard().table.leaves(name(), false);
+            assert_eq!(leaves(&shared), Some(false));
+            kernel.log.push(line.into());
+            scan(&shared, &mut kernel, 1_000, &[]);
+            assert_eq!((leaves(&shared), leaves(&shared)), (told, None), "{line}");
         }
     }
 

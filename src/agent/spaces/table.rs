@@ -69,7 +69,7 @@ impl Happened {
 enum Reported {
     Nothing,
     Online,
-    Offline,
+    Offline { failed: bool },
 }
 
 /// One lockspace.
@@ -93,10 +93,10 @@ impl Entry {
         let name = self.name;
         match (self.stage, self.reported) {
             (Stage::Enters, Reported::Nothing) => Some(Happened::Online(name)),
-            (Stage::Leaves { failed }, Reported::Nothing | Reported::Online) => {
+            (Stage::Leaves { failed }, reported) if reported != (Reported::Offline { failed }) => {
                 Some(Happened::Offline { name, failed })
             }
-            (Stage::Vanished, Reported::Online | Reported::Offline) => Some(Happened::Gone(name)),
+            (Stage::Vanished, Reported::Online | Reported::Offline { .. }) => Some(Happened::Gone(name)),
             _ => None,
         }
     }
@@ -186,7 +186,7 @@ impl Table {
         let owed = entry.owed();
         match owed {
             Some(Happened::Online(_)) => entry.reported = Reported::Online,
-            Some(Happened::Offline { .. }) => entry.reported = Reported::Offline,
+            Some(Happened::Offline { failed, .. }) => entry.reported = Reported::Offline { failed },
             _ => _ = self.entries.remove(index),
         }
         owed

@@ -12,7 +12,7 @@ mod space;
 mod withdraw;
 
 pub use space::is_leaving;
-pub use withdraw::{Withdrawals, journals_left};
+pub use withdraw::{Withdrawals, journals_left, replay_skipped};
 
 use core::fmt;
 use core::net::IpAddr;

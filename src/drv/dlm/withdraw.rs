@@ -58,6 +58,17 @@ pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(SpaceName)) {
     }
 }
 
+/// The lockspace of a withdrawing GFS2 whose journal nobody has replayed, if this line of the kernel log says so.
+///
+/// Before Linux 6.19 GFS2 asks the other kernels for the replay, and leaves all the same if none answers (fs/gfs2/util.c
+/// signal_our_withdraw). Later kernels never answer.
+pub fn replay_skipped(line: &str) -> Option<SpaceName> {
+    let (fsid, _) = line.strip_prefix("gfs2: fsid=")?.split_once(": Journal recovery skipped ")?;
+    // It is `cluster:lockspace.journal`, with `s` for a spectator, which has no journal.
+    let (name, journal) = fsid.split_once(':')?.1.rsplit_once('.')?;
+    SpaceName::new(name).filter(|_| journal != "s")
+}
+
 /// Names and inode numbers of all clustered file systems that have begun to withdraw.
 fn withdrawn(files: &mut impl Files) -> heapless::Vec<(heapless::String<128>, u64), ANSWERED_MAX> {
     let mut found = heapless::Vec::<(heapless::String<128>, u64), ANSWERED_MAX>::new();

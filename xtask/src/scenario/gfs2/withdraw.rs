@@ -1,6 +1,7 @@
 //! A GFS2 that withdraws. Up to Linux 6.18 its kernel makes the others replay its journal, and the node remains a
 //! member. From 6.19 on the kernel leaves that to the agent, which resets the machine, so that the others replay the
-//! journal as for any fenced node.
+//! journal as for any fenced node. It also does so for an older kernel among newer ones, which ignore its request.
+//! With both kinds of kernel, one node of each withdraws.
 
 use std::time::Instant;
 
@@ -8,7 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate_guest::line::Command;
 
 use super::FILE_SYSTEM;
-use super::faults::{self, Fault};
+use super::faults::Fault;
 use super::stage::{RECOVERED_WITHIN, Stage};
 use crate::lab::BOOT_WITHIN;
 use crate::line::Asked;
@@ -23,11 +24,19 @@ const JOURNAL_LEFT: &str = "the other nodes must replay its journal";
 
 /// Withdraws at the administrator's request, which GFS2 treats like an error (`withdraw_store` in fs/gfs2/sys.c).
 pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
+    let (mut newer, mut older) = (Vec::new(), Vec::new());
+    for id in stage.ids() {
+        let release = stage.ask(id, &Command::Read { file: "/proc/sys/kernel/osrelease".into() })?;
+        story.saw(format_args!("node {id} runs Linux {}", release.trim()));
+        if leaves_its_journal(&release)? { newer.push(id) } else { older.push(id) }
+    }
     stage.works_on(&stage.ids())?;
-    let node = *faults::others(stage)?.last().context("there are others")?;
-    let release = stage.ask(node, &Command::Read { file: "/proc/sys/kernel/osrelease".into() })?;
-    story.saw(format_args!("node {node} runs Linux {}", release.trim()));
-    if leaves_its_journal(&release)? { resets(story, stage, node) } else { stays(story, stage, node) }
+    newer.last().map_or(Ok(()), |&node| resets(story, stage, node))?;
+    match older[..] {
+        [] => Ok(()),
+        [node] => resets(story, stage, node),
+        [.., node] => stays(story, stage, node),
+    }
 }
 
 /// Whether the GFS2 of this Linux release asks the control daemon to have its journal replayed (`gfs2_withdraw_func` in
