@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use argh::{ArgsInfo, FromArgs};
 
 use crate::config::defaults;
-use crate::config::mount::is_for_one_node;
+use crate::config::mount::{is_for_one_node, uses_dlm};
 use crate::drv::mount::helper::{Heard, Helper, Task};
 use crate::drv::mount::{self, Fault, Report, Wanted};
 use crate::ui::exit::Exit;
@@ -85,7 +85,7 @@ impl MountCommand {
         let kind = self.kind.as_deref().or(spec.kind.as_deref()).unwrap_or(defaults::FILE_SYSTEM);
         let Spec { device, directory, options, .. } = &spec;
         if !self.alone && is_for_one_node(kind, options) {
-            let without = if kind == defaults::FILE_SYSTEM { " without the DLM" } else { "" };
+            let without = if uses_dlm(kind) { " without the DLM" } else { "" };
             return Err((
                 Exit::Usage,
                 format!(
@@ -269,7 +269,7 @@ fn exit_of(fault: Fault) -> Exit {
     match fault {
         Fault::Kernel(libc::EPERM | libc::EACCES) | Fault::Directory(libc::EPERM | libc::EACCES) => Exit::Permission,
         Fault::Kernel(libc::ENODEV | libc::EBUSY | libc::EUNATCH | libc::ENOMEM) => Exit::No,
-        Fault::Kernel(_) | Fault::Ambiguous => Exit::Device,
+        Fault::Kernel(_) | Fault::Ambiguous | Fault::Local => Exit::Device,
         Fault::Directory(_) | Fault::Occupied | Fault::Start(_) | Fault::Lost => Exit::No,
     }
 }

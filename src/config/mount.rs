@@ -13,21 +13,29 @@ use crate::base::limits::COMMAND_BYTES_MAX;
 use crate::base::nearest::nearest;
 
 /// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other, such as ext4 or
-/// xfs, is destroyed when a second node mounts it, even with `ro`, since it replays its journal even then. ocfs2 is not among them
-/// because it may have been created for one node (`mkfs.ocfs2 -M local`).
-const SHARED: [&str; 5] = [defaults::FILE_SYSTEM, "tmpfs", "squashfs", "erofs", "iso9660"];
+/// xfs, is destroyed when a second node mounts it, even with `ro`, since it replays its journal even then. An ocfs2 that was created
+/// for one node is refused when it is mounted.
+const SHARED: [&str; 6] = [defaults::FILE_SYSTEM, OCFS2, "tmpfs", "squashfs", "erofs", "iso9660"];
 /// Other usual file systems, to tell them from typing errors.
-const OTHERS: [&str; 13] =
-    ["ext4", "ext3", "ext2", "xfs", "btrfs", "f2fs", "jfs", "reiserfs", "vfat", "exfat", "ntfs", "ntfs3", "ocfs2"];
+const OTHERS: [&str; 12] =
+    ["ext4", "ext3", "ext2", "xfs", "btrfs", "f2fs", "jfs", "reiserfs", "vfat", "exfat", "ntfs", "ntfs3"];
+
+/// The other file system that uses the DLM.
+pub const OCFS2: &str = "ocfs2";
+
+/// Does this type of file system take its locks from the kernel's DLM?
+pub fn uses_dlm(kind: &str) -> bool {
+    [defaults::FILE_SYSTEM, OCFS2].contains(&kind)
+}
 
 /// Can only one node mount it at a time? The type is enough to tell: the kernel refuses to mount a file system as another type.
 pub fn is_for_one_node(kind: &str, options: &str) -> bool {
-    !SHARED.contains(&kind) || (kind == defaults::FILE_SYSTEM && options.split(',').any(is_without_dlm))
+    !SHARED.contains(&kind) || (uses_dlm(kind) && options.split(',').any(is_without_dlm))
 }
 
-/// Does this option make a gfs2 work without the DLM?
+/// Does this option make a gfs2 or an ocfs2 work without the DLM?
 fn is_without_dlm(option: &str) -> bool {
-    option.strip_prefix("lockproto=").is_some_and(|protocol| protocol != "lock_dlm")
+    option == "nocluster" || option.strip_prefix("lockproto=").is_some_and(|protocol| protocol != "lock_dlm")
 }
 
 /// The program that a node runs behind its gate, once everything is mounted.
@@ -46,8 +54,8 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (index, mount) in cluster.mounts.iter().enumerate() {
         let at = index + 1;
         let place = format_args!("mount[{at}]");
-        let is_gfs2 = mount.kind == defaults::FILE_SYSTEM && report.trusts(&format_args!("{place}.type"));
-        report.note(disk(&place, &mount.device, is_gfs2 && report.trusts(&"data"), cluster));
+        let locks = uses_dlm(&mount.kind) && report.trusts(&format_args!("{place}.type"));
+        report.note(disk(&place, &mount.device, locks && report.trusts(&"data"), cluster));
         report.note(directory(&place, &mount.directory));
         for (earlier, other) in (1..).zip(cluster.mounts.iter().take(index)) {
             let (directory, other) = (&mount.directory, &other.directory);
@@ -64,9 +72,9 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
             );
         }
         report.note(common_options(&place, &mount.options));
-        if is_gfs2 {
+        if locks {
             let name = report.trusts(&"cluster.name").then_some(cluster.name.as_str());
-            report.note(gfs2_options(&place, &mount.options, name));
+            report.note(dlm_options(&place, &mount.options, name));
         }
         let kind = &mount.kind;
         report.note(known_type(&place, kind));
@@ -155,10 +163,10 @@ pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), C
     Ok(())
 }
 
-fn gfs2_options(place: &dyn Display, options: &str, cluster: Option<&str>) -> Result<(), CheckError> {
+fn dlm_options(place: &dyn Display, options: &str, cluster: Option<&str>) -> Result<(), CheckError> {
     for option in options.split(',') {
         if is_without_dlm(option) {
-            return refuse!("{place}.options"; "{option} turns the DLM off, and two nodes would destroy the file system"; "remove it: the lock protocol is in the file system, from mkfs.gfs2 -p lock_dlm");
+            return refuse!("{place}.options"; "{option} turns the DLM off, and two nodes would destroy the file system"; "remove it: the lock protocol is in the file system, from mkfs");
         }
         let table = option.strip_prefix("locktable=").map(|table| table.split(':').next().unwrap_or_default());
         if let Some((other, cluster)) = table.zip(cluster).filter(|(table, cluster)| table != cluster) {

@@ -129,7 +129,7 @@ table! {
         device: String<PATH_BYTES_MAX>;
         /// Mount point, an absolute path. It is created if it does not exist.
         directory: String<PATH_BYTES_MAX>;
-        /// File system that several nodes can mount at once: `gfs2`, `tmpfs`, `squashfs`, `erofs` or `iso9660`.
+        /// File system that several nodes can mount at once: `gfs2`, `ocfs2`, `tmpfs`, `squashfs`, `erofs` or `iso9660`.
         kind as "type": String<NAME_BYTES_MAX> = defaults::text(defaults::FILE_SYSTEM) => "`gfs2`";
         /// Options as for mount(8), separated by commas.
         options: String<PATH_BYTES_MAX> = String::new() => "none";

@@ -4,6 +4,7 @@
 //! that. So a helper process makes these calls and reports its progress through a pipe.
 
 pub mod helper;
+mod ocfs2;
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -72,6 +73,8 @@ pub enum Fault {
     Start(i32),
     /// The helper process ended without a report.
     Lost,
+    /// The OCFS2 was created for one node.
+    Local,
 }
 
 /// Report size in bytes. This is less than PIPE_BUF, so reports are written atomically.
@@ -92,6 +95,7 @@ impl Report {
                     Fault::Ambiguous => (4, 0),
                     Fault::Start(errno) => (5, errno),
                     Fault::Lost => (6, 0),
+                    Fault::Local => (7, 0),
                 };
                 (4, fault, errno as u32)
             }
@@ -115,6 +119,7 @@ impl Report {
             (4, 4) => Report::Failed(Fault::Ambiguous),
             (4, 5) => Report::Failed(Fault::Start(errno)),
             (4, 6) => Report::Failed(Fault::Lost),
+            (4, 7) => Report::Failed(Fault::Local),
             _ => return None,
         })
     }
@@ -135,9 +140,13 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
     if let Err(error) = fs::create_dir_all(wanted.directory) {
         return Report::Failed(Fault::Directory(errno_of(&error)));
     }
+    let options = match prepare(wanted, &device) {
+        Ok(options) => options,
+        Err(fault) => return Report::Failed(fault),
+    };
     tell(Report::Asks);
     let asked_ms = now_ms();
-    let (flags, data) = split(wanted.kind, wanted.options);
+    let (flags, data) = split(wanted.kind, &options);
     match rustix::mount::mount(&device, wanted.directory, wanted.kind, flags, data.as_deref()) {
         Ok(()) => {
             let took_ms = since(asked_ms, now_ms);
@@ -147,6 +156,19 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
         Err(Errno::BUSY) if there(wanted) == Ok(true) => Report::Done { took_ms: 0, listed: true },
         Err(errno) => Report::Failed(Fault::Kernel(errno.raw_os_error())),
     }
+}
+
+/// Does the work of the file system's mount helper. Returns the options.
+fn prepare(wanted: &Wanted<'_>, device: &Path) -> Result<String, Fault> {
+    if wanted.kind != "ocfs2" {
+        return Ok(wanted.options.into());
+    }
+    let fault = |error| Fault::Kernel(errno_of(&error));
+    if ocfs2::is_local(device).map_err(fault)? {
+        return Err(Fault::Local);
+    }
+    ocfs2::select_stack().map_err(fault)?;
+    Ok(format!("{},cluster_stack={}", wanted.options, ocfs2::STACK))
 }
 
 /// Unmounts the file system on this directory.
@@ -403,15 +425,22 @@ mod tests {
 
     #[test]
     fn reports_survive_encoding() {
-        let faults =
-            [Fault::Kernel(19), Fault::Directory(30), Fault::Occupied, Fault::Ambiguous, Fault::Start(11), Fault::Lost];
+        let faults = [
+            Fault::Kernel(19),
+            Fault::Directory(30),
+            Fault::Occupied,
+            Fault::Ambiguous,
+            Fault::Start(11),
+            Fault::Lost,
+            Fault::Local,
+        ];
         let done = [true, false].map(|listed| Report::Done { took_ms: u32::MAX, listed });
         let reports = [Report::Looks, Report::Asks, done[0], done[1]];
         for report in faults.map(Report::Failed).into_iter().chain(reports) {
             assert_eq!(Report::decode(report.encode()), Some(report));
         }
         assert_eq!(Report::decode([0; REPORT_BYTES]), None);
-        assert_eq!(Report::decode([4, 7, 0, 0, 0, 0, 0, 0]), None);
+        assert_eq!(Report::decode([4, 8, 0, 0, 0, 0, 0, 0]), None);
     }
 
     #[test]

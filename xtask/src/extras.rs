@@ -63,9 +63,10 @@ impl Extras {
         }
     }
 
-    /// Adds a file system module. The module of GFS2 depends on the DLM.
+    /// Adds a file system module. The module of GFS2 depends on the DLM; OCFS2 has another one for that.
     pub fn with_file_system(mut self, kind: &str) -> Self {
         self.modules.push(kind.into());
+        self.modules.extend((kind == "ocfs2").then(|| "ocfs2_stack_user".into()));
         self
     }
 

@@ -82,7 +82,7 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, facts: &MountFacts) -> 
                 MountState::Waiting(MountWait::Hand) => {
                     write!(f, "this agent does not mount; use `quorate mount {}`", mount.directory)
                 }
-                MountState::Mounting if mount.kind == "gfs2" => {
+                MountState::Mounting if crate::config::mount::uses_dlm(&mount.kind) => {
                     f.write_str("waiting for the kernel; see `lockspaces`")?;
                     // docs/PROTOCOL.md, "A mount that never ends".
                     if *age_ms < SLOW_MS {

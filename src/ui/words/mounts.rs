@@ -3,7 +3,9 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::{Errno, Plain};
+use crate::base::limits::SPACES_MAX;
 use crate::config::defaults;
+use crate::config::mount::{OCFS2, uses_dlm};
 use crate::drv::mount::Fault;
 
 /// The reason why a file system was not mounted, with the remedy.
@@ -31,6 +33,7 @@ impl Display for Trouble<'_> {
             }
             Fault::Ambiguous => f.write_str("several disks have this LUN or WWID. Name the device by its path"),
             Fault::Start(errno) => write!(f, "cannot start the mount process: {}", Plain(Errno(errno))),
+            Fault::Local => f.write_str("this OCFS2 is for one node and takes no locks. Create one without -M local"),
             Fault::Lost => f.write_str("the mount process was killed. See the kernel log for the reason"),
         }
     }
@@ -48,6 +51,14 @@ impl Trouble<'_> {
                 "wrong file system, or an option that gfs2 does not know; see the kernel log. To create one: \
                  mkfs.gfs2 -p lock_dlm -t {cluster}:NAME -j N, with N journals"
             ),
+            libc::EINVAL | libc::EBADR if kind == OCFS2 => write!(
+                f,
+                "wrong file system, stack, cluster or option, or no free slot; see the kernel log. To create one: \
+                 mkfs.ocfs2 --cluster-stack=pcmk --cluster-name={cluster} -N NODES"
+            ),
+            libc::EACCES if uses_dlm(kind) => {
+                write!(f, "refused; see `events`. At most {SPACES_MAX} lockspaces can be in use")
+            }
             libc::EINVAL => {
                 write!(f, "wrong file system, or an option that {kind} does not know; see the kernel log")
             }
@@ -57,7 +68,7 @@ impl Trouble<'_> {
                  not mounted anywhere"
             ),
             libc::EUSERS if gfs2 => f.write_str("it has too few journals for one more node. Add one: gfs2_jadd -j 1"),
-            libc::EUNATCH if gfs2 => f.write_str(
+            libc::EUNATCH if uses_dlm(kind) => f.write_str(
                 "the agent does not control the kernel's DLM here. Load its modules before the agent starts",
             ),
             libc::EEXIST if gfs2 => {
