@@ -57,7 +57,10 @@ impl Agent {
             }
             Next::Stay => {
                 for entry in spaces.iter().flat_map(|spaces| spaces.states()) {
-                    log::error!("lockspace {} is still in use; check for mounted file systems", entry.name);
+                    log::error!(
+                        "lockspace {} is still in use; unmount its file system, or stop quorate-volumes.service",
+                        entry.name
+                    );
                 }
                 log::error!("this node stays in the cluster, because the workload did not stop in time");
                 workload.reopen(now_ms);
