@@ -116,7 +116,12 @@ pub struct Tree {
 impl Tree {
     /// A system with LVM, Apache, PostgreSQL and Pacemaker. No server is enabled.
     pub fn with_servers(run: &RunDir) -> Result<Self> {
-        let tree = Self::extended("servers", ADD_SERVERS, run)?;
+        Self::with_second_shell("servers", ADD_SERVERS, run)
+    }
+
+    /// The system that this script installs, with a shell on its second serial line.
+    pub fn with_second_shell(name: &str, script: &str, run: &RunDir) -> Result<Self> {
+        let tree = Self::extended(name, script, run)?;
         tree.add_unit("lab-second-shell.service", &SHELL_UNIT.replace("ttyS0", "ttyS1"))?;
         Ok(tree)
     }

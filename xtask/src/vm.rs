@@ -82,11 +82,12 @@ struct Up {
 /// check-disk: the verdict of `quorate check-disk` on the target.
 /// setup: docs/first-cluster.md, typed into three machines with stock Debian; setup-mistakes: typical mistakes on that
 /// way; operations: docs/gfs2.md and docs/operations.md.
+/// volumes: a shared volume group with GFS2 and OCFS2 on three nodes with Debian, and everyday work through faults.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "run")]
 struct Scenario {
     /// five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, pr, services,
-    /// services-postgres, services-pacemaker, services-short, check-disk, setup, setup-mistakes or operations
+    /// services-postgres, services-pacemaker, services-short, volumes, check-disk, setup, setup-mistakes or operations
     #[argh(positional)]
     which: Which,
     /// target: lio (default), istgt or tgt

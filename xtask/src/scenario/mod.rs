@@ -14,10 +14,12 @@ mod rounds;
 mod same_lun;
 mod services;
 mod setup;
+mod shell;
 mod split;
 mod steps;
 mod story;
 mod uefi;
+mod volumes;
 mod watch;
 mod writes;
 
@@ -72,6 +74,8 @@ pub enum Which {
     ServicesPacemaker,
     /// A small web server that fails over between two nodes with our own image.
     ServicesShort,
+    /// A shared volume group with GFS2 and OCFS2, on three nodes with Debian.
+    Volumes,
     /// Random reservation commands, compared with the target model.
     Pr,
     /// `quorate check-disk` on a real target.
@@ -102,10 +106,11 @@ impl std::str::FromStr for Which {
             "services-postgres" => Ok(Self::ServicesPostgres),
             "services-pacemaker" => Ok(Self::ServicesPacemaker),
             "services-short" => Ok(Self::ServicesShort),
+            "volumes" => Ok(Self::Volumes),
             "check-disk" => Ok(Self::CheckDisk),
             "pr" => Ok(Self::Pr),
             _ => Err(format!(
-                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, setup, setup-mistakes, operations, services, services-postgres, services-pacemaker, services-short, check-disk and pr"
+                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, setup, setup-mistakes, operations, services, services-postgres, services-pacemaker, services-short, volumes, check-disk and pr"
             )),
         }
     }
@@ -176,6 +181,7 @@ impl Run {
             Which::ServicesPostgres => services::postgres::run(&self, &mut story),
             Which::ServicesPacemaker => services::pacemaker::run(&self, &mut story),
             Which::ServicesShort => services::short::run(&self, &mut story),
+            Which::Volumes => volumes::run(&self, &mut story),
             Which::Pr => pr::run(&self, &mut story),
             Which::CheckDisk => check_disk::run(&self, &mut story),
         };

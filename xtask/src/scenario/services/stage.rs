@@ -1,25 +1,21 @@
 //! Two nodes with Debian, one service, and its client.
 
-use std::io::{BufRead, BufReader, Write};
-use std::os::unix::net::UnixStream;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::client::Client;
 use super::{DONE_WITHIN, NODES, other};
+use crate::scenario::shell;
 use crate::scenario::story::Story;
 use crate::scenario::watch::Watch;
-use crate::{console, wait};
+use crate::wait;
 
 /// The data disk, whatever the kernel has named it.
 pub const DISK: &str = "/dev/disk/by-path/*-scsi-0:0:0:0";
 /// The logical volume of the service.
 pub const VOLUME: &str = "/dev/shared/data";
-/// A shell that does not reply within this time may not be running yet, and has then lost the command.
-const GLANCE_WITHIN: Duration = Duration::from_secs(2);
 
 pub struct Stage<'a> {
     pub watch: Watch<'a>,
@@ -35,22 +31,7 @@ impl Stage<'_> {
     /// Runs a command on a node's second serial line, where the kernel does not interrupt the output. Returns whether
     /// it succeeded, and the output.
     pub fn shell(&self, id: u8, line: &str, within: Duration) -> Result<(bool, String)> {
-        static COMMANDS: AtomicU32 = AtomicU32::new(0);
-        let mark = format!("@{}@", COMMANDS.fetch_add(1, Ordering::Relaxed));
-        let mut stream = UnixStream::connect(self.watch.lab.socket(&format!("node{id}.shell")))?;
-        stream.set_read_timeout(Some(within))?;
-        // A terminal would make programs use colours and pagers. The quotes keep an echo of the line from matching.
-        let typed = format!("\necho {mark}'<'; {{ ({line}); echo {mark}'>'$?; }} 2>&1 | cat\n");
-        stream.write_all(typed.as_bytes())?;
-        let mut said = String::new();
-        for bytes in BufReader::new(stream).split(b'\n') {
-            let text = console::text(&bytes.with_context(|| format!("`{line}` does not end on node {id}:\n{said}"))?);
-            if let Some((rest, status)) = text.split_once(&format!("{mark}>")) {
-                return Ok((status == "0", (said + rest).trim_end().to_owned()));
-            }
-            said = if text.ends_with(&format!("{mark}<")) { String::new() } else { said + &text + "\n" };
-        }
-        bail!("node {id} was switched off during `{line}`")
+        shell::run(&shell::socket(self.watch.lab, id), line, within)
     }
 
     /// The output of a command that must succeed.
@@ -76,12 +57,7 @@ impl Stage<'_> {
 
     /// Waits until a command succeeds on a node, which may still be booting or about to be reset.
     pub fn wait_for(&self, id: u8, line: &str) -> Result<()> {
-        // The pause leaves the guest's processor to the work that is being waited for.
-        let paced = format!("{line} || ! sleep 1");
-        wait::until(&format!("`{line}` to succeed on node {id}"), DONE_WITHIN, || {
-            let done = self.shell(id, "true", GLANCE_WITHIN).and_then(|_| self.shell(id, &paced, 10 * GLANCE_WITHIN));
-            Ok(matches!(done, Ok((true, _))).then_some(()))
-        })
+        shell::wait_for(&shell::socket(self.watch.lab, id), line, DONE_WITHIN)
     }
 
     /// One of the agent's reports.
