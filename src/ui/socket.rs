@@ -27,7 +27,7 @@ pub const NAME: &str = "quorate";
 pub const DIRECTORY: &str = "/run/quorate";
 /// Maximum request length in bytes, including the newline. The longest request is a configuration chunk.
 pub const REQUEST_BYTES_MAX: usize = 256;
-/// Bytes of the longest answer: 64 nodes with long names, eight disks with 256 keys each, a full event log. A unix socket accepts more
+/// Bytes of the longest answer: 64 nodes with long names, 1024 keys, a full event log. A unix socket accepts more
 /// than that at once (net.core.wmem_default, 208 KiB), so one write is enough.
 pub const ANSWER_BYTES_MAX: usize = 112 * 1024;
 /// A client waits this long for a complete answer, then reports that the agent is hung.

@@ -7,8 +7,14 @@ use super::super::json::Json;
 use super::super::words::{Age, Plain, WithNames, qdisk_trouble};
 use super::super::wrap::Wrap;
 use super::view::Uuid;
+use crate::base::limits::KEYS_MAX;
 use crate::cluster::Settings;
 use crate::cluster::status::DataStatus;
+
+/// The keys that are listed for each disk. All keys of eight full disks would not fit into an answer.
+fn keys_listed(snapshot: &Snapshot<'_>) -> usize {
+    4 * KEYS_MAX / snapshot.status.disks.len().max(1)
+}
 
 /// The device and its faults.
 fn head(snapshot: &Snapshot<'_>, index: usize, disk: &DataStatus, out: &mut Wrap<'_>) -> fmt::Result {
@@ -39,8 +45,11 @@ pub(super) fn keys_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Res
             1 => writeln!(out, "1 registered reservation key follows:")?,
             count => writeln!(out, "{count} registered reservation keys follow:")?,
         }
-        for key in &disk.keys {
+        for key in disk.keys.iter().take(keys_listed(snapshot)) {
             writeln!(out, "    {key}   {}", WithNames(snapshot, *key))?;
+        }
+        if let more @ 1.. = disk.keys.len().saturating_sub(keys_listed(snapshot)) {
+            writeln!(out, "    and {more} more")?;
         }
         let own = if disk.registered { "registered" } else { "NOT registered" };
         writeln!(out, "  This node is {own}; read {} ago.", Age(age))?;
@@ -54,7 +63,7 @@ pub(super) fn keys_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Re
             list.object("", |row| {
                 disk_json(snapshot, index, disk, row)?;
                 row.list("keys", |list| {
-                    disk.keys.iter().try_for_each(|key| {
+                    disk.keys.iter().take(keys_listed(snapshot)).try_for_each(|key| {
                         list.object("", |row| {
                             let owner = key.owner(snapshot.facts.cluster.id);
                             row.text("key", key)?;
