@@ -39,6 +39,7 @@ mod login;
 mod low_score;
 mod mounts;
 mod node;
+mod nvme;
 mod plocks;
 mod pr_commands;
 mod priority;

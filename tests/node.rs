@@ -512,6 +512,7 @@ fn refusal(why: TargetRefusal) -> &'static str {
         TargetRefusal::OtherReservation(_) => "it has a reservation of another type",
         TargetRefusal::NoPersistence => "registrations do not outlive a power loss",
         TargetRefusal::NoReservations(_) => "no reservations",
+        TargetRefusal::SharedHostId => "another node has its host ID",
         TargetRefusal::Multipath => "it belongs to dm-multipath",
     }
 }

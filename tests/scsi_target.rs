@@ -37,6 +37,7 @@ fn answer(target: &mut Target, input: &str) -> String {
                 ptpl_capable: !options.contains("no-ptpl"),
                 ptpl_active: false,
                 write_exclusive_registrants_only: true,
+                slow_abort: None,
             };
             let capabilities = (!options.contains("no-capabilities")).then_some(capabilities);
             *target = Target::new(!options.contains("no-abort"), capabilities);

@@ -15,6 +15,7 @@ use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::config_area::{self, AreaError};
 use crate::drv::emu::EmuDisk;
 use crate::drv::narrow::Narrow;
+use crate::drv::nvme::NvmeDisk;
 use crate::drv::qdisk;
 use crate::drv::scan;
 use crate::drv::sg::SgDisk;
@@ -114,6 +115,12 @@ impl Target for Sg {
             _ => {}
         }
         self.disk.execute(command, self.timeout_ms)
+    }
+}
+
+impl Target for NvmeDisk {
+    fn command(&mut self, command: &PrCommand) -> PrOutcome {
+        self.ask((*command).into())
     }
 }
 
@@ -234,6 +241,9 @@ pub fn target_opener(
             EmuDisk::open(path, nexus_of(node)).map(|disk| Box::new(disk) as _)
         } else {
             path_of(&name).and_then(|path| {
+                if let Some(namespace) = NvmeDisk::open(&path)? {
+                    return Ok(Box::new(namespace) as _);
+                }
                 let disk = SgDisk::open(&path)?;
                 Ok(Box::new(Sg { disk, path, timeout_ms }) as _)
             })

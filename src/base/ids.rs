@@ -144,6 +144,12 @@ impl PrKey {
             None => None,
         }
     }
+
+    /// True if this key belongs to the same cluster as `own`, and to another node.
+    pub fn is_of_peer(self, own: PrKey) -> bool {
+        let node = |key: PrKey| key.owner(ClusterId((own.0 >> 16) as u16)).map(|(node, _)| node);
+        node(self).zip(node(own)).is_some_and(|(one, other)| one != other)
+    }
 }
 
 impl fmt::Display for PrKey {

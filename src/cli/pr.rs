@@ -15,6 +15,7 @@ use crate::base::PrKey;
 use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::emu::EmuDisk;
 use crate::drv::ioc_pr::{PrDevice, Refused};
+use crate::drv::nvme::NvmeDisk;
 use crate::drv::scan;
 use crate::drv::sg::SgDisk;
 use crate::scsi::cdb::ANSWER_BYTES_MAX;
@@ -81,7 +82,7 @@ pub struct PrCommandLine {
     /// register: persist through power loss
     #[argh(switch)]
     pub aptpl: bool,
-    /// sg (SCSI commands) or ioctl (linux/pr.h); default: sg if the disk supports it, ioctl for dm-multipath and others
+    /// sg (SCSI commands) or ioctl (linux/pr.h); default: the commands of SCSI or NVMe, ioctl for dm-multipath and others
     #[argh(option, from_str_fn(parse_backend))]
     pub backend: Option<Backend>,
     /// the only agent to ask whether it owns the disk (default: all that run here)
@@ -121,6 +122,7 @@ fn parse_key(text: &str) -> Result<PrKey, String> {
 /// An open disk.
 enum Disk {
     Sg(SgDisk),
+    Nvme(NvmeDisk),
     Ioctl(PrDevice),
     /// dm-multipath: linux/pr.h changes all paths, and SG_IO reads where the kernel cannot.
     Both(PrDevice, SgDisk),
@@ -145,6 +147,9 @@ impl Disk {
             Some(Backend::Ioctl) => return PrDevice::open(path).map(Disk::Ioctl),
             None => {}
         }
+        if let Some(namespace) = NvmeDisk::open(path)? {
+            return Ok(Disk::Nvme(namespace));
+        }
         // SG_IO on dm-multipath uses one path only, and each path has its own registration.
         let many_paths = fs::canonicalize(path)?.to_str().is_some_and(|name| name.starts_with("/dev/dm-"));
         match SgDisk::open(path) {
@@ -168,6 +173,7 @@ impl Disk {
         };
         match self {
             Disk::Sg(disk) => sg(disk),
+            Disk::Nvme(disk) => disk.ask(request).map_err(Refused::Disk),
             Disk::Ioctl(disk) => disk.ask(&request),
             Disk::Both(disk, other) => match disk.ask(&request) {
                 Err(Refused::Unsupported) if matches!(request, Request::Pr(_)) => sg(other),

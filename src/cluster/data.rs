@@ -9,9 +9,10 @@ use super::event::{Op, SelfFence, TargetRefusal};
 use super::step::Step;
 use super::trace::Trace;
 use crate::base::limits::{KEYS_MAX, NODES_MAX};
-use crate::base::{ClusterId, Incarnation, NodeId, PrKey};
+use crate::base::view::Incarnations;
+use crate::base::{ClusterId, Incarnation, NodeId, NodeSet, PrKey};
 use crate::config::Fencing;
-use crate::scsi::{Held, Port, PrCommand, PrError, Registrant};
+use crate::scsi::{Held, Port, PrCommand, PrError, Registrant, SlowAbort};
 
 /// Maximum number of foreign registrations tracked per disk. Any excess counts as unknown and blocks a release.
 pub const FOREIGN_MAX: usize = 8;
@@ -42,6 +43,8 @@ pub struct Probe {
     pub abort: Option<bool>,
     /// Can registrations persist through a power loss?
     pub persist: Option<bool>,
+    /// Set if a missing key is no proof of a fence (see `aborts`).
+    pub slow_abort: Option<SlowAbort>,
     /// A capability probe was inconclusive. The next command is READ KEYS, to test the path.
     pub check_path: bool,
     /// Consecutive inconclusive attempts at the current probe, each followed by a successful READ KEYS.
@@ -110,6 +113,10 @@ pub struct DataDisk {
     pub error: Option<PrError>,
     /// End of the drain period, during which a preempted node's queued commands may still execute.
     pub drain_until_ms: u64,
+    /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last release.
+    pub abort_begun: NodeSet,
+    /// For each node, the highest incarnation whose abort this node has seen end.
+    pub aborted: Incarnations,
     /// When the node has to confirm that its key is registered to this I_T nexus. READ KEYS does not show that. After a
     /// new login the session may be a new nexus, while the registration of the old one is still listed.
     pub confirm_ms: u64,
@@ -216,6 +223,8 @@ impl DataDisk {
             issued_ms: now_ms,
             error: None,
             drain_until_ms: 0,
+            abort_begun: NodeSet::EMPTY,
+            aborted: Incarnations::NONE,
             confirm_ms: now_ms,
             unconfirmed_op: None,
             lost_state: false,
@@ -320,6 +329,12 @@ impl DataDisk {
         if let Some((_, _, sent_ms)) = &mut self.in_flight {
             *sent_ms += by_ms;
         }
+    }
+
+    /// The time after which a command is overdue.
+    pub fn timeout_ms(&self, command: PrCommand, io_timeout_ms: u32) -> u64 {
+        let behind_abort_ms = self.probe.slow_abort.filter(|_| command.is_out()).map_or(0, |slow| slow.within_ms);
+        io_timeout_ms.max(behind_abort_ms).into()
     }
 
     /// Records a command that is sent now.

@@ -46,6 +46,11 @@ impl DataDisk {
         if command == PrCommand::ReportCapabilities && !not_sent {
             self.refused.take_if(|why| *why == TargetRefusal::Multipath);
         }
+        if let PrCommand::PreemptAbort { own, victim } = command
+            && own != victim
+        {
+            self.record_abort(victim, outcome.as_ref().err(), facts);
+        }
         match outcome {
             Ok(reply) => {
                 self.error = None;
@@ -53,6 +58,20 @@ impl DataDisk {
                 self.succeeded(op, command, reply, facts, step)
             }
             Err(error) => self.failed(op, command, error, facts, step),
+        }
+    }
+
+    /// Records whether the answer to an abort proves that the victim's commands have ended (see `aborts`).
+    fn record_abort(&mut self, victim: PrKey, error: Option<&PrError>, facts: &Facts) {
+        let Some((slow, (node, incarnation))) = self.probe.slow_abort.zip(victim.owner(facts.own.cluster)) else {
+            return;
+        };
+        let ended = error.is_none_or(|error| *error == PrError::ReservationConflict && slow.in_order);
+        // A forged key must not vouch for the incarnations to come.
+        if ended && incarnation.is_plausible() {
+            self.aborted.raise(node, incarnation);
+        } else if !ended {
+            self.abort_begun.insert(node);
         }
     }
 
@@ -79,6 +98,7 @@ impl DataDisk {
             }
             (PrCommand::ReportCapabilities, PrReply::Capabilities(capabilities)) => {
                 self.probe.persist = Some(capabilities.ptpl_capable);
+                self.probe.slow_abort = capabilities.slow_abort;
                 self.question_answered(TargetRefusal::NoPersistence);
                 self.judge_persistence(facts, step);
             }
@@ -283,6 +303,9 @@ impl DataDisk {
         if (probe || command == PrCommand::ReportCapabilities) && error.outcome_unknown() {
             self.question_unanswered(command, facts, step);
             return Consequence::Nothing;
+        }
+        if error == PrError::SharedHostId {
+            self.refuse(TargetRefusal::SharedHostId, step);
         }
         let verdict = match command {
             PrCommand::Register { .. } | PrCommand::Unregister { .. } | PrCommand::Confirm { .. } => {

@@ -15,8 +15,8 @@ impl Node {
     pub(super) fn drive_data_disks(&mut self, proof: Option<(usize, PrCommand)>, step: &mut Step<'_>) {
         for index in 0..self.disks.len() {
             let disk = &mut self.disks[index];
-            if let Some((_, _, sent_ms)) = disk.in_flight {
-                if !disk.hung && self.now_ms - sent_ms > u64::from(self.settings.timing.io_timeout_ms) {
+            if let Some((_, command, sent_ms)) = disk.in_flight {
+                if !disk.hung && self.now_ms - sent_ms > disk.timeout_ms(command, self.settings.timing.io_timeout_ms) {
                     let verdict = disk.overdue(step);
                     self.act_on(index, 0, verdict, step);
                 }

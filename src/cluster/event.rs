@@ -267,6 +267,9 @@ pub enum SelfFence {
 /// Why the target of a data disk is not used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TargetRefusal {
+    /// Another node has the same NVMe host identifier. The refusal lasts until the next boot: if this node registered
+    /// once the other one is fenced, that one could write again.
+    SharedHostId,
     /// It does not support PREEMPT AND ABORT. `fencing.abort = "preferred"` accepts that.
     NoPreemptAbort,
     /// It cannot keep registrations over a power loss. `fencing.persist = "preferred"` accepts that.

@@ -52,7 +52,7 @@ impl Node {
         if !matches!(proof, Proof::Done) {
             let release = self.release_progress()?;
             let fence_timeout_ms = u64::from(self.settings.timing.fence_timeout_ms);
-            let late = self.now_ms - release.since_ms > fence_timeout_ms;
+            let late = self.now_ms - release.since_ms > fence_timeout_ms + self.abort_allowance_ms();
             if (late || self.others_reach_the_disks(&view)) && self.self_fenced.is_none() && !release.was_proven {
                 step.trace(Trace::CannotFence);
                 self.cannot_fence_until_ms = self.now_ms + fence_timeout_ms;
@@ -148,6 +148,9 @@ impl Node {
                 proof => return proof,
             }
         }
+        if !self.unaborted_victims(view).is_empty() {
+            return Proof::Wait;
+        }
         if self.expects_registers(view) || !self.watchdogs_have_fired(view, step) {
             return Proof::Wait;
         }
@@ -167,9 +170,13 @@ impl Node {
             (0..self.disks.len())
                 .any(|disk| view.lost_disks & 1 << disk != 0 && !release.preempted[disk].contains(node))
         };
-        let rebooted = |node| self.peers.of(node).incarnation > view.incarnations.of(node);
         let ordered = view.victims.intersection(view.reregister);
-        ordered.iter().any(|node| pending(node) && !self.is_vouched(view, node) && !rebooted(node))
+        ordered.iter().any(|node| pending(node) && !self.has_ended(view, node))
+    }
+
+    /// Has this victim rebooted, or has an operator confirmed that it is off?
+    pub(super) fn has_ended(&self, view: &View, node: NodeId) -> bool {
+        self.peers.of(node).incarnation > view.incarnations.of(node) || self.is_vouched(view, node)
     }
 
     /// The next step of the proof for one data disk. It is done once the keys of all registered members are on the disk
@@ -198,6 +205,9 @@ impl Node {
         };
         if let Some(&victim) = disk.keys.iter().find(is_no_member) {
             return self.preempt(view, index, victim);
+        }
+        if let Some(abort) = self.repeated_abort(view, index) {
+            return command(abort);
         }
         // A member whose key is missing is evicted by the next view: see `unfit_members`.
         if self.now_ms < disk.drain_until_ms || !self.missing_keys(view, disk).is_empty() {

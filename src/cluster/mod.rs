@@ -22,6 +22,7 @@
 //! - *Cycle*: a write of this node's slot, and then a read of the whole quorum disk (`qdisk`).
 //! - *Standing*: what a node says about itself in its heartbeats and its slot (`disk::Standing`).
 
+mod aborts;
 mod acceptor;
 mod acceptor_state;
 mod check;

@@ -70,7 +70,7 @@ impl Node {
     ///
     /// Any node accepts the confirmation for the owner of a lost slot on the quorum disk. For a victim only the
     /// coordinator accepts it, and only where no disk can prove the fence: while waiting for watchdogs to fire, or
-    /// while a REGISTER that a view ordered may still be in flight.
+    /// while a REGISTER that a view ordered, or an abort on NVMe, may still be in flight.
     ///
     /// # Errors
     /// The reason why not.
@@ -90,7 +90,8 @@ impl Node {
         };
         let incarnation = view.incarnations.of(node);
         let by_watchdog = self.settings.watchdog().is_some() && self.victims_running(&view).contains(node);
-        let awaited = by_watchdog || view.victims.intersection(view.reregister).contains(node);
+        let unprovable = view.victims.intersection(view.reregister).union(self.unaborted_victims(&view));
+        let awaited = by_watchdog || unprovable.contains(node);
         if self.committed_phase == Phase::Released || !awaited || incarnation == Incarnation::NONE {
             return Err(RequestRefused::NotAwaited);
         }

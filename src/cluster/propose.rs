@@ -58,6 +58,7 @@ impl Node {
         let base = leading.base;
         let Some(view) = self.next_view(leading, members, ballot) else { return self.step_down(step) };
         assert!(view.has_member(self.me(), self.incarnation), "a proposer is a member of its view");
+        self.inherit_aborts(base.as_ref(), &view);
         let proposal = Proposal { view, base };
         if !self.accept_proposal(&proposal, step) {
             return self.step_down(step);

@@ -145,6 +145,8 @@ pub enum Waiting {
     },
     /// The proof that these victims are fenced.
     Fencing(NodeSet),
+    /// The end of these victims' writes on an NVMe disk.
+    Abort(NodeSet),
     /// The time at which the watchdogs of all victims must have fired.
     Watchdogs {
         /// The victims.
@@ -457,9 +459,12 @@ impl Node {
             return view.coordinator().map_or(Waiting::Nothing, Waiting::Coordinator);
         };
         let running = self.victims_running(&led);
+        let unaborted = self.unaborted_victims(&led);
         let acks = self.unacknowledged(view);
         if self.settings.watchdog().is_some() && !running.is_empty() {
             Waiting::Watchdogs { victims: running, left_ms: self.watchdogs_fire_in_ms(&led) }
+        } else if !unaborted.is_empty() {
+            Waiting::Abort(unaborted)
         } else if !led.victims.is_empty() {
             Waiting::Fencing(led.victims)
         } else if !acks.is_empty() {

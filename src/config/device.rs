@@ -73,6 +73,9 @@ pub fn lun_of(name: &str) -> (&str, bool) {
         return (unit, true);
     }
     let unit = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    if let Some(namespace) = unit.strip_suffix('p').filter(|_| unit.starts_with("/dev/nvme")) {
+        return (namespace, true);
+    }
     let letters = unit.strip_prefix("/dev/sd").unwrap_or_default();
     let partition = unit.len() < name.len() && !letters.is_empty() && letters.bytes().all(|b| b.is_ascii_lowercase());
     if partition { (unit, true) } else { (name, false) }
@@ -172,6 +175,7 @@ mod tests {
         for (name, unit) in [
             ("lun:0-part1", "lun:0"),
             ("/dev/sda1", "/dev/sda"),
+            ("/dev/nvme0n2p1", "/dev/nvme0n2"),
             ("/dev/sdab12", "/dev/sdab"),
             ("/dev/disk/by-id/scsi-3600-part2", "/dev/disk/by-id/scsi-3600"),
             ("/dev/mapper/data-part1", "/dev/mapper/data"),

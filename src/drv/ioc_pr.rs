@@ -1,4 +1,4 @@
-//! Persistent reservations through the kernel's ioctls (linux/pr.h). They are for disks without SG_IO, such as NVMe, and for dm-multipath,
+//! Persistent reservations through the kernel's ioctls (linux/pr.h). They are for disks that are neither SCSI nor NVMe, and for dm-multipath,
 //! where the kernel sends a registration down every path.
 //!
 //! Two requests are refused, because the kernel does something else (Linux 6.1 to 7.3, drivers/md/dm.c and drivers/nvme/host/pr.c). On a
@@ -22,13 +22,12 @@ use super::scan;
 use super::sys::{self, BlockPr};
 use crate::base::PrKey;
 use crate::base::limits::KEYS_MAX;
+use crate::scsi::nvme::command::TYPES;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply};
 
 /// `PR_FL_IGNORE_KEY`.
 const IGNORE_KEY: u32 = 1;
-/// The types of SPC-4 in the order of linux/pr.h, which numbers them from 1.
-const TYPES: [u8; 6] = [1, 3, 5, 6, 7, 8];
 
 /// Why a request failed.
 #[derive(Debug)]
@@ -67,8 +66,8 @@ impl fmt::Display for Refused {
                  complete; use --backend sg",
             ),
             Refused::KeepsRegistration => f.write_str(
-                "the kernel's NVMe driver would register key 0 instead of unregistering; use `nvme resv-register \
-                 --rrega=1 --crkey=KEY`",
+                "the kernel's NVMe driver would register key 0 instead of unregistering; name the namespace itself, \
+                 without --backend",
             ),
             Refused::Permission => f.write_str("permission denied; this needs root and CAP_SYS_ADMIN"),
             Refused::Os(error) => error.fmt(f),

@@ -16,6 +16,7 @@ pub mod misc;
 pub mod mount;
 pub mod narrow;
 pub mod neighbours;
+pub mod nvme;
 pub mod ping;
 pub mod plock;
 pub mod probe;

@@ -17,6 +17,7 @@ use super::arena::{Book, CHUNK_BYTES, Usage};
 
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod malloc;
+pub mod nvme;
 mod signals;
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod unwind;

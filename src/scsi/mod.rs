@@ -1,10 +1,13 @@
 //! L1: types and encoding of SCSI persistent reservations. No I/O.
 //!
 //! One `PrCommand` is one CDB, and one `PrOutcome` is its result. `cdb` encodes commands, `sense::outcome` decodes results, and `reply`
-//! decodes the data of PR IN commands. `target` models a SCSI target, for the simulator and the emulated disk.
+//! decodes the data of PR IN commands. `target` models a SCSI target, for the simulator and the emulated disk. `nvme` carries
+//! out the same commands on NVMe.
 
 pub mod cdb;
+pub mod nvme;
 pub mod reply;
+mod request;
 pub mod sense;
 pub mod target;
 mod text;
@@ -77,8 +80,16 @@ pub enum PrCommand {
     },
 }
 
+impl PrCommand {
+    /// True for PERSISTENT RESERVE OUT.
+    pub const fn is_out(self) -> bool {
+        use PrCommand::{ReadFullStatus, ReadKeys, ReadReservation, ReportCapabilities, TestUnitReady};
+        !matches!(self, TestUnitReady | ReadKeys | ReadReservation | ReportCapabilities | ReadFullStatus)
+    }
+}
+
 /// The fields of REPORT CAPABILITIES that are used here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Capabilities {
     /// PTPL_C: registrations can persist through power loss.
     pub ptpl_capable: bool,
@@ -86,6 +97,25 @@ pub struct Capabilities {
     pub ptpl_active: bool,
     /// Type 5 is supported, or the target returns no type mask.
     pub write_exclusive_registrants_only: bool,
+    /// Set for NVMe.
+    pub slow_abort: Option<SlowAbort>,
+}
+
+/// Describes a disk on which PREEMPT AND ABORT removes the key at once, and then waits for the victim's commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SlowAbort {
+    /// The longest time that an abort takes, or a command that waits behind one.
+    pub within_ms: u32,
+    /// No other abort is answered before this one has ended. Known of Linux's target only (`pr_sem` in
+    /// drivers/nvme/target/pr.c).
+    pub in_order: bool,
+}
+
+impl SlowAbort {
+    /// A target gives up a frozen host after at most twice its keep-alive time. 30 s is Linux's own timeout for I/O.
+    pub fn new(keep_alive_s: u32, in_order: bool) -> SlowAbort {
+        SlowAbort { within_ms: keep_alive_s.saturating_mul(3000).max(30_000), in_order }
+    }
 }
 
 /// The answer to a successful command.
@@ -126,6 +156,14 @@ pub struct Registrant {
 /// are the same port here, because they belong to the same machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Port(pub u64);
+
+impl Port {
+    /// Hashes a name with FNV-1a. 64 bits are enough for 128 names that were not chosen to collide.
+    fn named(name: &[u8]) -> Port {
+        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+        Port(name.iter().fold(0xcbf2_9ce4_8422_2325, mix))
+    }
+}
 
 /// A reservation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -184,6 +222,8 @@ pub enum PrError {
     Multipath,
     /// More than `KEYS_MAX` keys.
     Overflow,
+    /// Not registered, because another node of the cluster is registered under this machine's NVMe host identifier.
+    SharedHostId,
     /// The answer cannot be decoded.
     Malformed,
     /// Any other status or sense key. According to SPC the command was not executed.

@@ -129,9 +129,7 @@ impl<'a> TransportId<'a> {
             Some(TransportId::ISCSI) => self.name().ok_or(PrError::Malformed)?,
             Some(_) => self.0,
         };
-        // FNV-1a. 64 bits are enough for 128 names that were not chosen to collide.
-        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        Ok(Port(bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix)))
+        Ok(Port::named(bytes))
     }
 }
 
@@ -157,6 +155,7 @@ pub fn capabilities(data: &[u8]) -> PrOutcome {
         ptpl_capable: data[2] & 0x01 != 0,
         ptpl_active: data[3] & 0x01 != 0,
         write_exclusive_registrants_only: !mask_valid || data[4] & 0x20 != 0,
+        slow_abort: None,
     }))
 }
 

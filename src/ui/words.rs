@@ -236,6 +236,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::TargetRefused { .. } => "target-refused",
         Waiting::ForeignKey { .. } => "foreign-key",
         Waiting::Fencing(_) => "fencing",
+        Waiting::Abort(_) => "abort",
         Waiting::Watchdogs { .. } => "watchdogs",
         Waiting::EarlierKey { .. } => "earlier-key",
         Waiting::Acks(_) => "acks",
@@ -336,6 +337,12 @@ impl Display for WithNames<'_, Waiting> {
                 disk(index),
                 WithNames(snapshot, RemoveKey { disk: index, key })
             ),
+            Waiting::Abort(nodes) => write!(
+                f,
+                "the end of the last writes of {} on an NVMe disk. If this lasts longer than a minute, restart that \
+                 machine, or switch it off and confirm that here with `ack NODE`",
+                WithNames(snapshot, nodes)
+            ),
             Waiting::Fencing(nodes) => write!(
                 f,
                 "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \
@@ -411,6 +418,10 @@ impl Display for Plain<TargetRefusal> {
                 "refused: other software holds a reservation of type {kind}, and fencing needs type 5. If that is LVM, \
                  run `vgchange --setpersist n GROUP`. Then clear the reservation while no machine uses the disk"
             ),
+            TargetRefusal::SharedHostId => f.write_str(
+                "refused: another node has this machine's NVMe host ID, so the disk cannot tell the two apart. Write a \
+                 new UUID into /etc/nvme/hostid and /etc/nvme/hostnqn, rebuild the initramfs, and reboot",
+            ),
             TargetRefusal::NoPersistence => f.write_str(
                 "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a target \
                  that keeps them, or accept that with fencing.persist = \"preferred\"",
@@ -444,6 +455,7 @@ impl Display for Plain<PrError> {
             PrError::Stale => f.write_str("not sent in time"),
             PrError::Multipath => f.write_str("it belongs to dm-multipath"),
             PrError::Overflow => f.write_str("more keys than can be read"),
+            PrError::SharedHostId => f.write_str("another node has this machine's NVMe host ID"),
             PrError::Malformed => f.write_str("malformed answer"),
             PrError::Other { status, sense_key } => write!(f, "status {status:02x}h, sense key {sense_key:x}h"),
         }

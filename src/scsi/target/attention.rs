@@ -63,6 +63,9 @@ impl Target {
 
     /// Removes the first pending unit attention of a nexus and returns it as the error.
     pub(super) fn take_attention(&mut self, nexus: u32) -> Result<(), PrError> {
+        if self.personality.is_nvme() {
+            return Ok(());
+        }
         let reports_one = self.personality == Personality::Lio;
         // Track an unknown nexus, if there is room, so that it is notified of a later power loss.
         let Some(known) = self.entry(nexus) else { return Ok(()) };

@@ -13,9 +13,9 @@
 //! PREEMPT AND ABORT.
 
 mod attention;
+mod nvme;
 mod personality;
 mod preempt;
-mod request;
 mod text;
 
 use heapless::Vec;
@@ -25,9 +25,9 @@ use super::{Capabilities, Held, Port, PrCommand, PrError, PrOutcome, PrReply, Re
 use crate::base::PrKey;
 use crate::base::limits::{KEYS_MAX, REGISTRANTS_MAX};
 
+pub use super::request::{Access, Request};
 pub use attention::Attention;
 pub use personality::{NoPersonality, Personality};
-pub use request::{Access, Request};
 pub use text::BadText;
 
 /// Write Exclusive, All Registrants.

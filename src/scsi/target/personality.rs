@@ -34,12 +34,23 @@ pub enum Personality {
     Azure,
     /// tgt, a target in user space (Debian 12, measured): no PREEMPT AND ABORT, no persistence through power loss.
     Tgt,
+    /// An NVMe namespace on PCIe as the specification has it, with host identifiers of 64 bits. Never measured.
+    Nvme,
+    /// The Linux kernel's NVMe target (Linux 7.3, measured): no persistence through power loss.
+    Nvmet,
 }
 
 impl Personality {
     /// All personalities.
-    pub const ALL: [Personality; 5] =
-        [Personality::Spc4, Personality::Lio, Personality::Hyperv, Personality::Azure, Personality::Tgt];
+    pub const ALL: [Personality; 7] = [
+        Personality::Spc4,
+        Personality::Lio,
+        Personality::Hyperv,
+        Personality::Azure,
+        Personality::Tgt,
+        Personality::Nvme,
+        Personality::Nvmet,
+    ];
 
     /// The name used in commands and in the text form of a target.
     pub const fn name(self) -> &'static str {
@@ -49,19 +60,32 @@ impl Personality {
             Personality::Hyperv => "hyperv",
             Personality::Azure => "azure",
             Personality::Tgt => "tgt",
+            Personality::Nvme => "nvme",
+            Personality::Nvmet => "nvmet",
         }
     }
 
     /// True if READ FULL STATUS is supported. Platforms that were not measured are assumed not to.
     pub const fn reports_ports(self) -> bool {
-        matches!(self, Personality::Spc4 | Personality::Lio)
+        matches!(self, Personality::Spc4 | Personality::Lio) || self.is_nvme()
+    }
+
+    /// True if the target takes the commands of NVMe.
+    pub const fn is_nvme(self) -> bool {
+        matches!(self, Personality::Nvme | Personality::Nvmet)
     }
 
     /// A target of this platform after its first power on.
     pub fn target(self) -> Target {
-        let persists = Capabilities { ptpl_capable: true, ptpl_active: false, write_exclusive_registrants_only: true };
+        let persists = Capabilities {
+            ptpl_capable: true,
+            ptpl_active: false,
+            write_exclusive_registrants_only: true,
+            slow_abort: None,
+        };
         let (abort, capabilities) = match self {
-            Personality::Spc4 | Personality::Lio | Personality::Hyperv => (true, Some(persists)),
+            Personality::Spc4 | Personality::Lio | Personality::Hyperv | Personality::Nvme => (true, Some(persists)),
+            Personality::Nvmet => (true, Some(Capabilities { ptpl_capable: false, ..persists })),
             Personality::Azure => (false, None),
             Personality::Tgt => (false, Some(Capabilities { ptpl_capable: false, ..persists })),
         };
@@ -125,6 +149,9 @@ impl Target {
     /// Executes one command like [`Target::execute`], and returns its result as decoded by the product on this platform.
     pub fn ask(&mut self, nexus: u32, request: impl Into<Request>) -> PrOutcome {
         let request = request.into();
+        if self.personality.is_nvme() {
+            return self.ask_nvme(nexus, request);
+        }
         let error = match self.execute(nexus, request) {
             Err(error) => error,
             good => return good,

@@ -134,8 +134,12 @@ impl Target {
 }
 
 fn read_capabilities(words: &mut SplitAsciiWhitespace<'_>) -> Option<Capabilities> {
-    let mut capabilities =
-        Capabilities { ptpl_capable: false, ptpl_active: false, write_exclusive_registrants_only: false };
+    let mut capabilities = Capabilities {
+        ptpl_capable: false,
+        ptpl_active: false,
+        write_exclusive_registrants_only: false,
+        slow_abort: None,
+    };
     for word in words {
         match word {
             "ptpl_capable" => capabilities.ptpl_capable = true,

@@ -33,8 +33,12 @@ fn play(bytes: &[u8]) -> Driver {
     let mut input = Input::new(bytes);
     let cluster = chosen(&mut input);
     let settings = Settings::from_cluster(&cluster);
-    let capable =
-        Capabilities { ptpl_capable: input.flag(), ptpl_active: false, write_exclusive_registrants_only: true };
+    let capable = Capabilities {
+        ptpl_capable: input.flag(),
+        ptpl_active: false,
+        write_exclusive_registrants_only: true,
+        slow_abort: None,
+    };
     let target = Target::new(input.flag(), Some(capable));
     let boot = Boot {
         node: node_id(1 + input.below(2)),

@@ -296,6 +296,7 @@ pub fn pr_reply(input: &mut Input<'_>) -> PrReply {
             ptpl_capable: input.flag(),
             ptpl_active: input.flag(),
             write_exclusive_registrants_only: input.flag(),
+            slow_abort: None,
         }),
     }
 }

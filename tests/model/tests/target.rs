@@ -39,7 +39,12 @@ fn compare(full: &Target, small: &Disk, story: &str) {
 /// All sequences of four commands from three nodes in two incarnations each.
 #[test]
 fn the_compact_target_matches_the_full_one() {
-    let capable = Capabilities { ptpl_capable: true, ptpl_active: false, write_exclusive_registrants_only: true };
+    let capable = Capabilities {
+        ptpl_capable: true,
+        ptpl_active: false,
+        write_exclusive_registrants_only: true,
+        slow_abort: None,
+    };
     let mut commands = Vec::new();
     for node in 0..3_usize {
         for incarnation in 1..3_u8 {

@@ -311,9 +311,10 @@ impl Options {
         };
         let big = nodes > 7;
         let kernel = targets.pick(&[Personality::Spc4, Personality::Lio]);
-        let hyperv = match Rng::new(seed ^ HYPERV_STREAM).below(8) {
+        let platform = match Rng::new(seed ^ HYPERV_STREAM).below(8) {
             0 => Some(Personality::Hyperv),
             1 => Some(Personality::Azure),
+            2 if kernel == Personality::Spc4 => Some(Personality::Nvmet),
             _ => None,
         };
         let qdisk = rng.below(10) < 7;
@@ -326,8 +327,8 @@ impl Options {
             wait_for_all: !qdisk && rng.below(4) == 0,
             stale_keys: rng.below(4) == 0,
             target_persists: rng.below(4) != 0,
-            target_aborts: rng.below(8) != 0,
-            personality: hyperv.unwrap_or(kernel),
+            target_aborts: rng.below(8) != 0 || platform == Some(Personality::Nvmet),
+            personality: platform.unwrap_or(kernel),
             descriptor_sense: targets.coin(),
             aborts_holders_only: Rng::new(seed ^ 0x5157_4f52_4d00_0057).below(6) == 0,
             fault_every: rng.magnitude(300 * MS, 20 * S),

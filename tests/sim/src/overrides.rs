@@ -71,6 +71,8 @@ pub struct Overrides {
     pub same_lun: bool,
     /// Change the configuration during the run.
     pub applies: bool,
+    /// Put the data disks on Linux's NVMe target.
+    pub nvme: bool,
     /// Configure services.
     pub services: bool,
     /// The number of lockspaces.
@@ -96,6 +98,9 @@ impl Overrides {
         options.faults_for = self.seconds.map_or(options.faults_for, |seconds| seconds * S);
         if self.same_lun && options.qdisk {
             (options.shares_lun, options.no_wall_clock) = (true, false);
+        }
+        if self.nvme {
+            (options.personality, options.target_aborts) = (Personality::Nvmet, true);
         }
         options.applies |= self.applies;
         if self.services {
@@ -132,6 +137,9 @@ impl fmt::Display for Overrides {
         }
         if self.watchdog {
             write!(f, " --watchdog")?;
+        }
+        if self.nvme {
+            write!(f, " --nvme")?;
         }
         if self.applies {
             write!(f, " --applies")?;

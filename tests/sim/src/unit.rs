@@ -45,8 +45,12 @@ pub struct Unit {
 impl Unit {
     /// A unit without registrations. These I_T nexuses have a unit attention for its power-on pending.
     pub fn new(make: Make, nexuses: impl Iterator<Item = Nexus>) -> Unit {
-        let capabilities =
-            Capabilities { ptpl_capable: make.persists, ptpl_active: false, write_exclusive_registrants_only: true };
+        let capabilities = Capabilities {
+            ptpl_capable: make.persists,
+            ptpl_active: false,
+            write_exclusive_registrants_only: true,
+            slow_abort: None,
+        };
         let mut model = Target::new(make.aborts, Some(capabilities)).on(make.personality);
         nexuses.for_each(|nexus| model.raise(nexus, Attention::PowerOn));
         Unit { make, model }
@@ -108,14 +112,10 @@ impl Unit {
 
     /// Executes one command of the product: encodes it, has the device server execute it, and decodes the reply.
     pub fn execute(&mut self, nexus: Nexus, command: &PrCommand, effects: &mut Effects) -> PrOutcome {
-        let cdb = Cdb::new(command);
-        let list = match &cdb.data {
-            Data::Out(list) => &list[..],
-            Data::None | Data::In(_) => &[],
-        };
-        let changes = !list.is_empty();
+        let changes = command.is_out();
         let before: Vec<(Nexus, PrKey)> = if changes { self.registrations().collect() } else { Vec::new() };
-        let answer = serve(&mut self.model, nexus, cdb.bytes(), list, self.make.descriptor_sense);
+        let nvme = self.make.personality.is_nvme();
+        let outcome = if nvme { self.model.ask(nexus, *command) } else { self.execute_scsi(nexus, command) };
         if changes {
             let gone = |entry: &&(Nexus, PrKey)| entry.0 != nexus && self.key_of(entry.0) != Some(entry.1);
             effects.removed = before.iter().filter(gone).copied().collect();
@@ -123,6 +123,16 @@ impl Unit {
             let new = |entry: &(Nexus, PrKey)| !before.contains(entry);
             effects.registered = self.key_of(nexus).map(|key| (nexus, key)).filter(new);
         }
+        outcome
+    }
+
+    fn execute_scsi(&mut self, nexus: Nexus, command: &PrCommand) -> PrOutcome {
+        let cdb = Cdb::new(command);
+        let list = match &cdb.data {
+            Data::Out(list) => &list[..],
+            Data::None | Data::In(_) => &[],
+        };
+        let answer = serve(&mut self.model, nexus, cdb.bytes(), list, self.make.descriptor_sense);
         let (status, host, sense) = self.make.personality.driver(answer.status, &answer.sense);
         let sense_there = if sense.is_empty() { 0 } else { 0x08 };
         outcome(command, status, host, sense_there, sense, &answer.data)

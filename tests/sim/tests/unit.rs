@@ -34,7 +34,12 @@ fn draw(rng: &mut Rng) -> PrCommand {
 /// equal that of the target model.
 #[test]
 fn every_command_survives_encoding() {
-    let capabilities = Capabilities { ptpl_capable: true, ptpl_active: false, write_exclusive_registrants_only: true };
+    let capabilities = Capabilities {
+        ptpl_capable: true,
+        ptpl_active: false,
+        write_exclusive_registrants_only: true,
+        slow_abort: None,
+    };
     for (seed, descriptor_sense) in [(1, false), (2, true)] {
         let mut rng = Rng::new(seed);
         let mut unit = Unit::new(Make { descriptor_sense, ..MAKE }, 0..4);

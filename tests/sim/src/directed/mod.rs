@@ -16,6 +16,7 @@ mod frames;
 mod lockspaces;
 mod losses;
 mod luns;
+mod nvme;
 mod orders;
 mod outages;
 mod paths;
@@ -33,6 +34,7 @@ use frames::*;
 use lockspaces::*;
 use losses::*;
 use luns::*;
+use nvme::*;
 use orders::*;
 use outages::*;
 use paths::*;
@@ -259,6 +261,9 @@ macro_rules! each_directed_scenario {
             place_outage_of_all_moves_nothing,
             place_short_outage_of_everything_restarts_nothing,
             place_rival_waits_until_an_order_is_withdrawn,
+            n1_slow_abort_is_awaited,
+            n2_lost_answer_to_an_abort_is_no_proof,
+            n3_abort_of_an_earlier_coordinator_is_no_proof,
         }
     };
 }

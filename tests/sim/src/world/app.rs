@@ -3,11 +3,16 @@
 use quorate::base::ViewId;
 use quorate::cluster::status::Stage;
 
-use super::machine::Power;
+use super::machine::{Machine, Power};
 use super::{Due, SESSION, World};
 use crate::check::Write;
-use crate::queue::MS;
+use crate::queue::{MS, Micros, S};
 use crate::unit::Nexus;
+
+/// The longest time of a write inside the unit, which is shorter than the drain time.
+const WORK_MAX: Micros = 2_500 * MS;
+/// The time after which an NVMe target gives up a frozen host.
+const KEEP_ALIVE_ENDS: Micros = 11 * S;
 
 /// A write in flight.
 #[derive(Debug, Clone)]
@@ -91,9 +96,8 @@ impl World {
         let flight = self.writes.get_mut(&ticket).expect("just seen");
         flight.inside = Some(nexus);
         flight.unguarded = unguarded;
-        // Shorter than the drain time, even in the worst case.
         let spike = self.rng.chance(self.options.disk_spike);
-        let work = if spike { self.rng.between(MS, 2_500 * MS) } else { self.rng.between(10, MS) };
+        let work = if spike { self.rng.between(MS, WORK_MAX) } else { self.rng.between(10, MS) };
         self.queue.push(self.now + work, Due::WriteDone(ticket));
     }
 
@@ -114,6 +118,22 @@ impl World {
     pub(super) fn abort_writes(&mut self, nexus: Nexus, disk: usize) {
         let of_it = |inside: Nexus| inside % SESSION == nexus % SESSION;
         self.writes.retain(|_, flight| !(flight.inside.is_some_and(of_it) && flight.disk == disk));
+    }
+
+    /// An abort on NVMe waits for the writes inside the unit. A frozen machine has one there whose data arrive just
+    /// before the target would give up. Returns the time at which all have ended.
+    pub(super) fn await_writes(&mut self, nexus: Nexus, disk: usize) -> Micros {
+        let node = (nexus % SESSION) as usize;
+        let frozen = |machine: &&Machine| machine.gate_open && !matches!(machine.power, Power::On | Power::Off);
+        if let Some(machine) = self.machines.get(node).filter(frozen) {
+            let (boot, write) = (machine.boot, Write { who: machine.incarnation_id(), issued: self.now, under: None });
+            let ticket = self.ticket();
+            self.writes.insert(ticket, WriteFlight { node, boot, disk, write, inside: Some(nexus), unguarded: false });
+            self.queue.push(self.now + KEEP_ALIVE_ENDS - MS, Due::WriteDone(ticket));
+            return self.now + KEEP_ALIVE_ENDS;
+        }
+        let busy = self.writes.values().any(|flight| flight.node == node && flight.inside.is_some());
+        self.now + if busy { WORK_MAX } else { 0 }
     }
 
     /// A power cycle or LOGICAL UNIT RESET drops all writes inside the unit.

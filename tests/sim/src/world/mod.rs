@@ -114,6 +114,8 @@ struct DataDisk {
     unmapped_until: Micros,
     /// PREEMPT AND ABORT is answered too late until this time.
     abort_hangs_until: Micros,
+    /// NVMe: the last abort ends at this time.
+    abort_ends: Micros,
     paths: Vec<Path>,
     /// The target lost its state, or an operator released the reservation, and there is no new reservation yet: the
     /// documented exception of I4.
@@ -201,6 +203,7 @@ impl World {
                 busy_until: 0,
                 unmapped_until: 0,
                 abort_hangs_until: 0,
+                abort_ends: 0,
                 paths: vec![Path::default(); nodes],
                 unguarded: false,
                 released: None,

@@ -2,8 +2,8 @@
 
 use quorate::base::{PrKey, View};
 use quorate::cluster::event::Op;
-use quorate::scsi::target::Attention;
-use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
+use quorate::scsi::target::{Attention, Personality};
+use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply, SlowAbort};
 
 use super::machine::Input;
 use super::{CLUSTER, Device, Due, World, node_id};
@@ -51,6 +51,11 @@ fn aborts(command: &PrCommand) -> bool {
 impl World {
     pub(super) fn pr_issue(&mut self, node: usize, disk: u8, op: Op, in_time: bool, command: PrCommand) {
         let (boot, who) = (self.machines[node].boot, self.machines[node].incarnation_id());
+        if self.options.personality.is_nvme() && command == PrCommand::ReportCapabilities {
+            // The driver knows them from the time when it opened the disk.
+            let outcome = self.carry_out(node, disk.into(), who, &command);
+            return self.enqueue(node, boot, Input::PrDone(disk, op, Box::new(outcome)));
+        }
         if !in_time {
             return self.enqueue(node, boot, Input::PrDone(disk, op, Box::new(Err(PrError::Stale))));
         }
@@ -97,7 +102,10 @@ impl World {
         self.queue.push(self.now + latency, Due::PrLand(ticket));
         // The timeout of SG_IO. It does not apply to a held command, whose issuer keeps waiting.
         if !held {
-            let patience = u64::from(self.settings.timing.io_timeout_ms) * MS;
+            let waits_for_aborts = self.options.personality.is_nvme() && command.is_out();
+            let patience_ms =
+                if waits_for_aborts { SlowAbort::new(0, false).within_ms } else { self.settings.timing.io_timeout_ms };
+            let patience = u64::from(patience_ms) * MS;
             self.queue.push(self.now + patience, Due::PrTimeout(ticket));
         }
     }
@@ -155,6 +163,11 @@ impl World {
             let until = path.hung_until;
             return self.queue.push(until, Due::PrLand(ticket));
         }
+        let abort_ends = self.disks[disk].abort_ends;
+        let in_order = self.options.personality == Personality::Nvmet;
+        if in_order && abort_ends > self.now && command.is_out() && !matches!(command, PrCommand::Confirm { .. }) {
+            return self.queue.push(abort_ends, Due::PrLand(ticket));
+        }
         let (errors, unplugged) = (path.errors, path.unplugged);
         let failed = self.rng.chance(errors) || unplugged;
         let reaches = !failed || self.rng.coin() && !unplugged;
@@ -173,6 +186,7 @@ impl World {
         }
         let (held, stranger) = (self.holds_answer(node, &command), self.foreign_key_to_keep(disk, node));
         let flight = self.pr_flights.get_mut(&ticket).expect("just seen");
+        let ends = if aborts(&command) && outcome.is_ok() { self.disks[disk].abort_ends } else { 0 };
         flight.outcome = Some(outcome);
         flight.landed = self.now;
         flight.stranger = stranger;
@@ -180,7 +194,7 @@ impl World {
         if held {
             return;
         }
-        let mut back = self.now + self.disk_latency();
+        let mut back = self.now.max(ends) + self.disk_latency();
         if matches!(command, PrCommand::PreemptAbort { .. }) && self.disks[disk].abort_hangs_until > self.now {
             back += u64::from(self.settings.timing.io_timeout_ms) * MS + self.rng.between(0, 3 * S);
         }
@@ -202,7 +216,9 @@ impl World {
             self.tell(|| format!("   disk {disk}: key {key} of nexus {} preempted by n{}", nexus + 1, node + 1));
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
-            if effects.aborts && (!self.options.aborts_holders_only || holder == Some(*key)) {
+            if effects.aborts && self.options.personality.is_nvme() {
+                self.disks[disk].abort_ends = self.await_writes(*nexus, disk);
+            } else if effects.aborts && (!self.options.aborts_holders_only || holder == Some(*key)) {
                 self.abort_writes(*nexus, disk);
             }
         }

@@ -1,4 +1,4 @@
-//! Commands that the target model accepts.
+//! All commands about reservations, including those that the agent never sends.
 
 use crate::base::PrKey;
 use crate::scsi::PrCommand;

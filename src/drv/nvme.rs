@@ -1,0 +1,100 @@
+//! Sends reservation commands to an NVMe namespace or to one of its partitions. Needs CAP_SYS_ADMIN.
+//!
+//! The commands are passed through, because the ioctls of linux/pr.h differ between kernels (see `ioc_pr`). The kernel
+//! neither retries such a command nor sends it down another path, so one call is at most one execution.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use super::{scan, sys};
+use crate::scsi::nvme::Namespace;
+use crate::scsi::nvme::report::HostId;
+use crate::scsi::target::Request;
+use crate::scsi::{Capabilities, PrOutcome, SlowAbort};
+
+/// The offset of RESCAP in Identify Namespace.
+const RESCAP: usize = 31;
+/// The model number of Linux's own target, unless its administrator has changed it (`NVMET_DEFAULT_CTRL_MODEL`).
+const LINUX_MODEL: &str = "Linux";
+
+/// An open namespace.
+#[derive(Debug)]
+pub struct NvmeDisk {
+    file: File,
+    nsid: u32,
+    namespace: Namespace,
+    timeout_ms: u32,
+}
+
+impl NvmeDisk {
+    /// Opens the namespace for reading (see `sg` for the reason), and reads its capabilities. `None` if the path is
+    /// another kind of disk.
+    pub fn open(path: &Path) -> io::Result<Option<NvmeDisk>> {
+        let Some(unit) = scan::units(path).pop().filter(|unit| unit.join("nsid").exists()) else { return Ok(None) };
+        let file = File::open(path)?;
+        let nsid = sys::nvme::namespace_id(file.as_fd())?;
+        let mut identity = [0; 4096];
+        sys::nvme::identify(file.as_fd(), nsid, &mut identity)?.result().map_err(io::Error::other)?;
+        let (host, slow_abort) = connection(&unit.join("device"))?;
+        let capabilities = Capabilities {
+            ptpl_capable: identity[RESCAP] & 1 != 0,
+            ptpl_active: false,
+            write_exclusive_registrants_only: identity[RESCAP] & 1 << 3 != 0,
+            slow_abort: Some(slow_abort),
+        };
+        Ok(Some(NvmeDisk { file, nsid, namespace: Namespace { capabilities, host }, timeout_ms: slow_abort.within_ms }))
+    }
+
+    /// Executes one request. Every command gets as long as an abort may take: when one times out, the kernel resets the
+    /// controller, and all I/O of this machine to it stands still until the reconnect.
+    pub fn ask(&self, request: Request) -> PrOutcome {
+        let (file, nsid) = (self.file.as_fd(), self.nsid);
+        self.namespace
+            .ask(request, &mut |command, data| sys::nvme::submit(file, nsid, command, data, self.timeout_ms).ok())
+    }
+}
+
+/// The host identifier and the manner of aborts, from the sysfs directory of a controller, or of a subsystem with its
+/// controllers. The other nodes are assumed to use the same keep-alive time.
+fn connection(device: &Path) -> io::Result<(Option<HostId>, SlowAbort)> {
+    let below = fs::read_dir(device)?.flatten().map(|entry| entry.path());
+    let folders: Vec<PathBuf> = below.chain([device.into()]).collect();
+    let all = |name| folders.iter().filter_map(move |folder| fs::read_to_string(folder.join(name)).ok());
+    let mut hosts = all("hostid").filter_map(|text| u128::from_str_radix(&text.trim().replace('-', ""), 16).ok());
+    let host = hosts.next();
+    if hosts.any(|other| Some(other) != host) {
+        return Err(io::Error::other(
+            "its paths have different NVMe host IDs; connect all with that of /etc/nvme/hostid",
+        ));
+    }
+    let keep_alive_s = all("kato").filter_map(|text| text.trim().parse().ok()).max().unwrap_or(0);
+    let linux = all("model").any(|model| model.trim() == LINUX_MODEL);
+    Ok((host.map(u128::to_be_bytes), SlowAbort::new(keep_alive_s, linux)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_controllers_of_a_subsystem_describe_the_connection() {
+        let root = std::env::temp_dir().join(format!("quorate-nvme-{}", std::process::id()));
+        let write = |file: &str, text: &str| {
+            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+            fs::write(root.join(file), format!("{text}\n")).unwrap();
+        };
+        write("model", "Amazon Elastic Block Store");
+        assert_eq!(connection(&root).unwrap(), (None, SlowAbort { within_ms: 30_000, in_order: false }));
+        write("model", "Linux     ");
+        for (controller, keep_alive) in [("nvme0", "5"), ("nvme1", "20")] {
+            write(&format!("{controller}/kato"), keep_alive);
+            write(&format!("{controller}/hostid"), "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa");
+        }
+        assert_eq!(connection(&root).unwrap(), (Some([0xaa; 16]), SlowAbort { within_ms: 60_000, in_order: true }));
+        write("nvme1/hostid", "bbbbbbbb-aaaa-aaaa-aaaa-aaaaaaaaaaaa");
+        assert!(connection(&root).unwrap_err().to_string().contains("different NVMe host IDs"));
+        fs::remove_dir_all(&root).unwrap();
+    }
+}

@@ -1,0 +1,65 @@
+//! Fences on NVMe, where the key of a frozen victim is gone seconds before its writes have ended.
+
+use super::*;
+
+/// Three nodes, of which one is frozen: the world, the coordinator, the victim and the third node.
+fn with_frozen_victim(personality: Personality) -> (World, NodeId, NodeId, NodeId) {
+    let mut world = World::new(Options { personality, ..Options::calm(3, true) });
+    reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    let others: Vec<NodeId> = set(&[1, 2, 3]).iter().filter(|other| *other != leader).collect();
+    world.pause(others[0], true);
+    (world, leader, others[0], others[1])
+}
+
+fn key_is_gone(world: &World) -> bool {
+    world.keys(0).len() < 3
+}
+
+/// The node is blocked until an operator confirms on it that the victim is off.
+fn needs_an_operator(mut world: World, victim: NodeId, left: NodeSet) {
+    assert!(!world.run_until(world.now() + 20 * S, |world| world.all_in(left)), "released without a proof");
+    holds(&world);
+    world.power_off(victim);
+    left.iter().for_each(|node| world.acknowledge(node, victim));
+    reach(&mut world, "the operator's word releases the view", |world| world.all_in(left));
+    check_recovery(world);
+}
+
+/// N1: an abort takes longer than `io_timeout_ms` and `fence_timeout_ms`. The coordinator waits for it.
+pub(super) fn n1_slow_abort_is_awaited() {
+    let (mut world, leader, _, other) = with_frozen_victim(Personality::Nvme);
+    let term = led_by(&world, leader).unwrap().id.term;
+    reach(&mut world, "the victim is fenced", |world| world.all_in([leader, other].into_iter().collect()));
+    assert_eq!(led_by(&world, leader).unwrap().id.term, term, "the coordinator gave up");
+    check_recovery(world);
+}
+
+/// N2: the answer to the abort is lost, and the victim's key is gone.
+pub(super) fn n2_lost_answer_to_an_abort_is_no_proof() {
+    for personality in [Personality::Nvmet, Personality::Nvme] {
+        let (mut world, leader, victim, other) = with_frozen_victim(personality);
+        world.lose_answer(leader, |command| matches!(command, PrCommand::PreemptAbort { .. }));
+        let left = [leader, other].into_iter().collect();
+        if personality == Personality::Nvme {
+            return needs_an_operator(world, victim, left);
+        }
+        reach(&mut world, "a second abort is the proof", |world| world.all_in(left));
+        world.run_to(world.now() + 15 * S);
+        check_recovery(world);
+    }
+}
+
+/// N3: the coordinator dies during the abort. Its successor never sees the victim's key.
+pub(super) fn n3_abort_of_an_earlier_coordinator_is_no_proof() {
+    for personality in [Personality::Nvmet, Personality::Nvme] {
+        let (mut world, leader, victim, other) = with_frozen_victim(personality);
+        reach(&mut world, "the abort has begun", key_is_gone);
+        world.power_off(leader);
+        if personality == Personality::Nvme {
+            return needs_an_operator(world, victim, NodeSet::of(other));
+        }
+        reach(&mut world, "the successor has fenced both", |world| world.all_in(NodeSet::of(other)));
+        check_recovery(world);
+    }
+}
