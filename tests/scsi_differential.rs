@@ -4,7 +4,7 @@
 //! The test needs root, and a logical unit with four paths that are separate I_T nexuses:
 //! `QUORATE_PR_DISKS=/dev/sda,/dev/sdb,/dev/sdc,/dev/sdd cargo test --test scsi_differential`. **It removes all
 //! reservations and overwrites the first block.** Without the variable it tests nothing, and says so. `cargo xtask vm
-//! run pr --target lio|tgt|istgt` creates such disks. `QUORATE_PR_TARGET` selects the known deviations
+//! run pr --target lio|tgt|istgt|nvmet` creates such disks. `QUORATE_PR_TARGET` selects the known deviations
 //! (`scsi_deviations`); `QUORATE_PR_SEED` and `QUORATE_PR_ROUNDS` select another sequence of commands.
 //!
 //! All paths but the last send commands. The last one reads keys and reservation after each command. A command that
@@ -17,11 +17,14 @@ use std::collections::BTreeMap;
 use std::env;
 use std::fs::File;
 use std::os::fd::AsFd;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use quorate::base::PrKey;
+use quorate::drv::block::AlignedBuf;
+use quorate::drv::nvme::NvmeDisk;
 use quorate::drv::sys::{Transfer, sg_io};
 use quorate::scsi::cdb::KEYS_BYTES_MAX;
-use quorate::scsi::target::{Access, Request};
+use quorate::scsi::target::{Access, Personality, Request};
 use quorate::scsi::{Capabilities, PrCommand, PrError, PrOutcome, PrReply, Target, abort_probe, knows_abort, outcome};
 use scsi_deviations::{Ask, DEVIATIONS, Difference, Seen, State};
 
@@ -31,10 +34,29 @@ const BLOCK_BYTES: usize = 512;
 const ATTENTIONS_MAX: usize = 10;
 const TYPES: [u8; 6] = [1, 3, 5, 6, 7, 8];
 
-/// One path to the real logical unit.
-struct Path(File);
+/// One path to the real logical unit. Commands to an NVMe namespace go through the product's driver.
+struct Path(File, Option<NvmeDisk>);
 
 impl Path {
+    fn open(path: &str) -> std::io::Result<Path> {
+        let file = File::options().read(true).write(true).custom_flags(libc::O_DIRECT).open(path)?;
+        Ok(Path(file, NvmeDisk::open(path.as_ref())?))
+    }
+
+    fn ask(&self, ask: Ask) -> PrOutcome {
+        let mut block = AlignedBuf::zeroed(4096);
+        let done = match (&self.1, ask) {
+            (None, _) => return self.ask_scsi(ask),
+            (Some(namespace), Ask::Pr(request)) => return namespace.ask(request),
+            (Some(_), Ask::Block(Access::Read)) => self.0.read_exact_at(&mut block, 0),
+            (Some(_), Ask::Block(Access::Write)) => self.0.write_all_at(&block, 0),
+        };
+        done.map(|()| PrReply::Good).map_err(|error| match error.raw_os_error() {
+            Some(libc::EBADE) => PrError::ReservationConflict,
+            _ => PrError::Transport,
+        })
+    }
+
     fn send(&self, cdb: &[u8], transfer: Transfer<'_>, read_as: &PrCommand) -> PrOutcome {
         let done = sg_io(self.0.as_fd(), cdb, transfer, TIMEOUT_MS).expect("SG_IO");
         outcome(read_as, done.status, done.host_status, done.driver_status, done.sense(), &[])
@@ -55,7 +77,7 @@ impl Path {
         self.send(&[0x5f, service, kind, 0, 0, 0, 0, 0, 24, 0], Transfer::Out(&list), &PrCommand::TestUnitReady)
     }
 
-    fn ask(&self, ask: Ask) -> PrOutcome {
+    fn ask_scsi(&self, ask: Ask) -> PrOutcome {
         let none = PrKey(0);
         let test = PrCommand::TestUnitReady;
         let [high, low] = (KEYS_BYTES_MAX as u16).to_be_bytes();
@@ -141,14 +163,17 @@ impl Pair {
     /// Unregisters all paths and clears all unit attentions, so that both sides start fresh. A target that still keeps
     /// a registration is cleared.
     fn start_anew(&mut self) {
-        for path in &self.actors {
+        for path in self.actors.iter().filter(|path| path.1.is_none()) {
             let gone = told(|| path.out(6, 0, PrKey(0), PrKey(0), false));
             assert_eq!(gone.answer, Ok(PrReply::Good), "unregister");
         }
         if !self.is_empty() {
             let path = &self.actors[0];
-            assert_eq!(told(|| path.out(6, 0, PrKey(0), PrKey(1), false)).answer, Ok(PrReply::Good));
-            assert_eq!(told(|| path.out(3, 0, PrKey(1), PrKey(0), false)).answer, Ok(PrReply::Good), "clear");
+            assert_eq!(
+                told(|| path.ask(Ask::Pr(PrCommand::Register { key: PrKey(1), aptpl: false }.into()))).answer,
+                Ok(PrReply::Good)
+            );
+            assert_eq!(told(|| path.ask(Ask::Pr(Request::Clear { key: PrKey(1) }))).answer, Ok(PrReply::Good), "clear");
         }
         assert!(self.is_empty(), "another initiator is registered, or this target cannot be cleared");
         for path in &self.actors {
@@ -170,7 +195,7 @@ impl Pair {
         let registered = self.model.is_registered(nexus as u32);
         let real = told(|| self.actors[nexus].ask(ask));
         let model = told(|| match ask {
-            Ask::Pr(request) => self.model.execute(nexus as u32, request),
+            Ask::Pr(request) => self.model.ask(nexus as u32, request),
             Ask::Block(access) => self.model.access(nexus as u32, access).map(|()| PrReply::Good),
         });
         let mut differences = Vec::new();
@@ -290,7 +315,7 @@ fn the_model_matches_a_real_target() {
     };
     let name = env::var("QUORATE_PR_TARGET").unwrap_or_default();
     let mut actors: Vec<Path> =
-        paths.split(',').map(|path| Path(File::open(path).unwrap_or_else(|error| panic!("{path}: {error}")))).collect();
+        paths.split(',').map(|path| Path::open(path).unwrap_or_else(|error| panic!("{path}: {error}"))).collect();
     assert!(actors.len() >= 4, "need three nexuses to send commands and one to observe");
     let observer = actors.pop().expect("four");
     let probe = told(|| actors[0].ask(Ask::Pr(abort_probe(PrKey(0x7_63d2_0001)).into()))).answer;
@@ -298,7 +323,8 @@ fn the_model_matches_a_real_target() {
     let capabilities = capabilities(&actors[0]);
     println!("{name}: abort {abort}, capabilities {capabilities:?}");
 
-    let make = move || Target::new(abort, capabilities);
+    let personality = if observer.1.is_some() { Personality::Nvmet } else { Personality::Spc4 };
+    let make = move || Target::new(abort, capabilities).on(personality);
     let mut pair = Pair { actors, observer, model: make(), make: Box::new(make), ahead: 0 };
     pair.start_anew();
     let mut noise = Noise(0x1234_5678_9abc_def1 ^ number("QUORATE_PR_SEED", 1) << 17);

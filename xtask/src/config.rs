@@ -15,7 +15,7 @@ use quorate::config::schema::text;
 use quorate::config::{Cluster, Demand, Payload, TIMING, Timing, blob, check, defaults};
 use quorate::drv::clock;
 
-use crate::target::Kind;
+use crate::target::{Kind, nvmet};
 use crate::{board, paths};
 
 /// A configuration with modifications for a trial.
@@ -141,8 +141,25 @@ impl Config {
         self
     }
 
+    /// Sets the workload.
+    pub fn with_payload(mut self, payload: Payload) -> Self {
+        self.cluster.payload = payload;
+        self
+    }
+
+    /// Names the disks as the guests of this target know them.
+    pub fn with_names_of(mut self, target: Kind) -> Self {
+        let Cluster { data, qdisk, mounts, .. } = &mut self.cluster;
+        let disks = data.iter_mut().map(|disk| &mut disk.device).chain(qdisk.iter_mut().map(|disk| &mut disk.device));
+        for device in disks.chain(mounts.iter_mut().map(|mount| &mut mount.device)).filter(|_| target == Kind::Nvmet) {
+            *device = nvmet::device(device).as_str().try_into().expect("a device's name is short");
+        }
+        self
+    }
+
     /// Relaxes the configuration to the capabilities of the target. Returns a description of each change.
     pub fn suited_to(mut self, target: Kind) -> (Self, Vec<String>) {
+        self = self.with_names_of(target);
         let mut given_up = Vec::new();
         let fencing = &mut self.cluster.fencing;
         if !target.can_persist() && fencing.persist != Demand::Preferred {

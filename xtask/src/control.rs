@@ -167,8 +167,8 @@ fn obey(lab: &mut Lab, words: &[&str]) -> Result<String> {
         ("pings", _) if rest == ["answer"] => lab.drop_pings(&[]),
         ("qdisk", words) if rest.len() > 1 => disturb(lab, Which::Qdisk, rest[0], words)?,
         ("data", words) if rest.len() > 1 => disturb(lab, Which::Data, rest[0], words)?,
-        ("keys", []) => return lab.sg_persist_keys(),
-        ("reservation", []) => return lab.sg_persist_reservation(),
+        ("keys", []) => return lab.listed_keys(),
+        ("reservation", []) => return lab.listed_reservation(),
         ("help", []) => return Ok(HELP.into()),
         ("where", []) if rest.is_empty() => return Ok(places(lab)),
         ("where", []) => {

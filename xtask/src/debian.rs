@@ -106,6 +106,7 @@ pub fn ensure_for_vms(target: Kind) -> Result<()> {
         // A kernel module, which runs in a VM of its own.
         Kind::Lio => Ok(()),
         Kind::Istgt => ensure(FOR_ISTGT),
+        Kind::Nvmet => ensure(&[need("/usr/sbin/nvme", "nvme-cli")]),
         Kind::Tgt => ensure(FOR_TGT),
     }
 }

@@ -55,7 +55,7 @@ impl Extras {
     /// workload.
     pub fn with_needs_of(mut self, cluster: &Cluster) -> Result<Self> {
         for mount in &cluster.mounts {
-            self = self.with_file_system(&mount.kind);
+            self = self.with_module(&mount.kind);
         }
         match &cluster.payload {
             Payload::Program(line) if line.split('\0').next() == Some(GUEST) => self.with_guest(),
@@ -63,10 +63,9 @@ impl Extras {
         }
     }
 
-    /// Adds a file system module. The module of GFS2 depends on the DLM; OCFS2 has another one for that.
-    pub fn with_file_system(mut self, kind: &str) -> Self {
-        self.modules.push(kind.into());
-        self.modules.extend((kind == "ocfs2").then(|| "ocfs2_stack_user".into()));
+    /// Adds a kernel module, and those that it depends on.
+    pub fn with_module(mut self, name: &str) -> Self {
+        self.modules.push(name.into());
         self
     }
 
@@ -80,6 +79,14 @@ impl Extras {
     pub fn with_program(mut self, path: &str, program: &Path) -> Self {
         self.add(path, 0o755, Contents::File(program.into()));
         self
+    }
+
+    /// Adds a program of this machine under the same path, with its libraries.
+    pub fn with_installed(mut self, program: &str) -> Result<Self> {
+        for file in libraries(Path::new(program), Path::new("/"))?.into_iter().chain([program.into()]) {
+            self = self.with_program(file.to_string_lossy().trim_start_matches('/'), &file);
+        }
+        Ok(self)
     }
 
     /// Adds a script.
@@ -175,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_shared_file_is_added_once() {
-        let mut extras = Extras::default().with_file_system("gfs2").with_program("bin/a", Path::new("/proc/self/exe"));
+        let mut extras = Extras::default().with_module("gfs2").with_program("bin/a", Path::new("/proc/self/exe"));
         extras.add("bin/a", 0o644, Contents::Text("another"));
         assert_eq!((extras.files.len(), extras.files[0].mode), (1, 0o755));
         assert_eq!(extras.modules().collect::<Vec<_>>(), ["gfs2"]);

@@ -21,7 +21,7 @@ use crate::paths::RunDir;
 use crate::qemu::{Accelerator, Vm};
 use crate::relay::{self, Relay};
 use crate::switch::Switch;
-use crate::target::{DATA_BYTES, DiskFile, Kind, Layout, Place, Target};
+use crate::target::{DATA_BYTES, DiskFile, Kind, Layout, Place, Target, nvmet};
 use crate::{debian, toolbox};
 
 /// The timeout for booting five VMs at once on two busy cores.
@@ -184,11 +184,16 @@ impl Lab {
         eprintln!("run directory: {} ({accelerator:?})", run.files().display());
         let layout = options.layout()?;
         let tools = run.file("toolbox.cpio");
-        let setup = toolbox::node_setup(layout.luns());
-        toolbox::initramfs(&board, &own_kernel, &[], &setup, &tools)?;
+        let nvme = options.target == Kind::Nvmet;
+        let setup = toolbox::node_setup(if nvme { &[] } else { layout.luns() });
+        let (mut extras, mut for_observer) = (options.extras.clone(), Extras::default());
+        if nvme {
+            extras = nvmet::with_initiator(extras);
+            for_observer = nvmet::with_initiator(for_observer).with_installed("/usr/sbin/nvme")?;
+        }
+        toolbox::initramfs_with(&for_observer, &board, &own_kernel, &[], &setup, &tools)?;
         let images: Vec<(&Kernel, PathBuf)> =
             kernels.iter().zip((1..).map(|id| run.file(&format!("node{id}.cpio")))).collect();
-        let mut extras = options.extras.clone();
         let disk = run.file("node").with_added_extension(INSTALLED.extension());
         let firmware = board.firmware.as_ref().filter(|_| options.config.is_some());
         let guest = match &options.config {
@@ -219,9 +224,13 @@ impl Lab {
         eprintln!("target {} is ready at {} after {:.1?}", options.target, target.portal, started.elapsed());
         let ids: Vec<u8> = (1..=options.nodes + u8::from(options.copy_of.is_some())).collect();
         let switch = Switch::start(&run, &[&ids[..], &[gateway::PORT]].concat())?;
-        let describe = |name: &str, kernel: &Kernel, initrd: &Path, words: &[String], disks: &[Disk]| {
+        let describe = |name: &str, host: u8, kernel: &Kernel, initrd: &Path, words: &[String], disks: &[Disk]| {
             let mut vm = Vm::describe(name, &board, kernel, initrd, words, accelerator, &run);
-            attach_disks(&mut vm, &board, disks);
+            if nvme {
+                nvmet::attach(&mut vm, &target, &[host])
+            } else {
+                attach_disks(&mut vm, &board, disks)
+            }
             vm
         };
         let wire = |id: u8, lun: u8| -> Result<Wire> {
@@ -252,7 +261,7 @@ impl Lab {
                 (None, None) => {
                     let chosen = options.copy_of.filter(|_| id > options.nodes).unwrap_or(id);
                     let (kernel, initrd) = &images[usize::from(chosen - 1) % images.len()];
-                    describe(&name, kernel, initrd, &[format!("quorate.node={chosen}")], &disks)
+                    describe(&name, id, kernel, initrd, &[format!("quorate.node={chosen}")], &disks)
                 }
             };
             vm.add_switched_nic(&board, id, &run);
@@ -268,7 +277,7 @@ impl Lab {
         let lab = Self {
             nodes: nodes.collect::<Result<_>>()?,
             originals: options.nodes.into(),
-            observer: Node::new(describe("observer", &own_kernel, &tools, &[], &seen), Guest::Toolbox),
+            observer: Node::new(describe("observer", u8::MAX, &own_kernel, &tools, &[], &seen), Guest::Toolbox),
             observer_ready: OnceLock::new(),
             paths,
             replugged: AtomicU32::new(0),
@@ -357,6 +366,7 @@ impl Lab {
 
     fn wire(&self, node: u8, which: Which) -> Result<&Wire> {
         self.node(node)?;
+        anyhow::ensure!(self.target.kind != Kind::Nvmet, "the lab cannot interfere with paths to nvmet");
         let wires = &self.paths[usize::from(node) - 1];
         // Two disks on one LUN share a path.
         Ok(&wires[which.number().min(wires.len() - 1)])
@@ -367,14 +377,20 @@ impl Lab {
         self.switch.heal();
     }
 
-    /// The keys on the data disk, read with sg_persist on another initiator.
-    pub fn sg_persist_keys(&self) -> Result<String> {
-        self.observe("sg_persist --no-inquiry --in --read-keys $data")
+    /// The keys on the data disk, read with sg_persist or nvme-cli on another initiator.
+    pub fn listed_keys(&self) -> Result<String> {
+        match self.target.kind {
+            Kind::Nvmet => nvmet::listings(&self.observe(nvmet::REPORT)?).map(|[keys, _]| keys),
+            _ => self.observe("sg_persist --no-inquiry --in --read-keys $data"),
+        }
     }
 
-    /// The reservation of the data disk, read with sg_persist on another initiator.
-    pub fn sg_persist_reservation(&self) -> Result<String> {
-        self.observe("sg_persist --no-inquiry --in --read-reservation $data")
+    /// The reservation of the data disk, read with sg_persist or nvme-cli on another initiator.
+    pub fn listed_reservation(&self) -> Result<String> {
+        match self.target.kind {
+            Kind::Nvmet => nvmet::listings(&self.observe(nvmet::REPORT)?).map(|[_, reservation]| reservation),
+            _ => self.observe("sg_persist --no-inquiry --in --read-reservation $data"),
+        }
     }
 
     /// Runs a command on the observer, another initiator that has the disks as $data and $qdisk.
@@ -410,6 +426,11 @@ impl Lab {
     /// The path of a socket that belongs to the run.
     pub fn socket(&self, name: &str) -> PathBuf {
         self.run.socket(name)
+    }
+
+    /// How long an abort may wait for a frozen node: on NVMe twice the default keep-alive time.
+    pub fn abort_within(&self) -> Duration {
+        Duration::from_secs(if self.target.kind == Kind::Nvmet { 10 } else { 0 })
     }
 
     /// Fails if the target has died.

@@ -169,6 +169,13 @@ impl Vm {
         self.arguments.extend(arguments.iter().map(|&argument| argument.to_owned()));
     }
 
+    /// Adds words to the command line of a kernel that QEMU starts itself.
+    pub fn add_kernel_words(&mut self, words: &str) {
+        if let Some(line) = self.arguments.iter_mut().skip_while(|argument| *argument != "-append").nth(1) {
+            *line = format!("{line} {words}");
+        }
+    }
+
     /// Adds the node's network card, connected to the switch.
     pub fn add_switched_nic(&mut self, board: &Board, node: u8, run: &RunDir) {
         self.add(&["-netdev", &switch::backend(run, node)]);

@@ -67,8 +67,8 @@ fn reserve(lab: &Lab) -> Result<()> {
         write(lab, id, "before")?;
         ensure!(stamp(lab, id)? == format!("node{id} before"), "node {id}'s write is not in {}", lab.data_file());
     }
-    expect(&lab.sg_persist_keys()?, &[KEY_1, KEY_2], &[])?;
-    expect(&lab.sg_persist_reservation()?, &[KEY_2, "Write Exclusive, registrants only"], &[KEY_1])
+    expect(&lab.listed_keys()?, &[KEY_1, KEY_2], &[])?;
+    expect(&lab.listed_reservation()?, &[KEY_2, "Write Exclusive, registrants only"], &[KEY_1])
 }
 
 fn preempt(lab: &Lab, target: Kind) -> Result<()> {
@@ -89,8 +89,8 @@ fn preempt(lab: &Lab, target: Kind) -> Result<()> {
         .context("the preempted node cannot even read")?;
     write(lab, 1, "after").context("the node that preempted cannot write")?;
     ensure!(stamp(lab, 1)? == "node1 after");
-    expect(&lab.sg_persist_keys()?, &[KEY_1], &[KEY_2])?;
-    expect(&lab.sg_persist_reservation()?, &[KEY_1, "Write Exclusive, registrants only"], &[KEY_2])
+    expect(&lab.listed_keys()?, &[KEY_1], &[KEY_2])?;
+    expect(&lab.listed_reservation()?, &[KEY_1, "Write Exclusive, registrants only"], &[KEY_2])
 }
 
 /// Node 2 writes as fast as it can, is frozen during its writes, preempted, and resumed. Nothing that it sends then may

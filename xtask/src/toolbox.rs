@@ -4,11 +4,10 @@
 use std::path::Path;
 
 use anyhow::Result;
-use fs_err as fs;
 
 use crate::board::Board;
 use crate::cpio::Archive;
-use crate::extras::{self, Extras};
+use crate::extras::Extras;
 use crate::kernel::Kernel;
 
 /// The console message after which the shell accepts commands.
@@ -70,16 +69,11 @@ pub fn initramfs_with(
     out: &Path,
 ) -> Result<()> {
     let mut archive = Archive::new()?;
+    let extras =
+        extras.clone().with_program("bin/busybox", Path::new("/bin/busybox")).with_installed("/usr/bin/sg_persist")?;
     extras.put(&mut archive)?;
     archive.file("init", 0o755, INIT.as_bytes())?;
     archive.file("setup", 0o644, setup.as_bytes())?;
-    archive.file("bin/busybox", 0o755, &fs::read("/bin/busybox")?)?;
-    let persist = Path::new("/usr/bin/sg_persist");
-    archive.file("usr/bin/sg_persist", 0o755, &fs::read(persist)?)?;
-    for library in extras::libraries(persist, Path::new("/"))? {
-        let path = library.to_string_lossy();
-        archive.file(path.trim_start_matches('/'), 0o755, &fs::read(&library)?)?;
-    }
     let mut modules = board.modules();
     modules.extend_from_slice(more);
     modules.extend(extras.modules());

@@ -38,16 +38,17 @@ impl Command {
     /// REGISTER as in SCSI, where 0 stands for no key. In NVMe 0 is a key like any other: a host that replaces its key
     /// by 0 stays registered.
     pub fn register(existing: PrKey, new: PrKey, persist: bool) -> Command {
-        match (existing, new) {
-            (_, PrKey(0)) => Command::registration(1, [existing, new], persist),
-            (PrKey(0), _) => Command::registration(0, [existing, new], persist),
-            _ => Command::replace(existing, new, persist),
+        let is_first = existing.0 == 0 && new.0 != 0;
+        if is_first {
+            Command::registration(0, [existing, new], persist)
+        } else {
+            Command::replace(existing, new, persist)
         }
     }
 
-    /// Replaces this host's key. A conflict if that is not `existing`.
+    /// Replaces this host's key, or removes it if `new` is 0. A conflict if the key is not `existing`.
     pub fn replace(existing: PrKey, new: PrKey, persist: bool) -> Command {
-        Command::registration(2, [existing, new], persist)
+        Command::registration(if new.0 == 0 { 1 } else { 2 }, [existing, new], persist)
     }
 
     /// Takes a reservation. `kind` is a type of SPC-4, here and below.

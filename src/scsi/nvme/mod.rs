@@ -84,7 +84,8 @@ fn register(key: PrKey, aptpl: bool, room: &mut [u8; REPORT_BYTES], submit: Subm
     // The target accepts a replacement only for this host's own key. So a peer's key is replaced by itself, as a test.
     for existing in report.entries().map(|one| one.key) {
         let of_peer = existing.is_of_peer(key);
-        match change(Command::replace(existing, if of_peer { existing } else { key }, aptpl), submit) {
+        let new = if of_peer { existing } else { key };
+        match change(Command::replace(existing, new, aptpl), submit) {
             Err(PrError::ReservationConflict) => {}
             Ok(_) if of_peer => return Err(PrError::SharedHostId),
             Err(_) if of_peer => return Err(PrError::Busy),

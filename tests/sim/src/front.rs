@@ -73,6 +73,9 @@ struct Arguments {
     /// put the quorum disk on the LUN of the first data disk
     #[argh(switch)]
     same_lun: bool,
+    /// put the data disks on Linux's NVMe target
+    #[argh(switch)]
+    nvme: bool,
     /// inject only these faults, e.g. crash,partition; or none
     #[argh(option, from_str_fn(parse_faults))]
     faults: Option<Vec<Fault>>,
@@ -147,6 +150,7 @@ impl Arguments {
             applies: self.applies,
             services: self.services,
             same_lun: self.same_lun,
+            nvme: self.nvme,
             faults: self.faults.clone(),
             seconds: self.seconds,
             without: self.without.clone().unwrap_or_default(),
@@ -268,7 +272,7 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --accident copy --watchdog --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+        let given = "--chance 7 --accident copy --watchdog --nvme --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let words: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");

@@ -99,11 +99,11 @@ pub fn istgt(run: &Run, story: &mut Story) -> Result<()> {
             ask(id, format!("sg_persist -n -o --register-ignore --param-sark={} $data", key(id)))?;
         }
         ask(2, format!("sg_persist -n -o --reserve --param-rk={} --prout-type=5 $data", key(2)))?;
-        story.saw(lab.sg_persist_keys()?);
+        story.saw(lab.listed_keys()?);
         let order = format!("--preempt-abort --param-rk={} --param-sark={} --prout-type=5 $data", key(1), key(2));
         ask(1, format!("sg_persist -n -o {order}")).context("PREEMPT AND ABORT")?;
         story.did("preempted the second of three registrations");
-        let left = lab.sg_persist_keys()?;
+        let left = lab.listed_keys()?;
         story.saw(&left);
         for id in [1, 2, 3] {
             let write = format!("dd if=/dev/zero of=$data bs=4096 seek={id} count=1 conv=notrunc oflag=direct");

@@ -6,6 +6,7 @@ mod debian;
 mod gfs2;
 mod input;
 mod last_man;
+mod late_write;
 mod leash;
 mod outage;
 mod pr;
@@ -46,6 +47,8 @@ pub enum Which {
     Split,
     /// A restarting switch, and a copy of a machine, with three nodes.
     Outage,
+    /// Large writes of a frozen node, with three nodes.
+    LateWrite,
     /// Fencing by watchdog, with three nodes.
     Watchdog,
     /// Data and quorum disk on one LUN, with three nodes.
@@ -92,6 +95,7 @@ impl std::str::FromStr for Which {
             "qdisk" => Ok(Self::Qdisk),
             "split" => Ok(Self::Split),
             "outage" => Ok(Self::Outage),
+            "late-write" => Ok(Self::LateWrite),
             "watchdog" => Ok(Self::Watchdog),
             "same-lun" => Ok(Self::SameLun),
             "input" => Ok(Self::Input),
@@ -163,6 +167,7 @@ impl Run {
             Which::Qdisk => self.cluster(&mut story, 5, |story, watch| qdisk::run(story, watch, &self.only)),
             Which::Split => self.cluster(&mut story, 5, |story, watch| rounds::run(story, watch, self.rounds)),
             Which::Outage => self.copied(&mut story),
+            Which::LateWrite => late_write::run(&self, &mut story),
             Which::Watchdog => self.leashed(&mut story),
             Which::SameLun => Config::for_lab("same-lun").and_then(|config| self.on(config, &mut story, same_lun::run)),
             Which::Gfs2 => gfs2::run(&self, &mut story),
@@ -215,7 +220,7 @@ impl Run {
         let (config, given_up) = asked.clone().suited_to(self.target);
         if !given_up.is_empty() {
             story.step("the target is refused with the original configuration", |story| {
-                input::refused(self, story, &asked)
+                input::refused(self, story, &asked.with_names_of(self.target))
             })?;
             given_up.iter().for_each(|what| println!("continuing with {what}"));
         }

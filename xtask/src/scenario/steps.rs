@@ -94,7 +94,7 @@ pub fn keys(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let members = watch.together(&watch.ids())?;
     watch.keys_of(&members)?;
     let holder = watch.holder()?;
-    story.saw(format_args!("another initiator's sg_persist:\n{}", listing(watch)?));
+    story.saw(format_args!("another initiator lists:\n{}", listing(watch)?));
     let own = watch.lab.node(holder)?.command("keys", ANSWER_WITHIN)?;
     story.saw(format_args!("node {holder}, which holds the reservation, lists the same:\n{own}"));
     watch.writing(&members)?;
@@ -103,7 +103,7 @@ pub fn keys(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 }
 
 pub fn listing(watch: &Watch<'_>) -> Result<String> {
-    Ok(format!("{}\n{}", watch.lab.sg_persist_keys()?, watch.lab.sg_persist_reservation()?))
+    Ok(format!("{}\n{}", watch.lab.listed_keys()?, watch.lab.listed_reservation()?))
 }
 
 /// A paused node.
@@ -145,7 +145,7 @@ pub fn evicted(
     ));
     watch.writing(&members)?;
     story.saw("the workloads of all survivors keep writing");
-    let budget = RELEASED_WITHIN_BUDGET + watch.drain();
+    let budget = RELEASED_WITHIN_BUDGET + watch.drain() + watch.lab.abort_within();
     ensure!(took <= budget, "the view was released after {took:?}, which exceeds {budget:?}");
     Ok(last)
 }
@@ -181,12 +181,12 @@ pub fn comes_back(
 pub fn pause(story: &mut Story, watch: &Watch<'_>) -> Result<Paused> {
     let before = watch.together(&watch.ids())?;
     let node = watch.holder()?;
-    story.saw(format_args!("before, sg_persist:\n{}", listing(watch)?));
+    story.saw(format_args!("before:\n{}", listing(watch)?));
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(node)?.pause()?;
     story.did(format_args!("paused node {node}, which holds the reservation"));
     let mut last = evicted(story, watch, &[node], &before, &marks, since)?;
-    story.saw(format_args!("after, sg_persist:\n{}", listing(watch)?));
+    story.saw(format_args!("after:\n{}", listing(watch)?));
     let last_write = last.pop().context("one node is gone")?;
     Ok(Paused { node, incarnation: before[&node], last_write })
 }

@@ -277,7 +277,7 @@ impl<'a> Watch<'a> {
 
     /// The keys on the data disk by node, read with sg_persist.
     pub fn keys(&self) -> Result<BTreeMap<u8, u64>> {
-        let listing = self.lab.sg_persist_keys()?;
+        let listing = self.lab.listed_keys()?;
         let keys = hex(&listing).into_iter().filter(|key| key >> 16 & 0xffff == u64::from(self.cluster.id.0));
         Ok(keys.map(|key| ((key & 0xff) as u8, key)).collect())
     }
@@ -298,7 +298,7 @@ impl<'a> Watch<'a> {
 
     /// The node that holds the reservation, read with sg_persist. Fails if the type is not ours.
     pub fn holder(&self) -> Result<u8> {
-        let listing = self.lab.sg_persist_reservation()?;
+        let listing = self.lab.listed_reservation()?;
         ensure!(
             listing.contains("Write Exclusive, registrants only"),
             "the reservation is not `Write Exclusive, registrants only`:\n{listing}"

@@ -1,9 +1,11 @@
-//! SCSI targets with persistent reservations. Each has a data disk (LUN 0) and a quorum disk (LUN 1), or both on one
+//! Targets with persistent reservations. Each has a data disk (LUN 0) and a quorum disk (LUN 1), or both on one
 //! LUN.
 
 mod disk_file;
+mod in_vm;
 mod istgt;
 mod lio;
+pub mod nvmet;
 mod tgt;
 
 use std::fmt;
@@ -39,6 +41,8 @@ pub enum Kind {
     Istgt,
     /// A userspace target without PREEMPT AND ABORT.
     Tgt,
+    /// The kernel's NVMe target in a separate VM. Its namespaces stand for the LUNs.
+    Nvmet,
 }
 
 impl Kind {
@@ -54,7 +58,7 @@ impl Kind {
 
     fn first_lun(self) -> u8 {
         match self {
-            Self::Lio | Self::Istgt => 0,
+            Self::Lio | Self::Istgt | Self::Nvmet => 0,
             // tgt uses LUN 0 for a controller.
             Self::Tgt => 1,
         }
@@ -67,6 +71,7 @@ impl fmt::Display for Kind {
             Self::Lio => "lio",
             Self::Istgt => "istgt",
             Self::Tgt => "tgt",
+            Self::Nvmet => "nvmet",
         })
     }
 }
@@ -79,7 +84,8 @@ impl FromStr for Kind {
             "lio" => Ok(Self::Lio),
             "istgt" => Ok(Self::Istgt),
             "tgt" => Ok(Self::Tgt),
-            _ => Err(format!("unknown target `{name}`; expected lio, istgt and tgt")),
+            "nvmet" => Ok(Self::Nvmet),
+            _ => Err(format!("unknown target `{name}`; expected lio, istgt, tgt or nvmet")),
         }
     }
 }
@@ -118,6 +124,7 @@ pub struct Lun {
 
 /// A running target. Dropping it stops it.
 pub struct Target {
+    pub kind: Kind,
     /// Address and port.
     pub portal: String,
     /// The target's iSCSI name.
@@ -162,10 +169,11 @@ impl Target {
         let port = free_port()?;
         let server = match kind {
             Kind::Lio => Server::Vm(Box::new(lio::start(place, port, &luns)?)),
+            Kind::Nvmet => Server::Vm(Box::new(nvmet::start(place, port, &luns)?)),
             Kind::Istgt => Server::Process(istgt::start(place.run, port, &luns)?),
             Kind::Tgt => Server::Process(tgt::start(place.run, port, &luns)?),
         };
-        Ok(Self { portal: format!("127.0.0.1:{port}"), iqn: iqn(), luns, data, qdisk, server })
+        Ok(Self { kind, portal: format!("127.0.0.1:{port}"), iqn: iqn(), luns, data, qdisk, server })
     }
 
     /// Fails if the target has exited.
@@ -206,6 +214,6 @@ mod tests {
     #[test]
     fn an_unknown_target_is_answered_with_a_list() {
         assert_eq!("istgt".parse(), Ok(Kind::Istgt));
-        assert!(Kind::from_str("scst").unwrap_err().contains("lio, istgt and tgt"));
+        assert!(Kind::from_str("scst").unwrap_err().contains("lio, istgt, tgt or nvmet"));
     }
 }

@@ -24,7 +24,7 @@ const VOLUME: &str = "/dev/my-vg1/my-store1";
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let config = Config::for_lab("gfs2")?.first_nodes(NODES).suited_to(run.target).0.without_mounts();
     let cluster = config.cluster()?;
-    let mut lab = prepare(run, NODES, config, Extras::default().with_file_system("gfs2").with_storage_tools()?)?;
+    let mut lab = prepare(run, NODES, config, Extras::default().with_module("gfs2").with_storage_tools()?)?;
     lab.boot_nodes()?;
     lab.run(|lab| {
         let watch = Watch::new(lab, cluster);

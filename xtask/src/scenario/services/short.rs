@@ -49,7 +49,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     given_up.iter().for_each(|what| println!("with {what}"));
     let busybox = Path::new("/bin/busybox");
     let extras = Extras::default().with_program("bin/busybox", busybox).with_program("bin/httpd", busybox);
-    let extras = extras.with_script("bin/web", SCRIPT).with_file_system("ext4");
+    let extras = extras.with_script("bin/web", SCRIPT).with_module("ext4");
     let lab = Lab::prepare(&LabOptions { extras, ..run.options(2, Some(config.clone())) })?;
     lab.format_qdisk(&config)?;
     let pages = tempfile::tempdir()?;
