@@ -56,6 +56,7 @@ impl Extras {
     pub fn with_needs_of(mut self, cluster: &Cluster) -> Result<Self> {
         for mount in &cluster.mounts {
             self = self.with_module(&mount.kind);
+            self.modules.extend((mount.kind == "ocfs2").then(|| "ocfs2_stack_user".into()));
         }
         match &cluster.payload {
             Payload::Program(line) if line.split('\0').next() == Some(GUEST) => self.with_guest(),

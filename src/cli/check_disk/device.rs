@@ -13,6 +13,7 @@ use crate::disk::record::first_record;
 use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
 use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
 use crate::drv::boot::{DeviceName, resolve_device};
+use crate::drv::nvme::NvmeDisk;
 use crate::drv::{EmuDisk, SgDisk, scan, wwid};
 use crate::scsi::target::Request;
 use crate::scsi::{PrError, PrOutcome};
@@ -35,6 +36,7 @@ const WATCH_LONG_MS: u32 = 25_000;
 /// The way in which reservation commands reach the disk.
 enum Backend {
     Scsi(SgDisk),
+    Nvme(NvmeDisk),
     Emulated(EmuDisk),
     Unsupported,
 }
@@ -73,6 +75,8 @@ impl Device {
             Backend::Emulated(EmuDisk::open(&path, nexus).map_err(|error| (Exit::Device, error.to_string()))?)
         } else if socket::names().iter().any(|agent| owned(agent, &path) == Ok(true)) {
             return Err((Exit::No, "the disk is in use: it is a data disk of the running agent".into()));
+        } else if let Some(namespace) = NvmeDisk::open(&path).map_err(|error| (Exit::Device, error.to_string()))? {
+            Backend::Nvme(namespace)
         } else {
             SgDisk::open(&path).map_or(Backend::Unsupported, Backend::Scsi)
         };
@@ -88,6 +92,7 @@ impl Device {
                     let _alone = if let Request::Pr(command) = &request { disk.make_way(command) } else { None };
                     disk.ask(&request, COMMAND_TIMEOUT_MS)
                 }
+                Backend::Nvme(disk) => disk.ask(request),
                 Backend::Emulated(disk) => disk.execute(request),
                 // INVALID COMMAND OPERATION CODE.
                 Backend::Unsupported => Err(PrError::IllegalRequest { asc: 0x20, ascq: 0 }),

@@ -107,7 +107,9 @@ pub fn sense(bytes: &[u8]) {
             let ascq = parsed.map_or(0, |sense| sense.ascq);
             refused(status, parsed, 5, 0x25, ascq);
         }
-        Err(PrError::Stale | PrError::Multipath | PrError::SharedHostId) => panic!("only the agent can report a command that was not sent"),
+        Err(PrError::Stale | PrError::Multipath | PrError::SharedHostId) => {
+            panic!("only the agent can report a command that was not sent")
+        }
         Err(PrError::Overflow) => assert!(matches!(command, PrCommand::ReadKeys | PrCommand::ReadFullStatus)),
         Err(error @ (PrError::Transport | PrError::Malformed | PrError::Other { .. })) => {
             assert!(error.outcome_unknown());

@@ -35,7 +35,7 @@ pub struct Demo {
     /// keep disks, configurations and logs even if all steps succeed
     #[argh(switch)]
     keep: bool,
-    /// platform whose disks are emulated: spc4 (default), lio, hyperv, azure or tgt
+    /// platform whose disks are emulated: spc4 (default), lio, hyperv, azure, tgt, nvme or nvmet
     #[argh(option, default = "Personality::default()")]
     personality: Personality,
 }

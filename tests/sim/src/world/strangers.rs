@@ -175,7 +175,8 @@ impl World {
 
     /// The node's initiator logs in under another session name: the target treats it as a new nexus.
     pub fn renew_session(&mut self, disk: usize, node: usize) {
-        self.disks[disk].nexuses[node] += SESSION;
+        // An NVMe host stays the same registrant when it reconnects.
+        self.disks[disk].nexuses[node] += if self.options.personality.is_nvme() { 0 } else { SESSION };
         self.attention(disk, node, Attention::PowerOn);
     }
 
