@@ -4,6 +4,8 @@
 pub const NODES_MAX: usize = 64;
 /// Data disks with reservations. `View::lost_disks` has a bit for each, in frames and on the quorum disk.
 pub const DATA_DISKS_MAX: usize = 8;
+/// Paths of a data disk that belongs to dm-multipath. Each has its own thread.
+pub const PATHS_MAX: usize = 16;
 /// Networks, and so addresses of a node.
 pub const NETWORKS_MAX: usize = 2;
 /// Registered keys read from one disk. More are reported as `Overflow`; the list is never truncated.

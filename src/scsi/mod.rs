@@ -6,6 +6,7 @@
 
 pub mod cdb;
 pub mod nvme;
+pub mod paths;
 pub mod reply;
 mod request;
 pub mod sense;
@@ -218,7 +219,7 @@ pub enum PrError {
     Transport,
     /// Not sent, because the deadline had passed before it could be issued.
     Stale,
-    /// Not sent, because the disk belongs to dm-multipath. A registration covers one path only, and writes on the others would be refused.
+    /// Not sent, because the disk belongs to a dm-multipath map whose paths the agent cannot manage.
     Multipath,
     /// More than `KEYS_MAX` keys.
     Overflow,

@@ -17,6 +17,7 @@ mod lockspaces;
 mod losses;
 mod luns;
 mod nvme;
+mod multipath;
 mod orders;
 mod outages;
 mod paths;
@@ -35,6 +36,7 @@ use lockspaces::*;
 use losses::*;
 use luns::*;
 use nvme::*;
+use multipath::*;
 use orders::*;
 use outages::*;
 use paths::*;
@@ -146,6 +148,14 @@ macro_rules! each_directed_scenario {
             f50_lone_holder_waits_for_another_node,
             f51_registration_without_access_is_renewed,
             f53_holder_that_lost_reservation_resets,
+            m1_path_that_registers_late_carries_no_write,
+            m2_register_of_a_path_is_not_repeated,
+            m3_renewed_path_registers_outside_the_map,
+            m4_gate_waits_for_unregistered_paths_to_leave_the_map,
+            m5_ordered_registration_takes_one_path,
+            m6_fault_of_one_path_harms_no_member,
+            m7_all_paths_write_after_a_power_cut,
+            m8_random_faults_of_paths_keep_the_invariants,
             u1_node_with_refused_slot_is_admitted,
             u2_cold_start_with_stale_reservation,
             u3_no_early_key_while_a_view_is_alive,

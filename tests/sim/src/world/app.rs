@@ -85,7 +85,11 @@ impl World {
             let until = path.hung_until;
             return self.queue.push(until, Due::WriteLand(ticket));
         }
-        let (errors, unplugged, nexus) = (path.errors, path.unplugged, self.disks[disk].nexuses[node]);
+        let (errors, unplugged) = (path.errors, path.unplugged);
+        let Some(nexus) = self.nexus_of_write(node, disk) else {
+            self.writes.remove(&ticket);
+            return;
+        };
         let refused = self.rng.chance(errors) || unplugged || !self.disks[disk].target.admits_write(nexus);
         if refused {
             self.writes.remove(&ticket);

@@ -4,6 +4,7 @@ use quorate::base::{SpaceCommand, SpaceError, SpaceName};
 use quorate::cluster::event::Op;
 
 use super::machine::{Input, Machine};
+use super::multipath::PathDue;
 use super::net::Datagram;
 use super::{Device, World, deviate};
 use crate::queue::Micros;
@@ -25,6 +26,8 @@ pub(super) enum Due {
     PrReturn(u64),
     /// The initiator's timeout of a command.
     PrTimeout(u64),
+    /// An event of a disk with several paths.
+    Path(PathDue),
     /// A write reaches the unit.
     WriteLand(u64),
     /// A write reaches the medium.
@@ -113,6 +116,7 @@ impl World {
             Due::PrLand(ticket) => self.pr_land(ticket),
             Due::PrReturn(ticket) => self.pr_return(ticket),
             Due::PrTimeout(ticket) => self.pr_timeout(ticket),
+            Due::Path(due) => self.path_event(due),
             Due::WriteLand(ticket) => self.write_land(ticket),
             Due::WriteDone(ticket) => self.write_done(ticket),
             Due::App { node, boot } => self.app_turn(node, boot),

@@ -10,6 +10,7 @@
 //! | `recordings` | recorded frames, replayed later or to another cluster |
 //! | `qdisk_io` | commands to the quorum disk |
 //! | `pr_io` | commands to the data disks |
+//! | `multipath` | several paths to a data disk |
 //! | `configs` | configuration changes in the running cluster |
 //! | `strangers` | outside initiators, and spontaneous events of targets |
 //! | `app` | applications that write while their gate is open |
@@ -54,6 +55,7 @@ mod deviate;
 mod due;
 mod kernel;
 mod machine;
+mod multipath;
 mod nemesis;
 mod net;
 mod operators;
@@ -71,6 +73,7 @@ mod watchdog;
 use due::{Due, Mend};
 pub use kernel::Space;
 use machine::Machine;
+pub use multipath::Link;
 use net::Net;
 use pr_io::PrFlight;
 use qdisk_io::QdiskFlight;
@@ -149,6 +152,7 @@ pub struct World {
     qdisk_flights: BTreeMap<u64, QdiskFlight>,
     disks: Vec<DataDisk>,
     pr_flights: BTreeMap<u64, PrFlight>,
+    multipath: multipath::Multipath,
     writes: BTreeMap<u64, app::WriteFlight>,
     ticket: u64,
     faults_on: bool,
@@ -229,6 +233,7 @@ impl World {
             qdisk_flights: BTreeMap::new(),
             disks,
             pr_flights: BTreeMap::new(),
+            multipath: multipath::Multipath::default(),
             writes: BTreeMap::new(),
             ticket: 0,
             faults_on: options.faults_for > 0,

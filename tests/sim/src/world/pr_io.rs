@@ -98,6 +98,9 @@ impl World {
             held,
         };
         self.pr_flights.insert(ticket, flight);
+        if self.submit_to_paths(node, disk, ticket, command) {
+            return;
+        }
         let latency = self.way_to(Device::Data(disk), node);
         self.queue.push(self.now + latency, Due::PrLand(ticket));
         // The timeout of SG_IO. It does not apply to a held command, whose issuer keeps waiting.
@@ -257,6 +260,13 @@ impl World {
         }
         let copy = PrFlight { who: self.machines[copy.node].incarnation_id(), ..copy };
         self.pr_answer(&copy, Err(PrError::Transport));
+    }
+
+    /// Answers a command that went through several paths. It was executed no earlier than it was issued.
+    pub(super) fn pr_finish(&mut self, ticket: u64, outcome: PrOutcome) {
+        if let Some(flight) = self.pr_flights.remove(&ticket) {
+            self.pr_answer(&PrFlight { landed: flight.issued, ..flight }, outcome);
+        }
     }
 
     fn pr_answer(&mut self, flight: &PrFlight, outcome: PrOutcome) {
