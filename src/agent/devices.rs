@@ -94,9 +94,7 @@ impl Target for Sg {
         self.disk.make_way(command)
     }
 
-    /// dm-multipath may take over the disk at any time. Reading through a single path is fine but registering is not, so such a disk is
-    /// refused until this node is registered. After that it is too late to refuse; an error is logged whenever the registration is
-    /// confirmed.
+    /// Refuses to register one path of a dm-multipath map. This is reached only if `Multipath` cannot manage the map.
     fn command(&mut self, command: &PrCommand) -> PrOutcome {
         match command {
             PrCommand::ReportCapabilities | PrCommand::Register { .. } if scan::multipath_map(&self.path).is_some() => {
@@ -105,9 +103,8 @@ impl Target for Sg {
             PrCommand::Confirm { .. } => {
                 if let Some(map) = scan::multipath_map(&self.path) {
                     log::error!(
-                        "{}: dm-multipath map {map} claimed this disk after this node registered, but only this path \
-                         is registered; the node will reset itself when writes take another path. Blacklist the disk \
-                         in /etc/multipath.conf",
+                        "{}: only one path of dm-multipath map {map} is registered, and writes through the others are \
+                         refused; an earlier line of this log has the reason",
                         self.path.display()
                     );
                 }

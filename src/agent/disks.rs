@@ -5,6 +5,7 @@
 
 use std::io;
 
+use super::multipath::Multipath;
 use super::worker::Worker;
 use crate::base::{Key, NodeSet};
 use crate::cluster::event::Op;
@@ -108,12 +109,24 @@ pub fn start_qdisk(mut opener: Opener<dyn Qdisk>) -> io::Result<QdiskThread> {
     Worker::start("qdisk", move |job| run_qdisk(job, &mut device, &mut opener, clock::boottime_ms))
 }
 
-/// Starts a data disk's thread.
-pub fn start_target(index: usize, mut opener: Opener<dyn Target>) -> io::Result<PrThread> {
+/// Starts a data disk's thread. An emulated disk has no `multipath`.
+pub fn start_target(
+    index: usize,
+    mut opener: Opener<dyn Target>,
+    mut multipath: Option<Multipath>,
+) -> io::Result<PrThread> {
     let mut device = None;
     let mut name = heapless::String::<16>::new();
     let _ = core::fmt::write(&mut name, format_args!("disk{index}"));
-    Worker::start(&name, move |job| run_target(job, &mut device, &mut opener, clock::boottime_ms))
+    Worker::start(&name, move |job: PrJob| {
+        let PrJob { op, not_after_ms, command } = job;
+        let directly = || run_target(job, &mut device, &mut opener, clock::boottime_ms);
+        let Some(multipath) = &mut multipath else { return directly() };
+        let outcome = multipath.command(command, not_after_ms, || directly().outcome);
+        // An open map cannot be removed.
+        device.take_if(|_| multipath.has_map());
+        PrDone { op, outcome }
+    })
 }
 
 fn run_qdisk(

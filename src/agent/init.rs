@@ -278,10 +278,13 @@ fn settle(cluster: &Cluster, chosen: Option<NodeId>, consoles: &mut Consoles) ->
         .chain(cluster.data.iter().map(|data| data.device.as_str()))
         // Finding a disk by label requires reading disks, which may hang. The quorum disk's thread does that.
         .filter(|name| !matches!(boot::DeviceName::of(name), boot::DeviceName::Label(_)))
+        // multipathd may start only after the initramfs, which waits for this agent.
+        .filter(|name| !name.starts_with("/dev/mapper/"))
         .collect();
     for name in devices {
         wait_for(name, DEVICES_WAIT, consoles, &mut || {
-            boot::resolve_device(name).is_ok_and(|path| path.is_some_and(|path| path.exists()))
+            // Waiting does not help if the name matches several disks. The disk's thread reports that.
+            boot::resolve_device(name).ok().is_none_or(|path| path.is_some_and(|path| path.exists()))
         });
     }
     Ok(node)

@@ -37,6 +37,7 @@ pub mod machine;
 pub mod memory;
 pub mod mismatches;
 pub mod mounts;
+mod multipath;
 pub mod payload;
 pub mod peers;
 pub mod probes;

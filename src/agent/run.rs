@@ -24,6 +24,7 @@ use super::journal::Journal;
 use super::leaving::Leaving;
 use super::machine::{Machine, Refused, STALE};
 use super::mismatches::Mismatches;
+use super::multipath::Multipath;
 use super::peers::Peers;
 use super::probes::Probes;
 use super::reconfigure::Configs;
@@ -148,8 +149,9 @@ impl Agent {
         let mut targets = heapless::Vec::new();
         for index in 0..cluster.data.len() {
             if let Some(opener) = devices::target_opener(&cluster, index, node, emulate.as_deref()) {
+                let multipath = Multipath::new(&cluster.data[index].device, cluster.timing.io_timeout_ms);
                 // Cannot fail, because the configuration has the same limit.
-                let _ = targets.push(start_target(index, opener)?);
+                let _ = targets.push(start_target(index, opener, emulate.is_none().then_some(multipath))?);
             }
         }
         let spaces = start_spaces(&cluster, node, emulate.is_some());

@@ -6,7 +6,7 @@
 use core::fmt;
 
 use super::defaults::drain_ms;
-use super::device::{self, is_multipath, lun_of, same_lun};
+use super::device::{self, lun_of, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
 use super::{
     Address, Cluster, Demand, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service,
@@ -211,9 +211,6 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
         report.note(device::check(&format_args!("data[{at}].device"), path));
         if path.starts_with("label:") {
             report.note(refuse!("data[{at}].device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\""));
-        }
-        if cluster.fencing.watchdog.is_none() && is_multipath(path) && report.trusts(&"fencing.method") {
-            report.note(refuse!("data[{at}].device"; "{path} is a dm-multipath device: a reservation key is registered for one path only, and writes through the others would be refused"; "give each machine one path to the disk, blacklist the disk in /etc/multipath.conf and write \"lun:N\" or its /dev/disk/by-id/wwn-... name; or write fencing.method = \"watchdog\""));
         }
         if let Some(qdisk) = cluster.qdisk.as_ref().filter(|qdisk| same_lun(&qdisk.device, path)) {
             report.note(shared_lun(at, path, &qdisk.device));

@@ -121,32 +121,9 @@ pub fn volume(device: &str) -> Option<(String<PATH_BYTES_MAX>, String<PATH_BYTES
     (at == 1).then(|| names.into())
 }
 
-/// Is it a name that multipath-tools or udev give to a dm-multipath device? An alias from /etc/multipath.conf and /dev/dm-N cannot be
-/// recognised by name, so the agent also examines the device itself.
-pub fn is_multipath(name: &str) -> bool {
-    let by_id = name.strip_prefix("/dev/disk/by-id/").unwrap_or_default();
-    name.starts_with("/dev/mapper/mpath") || (by_id.starts_with("dm-") && by_id.contains("mpath"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_of_multipath_devices_are_recognised() {
-        for name in [
-            "/dev/mapper/mpatha",
-            "/dev/mapper/mpathb-part1",
-            "/dev/disk/by-id/dm-uuid-mpath-3600a0b80",
-            "/dev/disk/by-id/dm-uuid-part1-mpath-3600a0b80",
-            "/dev/disk/by-id/dm-name-mpatha",
-        ] {
-            assert!(is_multipath(name), "{name}");
-        }
-        for name in ["/dev/mapper/vg-data", "/dev/dm-1", "/dev/sda", "lun:0", "/dev/disk/by-id/wwn-0x600a", "mpatha"] {
-            assert!(!is_multipath(name), "{name}");
-        }
-    }
 
     #[test]
     fn names_that_may_change_are_doubted() {

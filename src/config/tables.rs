@@ -116,8 +116,7 @@ table! {
 table! {
     /// A disk that carries reservations.
     pub struct DataDisk, "data" {
-        /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk, and not a dm-multipath device unless watchdogs fence
-        /// (docs/targets.md).
+        /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk. It may be a dm-multipath device (docs/multipath.md).
         device: String<PATH_BYTES_MAX>;
     }
 }

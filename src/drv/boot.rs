@@ -8,7 +8,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::{MountFlags, mount};
 use rustix::system::finit_module;
 
-use super::{scan, wwid};
+use super::wwid;
 
 /// Directory with the kernel modules of an image, which are loaded in alphabetical order.
 pub const MODULES: &str = "/lib/quorate/modules";
@@ -175,28 +175,19 @@ pub fn resolve_device(name: &str) -> io::Result<Option<PathBuf>> {
 }
 
 fn disk_of_lun(folder: &str, lun: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> {
-    let Ok(entries) = fs::read_dir(folder) else { return Ok(None) };
+    let has_lun = |address: &PathBuf| address.to_str().and_then(|address| address.rsplit(':').next()) == Some(lun);
+    // A disk that is still being attached has no block device.
+    let block = |address: PathBuf| wwid::entries(&address.join("device/block")).next();
+    let disks: Vec<PathBuf> = wwid::entries(Path::new(folder)).filter(has_lun).filter_map(block).collect();
+    if let Some(name) = wwid::of_paths(&disks) {
+        return wwid::find(&name, partition);
+    }
     let mut found = None;
-    for entry in entries.flatten() {
-        let address = entry.file_name();
-        if address.to_str().and_then(|address| address.rsplit(':').next()) != Some(lun) {
+    for disk in disks {
+        let Some(own) = partition.map_or(Some(disk.clone()), |number| wwid::partition_of(&disk, number)) else {
             continue;
-        }
-        let Some(block) = fs::read_dir(entry.path().join("device/block")).ok().and_then(|mut dir| dir.next()) else {
-            continue; // The disk is still being attached.
         };
-        let block = block?;
-        let name = match partition {
-            None => Some(block.file_name()),
-            Some(number) => wwid::partition_of(&block.path(), number).and_then(|path| path.file_name().map(Into::into)),
-        };
-        let Some(name) = name else { continue };
-        let device = Path::new("/dev").join(name);
-        // Two paths of a multipath map are one disk. The caller decides whether to accept it; a data disk is refused.
-        let map = |device: &PathBuf| scan::multipath_map(device);
-        if found.as_ref().is_some_and(|other| map(other).is_some_and(|name| map(&device) == Some(name))) {
-            continue;
-        }
+        let device = Path::new("/dev").join(own.file_name().unwrap_or_default());
         if let Some(other) = found.replace(device) {
             let text =
                 format!("two SCSI disks have LUN {lun} (one is {}); name the device by its WWID", other.display());

@@ -14,6 +14,7 @@ pub mod ioc_pr;
 pub mod kmsg;
 pub mod misc;
 pub mod mount;
+pub mod multipath;
 pub mod narrow;
 pub mod neighbours;
 pub mod nvme;

@@ -57,17 +57,18 @@ pub fn find(name: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> 
 
 fn find_in(disks: &Path, name: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> {
     let device = |folder: &Path| Path::new("/dev").join(folder.file_name().unwrap_or_default());
+    // The paths of an NVMe namespace are hidden disks with its identifier.
+    let is_it =
+        |disk: &PathBuf| of_disk(disk).as_deref() == Some(name) && attribute(disk, "hidden").as_deref() != Some("1");
+    let all: Vec<PathBuf> = entries(disks).filter(is_it).collect();
+    // A map stands for all paths, including those that are not in it yet.
+    let map = all.iter().find_map(|disk| holder(disk, "mpath-"));
     let mut found: Option<PathBuf> = None;
-    for disk in entries(disks) {
-        // The paths of an NVMe namespace are hidden disks with its identifier.
-        if of_disk(&disk).as_deref() != Some(name) || attribute(&disk, "hidden").as_deref() == Some("1") {
-            continue;
-        }
-        let disk = holder(&disk, "mpath-").unwrap_or(disk);
+    for disk in map.map_or(all, |map| vec![map]) {
         // Picking one would be unsafe: a key is registered for one path, and two disks may report one identifier.
-        if let Some(other) = found.filter(|other| other.file_name() != disk.file_name()) {
+        if let Some(other) = found {
             let text = format!(
-                "both {} and {} have this WWID; remove the second path, or give each disk its own serial number",
+                "both {} and {} have this WWID; let multipathd join them, or give each disk its own serial number",
                 device(&other).display(),
                 device(&disk).display()
             );
@@ -79,6 +80,12 @@ fn find_in(disks: &Path, name: &str, partition: Option<&str>) -> io::Result<Opti
         found = partition_of(disk, number).or_else(|| holder(disk, &format!("part{number}-mpath-")));
     }
     Ok(found.as_deref().map(device))
+}
+
+/// The `wwid:` name of these disks, if they all have it and one of them is in a multipath map.
+pub(super) fn of_paths(disks: &[PathBuf]) -> Option<String> {
+    let name = of_disk(disks.iter().find(|disk| holder(disk, "mpath-").is_some())?)?;
+    disks.iter().all(|disk| of_disk(disk).as_ref() == Some(&name)).then_some(name)
 }
 
 /// The directory of a disk's partition.
@@ -144,6 +151,7 @@ mod tests {
             put(&format!("{path}/holders/dm-0/dm/uuid"), "mpath-361");
             put(&format!("{path}/holders/dm-0/holders/dm-1/dm/uuid"), "part2-mpath-361");
         }
+        put("sdc/device/wwid", "naa.61");
         assert_eq!(find("wwid:naa.61", None), "/dev/dm-0");
         assert_eq!(find("wwid:naa.61", Some("2")), "/dev/dm-1");
         fs::remove_dir_all(&root).unwrap();

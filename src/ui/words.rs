@@ -427,9 +427,8 @@ impl Display for Plain<TargetRefusal> {
                  that keeps them, or accept that with fencing.persist = \"preferred\"",
             ),
             TargetRefusal::Multipath => f.write_str(
-                "refused: it belongs to dm-multipath, and a registration covers one path only: writes on another path \
-                 would be refused, as if this node were fenced. Give this machine one path to the disk, and blacklist it in \
-                 /etc/multipath.conf (in the initramfs as well), or fence with fencing.method = \"watchdog\"",
+                "refused: it belongs to dm-multipath, and the agent cannot register all its paths. The kernel log has \
+                 the reason",
             ),
             TargetRefusal::NoReservations(error) => write!(
                 f,

@@ -47,6 +47,8 @@ pub struct Device {
     /// Its directory in sysfs; `None` if it is emulated.
     folder: Option<PathBuf>,
     file: BlockFile,
+    /// The claim on the multipath map of which `file` is a path.
+    _map: Option<BlockFile>,
     backend: Backend,
 }
 
@@ -61,13 +63,22 @@ fn needs_force(contents: &dyn std::fmt::Display) -> Failure {
 impl Device {
     /// Claims the disk. A regular file is an emulated disk, which is used as this nexus.
     pub fn claim(path: PathBuf, nexus: u32) -> Result<Device, Failure> {
-        let file = BlockFile::open(&path, Access::Exclusive).map_err(|error| match error.errno() {
-            Some(Errno::BUSY) => {
-                (Exit::No, "the disk is in use: mounted, or held by LVM, md, swap or another check-disk".into())
-            }
-            Some(Errno::ACCESS | Errno::PERM) => (Exit::Permission, error.to_string()),
-            _ => failure(error),
-        })?;
+        let folder = scan::units(&path).pop();
+        let map = scan::multipath_map(&path)
+            .and_then(|_| wwid::entries(&folder.as_ref()?.join("holders")).next())
+            .map(device_of);
+        let claim =
+            BlockFile::open(map.as_ref().unwrap_or(&path), Access::Exclusive).map_err(|error| match error.errno() {
+                Some(Errno::BUSY) => {
+                    (Exit::No, "the disk is in use: mounted, or held by LVM, md, swap or another check-disk".into())
+                }
+                Some(Errno::ACCESS | Errno::PERM) => (Exit::Permission, error.to_string()),
+                _ => failure(error),
+            })?;
+        let (file, _map) = match map {
+            Some(_) => (BlockFile::open(&path, Access::Write).map_err(failure)?, Some(claim)),
+            None => (claim, None),
+        };
         if file.disk_bytes() < HEAD_BYTES {
             return Err((Exit::Device, "the disk is smaller than 1 MiB".into()));
         }
@@ -80,7 +91,7 @@ impl Device {
         } else {
             SgDisk::open(&path).map_or(Backend::Unsupported, Backend::Scsi)
         };
-        Ok(Device { folder: scan::units(&path).pop(), path, file, backend })
+        Ok(Device { folder, path, file, _map, backend })
     }
 
     /// Sends a reservation command. Apart from the CLEAR that cleans up, all are a `PrCommand`.
@@ -211,12 +222,18 @@ pub fn failure(error: BlockError) -> Failure {
     (Exit::Device, error.to_string())
 }
 
-/// The path of a named disk, unless dm-multipath has it.
+/// The device of a named disk. For a multipath map it is one working path, since a registration covers only one.
 pub fn locate(name: &str) -> Result<PathBuf, Failure> {
     let found = resolve_device(name).and_then(|path| path.map(std::fs::canonicalize).transpose());
     let path = found.map_err(|error| (Exit::Device, error.to_string()))?.ok_or_else(|| {
         (Exit::Device, format!("{} ({name}). Attach the same disk to both machines", DeviceName::of(name).missing()))
     })?;
     let Some(map) = scan::multipath_map(&path) else { return Ok(path) };
-    Err((Exit::No, format!("the disk belongs to the dm-multipath map {map}; blacklist it in /etc/multipath.conf")))
+    let works = |unit: &PathBuf| wwid::attribute(unit, "device/state").as_deref() == Some("running");
+    let found = scan::units(&path).into_iter().find(works);
+    found.map(device_of).ok_or((Exit::Device, format!("the dm-multipath map {map} has no working SCSI path")))
+}
+
+fn device_of(folder: PathBuf) -> PathBuf {
+    Path::new("/dev").join(folder.file_name().unwrap_or_default())
 }

@@ -7,7 +7,6 @@ use super::xml::Element;
 use super::{Import, Node, place};
 use crate::base::limits::RESOURCES_MAX;
 use crate::config::defaults;
-use crate::config::device::is_multipath;
 use crate::config::service::{PREFERRED_MAX, in_network};
 use crate::config::show::Text;
 use crate::ui::words::Count;
@@ -142,12 +141,6 @@ impl<'a> Import<'a> {
             "fs" => {
                 let device =
                     get("device")?.replace("LABEL=", "/dev/disk/by-label/").replace("UUID=", "/dev/disk/by-uuid/");
-                if is_multipath(&device) {
-                    self.note_once(&format!(
-                        "{device} is a multipath device, which reservations cannot fence; give each node one path to the \
-                         disk and name that, or write fencing.method = \"watchdog\"."
-                    ));
-                }
                 let directory = get("mountpoint")?.trim_end_matches('/');
                 table(
                     "mount",

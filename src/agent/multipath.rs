@@ -1,0 +1,224 @@
+//! Runs `scsi::paths` on the thread of a data disk that belongs to dm-multipath. Each path has a thread of its own, so
+//! one that hangs delays no other.
+
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use super::worker::Worker;
+use crate::base::PrKey;
+use crate::base::limits::PATHS_MAX;
+use crate::drv::multipath::{self, PathDevice, PathName};
+use crate::drv::{boot, clock, scan};
+use crate::scsi::paths::{Job, Key, NO_PATH, Output, POLL_MS, Path, Paths, Place};
+use crate::scsi::{PrCommand, PrOutcome};
+
+/// Watches a data disk, and takes over its commands once it has a map.
+pub struct Multipath {
+    name: String,
+    timeout_ms: u32,
+    /// `multipath::event_count` at the last look at the devices.
+    events: Option<String>,
+    /// The registration that was made while the disk had no map.
+    registered: Option<(PrKey, bool)>,
+    /// The last reason for a refusal that was logged.
+    refusal: String,
+    map: Option<Box<Map>>,
+}
+
+struct Map {
+    wwid: String,
+    paths: Paths,
+    threads: [Option<PathThread>; PATHS_MAX],
+    /// The first session of each login to LIO (`PathName::lio_login`).
+    logins: Vec<(String, String)>,
+}
+
+struct PathThread {
+    name: PathName,
+    worker: Worker<Job, PrOutcome>,
+    busy: bool,
+    /// The device is gone. The path is removed when its job has ended.
+    gone: bool,
+    /// The state that was last logged.
+    told: &'static str,
+}
+
+struct Unpark(Thread);
+
+impl Wake for Unpark {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
+}
+
+impl Multipath {
+    /// For the disk with this name in the configuration.
+    pub fn new(name: &str, timeout_ms: u32) -> Multipath {
+        Multipath { name: name.into(), timeout_ms, events: None, registered: None, refusal: String::new(), map: None }
+    }
+
+    /// Executes a command. `directly` does that for a disk without a map, and refuses one whose map cannot be managed.
+    pub fn command(
+        &mut self,
+        command: PrCommand,
+        not_after_ms: u64,
+        directly: impl FnOnce() -> PrOutcome,
+    ) -> PrOutcome {
+        let events = multipath::event_count();
+        // Neither a link in /dev nor a corrected file causes an event.
+        let probes =
+            matches!(command, PrCommand::TestUnitReady | PrCommand::ReportCapabilities | PrCommand::Confirm { .. });
+        if events != self.events || probes {
+            self.events = events;
+            self.look();
+        }
+        if let Some(map) = &mut self.map {
+            return map.command(&self.name, command, not_after_ms);
+        }
+        let outcome = directly();
+        match command {
+            PrCommand::Register { key, aptpl } if outcome.is_ok() => self.registered = Some((key, aptpl)),
+            PrCommand::Unregister { .. } if outcome.is_ok() => self.registered = None,
+            _ => {}
+        }
+        outcome
+    }
+
+    /// Has it taken over?
+    pub fn has_map(&self) -> bool {
+        self.map.is_some()
+    }
+
+    fn look(&mut self) {
+        let _turn = multipath::listing();
+        if self.map.is_none() {
+            self.map = self.find_map();
+        }
+        let Some(map) = &mut self.map else { return };
+        map.threads.iter_mut().flatten().for_each(|thread| thread.gone = !thread.name.exists());
+        for path in multipath::paths_of(&map.wwid) {
+            if map.threads.iter().flatten().all(|thread| thread.name != path) {
+                map.add(&self.name, path, self.timeout_ms);
+            }
+        }
+    }
+
+    fn find_map(&mut self) -> Option<Box<Map>> {
+        let device = boot::resolve_device(&self.name).ok()??;
+        scan::multipath_map(&device)?;
+        match multipath::wwid_of(&device) {
+            Ok(wwid) => {
+                let paths = Paths::new(self.timeout_ms, self.registered);
+                Some(Box::new(Map { wwid, paths, threads: Default::default(), logins: Vec::new() }))
+            }
+            Err(why) => {
+                if why != self.refusal {
+                    log::error!("data disk {} belongs to dm-multipath, but {why}", self.name);
+                    self.refusal = why;
+                }
+                None
+            }
+        }
+    }
+}
+
+impl Map {
+    /// Starts the thread of a new path. Without one, the udev rule keeps the path out of the map.
+    fn add(&mut self, disk: &str, name: PathName, timeout_ms: u32) {
+        let node = name.node();
+        let refuse =
+            |why: &dyn std::fmt::Display| log::error!("data disk {disk}: path {} is not used: {why}", node.display());
+        let Some(index) = self.threads.iter().position(Option::is_none) else { return refuse(&"there are too many") };
+        let barred = name.lio_login().is_some_and(|login| is_second_session(&mut self.logins, login));
+        if barred {
+            refuse(&"LIO confuses it with another session; give it its own initiator name or target portal group");
+        }
+        let mut device = PathDevice::new(name.clone(), &self.wwid, timeout_ms);
+        match Worker::start("path", move |job| if barred && job != Job::Hold { Err(NO_PATH) } else { device.run(job) })
+        {
+            Ok(worker) => {
+                self.threads[index] = Some(PathThread { name, worker, busy: false, gone: false, told: "" });
+                self.paths.add(index);
+            }
+            Err(error) => refuse(&error),
+        }
+    }
+
+    fn command(&mut self, disk: &str, command: PrCommand, not_after_ms: u64) -> PrOutcome {
+        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        self.collect(disk, &waker);
+        self.paths.submit(command, not_after_ms, clock::boottime_ms());
+        loop {
+            match self.paths.poll(clock::boottime_ms()) {
+                Some(Output::Answer(outcome)) => return outcome,
+                Some(Output::Start(index, job)) => {
+                    if let Some(thread) = &mut self.threads[index] {
+                        thread.busy = thread.worker.submit(job).is_ok();
+                    }
+                }
+                None => {
+                    thread::park_timeout(Duration::from_millis(POLL_MS));
+                    self.collect(disk, &waker);
+                }
+            }
+        }
+    }
+
+    /// Takes the results of finished jobs, and logs the changes.
+    fn collect(&mut self, disk: &str, waker: &Waker) {
+        for (index, slot) in self.threads.iter_mut().enumerate() {
+            let Some(thread) = slot else { continue };
+            // The last call leaves the waker with the thread.
+            while thread.worker.poll_done(&mut Context::from_waker(waker)).is_ready()
+                && let Some(outcome) = thread.worker.collect()
+            {
+                thread.busy = false;
+                self.paths.done(index, outcome, clock::boottime_ms());
+            }
+            let news = if thread.gone { Some("is gone") } else { self.paths.path(index).and_then(describe) };
+            if let Some(news) = news.filter(|news| *news != thread.told) {
+                thread.told = news;
+                log::warn!("data disk {disk}: path {} {news}", thread.name.node().display());
+            }
+            if thread.gone && !thread.busy {
+                *slot = None;
+                self.paths.remove(index);
+            }
+        }
+    }
+}
+
+/// LIO grants access to all sessions of a login or to none, so a late REGISTER in one would undo a fence of the other.
+fn is_second_session(logins: &mut Vec<(String, String)>, login: (String, String)) -> bool {
+    if let Some((_, first)) = logins.iter().find(|(names, _)| *names == login.0) {
+        return *first != login.1;
+    }
+    logins.push(login);
+    false
+}
+
+fn describe(path: &Path) -> Option<&'static str> {
+    Some(match (path.key, path.place) {
+        _ if path.register_is_lost() => "failed while it was registered; if it stays unused, delete it and rescan",
+        _ if path.failed => "has failed",
+        (Key::Admitted, Place::Mapped) => "is registered and in use",
+        (Key::Admitted, _) => "is registered and waits for multipathd",
+        (_, Place::Held) => "is kept out of the map until it is registered",
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_session_of_a_login_to_lio_is_used() {
+        let mut logins = Vec::new();
+        for (names, session, barred) in [("a", "1", false), ("b", "2", false), ("a", "3", true), ("a", "1", false)] {
+            assert_eq!(is_second_session(&mut logins, (names.into(), session.into())), barred);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! The path devices of a dm-multipath map: finds them, keeps them out of the map, and lets them in.
+//!
+//! multipathd owns the map, and this file only controls which paths it sees. A udev rule of the package marks every
+//! path of a guarded disk that has no permit in `PERMITS`, and a file for multipathd blacklists devices with that mark.
+//! This covers new devices before the agent knows them, and outlasts the agent. The proof that a path has left the
+//! map is an exclusive open: the kernel refuses it while a map has the device, and afterwards refuses such a map.
+
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustix::fs::OFlags;
+
+use super::sg::SgDisk;
+use super::wwid::{attribute, entries};
+use super::{clock, scan};
+use crate::base::limits::PATHS_MAX;
+use crate::scsi::paths::{Job, NO_PATH};
+use crate::scsi::{PrError, PrOutcome, PrReply};
+
+/// Has a file named by the WWID of each guarded disk, and one named by the `diskseq` of each permitted path.
+const PERMITS: &str = "/run/quorate/paths";
+/// The udev rule and the blacklist.
+const PACKAGE_FILES: [&str; 2] = ["usr/lib/udev/rules.d/62-quorate-paths.rules", "etc/multipath/conf.d/quorate.conf"];
+/// An event that has had no effect is repeated after this time.
+const REPEAT_MS: u64 = 10_000;
+
+/// Lets one thread at a time read directories, since each open one takes 32 KiB of the arena.
+pub fn listing() -> MutexGuard<'static, ()> {
+    static LISTING: Mutex<()> = Mutex::new(());
+    LISTING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Changes whenever a device appears, changes or disappears.
+pub fn event_count() -> Option<String> {
+    attribute(Path::new("/sys/kernel"), "uevent_seqnum")
+}
+
+/// The WWID of the paths of a device that belongs to a map, or the reason why they cannot be managed.
+pub fn wwid_of(device: &Path) -> Result<String, String> {
+    check_setup(Path::new("/"))?;
+    let units = scan::units(device);
+    let mut wwids = units.iter().filter(|unit| !unit.join("dm").exists()).map(|unit| attribute(unit, "device/wwid"));
+    // Different disks may share an identifier of any other kind.
+    let wwid = wwids.next().flatten().filter(|wwid| wwid.starts_with("naa.") || wwid.starts_with("eui."));
+    let wwid = wwid.filter(|wwid| wwids.all(|other| other.as_ref() == Some(wwid)));
+    let wwid = wwid.ok_or("its paths do not lead to one SCSI disk with an NAA or EUI identifier")?;
+    match paths_of(&wwid).len() {
+        0 => Err("several paths need Linux 5.15 or later".into()),
+        1..=PATHS_MAX => Ok(wwid),
+        count => Err(format!("it has {count} paths; remove all but {PATHS_MAX}")),
+    }
+}
+
+fn check_setup(root: &Path) -> Result<(), String> {
+    if let Some(file) = PACKAGE_FILES.iter().find(|file| !root.join(file).exists()) {
+        return Err(format!("/{file} is missing; unless this is the initramfs, reinstall the package"));
+    }
+    let more =
+        entries(&root.join("etc/multipath/conf.d")).filter(|file| file.extension().is_some_and(|end| end == "conf"));
+    let sets_key = |line: &str| line.split_whitespace().next() == Some("reservation_key");
+    let registers =
+        |file: &PathBuf| fs::read(file).is_ok_and(|text| String::from_utf8_lossy(&text).lines().any(sets_key));
+    match more.chain([root.join("etc/multipath.conf")]).find(registers) {
+        Some(file) => Err(format!("multipathd could undo a fence; remove reservation_key from {}", file.display())),
+        None => Ok(()),
+    }
+}
+
+/// All path devices with this WWID, inside the map or not.
+pub fn paths_of(wwid: &str) -> Vec<PathName> {
+    let disks = entries(Path::new("/sys/block")).filter(|disk| attribute(disk, "device/wwid").as_deref() == Some(wwid));
+    disks.filter_map(|folder| Some(PathName { sequence: attribute(&folder, "diskseq")?, folder })).collect()
+}
+
+/// Identifies a path device. The kernel reuses names, but not sequence numbers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PathName {
+    folder: PathBuf,
+    sequence: String,
+}
+
+impl PathName {
+    /// The device node.
+    pub fn node(&self) -> PathBuf {
+        Path::new("/dev").join(self.folder.file_name().unwrap_or_default())
+    }
+
+    /// Does the device still exist?
+    pub fn exists(&self) -> bool {
+        attribute(&self.folder, "diskseq").as_ref() == Some(&self.sequence)
+    }
+
+    /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
+    pub fn lio_login(&self) -> Option<(String, String)> {
+        attribute(&self.folder, "device/vendor").filter(|vendor| vendor == "LIO-ORG")?;
+        let device = fs::canonicalize(&self.folder).ok()?;
+        let session = device.iter().filter_map(|part| part.to_str()).find(|part| part.starts_with("session"))?;
+        let folder = Path::new("/sys/class/iscsi_session").join(session);
+        let names = ["initiatorname", "targetname", "tpgt"].map(|file| attribute(&folder, file).unwrap_or_default());
+        Some((names.join(" "), session.into()))
+    }
+}
+
+/// One path. Its jobs may block for as long as the path hangs.
+#[derive(Debug)]
+pub struct PathDevice {
+    name: PathName,
+    wwid: String,
+    timeout_ms: u32,
+    disk: Option<SgDisk>,
+    /// The path has to stay out of the map.
+    held: bool,
+    /// The exclusive open.
+    claim: Option<File>,
+    /// The last event sent to udev, and when.
+    announced: (&'static str, u64),
+}
+
+impl PathDevice {
+    /// Opens nothing yet.
+    pub fn new(name: PathName, wwid: &str, timeout_ms: u32) -> PathDevice {
+        PathDevice { name, wwid: wwid.into(), timeout_ms, disk: None, held: false, claim: None, announced: ("", 0) }
+    }
+
+    /// Runs one job.
+    pub fn run(&mut self, job: Job) -> PrOutcome {
+        let done = match job {
+            Job::Send { command, not_after_ms } => {
+                let timeout_ms = self.timeout_ms;
+                let disk = self.open().ok_or(NO_PATH)?;
+                let _way = disk.make_way(&command);
+                let late = clock::boottime_ms() > not_after_ms;
+                return if late { Err(PrError::Stale) } else { disk.execute(&command, timeout_ms) };
+            }
+            Job::Hold => self.hold(),
+            Job::Offer => self.offer(),
+        };
+        if done.unwrap_or(false) { Ok(PrReply::Good) } else { Err(PrError::Busy) }
+    }
+
+    fn open(&mut self) -> Option<&SgDisk> {
+        if self.held && self.claim.is_none() {
+            self.hold().ok()?;
+            self.claim.as_ref()?;
+        }
+        if self.disk.is_none() {
+            self.disk = SgDisk::open(&self.name.node()).ok().filter(|_| self.name.exists());
+        }
+        self.disk.as_ref()
+    }
+
+    /// True once the path is out of the map.
+    fn hold(&mut self) -> io::Result<bool> {
+        let permit = self.guard()?;
+        if permit.exists() {
+            fs::remove_file(permit)?;
+        }
+        if !self.held || self.is_mapped() {
+            self.announce("remove")?;
+        }
+        self.held = true;
+        if self.claim.is_none() {
+            let flags = (OFlags::EXCL | OFlags::NONBLOCK).bits() as i32;
+            match OpenOptions::new().read(true).custom_flags(flags).open(self.name.node()) {
+                Ok(file) => self.claim = Some(file),
+                // An offline device cannot be opened, by a map either. It is claimed before its next command.
+                Err(error) => return Ok(error.raw_os_error() == Some(libc::ENXIO) && !self.is_mapped()),
+            }
+        }
+        Ok(true)
+    }
+
+    /// True once the path is in the map.
+    fn offer(&mut self) -> io::Result<bool> {
+        fs::write(self.guard()?, "")?;
+        (self.held, self.claim) = (false, None);
+        // Even a path in the map needs the event, since udev may have marked it meanwhile.
+        self.announce("add")?;
+        Ok(self.is_mapped())
+    }
+
+    /// Puts the disk under the udev rule. Returns the name of this path's permit.
+    fn guard(&self) -> io::Result<PathBuf> {
+        if !self.name.exists() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        fs::create_dir_all(PERMITS)?;
+        fs::write(Path::new(PERMITS).join(&self.wwid), "")?;
+        Ok(Path::new(PERMITS).join(&self.name.sequence))
+    }
+
+    /// Sends an event to udev, which passes it on to multipathd. The device itself does not change.
+    fn announce(&mut self, action: &'static str) -> io::Result<()> {
+        let now_ms = clock::boottime_ms();
+        if self.announced.0 != action || now_ms >= self.announced.1 + REPEAT_MS {
+            fs::write(self.name.folder.join("uevent"), action)?;
+            self.announced = (action, now_ms);
+        }
+        Ok(())
+    }
+
+    fn is_mapped(&self) -> bool {
+        let _turn = listing();
+        entries(&self.name.folder.join("holders")).next().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_the_package_are_required_and_a_reservation_key_is_refused() {
+        let root = std::env::temp_dir().join(format!("quorate-multipath-{}", std::process::id()));
+        for file in PACKAGE_FILES {
+            assert!(check_setup(&root).unwrap_err().contains(file));
+            fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
+            fs::copy(Path::new("dist/debian/root").join(file), root.join(file)).unwrap();
+        }
+        for file in ["etc/multipath.conf", "etc/multipath/conf.d/san.conf"] {
+            fs::write(root.join(file), "defaults {\n\treservation_key file\n}\n").unwrap();
+            assert!(check_setup(&root).unwrap_err().ends_with(file));
+            fs::write(root.join(file), "defaults {\n#\treservation_key file\n}\n").unwrap();
+            assert_eq!(check_setup(&root), Ok(()));
+        }
+        fs::remove_dir_all(&root).unwrap();
+    }
+}
