@@ -117,6 +117,20 @@ impl Config {
         self
     }
 
+    /// Changes the device of the quorum disk.
+    pub fn with_qdisk_device(mut self, device: &str) -> Self {
+        if let Some(qdisk) = &mut self.cluster.qdisk {
+            qdisk.device = device.try_into().expect("a device's name is short");
+        }
+        self
+    }
+
+    /// Runs the writer behind the gate.
+    pub fn with_writer(mut self) -> Self {
+        self.cluster.payload = Payload::Writer;
+        self
+    }
+
     /// Removes all mounts, so that the workload can mount instead.
     pub fn without_mounts(mut self) -> Self {
         self.cluster.mounts.clear();

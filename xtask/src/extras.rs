@@ -90,6 +90,12 @@ impl Extras {
         Ok(self)
     }
 
+    /// Adds a file of this machine.
+    pub fn with_file(mut self, path: &str, mode: u32, file: &Path) -> Self {
+        self.add(path, mode, Contents::File(file.into()));
+        self
+    }
+
     /// Adds a script.
     pub fn with_script(mut self, path: &str, text: &'static str) -> Self {
         self.add(path, 0o755, Contents::Text(text));
@@ -104,15 +110,21 @@ impl Extras {
             (gfs2_tools()?, &["usr/sbin/mkfs.gfs2", "usr/sbin/fsck.gfs2", "usr/sbin/tunegfs2"][..]),
             (lvm_tools()?, &["sbin/lvm", "sbin/dmsetup"]),
         ] {
-            for program in programs {
-                let file = tree.join(program);
-                for library in libraries(&file, &tree)? {
-                    let path = library.strip_prefix(&tree).unwrap_or(&library);
-                    let path = path.to_string_lossy().trim_start_matches('/').to_owned();
-                    self.add(&path, 0o755, Contents::File(library));
-                }
-                self.add(program, 0o755, Contents::File(file));
+            self = self.with_programs_of(&tree, programs)?;
+        }
+        Ok(self)
+    }
+
+    /// Adds programs of unpacked packages with their libraries.
+    pub fn with_programs_of(mut self, tree: &Path, programs: &[&str]) -> Result<Self> {
+        for program in programs {
+            let file = tree.join(program);
+            for library in libraries(&file, tree)? {
+                let path = library.strip_prefix(tree).unwrap_or(&library);
+                let path = path.to_string_lossy().trim_start_matches('/').to_owned();
+                self.add(&path, 0o755, Contents::File(library));
             }
+            self.add(program, 0o755, Contents::File(file));
         }
         Ok(self)
     }
@@ -165,7 +177,7 @@ pub fn gfs2_program(name: &str) -> Result<Command> {
 
 /// The shared libraries of a program and its loader, in the loader's search order: `tree` before this machine.
 pub fn libraries(program: &Path, tree: &Path) -> Result<Vec<PathBuf>> {
-    let folders = ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"].map(|folder| tree.join(folder));
+    let folders = ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "lib"].map(|folder| tree.join(folder));
     let search = std::env::join_paths(folders).context("a library path")?;
     let listing = process::output(Command::new("ldd").arg(program).env("LD_LIBRARY_PATH", search))?;
     let listing = String::from_utf8_lossy(&listing);

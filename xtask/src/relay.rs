@@ -81,6 +81,8 @@ struct State {
     open_writes: HashMap<[u8; 4], Instant>,
     /// The same for the writes that succeeded.
     accepted_writes: Vec<Instant>,
+    /// Writes to other LUNs are not recorded.
+    counted_lun: Option<u8>,
 }
 
 impl Relay {
@@ -95,6 +97,7 @@ impl Relay {
             connections: Vec::new(),
             open_writes: HashMap::new(),
             accepted_writes: Vec::new(),
+            counted_lun: None,
         };
         let shared = Arc::new(Shared { target: target.into(), state: Mutex::new(state), changed: Condvar::new() });
         let theirs = Arc::clone(&shared);
@@ -116,6 +119,11 @@ impl Relay {
     /// When the target received each of the writes that it accepted.
     pub fn accepted_writes(&self) -> Vec<Instant> {
         self.shared.state().accepted_writes.clone()
+    }
+
+    /// Records only the writes to this LUN.
+    pub fn count_only(&self, lun: u8) {
+        self.shared.state().counted_lun = Some(lun);
     }
 
     /// Changes the state of the path.
@@ -150,8 +158,9 @@ impl State {
     /// Matches writes with their responses.
     fn track(&mut self, pdu: &[u8]) {
         let tag = [pdu[16], pdu[17], pdu[18], pdu[19]];
+        let counts = self.counted_lun.is_none_or(|lun| lun == pdu[LUN_AT + 1]);
         // SBC-4: WRITE (6), (10), (12) and (16).
-        if is_command(pdu) && matches!(pdu[CDB_AT], 0x0a | 0x2a | 0xaa | 0x8a) {
+        if is_command(pdu) && counts && matches!(pdu[CDB_AT], 0x0a | 0x2a | 0xaa | 0x8a) {
             self.open_writes.insert(tag, Instant::now());
         } else if pdu[0] == SCSI_RESPONSE {
             let completed_with_good_status = pdu[2..4] == [0, 0];

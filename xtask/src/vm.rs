@@ -73,6 +73,7 @@ struct Up {
 /// nodes. input: unsuitable disks and configurations. qdisk: the winners of splits, and the effects of failing disks
 /// and heuristics. split: one split, many times. outage: a restarting switch and a copy of a machine, which must not
 /// reset any node. watchdog: fencing by the board's watchdog. same-lun: data and quorum disk as partitions of one LUN.
+/// multipath, multipath-same-lun: two nodes with two paths each, which are cut, slowed down and replaced.
 /// gfs2: the file system on five nodes with many faults, without the loss of an acknowledged record; gfs2-short: a
 /// selection of it with three nodes. uefi: three nodes whose firmware boots them from a VHDX. debian: three nodes with
 /// Debian, installed by debootstrap, with a GFS2 in /etc/fstab that waits for the gate. pr: random reservation
@@ -108,7 +109,7 @@ struct Scenario {
     /// qdisk, gfs2, operations, services and services-pacemaker only: run only this trial; can be repeated
     #[argh(option)]
     only: Vec<String>,
-    /// split, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
+    /// split, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
     #[argh(option, default = "10")]
     rounds: u32,
     /// gfs2 only: number of nodes, 3 to 5 (default: 5)

@@ -8,6 +8,7 @@ mod input;
 mod last_man;
 mod late_write;
 mod leash;
+mod multipath;
 mod outage;
 mod pr;
 mod qdisk;
@@ -30,7 +31,7 @@ use quorate_guest::line::Lock;
 use crate::board::Board;
 use crate::config::Config;
 use crate::lab::{Lab, LabOptions};
-use crate::target::Kind;
+use crate::target::{Kind, Layout};
 use story::Story;
 use watch::Watch;
 
@@ -53,6 +54,10 @@ pub enum Which {
     Watchdog,
     /// Data and quorum disk on one LUN, with three nodes.
     SameLun,
+    /// Two nodes with two paths each.
+    Multipath,
+    /// Two nodes with two paths to one LUN for data and quorum disk.
+    MultipathSameLun,
     /// Unsuitable targets, disks and configurations.
     Input,
     /// GFS2, with five nodes.
@@ -98,6 +103,8 @@ impl std::str::FromStr for Which {
             "late-write" => Ok(Self::LateWrite),
             "watchdog" => Ok(Self::Watchdog),
             "same-lun" => Ok(Self::SameLun),
+            "multipath" => Ok(Self::Multipath),
+            "multipath-same-lun" => Ok(Self::MultipathSameLun),
             "input" => Ok(Self::Input),
             "gfs2" => Ok(Self::Gfs2),
             "gfs2-short" => Ok(Self::Gfs2Short),
@@ -132,7 +139,7 @@ pub struct Run {
     pub keep: bool,
     /// Run only these trials of `Qdisk`, `Gfs2`, `Operations`, `Services` or `ServicesPacemaker`; all if empty.
     pub only: Vec<String>,
-    /// The number of rounds of `Split` and `ServicesPacemaker`, and of some trials of `Gfs2`.
+    /// The number of rounds of `Split`, `Multipath` and `ServicesPacemaker`, and of some trials of `Gfs2`.
     pub rounds: u32,
     /// The number of nodes of `Gfs2`.
     pub nodes: u8,
@@ -170,6 +177,8 @@ impl Run {
             Which::LateWrite => late_write::run(&self, &mut story),
             Which::Watchdog => self.leashed(&mut story),
             Which::SameLun => Config::for_lab("same-lun").and_then(|config| self.on(config, &mut story, same_lun::run)),
+            Which::Multipath => multipath::run(&self, &mut story, Layout::TwoLuns),
+            Which::MultipathSameLun => multipath::run(&self, &mut story, Layout::OneLun),
             Which::Gfs2 => gfs2::run(&self, &mut story),
             Which::Gfs2Short => gfs2::short(&self, &mut story),
             Which::Uefi => self.installed(&mut story),

@@ -1,0 +1,66 @@
+# Starts udev, open-iscsi and multipathd in a toolbox. All logs go to the second serial line.
+export PATH=$PATH:/sbin
+node=$(word quorate.node)
+dmesg -c -n 1
+ip link set lo up
+ip link set eth0 up
+ip link set eth1 up
+ip addr add "10.0.0.$node/24" dev eth0
+ip addr add 10.0.2.15/24 dev eth1
+mkdir -p /etc/iscsi /run/lock /run/multipath /var
+ln -s /run /var/run
+echo root:x:0:0::/:/bin/sh > /etc/passwd
+echo "InitiatorName=iqn.2016-01.test.quorate:node$node" > /etc/iscsi/initiatorname.iscsi
+# A busy host must not look like a failed path.
+printf 'node.conn[0].timeo.noop_out_%s = 0\n' interval timeout > /etc/iscsi/iscsid.conf
+# A login through a cut path waits this long before the next attempt.
+echo 'node.conn[0].timeo.login_timeout = 4' >> /etc/iscsi/iscsid.conf
+# Writes alternate between the paths, so an unregistered one shows at once.
+cat > /etc/multipath.conf <<END
+defaults {
+    find_multipaths no
+    polling_interval 2
+    fast_io_fail_tmo 2
+}
+overrides {
+    path_grouping_policy multibus
+    path_selector "round-robin 0"
+    no_path_retry queue
+}
+END
+ln -s /bin/udevadm /sbin/systemd-udevd
+{
+    systemd-udevd --daemon --resolve-names=never
+    iscsid -f &
+    multipathd -d -s &
+} >/dev/ttyS1 2>&1
+
+# Arguments: a name for the initiator port, and the TCP port of the relay.
+log_in() {
+    mkdir -p /etc/iscsi/ifaces
+    printf 'iface.%s = %s\n' iscsi_ifacename "$1" transport_name tcp \
+        initiatorname "iqn.2016-01.test.quorate:node$node-$1" > "/etc/iscsi/ifaces/$1"
+    set -- -m node -T "$target" -p "10.0.2.2:$2,1" -I "$1"
+    iscsiadm "$@" -o new && iscsiadm "$@" --login
+}
+log_out() { iscsiadm -m node -T "$target" -p "10.0.2.2:$1" --logout; }
+# Waits until the maps have this many working paths in all.
+await_paths() {
+    until [ "$(dmsetup status --target multipath | grep -o ':[0-9]* A' | wc -l)" = "$1" ]; do sleep 0.5; done
+}
+# Reboots would take most of the run. So a self-fence only ends agent and writer, and their state is removed here.
+start_agent() {
+    rm -rf /run/quorate
+    quorate agent --node "$node" --self-fence exit --pid-file /run/agent >/dev/ttyS1 2>&1 &
+}
+await_exit() { while pidof quorate; do sleep 0.2; done; }
+signal_agent() { kill "-$1" "$(cat /run/agent)"; }
+signal_writer() { kill "-$1" $(cat "/proc/$(cat /run/agent)"/task/*/children); }
+# Tries one write on each path of the data disk, past the map, as soon as that path can be read.
+write_through_each_path() {
+    for path in /sys/class/scsi_disk/*:"$data_lun"/device/block/*; do
+        path=/dev/${path##*/}
+        until dd if="$path" of=/tmp/block bs=4096 count=1 iflag=direct; do sleep 0.5; done
+        ! dd if=/tmp/block of="$path" bs=4096 oflag=direct || return 1
+    done
+}
