@@ -76,7 +76,7 @@ impl Default for LabOptions {
 
 impl LabOptions {
     /// The nodes' kernels: at least one.
-    fn fetch_kernels(&self, board: &Board) -> Result<Vec<Kernel>> {
+    pub fn fetch_kernels(&self, board: &Board) -> Result<Vec<Kernel>> {
         let fetch = |suite| Kernel::fetch(&board.kernel.package, suite);
         if self.kernels.is_empty() {
             return Ok(vec![fetch(board.kernel.suite.as_deref())?]);

@@ -41,7 +41,7 @@ enum Command {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "up")]
 struct Up {
-    /// target: lio (default), istgt or tgt
+    /// target: lio (default), istgt, tgt or nvmet
     #[argh(option, default = "Kind::Lio")]
     target: Kind,
     /// name of a cluster in configs/ (default: five-node), or path of a configuration
@@ -73,6 +73,7 @@ struct Up {
 /// nodes. input: unsuitable disks and configurations. qdisk: the winners of splits, and the effects of failing disks
 /// and heuristics. split: one split, many times. outage: a restarting switch and a copy of a machine, which must not
 /// reset any node. watchdog: fencing by the board's watchdog. same-lun: data and quorum disk as partitions of one LUN.
+/// late-write: large writes of a frozen node must not land after its fence.
 /// multipath, multipath-same-lun: two nodes with two paths each, which are cut, slowed down and replaced.
 /// gfs2: the file system on five nodes with many faults, without the loss of an acknowledged record; gfs2-short: a
 /// selection of it with three nodes. uefi: three nodes whose firmware boots them from a VHDX. debian: three nodes with
@@ -87,11 +88,10 @@ struct Up {
 #[derive(FromArgs)]
 #[argh(subcommand, name = "run")]
 struct Scenario {
-    /// five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, pr, services,
-    /// services-postgres, services-pacemaker, services-short, volumes, check-disk, setup, setup-mistakes or operations
+    /// one of the scenarios above
     #[argh(positional)]
     which: Which,
-    /// target: lio (default), istgt or tgt
+    /// target: lio (default), istgt, tgt or nvmet
     #[argh(option, default = "Kind::Lio")]
     target: Kind,
     /// name of a board in boards/, or path of a board file
@@ -109,7 +109,7 @@ struct Scenario {
     /// qdisk, gfs2, operations, services and services-pacemaker only: run only this trial; can be repeated
     #[argh(option)]
     only: Vec<String>,
-    /// split, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
+    /// split, late-write, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
     #[argh(option, default = "10")]
     rounds: u32,
     /// gfs2 only: number of nodes, 3 to 5 (default: 5)

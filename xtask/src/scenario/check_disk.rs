@@ -44,6 +44,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         story.step("the verdict", |story| match run.target {
             Kind::Lio => expect(story, CHECK, 0, "[fencing] drain_ms"),
             Kind::Tgt => expect(story, CHECK, 0, "[fencing] abort = \"preferred\""),
+            Kind::Nvmet => expect(story, CHECK, 0, "[fencing] persist = \"preferred\""),
             Kind::Istgt => expect(story, CHECK, 1, "CANNOT fence"),
         })?;
         story.step("data and reservations are as before", |story| {
@@ -56,11 +57,11 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
             expect(story, "quorate check-disk $a --with other", 6, "have this WWID")
         })?;
         story.step("data in a partition is refused", |story| {
-            shell(r"printf 'o\nn\np\n1\n2048\n\nw\n' | fdisk -u $b; mkswap ${b}1; sync; blockdev --rereadpt $a")?;
-            expect(story, "only $a quorate check-disk ${a}1 --with other", 1, "holds swap space")
+            shell(r"printf 'o\nn\np\n1\n2048\n\nw\n' | fdisk -u $b; mkswap ${b}*1; sync; blockdev --rereadpt $a")?;
+            expect(story, "only $a quorate check-disk ${a}*1 --with other", 1, "holds swap space")
         })?;
         story.step("a partition that the other machine uses is refused", |story| {
-            expect(story, &format!("swapon ${{b}}1; {CHECK} --force"), 1, "on other, the disk is in use")
+            expect(story, &format!("swapon ${{b}}*1; {CHECK} --force"), 1, "on other, the disk is in use")
         })
     })
 }

@@ -90,40 +90,42 @@ pub enum Which {
     CheckDisk,
 }
 
+const NAMES: &[(&str, Which)] = &[
+    ("five", Which::Five),
+    ("smoke", Which::Smoke),
+    ("qdisk", Which::Qdisk),
+    ("split", Which::Split),
+    ("outage", Which::Outage),
+    ("late-write", Which::LateWrite),
+    ("watchdog", Which::Watchdog),
+    ("same-lun", Which::SameLun),
+    ("multipath", Which::Multipath),
+    ("multipath-same-lun", Which::MultipathSameLun),
+    ("input", Which::Input),
+    ("gfs2", Which::Gfs2),
+    ("gfs2-short", Which::Gfs2Short),
+    ("uefi", Which::Uefi),
+    ("debian", Which::Debian),
+    ("setup", Which::Setup),
+    ("setup-mistakes", Which::SetupMistakes),
+    ("operations", Which::Operations),
+    ("services", Which::Services),
+    ("services-postgres", Which::ServicesPostgres),
+    ("services-pacemaker", Which::ServicesPacemaker),
+    ("services-short", Which::ServicesShort),
+    ("volumes", Which::Volumes),
+    ("check-disk", Which::CheckDisk),
+    ("pr", Which::Pr),
+];
+
 impl std::str::FromStr for Which {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        match name {
-            "five" => Ok(Self::Five),
-            "smoke" => Ok(Self::Smoke),
-            "qdisk" => Ok(Self::Qdisk),
-            "split" => Ok(Self::Split),
-            "outage" => Ok(Self::Outage),
-            "late-write" => Ok(Self::LateWrite),
-            "watchdog" => Ok(Self::Watchdog),
-            "same-lun" => Ok(Self::SameLun),
-            "multipath" => Ok(Self::Multipath),
-            "multipath-same-lun" => Ok(Self::MultipathSameLun),
-            "input" => Ok(Self::Input),
-            "gfs2" => Ok(Self::Gfs2),
-            "gfs2-short" => Ok(Self::Gfs2Short),
-            "uefi" => Ok(Self::Uefi),
-            "debian" => Ok(Self::Debian),
-            "setup" => Ok(Self::Setup),
-            "setup-mistakes" => Ok(Self::SetupMistakes),
-            "operations" => Ok(Self::Operations),
-            "services" => Ok(Self::Services),
-            "services-postgres" => Ok(Self::ServicesPostgres),
-            "services-pacemaker" => Ok(Self::ServicesPacemaker),
-            "services-short" => Ok(Self::ServicesShort),
-            "volumes" => Ok(Self::Volumes),
-            "check-disk" => Ok(Self::CheckDisk),
-            "pr" => Ok(Self::Pr),
-            _ => Err(format!(
-                "there is no scenario `{name}`; the scenarios are five, smoke, qdisk, split, outage, watchdog, same-lun, input, gfs2, gfs2-short, uefi, debian, setup, setup-mistakes, operations, services, services-postgres, services-pacemaker, services-short, volumes, check-disk and pr"
-            )),
-        }
+        NAMES.iter().find(|(known, _)| *known == name).map(|(_, which)| *which).ok_or_else(|| {
+            let names: Vec<&str> = NAMES.iter().map(|(name, _)| *name).collect();
+            format!("there is no scenario `{name}`; the scenarios are {}", names.join(", "))
+        })
     }
 }
 

@@ -9,11 +9,10 @@ use super::Run;
 use super::story::Story;
 use crate::board::Board;
 use crate::extras::Extras;
-use crate::kernel::Kernel;
 use crate::node::{Guest, Node, attach_nexuses};
 use crate::paths::RunDir;
 use crate::qemu::{Accelerator, Vm};
-use crate::target::{DATA_BYTES, Layout, Place, Target};
+use crate::target::{DATA_BYTES, Kind, Layout, Place, Target, nvmet};
 use crate::{build, debian, lab, toolbox};
 
 /// Three nexuses that send commands, and one that observes.
@@ -27,6 +26,12 @@ nexus() { for disk in /sys/block/sd*; do
     case $(readlink -f "$disk/device") in *:0:"$1":0) echo "/dev/${disk##*/}";; esac
 done; }
 until [ -b "$(nexus 0)" ] && [ -b "$(nexus 1)" ] && [ -b "$(nexus 2)" ] && [ -b "$(nexus 3)" ]; do usleep 10000; done
+nexuses=$(nexus 0),$(nexus 1),$(nexus 2),$(nexus 3)
+"#;
+
+/// On NVMe each nexus is a host of its own.
+const NVME_SETUP: &str = r#"
+nexus() { echo "/dev/nvme${1}n1"; }
 nexuses=$(nexus 0),$(nexus 1),$(nexus 2),$(nexus 3)
 "#;
 
@@ -59,15 +64,21 @@ pub fn with_guest(
 ) -> Result<()> {
     debian::ensure_for_vms(run.target)?;
     let board = Board::for_qemu(&run.board)?;
-    let kernel = Kernel::fetch(&board.kernel.package, None)?;
+    let kernel = run.options(1, None).fetch_kernels(&board)?.remove(0);
     let files = RunDir::create()?;
     let accelerator = Accelerator::choose(run.kvm);
     let place = Place { board: &board, kernel: &kernel, accelerator, run: &files, data_bytes: DATA_BYTES };
     let target = story.step("the target starts", |_| Target::start(run.target, Layout::TwoLuns, &place))?;
     let initrd = files.file("initiators.cpio");
-    toolbox::initramfs_with(programs, &board, &kernel, &[], SETUP, &initrd)?;
     let mut vm = Vm::describe("initiators", &board, &kernel, &initrd, &[], accelerator, &files);
-    attach_nexuses(&mut vm, &board, &target, NEXUSES);
+    let (programs, setup) = if run.target == Kind::Nvmet {
+        nvmet::attach(&mut vm, &target, &Vec::from_iter(1..=NEXUSES));
+        (nvmet::with_initiator(programs.clone()), NVME_SETUP)
+    } else {
+        attach_nexuses(&mut vm, &board, &target, NEXUSES);
+        (programs.clone(), SETUP)
+    };
+    toolbox::initramfs_with(&programs, &board, &kernel, &[], setup, &initrd)?;
     let guest = Node::new(vm, Guest::Toolbox);
     story.step("four nexuses to one disk", |_| {
         guest.boot()?;

@@ -62,7 +62,7 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     let lun = |index: usize| format!("lun:{}", target.luns[index].number);
     let (data, qdisk) = match layout {
         Layout::OneLun => (lun(0) + "-part2", lun(0) + "-part1"),
-        Layout::TwoLuns => (lun(0), lun(1)),
+        Layout::TwoLuns | Layout::WithSpare => (lun(0), lun(1)),
     };
     let config = Config::load("two-node")?.with_writer();
     let (config, _) = config.with_data_device(&data).with_qdisk_device(&qdisk).suited_to(run.target);
