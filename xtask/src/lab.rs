@@ -52,6 +52,8 @@ pub struct LabOptions {
     pub extras: Extras,
     /// The size of the data disk.
     pub data_bytes: u64,
+    /// Each node has a second path to each LUN, as SCSI id 1 and under another initiator name.
+    pub two_paths: bool,
     /// An installed system that the nodes boot in place of our image.
     pub installed: Option<Installed>,
 }
@@ -69,6 +71,7 @@ impl Default for LabOptions {
             kvm: false,
             extras: Extras::default(),
             data_bytes: DATA_BYTES,
+            two_paths: false,
             installed: None,
         }
     }
@@ -242,7 +245,9 @@ impl Lab {
         let paths = paths.collect::<Result<Vec<Vec<_>>>>()?;
         let nodes = ids.iter().zip(&paths).map(|(&id, wires)| {
             let attached = wires.len() - usize::from(layout == Layout::WithSpare);
-            let disks: Vec<Disk> = wires[..attached].iter().map(|wire| wire.disk.clone()).collect();
+            let first = wires[..attached].iter().map(|wire| &wire.disk);
+            let second = first.clone().filter(|_| options.two_paths).map(|disk| disk.second_path(&target.portal));
+            let disks: Vec<Disk> = first.cloned().chain(second).collect();
             let name = format!("node{id}");
             let mut vm = match (&options.installed, firmware) {
                 (Some(system), _) => {

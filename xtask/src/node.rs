@@ -166,6 +166,12 @@ impl Disk {
         }
     }
 
+    /// The same disk through another adapter.
+    pub fn second_path(&self, portal: &str) -> Self {
+        let (name, initiator) = (format!("{}-b", self.name), format!("{}-b", self.initiator));
+        Self { name, initiator, portal: portal.into(), place: (1, self.place.1), ..self.clone() }
+    }
+
     fn attach(&self, vm: &mut Vm) {
         let Self { name, portal, iqn, lun, initiator, place: (id, guest_lun) } = self;
         let drive = format!(

@@ -186,9 +186,10 @@ impl Shared {
             if self.state().closed {
                 return;
             }
-            if self.state().path != Path::Cut
-                && let Err(error) = self.connect(initiator)
-            {
+            if self.state().path == Path::Cut {
+                // open-iscsi stops retrying if a connection closes before it has sent its login.
+                std::thread::spawn(move || initiator.peek(&mut [0]));
+            } else if let Err(error) = self.connect(initiator) {
                 eprintln!("path to {}: {error}", self.target);
             }
         }

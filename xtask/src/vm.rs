@@ -74,7 +74,8 @@ struct Up {
 /// and heuristics. split: one split, many times. outage: a restarting switch and a copy of a machine, which must not
 /// reset any node. watchdog: fencing by the board's watchdog. same-lun: data and quorum disk as partitions of one LUN.
 /// late-write: large writes of a frozen node must not land after its fence.
-/// multipath, multipath-same-lun: two nodes with two paths each, which are cut, slowed down and replaced.
+/// multipath, multipath-same-lun: two nodes with two paths each, which are cut, slowed down and replaced;
+/// multipath-debian: docs/multipath.md on two nodes with Debian.
 /// gfs2: the file system on five nodes with many faults, without the loss of an acknowledged record; gfs2-short: a
 /// selection of it with three nodes. uefi: three nodes whose firmware boots them from a VHDX. debian: three nodes with
 /// Debian, installed by debootstrap, with a GFS2 in /etc/fstab that waits for the gate. pr: random reservation

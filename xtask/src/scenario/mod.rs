@@ -20,6 +20,7 @@ mod shell;
 mod split;
 mod steps;
 mod story;
+mod transcript;
 mod uefi;
 mod volumes;
 mod watch;
@@ -58,6 +59,8 @@ pub enum Which {
     Multipath,
     /// Two nodes with two paths to one LUN for data and quorum disk.
     MultipathSameLun,
+    /// Two nodes with Debian and a GFS2 on two paths.
+    MultipathDebian,
     /// Unsuitable targets, disks and configurations.
     Input,
     /// GFS2, with five nodes.
@@ -101,6 +104,7 @@ const NAMES: &[(&str, Which)] = &[
     ("same-lun", Which::SameLun),
     ("multipath", Which::Multipath),
     ("multipath-same-lun", Which::MultipathSameLun),
+    ("multipath-debian", Which::MultipathDebian),
     ("input", Which::Input),
     ("gfs2", Which::Gfs2),
     ("gfs2-short", Which::Gfs2Short),
@@ -181,6 +185,7 @@ impl Run {
             Which::SameLun => Config::for_lab("same-lun").and_then(|config| self.on(config, &mut story, same_lun::run)),
             Which::Multipath => multipath::run(&self, &mut story, Layout::TwoLuns),
             Which::MultipathSameLun => multipath::run(&self, &mut story, Layout::OneLun),
+            Which::MultipathDebian => multipath::installed::run(&self, &mut story),
             Which::Gfs2 => gfs2::run(&self, &mut story),
             Which::Gfs2Short => gfs2::short(&self, &mut story),
             Which::Uefi => self.installed(&mut story),

@@ -2,6 +2,7 @@
 //! under load, during a fence and during a join. No member may be reset or lose a write, and no victim may write.
 
 mod host;
+pub mod installed;
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +26,7 @@ const SLOW: Path = Path::Slow(Duration::from_millis(1200));
 const BOTH: [usize; 2] = [0, 1];
 /// Messages of the agent and its writer.
 const COMMITTED: &str = " committed";
-const RELEASED: &str = " released";
+const RELEASED: &str = " is active";
 const FENCED: &str = "Fenced ";
 const WRITES: &str = "writes acknowledged";
 

@@ -1,0 +1,36 @@
+//! Two nodes with Debian and multipathd as it is installed. As on Fibre Channel, both paths exist in the initramfs
+//! already, where there is no map. `steps.txt` has the commands.
+
+use anyhow::Result;
+
+use crate::board::Board;
+use crate::config::Config;
+use crate::distro::Tree;
+use crate::lab::{Lab, LabOptions};
+use crate::paths::RunDir;
+use crate::scenario::story::Story;
+use crate::scenario::{Run, transcript};
+
+const BOARD: &str = "debian";
+const ALIAS: &str = "multipaths {
+    multipath {
+        wwid  36001405aedaa00000000000000000000
+        alias shared
+    }
+}
+";
+
+pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    let config = Config::load("two-node")?.with_data_device("/dev/mapper/shared").with_suspect(50);
+    let files = RunDir::create()?;
+    let installed = Some(story.step("install Debian and the package", |_| {
+        let tree = Tree::with_second_shell("multipath", &transcript::installing("multipath-tools"), &files)?;
+        tree.add_file("etc/multipath.conf", 0o644, ALIAS)?;
+        tree.add_agent(&config, &Board::for_qemu(BOARD)?)?;
+        tree.into_disk(&files)
+    })?);
+    let options = run.options(2, Some(config.clone()));
+    let lab = Lab::prepare(&LabOptions { board: BOARD.into(), two_paths: true, installed, ..options })?;
+    lab.format_qdisk(&config)?;
+    transcript::run(run, story, lab, include_str!("steps.txt"))
+}
