@@ -145,10 +145,11 @@ impl PrKey {
         }
     }
 
-    /// True if this key belongs to the same cluster as `own`, and to another node.
+    /// True if this key belongs to the same cluster as `own`, and to another node. No cluster has the id 0.
     pub fn is_of_peer(self, own: PrKey) -> bool {
-        let node = |key: PrKey| key.owner(ClusterId((own.0 >> 16) as u16)).map(|(node, _)| node);
-        node(self).zip(node(own)).is_some_and(|(one, other)| one != other)
+        let cluster = ClusterId((own.0 >> 16) as u16);
+        let node = |key: PrKey| key.owner(cluster).map(|(node, _)| node);
+        cluster.0 != 0 && node(self).zip(node(own)).is_some_and(|(one, other)| one != other)
     }
 }
 
