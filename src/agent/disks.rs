@@ -176,7 +176,7 @@ fn run_target(
             if now_ms() > job.not_after_ms { Err(PrError::Stale) } else { device.command(&job.command) }
         }
     };
-    if matches!(outcome, Err(PrError::Transport)) {
+    if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
     }
     PrDone { op: job.op, outcome }

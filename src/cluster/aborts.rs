@@ -6,32 +6,44 @@
 //! order. Elsewhere the view waits for the victim's reboot, or for an operator.
 
 use super::node::Node;
-use crate::base::{NodeSet, PrKey, View};
+use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
 use crate::scsi::PrCommand;
 
+/// The latest incarnation of a node that must not write under this view.
+fn last_condemned(view: &View, node: NodeId) -> Incarnation {
+    Incarnation(view.incarnations.of(node).0.saturating_sub(view.members.contains(node).into()))
+}
+
 impl Node {
-    /// The victims that may still have writes in flight on this disk, even if their keys are gone.
+    /// The nodes with a condemned incarnation whose abort may still be running on this disk.
     fn unaborted(&self, view: &View, index: usize) -> NodeSet {
         let disk = &self.disks[index];
-        let Some(slow) = disk.probe.slow_abort.filter(|_| disk.probe.abort == Some(true)) else {
-            return NodeSet::EMPTY;
+        let suspects = match disk.probe.slow_abort.filter(|_| disk.probe.abort == Some(true)) {
+            None => NodeSet::EMPTY,
+            // A write can outlast its machine in the target, so a member's earlier incarnation is asked about too.
+            Some(slow) if slow.in_order => view.victims.union(view.members),
+            // This target cannot be asked, and a victim that never had a key must not block the cluster.
+            Some(_) => {
+                view.victims.intersection(disk.abort_begun).iter().filter(|node| !self.has_ended(view, *node)).collect()
+            }
         };
-        // Where the target cannot be asked, a victim that never had a key must not block the cluster.
-        let suspects = if slow.in_order { view.victims } else { view.victims.intersection(disk.abort_begun) };
-        let unproven = |node: &_| disk.aborted.of(*node) < view.incarnations.of(*node) && !self.has_ended(view, *node);
-        suspects.iter().filter(unproven).collect()
+        suspects.iter().filter(|node| disk.aborted.of(*node) < last_condemned(view, *node)).collect()
     }
 
-    /// The victims that may still have writes in flight on any disk.
+    /// The victims that may still have writes in flight on any disk, even if their keys are gone.
     pub(super) fn unaborted_victims(&self, view: &View) -> NodeSet {
-        (0..self.disks.len()).map(|index| self.unaborted(view, index)).fold(NodeSet::EMPTY, NodeSet::union)
+        if self.disks.iter().any(|disk| self.now_ms < disk.keyless_writes_until_ms) {
+            return view.victims;
+        }
+        let all = (0..self.disks.len()).map(|index| self.unaborted(view, index)).fold(NodeSet::EMPTY, NodeSet::union);
+        all.intersection(view.victims)
     }
 
     /// The abort of a key that is gone already, if the answer would prove that an earlier abort has ended.
     pub(super) fn repeated_abort(&self, view: &View, index: usize) -> Option<PrCommand> {
         self.disks[index].probe.slow_abort.filter(|slow| slow.in_order)?;
         let node = self.unaborted(view, index).iter().next()?;
-        let victim = PrKey::new(self.settings.cluster, node, view.incarnations.of(node));
+        let victim = PrKey::new(self.settings.cluster, node, last_condemned(view, node));
         Some(PrCommand::PreemptAbort { own: self.own_key(), victim })
     }
 
@@ -48,5 +60,29 @@ impl Node {
     /// the same time, so their waits do not add up.
     pub(super) fn abort_allowance_ms(&self) -> u64 {
         self.disks.iter().filter_map(|disk| disk.probe.slow_abort).map(|slow| slow.within_ms.into()).max().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scsi::SlowAbort;
+
+    /// Node 1 on Linux's target, and a view in which node 2 has incarnation 7.
+    fn on_linux_target() -> (Node, View, NodeId) {
+        let (mut node, mut view, other) = (Node::of_test(2), View::EMPTY, NodeId::new(2).unwrap());
+        (node.disks[0].probe.slow_abort, node.disks[0].probe.abort) = (Some(SlowAbort::new(5, true)), Some(true));
+        view.incarnations.raise(other, Incarnation(7));
+        (node, view, other)
+    }
+
+    #[test]
+    fn a_reboot_does_not_replace_the_answer_to_an_abort() {
+        let (mut node, view, other) = on_linux_target();
+        let view = View { members: NodeSet::of(other), ..view };
+        let victim = PrKey::new(node.settings.cluster, other, Incarnation(6));
+        assert_eq!(node.repeated_abort(&view, 0), Some(PrCommand::PreemptAbort { own: node.own_key(), victim }));
+        node.disks[0].aborted.raise(other, Incarnation(6));
+        assert_eq!(node.repeated_abort(&view, 0), None);
     }
 }

@@ -14,8 +14,8 @@ use super::data::{Consequence, DataDisk, FOREIGN_MAX, Facts, Registration};
 use super::event::{Op, SelfFence, TargetRefusal};
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::PrKey;
 use crate::base::limits::{KEYS_MAX, REGISTRANTS_MAX};
+use crate::base::{Incarnation, PrKey};
 use crate::config::Demand;
 use crate::scsi::{PrCommand, PrError, PrReply, Registrant, TYPE_WERO};
 
@@ -103,6 +103,9 @@ impl DataDisk {
                 self.judge_persistence(facts, step);
             }
             (PrCommand::Register { .. }, _) => {
+                if let Some(slow) = self.probe.slow_abort.filter(|_| self.was_registered || self.lost_state) {
+                    self.keyless_writes_until_ms = step.now_ms + u64::from(slow.within_ms);
+                }
                 self.registration = Registration::Unverified(op);
                 self.was_registered = true;
                 // Counted now, because an earlier key may be removed before the keys are read again.
@@ -145,6 +148,13 @@ impl DataDisk {
         if let Some(&key) = keys.iter().find(new_foreign) {
             // Raise an alarm: this key may block the next fence.
             step.trace(Trace::ForeignKey { disk: self.index, key });
+        }
+        // A key that is listed after its abort needs another one. The pause is for targets that never remove it.
+        for (node, incarnation) in keys.iter().filter_map(|key| key.owner(own.cluster)) {
+            if (Incarnation(1)..=self.aborted.of(node)).contains(&incarnation) {
+                self.aborted.0[node.index()] = Incarnation::NONE;
+                self.not_before_ms = step.now_ms + facts.pause_ms;
+            }
         }
         (self.keys, self.keys_op, self.keys_ms) = (keys, op, Some(step.now_ms));
         self.audit_ms = step.now_ms + facts.interval_ms;

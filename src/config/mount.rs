@@ -123,7 +123,7 @@ pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster
     }
     // Other kinds of name could refer to any disk.
     let data = &cluster.data;
-    let known = ["lun:", "wwid:", "/dev/sd"]
+    let known = ["lun:", "wwid:", "/dev/sd", "/dev/nvme"]
         .iter()
         .any(|kind| name.starts_with(kind) && data.iter().all(|disk| disk.device.starts_with(kind)));
     if needs_fencing && known && !data.iter().any(|disk| same_lun(&disk.device, name)) {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::{scan, sys};
 use crate::scsi::nvme::Namespace;
+use crate::scsi::nvme::command::Status;
 use crate::scsi::nvme::report::HostId;
 use crate::scsi::target::Request;
 use crate::scsi::{Capabilities, PrOutcome, SlowAbort};
@@ -51,8 +52,17 @@ impl NvmeDisk {
     /// controller, and all I/O of this machine to it stands still until the reconnect.
     pub fn ask(&self, request: Request) -> PrOutcome {
         let (file, nsid) = (self.file.as_fd(), self.nsid);
-        self.namespace
-            .ask(request, &mut |command, data| sys::nvme::submit(file, nsid, command, data, self.timeout_ms).ok())
+        self.namespace.ask(request, &mut |command, data| match sys::nvme::submit(
+            file,
+            nsid,
+            command,
+            data,
+            self.timeout_ms,
+        ) {
+            // There is no live path, so nothing was sent (`nvme_ns_head_ioctl`).
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Some(Status::INVALID_NAMESPACE),
+            status => status.ok(),
+        })
     }
 }
 

@@ -340,7 +340,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Abort(nodes) => write!(
                 f,
                 "the end of the last writes of {} on an NVMe disk. If this lasts longer than a minute, restart that \
-                 machine, or switch it off and confirm that here with `ack NODE`",
+                 machine, or switch it off and confirm that here with `ack NODE`. If it still lasts, the target hangs",
                 WithNames(snapshot, nodes)
             ),
             Waiting::Fencing(nodes) => write!(

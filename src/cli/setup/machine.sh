@@ -19,7 +19,7 @@ grep -hxE 'corosync|pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm |
 [ -z "$(ls /sys/class/iscsi_session)" ] ||
 	sed -n 's/^InitiatorName=/initiator /p' /etc/iscsi/initiatorname.iscsi
 grep -qvx pcie /sys/class/nvme/*/transport &&
-	echo "nvme-host $(cat /etc/nvme/hostid)"
+	echo "nvme-host $(cat /sys/class/nvme/*/hostid | head -n 1)"
 
 ip -o address show up scope global | while read -r _ card _ address flags; do
 	case "$card $flags" in

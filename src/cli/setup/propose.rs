@@ -148,7 +148,7 @@ fn choose_disks(
     });
     let data = options.data.clone().or_else(|| best.map(|disk| ask("Data disk", &shown(&disk.name))));
     let data = data.ok_or(
-        "The machines share no empty disk. Attach one SCSI disk to all of them (virtio-blk will not do), or name one \
+        "The machines share no empty disk. Attach one SCSI or NVMe disk to all of them (virtio-blk will not do), or name one \
          with --data. `lsblk -o NAME,SIZE,WWN` shows the same WWN for it on each.",
     )?;
     let data = resolve(own, &data)?;
@@ -177,7 +177,9 @@ pub(super) fn resolve(own: &Survey, given: &str) -> Result<String, String> {
     match (found, given[unit.len()..].trim_start_matches("-part")) {
         (Some((_, name)), "") => Ok(name),
         (Some((_, name)), number) => Ok(format!("{name}-part{number}")),
-        (None, _) => Err(format!("{given} is not a SCSI disk with a WWID on {}. `lsblk -S` lists them.", own.name())),
+        (None, _) => {
+            Err(format!("{given} is not a disk with a WWID on {}. `lsblk -do NAME,WWN` lists them.", own.name()))
+        }
     }
 }
 

@@ -120,8 +120,8 @@ impl Storage<'_> {
         if let Some(names) = names(self.machines, &|machine| machine.volume(unit).is_none()) {
             let known_as = if title == unit { String::new() } else { format!(" ({title})") };
             return Err(format!(
-                "The disk {unit}{known_as} is missing on {names}. Attach it there as a shared SCSI disk, or log in to \
-                 its iSCSI target."
+                "The disk {unit}{known_as} is missing on {names}. Attach it there as a shared disk, or log in to \
+                 its target."
             ));
         }
         if let Some(names) = names(self.machines, &|machine| machine.matches(unit).len() > 1) {

@@ -120,8 +120,9 @@ impl Status {
     pub const HOST_ID_FORMAT: Status = Status(0x18);
     /// Reservation Conflict.
     pub const CONFLICT: Status = Status(0x83);
+    /// Invalid Namespace or Format.
+    pub const INVALID_NAMESPACE: Status = Status(0x0b);
     const INVALID_OPCODE: Status = Status(0x01);
-    const INVALID_NAMESPACE: Status = Status(0x0b);
     const NOT_READY: Status = Status(0x82);
 
     /// Takes the status field as Linux returns it, and drops the advice about retries.

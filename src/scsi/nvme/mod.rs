@@ -38,6 +38,10 @@ impl Namespace {
         change(command, submit)
     }
 
+    fn is_in_order(&self) -> bool {
+        self.capabilities.slow_abort.is_some_and(|slow| slow.in_order)
+    }
+
     fn execute(&self, command: PrCommand, submit: Submit<'_>) -> PrOutcome {
         let room = &mut [0; REPORT_BYTES];
         match command {
@@ -61,9 +65,10 @@ impl Namespace {
             PrCommand::Confirm { key, aptpl } => change(Command::register(key, key, aptpl), submit),
             PrCommand::Unregister { key, aptpl } => change(Command::register(key, PrKey(0), aptpl), submit),
             PrCommand::Reserve { key } => change(Command::reserve(key, TYPE_WERO), submit),
-            // The probe for the abort is not sent. Every namespace with reservations has to support the abort, and
-            // Linux's target refuses an unregistered host before it looks at the action.
-            PrCommand::PreemptAbort { own, victim } if own == victim => Err(PrError::ReservationConflict),
+            // Linux's target supports the abort, and would keep the probe waiting behind any abort in progress.
+            PrCommand::PreemptAbort { own, victim } if own == victim && self.is_in_order() => {
+                Err(PrError::ReservationConflict)
+            }
             PrCommand::PreemptAbort { own, victim } => change(Command::preempt(own, victim, TYPE_WERO, true), submit),
             PrCommand::Preempt { own, victim } => change(Command::preempt(own, victim, TYPE_WERO, false), submit),
         }

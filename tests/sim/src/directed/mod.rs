@@ -274,6 +274,7 @@ macro_rules! each_directed_scenario {
             n1_slow_abort_is_awaited,
             n2_lost_answer_to_an_abort_is_no_proof,
             n3_abort_of_an_earlier_coordinator_is_no_proof,
+            n4_fence_after_a_loss_of_keys_waits_for_keyless_writes,
         }
     };
 }

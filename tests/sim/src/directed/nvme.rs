@@ -63,3 +63,16 @@ pub(super) fn n3_abort_of_an_earlier_coordinator_is_no_proof() {
         check_recovery(world);
     }
 }
+
+/// N4: the target forgets all keys, so no abort can wait for the writes of the frozen node.
+pub(super) fn n4_fence_after_a_loss_of_keys_waits_for_keyless_writes() {
+    let (mut world, leader, _, other) = with_frozen_victim(Personality::Nvmet);
+    let left = [leader, other].into_iter().collect();
+    reach(&mut world, "the eviction is committed", |world| {
+        led_by(world, leader).is_some_and(|view| view.members == left)
+    });
+    world.reset_target(0);
+    assert!(!world.run_until(world.now() + 25 * S, |world| world.all_in(left)), "released without the wait");
+    reach(&mut world, "the wait ends", |world| world.all_in(left));
+    check_recovery(world);
+}
