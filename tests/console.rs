@@ -255,3 +255,17 @@ fn unsupported_commands_are_refused_with_a_remedy() {
         session.golden("console-declined.txt");
     });
 }
+
+#[test]
+fn a_path_that_is_not_in_use_is_an_alarm() {
+    with(&released(), &cluster(), |snapshot| {
+        for (in_use, alarm) in [(4, false), (3, true)] {
+            let facts =
+                AgentFacts { paths: &[quorate::scsi::paths::PathCount { in_use, known: 4 }], ..*snapshot.facts };
+            let snapshot = Snapshot { facts: &facts, ..*snapshot };
+            let mut session = Session::new(&snapshot);
+            session.step("status", b"status\r");
+            assert_eq!(session.told.contains("has paths"), alarm, "{}", session.told);
+        }
+    });
+}

@@ -16,9 +16,9 @@ use crate::drv::config_area::{self, AreaError};
 use crate::drv::emu::EmuDisk;
 use crate::drv::narrow::Narrow;
 use crate::drv::nvme::NvmeDisk;
-use crate::drv::qdisk;
 use crate::drv::scan;
 use crate::drv::sg::SgDisk;
+use crate::drv::{multipath, qdisk};
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
 impl Qdisk for qdisk::Qdisk {
@@ -99,6 +99,11 @@ impl Target for Sg {
         match command {
             PrCommand::ReportCapabilities | PrCommand::Register { .. } if scan::multipath_map(&self.path).is_some() => {
                 return Err(PrError::Multipath);
+            }
+            PrCommand::ReportCapabilities => {
+                if let Err(error) = multipath::permit_only(&self.path) {
+                    log::error!("{}: cannot keep further paths from multipathd: {error}", self.path.display());
+                }
             }
             PrCommand::Confirm { .. } => {
                 if let Some(map) = scan::multipath_map(&self.path) {

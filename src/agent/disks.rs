@@ -12,6 +12,7 @@ use crate::cluster::event::Op;
 use crate::disk::{DiskError, Eviction, Image, Slot};
 use crate::drv::clock;
 use crate::drv::narrow::Narrow;
+use crate::scsi::paths::PathCount;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
 /// Operations on the quorum disk. Each call blocks until the device has answered.
@@ -96,6 +97,8 @@ pub struct PrDone {
     pub op: Op,
     /// The result.
     pub outcome: PrOutcome,
+    /// The disk's paths after the command.
+    pub paths: PathCount,
 }
 
 /// The quorum disk's thread.
@@ -125,7 +128,7 @@ pub fn start_target(
         let outcome = multipath.command(command, not_after_ms, || directly().outcome);
         // An open map cannot be removed.
         device.take_if(|_| multipath.has_map());
-        PrDone { op, outcome }
+        PrDone { op, outcome, paths: multipath.count() }
     })
 }
 
@@ -179,7 +182,7 @@ fn run_target(
     if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
     }
-    PrDone { op: job.op, outcome }
+    PrDone { op: job.op, outcome, paths: PathCount::default() }
 }
 
 fn open<'a, D: ?Sized>(device: &'a mut Option<Box<D>>, opener: &mut Opener<D>) -> io::Result<&'a mut D> {

@@ -11,7 +11,7 @@ use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
 use crate::drv::multipath::{self, PathDevice, PathName};
 use crate::drv::{boot, clock, scan};
-use crate::scsi::paths::{Job, Key, NO_PATH, Output, POLL_MS, Path, Paths, Place};
+use crate::scsi::paths::{Job, Key, NO_PATH, Output, POLL_MS, Path, PathCount, Paths, Place};
 use crate::scsi::{PrCommand, PrOutcome};
 
 /// Watches a data disk, and takes over its commands once it has a map.
@@ -84,6 +84,12 @@ impl Multipath {
             _ => {}
         }
         outcome
+    }
+
+    /// The paths of the map; none without one.
+    pub fn count(&self) -> PathCount {
+        let paths = || self.map.iter().flat_map(|map| (0..PATHS_MAX).filter_map(|index| map.paths.path(index)));
+        PathCount { in_use: paths().filter(|path| path.carries_writes()).count() as u8, known: paths().count() as u8 }
     }
 
     /// Has it taken over?
@@ -206,6 +212,7 @@ fn describe(path: &Path) -> Option<&'static str> {
         (Key::Admitted, Place::Mapped) => "is registered and in use",
         (Key::Admitted, _) => "is registered and waits for multipathd",
         (_, Place::Held) => "is kept out of the map until it is registered",
+        (_, Place::Leaving) => "is not registered and waits for multipathd to release it",
         _ => return None,
     })
 }

@@ -35,7 +35,7 @@ use super::spaces::{CannotStart, Spaces};
 use super::system::Host;
 use super::workload::Workload;
 use super::{devices, early, memory};
-use crate::base::limits::NETWORKS_MAX;
+use crate::base::limits::{DATA_DISKS_MAX, NETWORKS_MAX};
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
 use crate::cluster::event::{Actions, Boot, Event, Score, System};
@@ -49,6 +49,7 @@ use crate::drv::udp::DATAGRAMS_PER_TURN;
 use crate::drv::{clock, plock, process, program, reset, zone};
 use crate::heuristics::Note;
 use crate::scsi::PrError;
+use crate::scsi::paths::PathCount;
 use crate::ui::Pace;
 use crate::ui::request::Request;
 use crate::wire::{Message, Opened};
@@ -94,6 +95,7 @@ pub struct Agent {
     /// Ids of the lockspaces that the kernel had joined at the last check.
     joined: heapless::Vec<u32, ENTRIES_MAX>,
     machine: Box<Machine>,
+    paths: [PathCount; DATA_DISKS_MAX],
     probes: Box<Probes>,
     /// The score last reported to the core.
     score: Score,
@@ -202,6 +204,7 @@ impl Agent {
             plocks,
             joined: heapless::Vec::new(),
             machine: Box::new(machine),
+            paths: Default::default(),
             score: probes.score(),
             probes: Box::new(probes),
             resources: Resources::new(&cluster, node, emulated),
@@ -488,6 +491,7 @@ impl Agent {
         }
         for disk in 0..self.machine.targets.len() {
             if let Some(done) = self.machine.targets[disk].collect() {
+                self.paths[disk] = done.paths;
                 self.step(Event::PrDone { disk: disk as u8, op: done.op, outcome: done.outcome });
             }
         }

@@ -24,6 +24,9 @@ use crate::scsi::{PrError, PrOutcome, PrReply};
 const PERMITS: &str = "/run/quorate/paths";
 /// The udev rule and the blacklist.
 const PACKAGE_FILES: [&str; 2] = ["usr/lib/udev/rules.d/62-quorate-paths.rules", "etc/multipath/conf.d/quorate.conf"];
+/// Appliances change LIO's vendor name, but seldom the company id in its WWIDs.
+const LIO_SIGNS: [(&str, &str); 3] =
+    [("device/vendor", "LIO-ORG"), ("device/vendor", "SUSE"), ("device/wwid", "naa.6001405")];
 /// An event that has had no effect is repeated after this time.
 const REPEAT_MS: u64 = 10_000;
 
@@ -43,8 +46,7 @@ pub fn wwid_of(device: &Path) -> Result<String, String> {
     check_setup(Path::new("/"))?;
     let units = scan::units(device);
     let mut wwids = units.iter().filter(|unit| !unit.join("dm").exists()).map(|unit| attribute(unit, "device/wwid"));
-    // Different disks may share an identifier of any other kind.
-    let wwid = wwids.next().flatten().filter(|wwid| wwid.starts_with("naa.") || wwid.starts_with("eui."));
+    let wwid = wwids.next().flatten().filter(|wwid| is_unique(wwid));
     let wwid = wwid.filter(|wwid| wwids.all(|other| other.as_ref() == Some(wwid)));
     let wwid = wwid.ok_or("its paths do not lead to one SCSI disk with an NAA or EUI identifier")?;
     match paths_of(&wwid).len() {
@@ -69,20 +71,47 @@ fn check_setup(root: &Path) -> Result<(), String> {
     }
 }
 
-/// All path devices with this WWID, inside the map or not.
+/// All path devices with this WWID, inside the map or not, the oldest first.
 pub fn paths_of(wwid: &str) -> Vec<PathName> {
     let disks = entries(Path::new("/sys/block")).filter(|disk| attribute(disk, "device/wwid").as_deref() == Some(wwid));
-    disks.filter_map(|folder| Some(PathName { sequence: attribute(&folder, "diskseq")?, folder })).collect()
+    let mut paths: Vec<PathName> = Vec::new();
+    for path in disks.filter_map(PathName::of) {
+        paths.insert(paths.partition_point(|other| other.sequence < path.sequence), path);
+    }
+    paths
+}
+
+/// Keeps all other paths of a disk without a map from multipathd. It could otherwise make a map with paths that are
+/// not registered.
+pub fn permit_only(device: &Path) -> io::Result<()> {
+    let Some(path) = scan::units(device).pop().and_then(PathName::of) else { return Ok(()) };
+    let Some(wwid) = attribute(&path.folder, "device/wwid").filter(|wwid| is_unique(wwid)) else { return Ok(()) };
+    fs::create_dir_all(PERMITS)?;
+    fs::write(path.permit(), "")?;
+    fs::write(Path::new(PERMITS).join(wwid), "")
+}
+
+/// Different disks may share an identifier of any other kind.
+fn is_unique(wwid: &str) -> bool {
+    wwid.starts_with("naa.") || wwid.starts_with("eui.")
 }
 
 /// Identifies a path device. The kernel reuses names, but not sequence numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathName {
     folder: PathBuf,
-    sequence: String,
+    sequence: u64,
 }
 
 impl PathName {
+    fn of(folder: PathBuf) -> Option<PathName> {
+        Some(PathName { sequence: attribute(&folder, "diskseq")?.parse().ok()?, folder })
+    }
+
+    fn permit(&self) -> PathBuf {
+        Path::new(PERMITS).join(self.sequence.to_string())
+    }
+
     /// The device node.
     pub fn node(&self) -> PathBuf {
         Path::new("/dev").join(self.folder.file_name().unwrap_or_default())
@@ -90,12 +119,14 @@ impl PathName {
 
     /// Does the device still exist?
     pub fn exists(&self) -> bool {
-        attribute(&self.folder, "diskseq").as_ref() == Some(&self.sequence)
+        PathName::of(self.folder.clone()).as_ref() == Some(self)
     }
 
     /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
     pub fn lio_login(&self) -> Option<(String, String)> {
-        attribute(&self.folder, "device/vendor").filter(|vendor| vendor == "LIO-ORG")?;
+        let has =
+            |(file, start): &(&str, &str)| attribute(&self.folder, file).is_some_and(|text| text.starts_with(start));
+        LIO_SIGNS.into_iter().find(has)?;
         let device = fs::canonicalize(&self.folder).ok()?;
         let session = device.iter().filter_map(|part| part.to_str()).find(|part| part.starts_with("session"))?;
         let folder = Path::new("/sys/class/iscsi_session").join(session);
@@ -189,7 +220,7 @@ impl PathDevice {
         }
         fs::create_dir_all(PERMITS)?;
         fs::write(Path::new(PERMITS).join(&self.wwid), "")?;
-        Ok(Path::new(PERMITS).join(&self.name.sequence))
+        Ok(self.name.permit())
     }
 
     /// Sends an event to udev, which passes it on to multipathd. The device itself does not change.

@@ -176,8 +176,10 @@ fn below(device: &Path, depth: usize, found: &mut Vec<PathBuf>) {
     let whole = if own.join("partition").exists() { own.parent().map(Path::to_path_buf) } else { Some(own) };
     let Some(whole) = whole else { return };
     if let Some(depth) = depth.checked_sub(1) {
-        for other in fs::read_dir(whole.join("slaves")).into_iter().flatten().flatten() {
-            below(&other.path(), depth, found);
+        // An open directory takes 32 KiB, so it is closed before the next one is opened.
+        let others: Vec<PathBuf> = super::wwid::entries(&whole.join("slaves")).collect();
+        for other in &others {
+            below(other, depth, found);
         }
     }
     found.push(whole);

@@ -17,6 +17,7 @@ use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::drv::mount::Fault;
 use crate::heuristics::{Note, Tracker};
+use crate::scsi::paths::PathCount;
 
 /// The state of this agent's process and configuration, gathered for each answer.
 #[derive(Debug, Clone, Copy)]
@@ -61,6 +62,8 @@ pub struct AgentFacts<'a> {
     pub old_key: NodeSet,
     /// Nodes whose frames are refused for a reason that an admin has to remove.
     pub mismatches: &'a [(NodeId, Mismatch)],
+    /// The paths of each data disk.
+    pub paths: &'a [PathCount],
     /// A configuration that this node refused recently, and why.
     pub refused_config: Option<(ConfigStamp, &'a str)>,
     /// The disks are files and reservations are emulated: nothing is actually fenced.

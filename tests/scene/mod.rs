@@ -350,6 +350,7 @@ pub fn with_plocks<T>(
         leaving: None,
         departures: &departures,
         request_pending: false,
+        paths: &[],
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
         is_init: true,

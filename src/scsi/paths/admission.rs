@@ -105,7 +105,8 @@ impl Admission {
         match job {
             Job::Send { command: PrCommand::Register { .. }, .. } => path.key = Key::Sent,
             Job::Send { .. } => {}
-            Job::Hold | Job::Offer => path.place = Place::Unknown,
+            Job::Hold => path.place = Place::Leaving,
+            Job::Offer => path.place = Place::Unknown,
         }
     }
 

@@ -13,7 +13,7 @@ use crate::base::PrKey;
 use crate::base::limits::{KEYS_MAX, PATHS_MAX};
 use admission::Admission;
 use path::is_path_error;
-pub use path::{Job, Key, Path, Place};
+pub use path::{Job, Key, Path, PathCount, Place};
 
 /// "Logical unit is in process of becoming ready": no path has taken the command.
 pub const NO_PATH: PrError = PrError::NotReady { asc: 0x04, ascq: 0x01 };

@@ -43,10 +43,21 @@ pub enum Place {
     /// It may carry writes.
     #[default]
     Unknown,
+    /// A `Hold` has not succeeded yet, so it may still carry writes.
+    Leaving,
     /// It is kept out of the map.
     Held,
     /// It is in the map.
     Mapped,
+}
+
+/// The number of paths of a disk. Both are 0 for a disk without a map.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PathCount {
+    /// Those that carry writes.
+    pub in_use: u8,
+    /// All that have a device.
+    pub known: u8,
 }
 
 /// A job in flight.
@@ -80,8 +91,8 @@ impl Path {
         self.key == Key::Admitted
     }
 
-    /// Can it take over the writes of a path that leaves the map?
-    pub(super) fn carries_writes(&self) -> bool {
+    /// Is it registered, in the map, and working?
+    pub fn carries_writes(&self) -> bool {
         self.is_admitted() && self.place == Place::Mapped && !self.failed
     }
 

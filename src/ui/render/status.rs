@@ -132,6 +132,14 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
             node.kept_out_ms.div_ceil(1000)
         ))?;
     }
+    for (disk, paths) in (0..).map(Disk).zip(snapshot.facts.paths).filter(|(_, paths)| paths.in_use < paths.known) {
+        tell(format_args!(
+            "{} has paths that are not in use: {} of {}. `dmesg | grep 'quorate.*path'` names them",
+            WithNames(snapshot, disk),
+            paths.known - paths.in_use,
+            paths.known
+        ))?;
+    }
     if !snapshot.lost_slots().is_empty() {
         tell(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot)))?;
     }

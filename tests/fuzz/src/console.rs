@@ -62,6 +62,7 @@ pub fn with_snapshot<T>(
         leaving: None,
         departures: node.departures(),
         request_pending: false,
+        paths: &[],
         old_key: quorate::base::NodeSet::EMPTY,
         mismatches: &[],
         is_init: true,
