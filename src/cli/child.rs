@@ -9,6 +9,8 @@ use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
 use crate::resource;
 use crate::ui::exit::Exit;
+use crate::ui::query::SocketQuery;
+use crate::ui::socket;
 
 /// Run a task that may hang, on behalf of another command (the agent, `mount` and `umount` start this).
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
@@ -18,7 +20,8 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; or `initiator`, which
+    /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `fenced` DEVICE, which succeeds if
+    /// the device lies on data disks; or `initiator`, which
     /// gets its commands from `check-disk`
     #[argh(positional, greedy)]
     pub words: Vec<String>,
@@ -45,11 +48,23 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
+            ["fenced", device] => return fenced(device),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,
         };
         tell(last);
         if matches!(last, Report::Done { .. }) { Exit::Ok } else { Exit::No }
+    }
+}
+
+fn fenced(device: &str) -> Exit {
+    match socket::fetch(None, SocketQuery::DataDisks) {
+        Ok((Exit::Ok, names)) if resource::is_fenced(device.as_ref(), &Vec::from_iter(names.lines())) => Exit::Ok,
+        Ok(_) => Exit::No,
+        Err((exit, why)) => {
+            eprintln!("{why}");
+            exit
+        }
     }
 }

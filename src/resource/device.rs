@@ -32,14 +32,19 @@ fn disks(path: &Path) -> Vec<PathBuf> {
     units
 }
 
-fn data_disks(cx: &Context<'_>) -> Vec<PathBuf> {
-    cx.task.data.iter().filter_map(|name| find(name)).flat_map(|path| disks(&path)).collect()
+fn data_disks(names: &[impl AsRef<str>]) -> Vec<PathBuf> {
+    names.iter().filter_map(|name| find(name.as_ref())).flat_map(|path| disks(&path)).collect()
+}
+
+/// True if the device lies entirely on the data disks with these names.
+pub fn is_fenced(path: &Path, data: &[impl AsRef<str>]) -> bool {
+    let (below, data) = (disks(path), data_disks(data));
+    !below.is_empty() && below.iter().all(|disk| data.contains(disk))
 }
 
 /// Fails unless the device is entirely on `[[data]]` disks.
 pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
-    let (below, data) = (disks(path), data_disks(cx));
-    if cx.task.emulated || (!below.is_empty() && below.iter().all(|disk| data.contains(disk))) {
+    if cx.task.emulated || is_fenced(path, &cx.task.data) {
         return Ok(());
     }
     Err(cx.fault(Fault::NotFenced, format_args!("{} is not entirely on [[data]] disks", path.display())))
@@ -48,7 +53,7 @@ pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
 /// True if the device is known to share nothing with the `[[data]]` disks. No start has accepted it, and a stop must
 /// leave it alone: a mistake in the configuration may name the system's own disk.
 pub fn is_foreign(path: &Path, cx: &Context<'_>) -> bool {
-    let (below, data) = (disks(path), data_disks(cx));
+    let (below, data) = (disks(path), data_disks(&cx.task.data));
     let known = !cx.task.emulated && !below.is_empty() && data.len() >= cx.task.data.len();
     known && !below.iter().any(|disk| data.contains(disk))
 }

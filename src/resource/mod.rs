@@ -19,6 +19,8 @@ pub mod task;
 pub mod unit;
 mod users;
 
+pub use device::is_fenced;
+
 use rustix::fs::Mode;
 use rustix::net::RecvFlags;
 use rustix::stdio::stdin;

@@ -58,7 +58,7 @@ impl Agent {
             Next::Stay => {
                 for entry in spaces.iter().flat_map(|spaces| spaces.states()) {
                     log::error!(
-                        "lockspace {} is still in use; unmount its file system, or stop quorate-volumes.service",
+                        "lockspace {} is still in use; unmount its file system, or run /usr/lib/quorate/stop-volumes",
                         entry.name
                     );
                 }
