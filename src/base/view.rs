@@ -124,6 +124,25 @@ pub struct View {
 }
 
 impl View {
+    /// A view without nodes.
+    #[cfg(test)]
+    pub(crate) fn of_test() -> View {
+        View {
+            id: ViewId::ZERO,
+            members: NodeSet::EMPTY,
+            victims: NodeSet::EMPTY,
+            reregister: NodeSet::EMPTY,
+            lost_disks: 0,
+            forgotten: NodeSet::EMPTY,
+            incarnations: Incarnations::NONE,
+            holds_qdisk: false,
+            qdisk_uuid: 0,
+            config: ConfigStamp::NONE,
+            config_before: ConfigStamp::NONE,
+            directives: Directives::NONE,
+        }
+    }
+
     /// The proposer of the view's term.
     pub fn coordinator(&self) -> Option<NodeId> {
         self.id.term.node

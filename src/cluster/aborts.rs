@@ -70,7 +70,7 @@ mod tests {
 
     /// Node 1 on Linux's target, and a view in which node 2 has incarnation 7.
     fn on_linux_target() -> (Node, View, NodeId) {
-        let (mut node, mut view, other) = (Node::of_test(2), View::EMPTY, NodeId::new(2).unwrap());
+        let (mut node, mut view, other) = (Node::of_test(2), View::of_test(), NodeId::new(2).unwrap());
         (node.disks[0].probe.slow_abort, node.disks[0].probe.abort) = (Some(SlowAbort::new(5, true)), Some(true));
         view.incarnations.raise(other, Incarnation(7));
         (node, view, other)

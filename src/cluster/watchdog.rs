@@ -196,16 +196,11 @@ mod tests {
         View {
             id: ViewId { term: Term { counter, node: Some(id(2)), incarnation: INCARNATION }, epoch: counter },
             members: members.iter().map(|&number| id(number)).collect(),
-            victims: NodeSet::EMPTY,
-            reregister: NodeSet::EMPTY,
-            lost_disks: 0,
-            forgotten: NodeSet::EMPTY,
             incarnations,
             holds_qdisk: true,
             qdisk_uuid: DISK,
             config: ConfigStamp { version: 1, digest: 0 },
-            config_before: ConfigStamp::NONE,
-            directives: crate::base::Directives::NONE,
+            ..View::of_test()
         }
     }
 
