@@ -479,6 +479,7 @@ impl Names {
             Waiting::TargetRefused { why, .. } => format!("another data disk: {}", refusal(why)),
             Waiting::ForeignKey { .. } => "the removal of another cluster's key".into(),
             Waiting::Fencing(victims) => format!("the fence of {}", all(victims)),
+            Waiting::Abort(victims) => format!("the last writes of {}", all(victims)),
             Waiting::Watchdogs { victims, left_ms: None } => {
                 format!("the announcement of the eviction of {}", all(victims))
             }

@@ -101,6 +101,41 @@ impl Seen {
 /// All known deviations.
 pub const DEVIATIONS: &[Deviation] = &[
     Deviation {
+        target: "nvmet",
+        name: "conflict for an invalid field",
+        spc: "PREEMPT of key 0 and RELEASE with another type are invalid requests",
+        does: "answers Reservation Conflict",
+        core: "sends neither",
+        unfit: false,
+        is: |seen| {
+            matches!(seen.ask, Ask::Pr(Request::Release { .. } | Request::Preempt { victim: PrKey(0), .. }))
+                && seen.answers() == Some((CONFLICT, BAD_FIELD))
+        },
+    },
+    Deviation {
+        target: "nvmet",
+        name: "preempt of the own key",
+        spc: "other registrations with that key are removed",
+        does: "removes none if the sender holds the reservation",
+        core: "gives each node a key of its own",
+        unfit: false,
+        is: |seen| {
+            matches!(seen.ask, Ask::Pr(Request::Preempt { own, victim, .. }) if own == victim)
+                && matches!(seen.difference, Difference::State { .. })
+        },
+    },
+    Deviation {
+        target: "nvmet",
+        name: "one holder for all registrants",
+        spc: "with types 7 and 8 every registrant is the holder",
+        does: "treats only the host that reserved as the holder",
+        core: "uses only type 5",
+        unfit: false,
+        is: |seen| {
+            seen.all_registrants() && matches!(seen.ask, Ask::Pr(Request::Release { .. } | Request::Reserve { .. }))
+        },
+    },
+    Deviation {
         target: "lio",
         name: "order of checks",
         spc: "a nonexistent type is refused with 24h/00h if a reservation would be made; the order of checks is not specified",

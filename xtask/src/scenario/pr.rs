@@ -31,6 +31,7 @@ nexuses=$(nexus 0),$(nexus 1),$(nexus 2),$(nexus 3)
 
 /// On NVMe each nexus is a host of its own.
 const NVME_SETUP: &str = r#"
+dmesg -n 1
 nexus() { echo "/dev/nvme${1}n1"; }
 nexuses=$(nexus 0),$(nexus 1),$(nexus 2),$(nexus 3)
 "#;
