@@ -12,6 +12,8 @@ use crate::scenario::story::Story;
 use crate::scenario::{Run, transcript};
 
 const BOARD: &str = "debian";
+/// Systems that boot under emulation stand still for seconds.
+const TIMING: &str = "[timing]\nsuspect = 50\njoin_wait_ms = 15000\n";
 const ALIAS: &str = "multipaths {
     multipath {
         wwid  36001405aedaa00000000000000000000
@@ -21,7 +23,7 @@ const ALIAS: &str = "multipaths {
 ";
 
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let config = Config::load("two-node")?.with_data_device("/dev/mapper/shared").with_suspect(50);
+    let config = Config::load_with_services("two-node", TIMING)?.with_data_device("/dev/mapper/shared");
     let files = RunDir::create()?;
     let installed = Some(story.step("install Debian and the package", |_| {
         let tree = Tree::with_second_shell("multipath", &transcript::installing("multipath-tools"), &files)?;
