@@ -68,7 +68,7 @@ impl Cluster {
         Cluster::prepare_on(Personality::default(), nodes, options)
     }
 
-    /// The same with the data disk of another platform. If that has no PREEMPT AND ABORT, the configuration permits it.
+    /// The same with the data disk of another platform. The configuration accepts its shortcomings.
     pub fn prepare_on(personality: Personality, nodes: u8, options: &Options) -> Result<Cluster> {
         let loopback = Loopback {
             name: "my-cluster",
@@ -84,6 +84,9 @@ impl Cluster {
         if knows_abort(&probe) == Some(false) {
             (config.fencing.abort, config.fencing.persist) = (Demand::Preferred, Demand::Preferred);
             config.fencing.drain_ms = DRAIN_MS;
+        }
+        if personality == Personality::Nvmet {
+            config.fencing.persist = Demand::Preferred;
         }
         let cluster = Cluster::of(&config, options)?;
         cluster.data.iter().try_for_each(|disk| disk.install(&personality.target()))?;
