@@ -4,7 +4,11 @@ use super::*;
 
 /// Three nodes, of which one is frozen: the world, the coordinator, the victim and the third node.
 fn with_frozen_victim(personality: Personality) -> (World, NodeId, NodeId, NodeId) {
-    let mut world = World::new(Options { personality, ..Options::calm(3, true) });
+    let mut world = World::new(Options {
+        personality,
+        target_persists: personality != Personality::Nvmet,
+        ..Options::calm(3, true)
+    });
     reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
     let others: Vec<NodeId> = set(&[1, 2, 3]).iter().filter(|other| *other != leader).collect();
@@ -18,7 +22,7 @@ fn key_is_gone(world: &World) -> bool {
 
 /// The node is blocked until an operator confirms on it that the victim is off.
 fn needs_an_operator(mut world: World, victim: NodeId, left: NodeSet) {
-    assert!(!world.run_until(world.now() + 20 * S, |world| world.all_in(left)), "released without a proof");
+    assert!(!world.run_until(20 * S, |world| world.all_in(left)), "released without a proof");
     holds(&world);
     world.power_off(victim);
     left.iter().for_each(|node| world.acknowledge(node, victim));
@@ -72,7 +76,7 @@ pub(super) fn n4_fence_after_a_loss_of_keys_waits_for_keyless_writes() {
         led_by(world, leader).is_some_and(|view| view.members == left)
     });
     world.reset_target(0);
-    assert!(!world.run_until(world.now() + 25 * S, |world| world.all_in(left)), "released without the wait");
+    assert!(!world.run_until(25 * S, |world| world.all_in(left)), "released without the wait");
     reach(&mut world, "the wait ends", |world| world.all_in(left));
     check_recovery(world);
 }
