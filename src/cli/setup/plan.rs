@@ -288,6 +288,10 @@ impl Planner<'_> {
             let mib = self.storage.journal_mib();
             let command = format!("gfs2_jadd -j {missing} -J {mib} {directory}; sync -f {directory}");
             plan.on(at, "Add a journal for each new node", Action::Run, command);
+            plan.warn(format!(
+                "A kernel knows only the journals that existed when it mounted. Afterwards unmount and mount {directory} \
+                 on each of the present nodes, one at a time. Until then a failure of a new node blocks the file system."
+            ));
         }
         let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-released.target";
         let line = append(&format!("LABEL={} {directory} gfs2 {options} 0 0", self.storage.gfs2_label()), "/etc/fstab");

@@ -67,7 +67,7 @@ impl Trouble<'_> {
                 "its lock table names another cluster. Correct it: tunegfs2 -o locktable={cluster}:NAME, while it is \
                  not mounted anywhere"
             ),
-            libc::EUSERS if gfs2 => f.write_str("it has too few journals for one more node. Add one: gfs2_jadd -j 1"),
+            libc::EUSERS if gfs2 => f.write_str("it has too few journals for one more node. Add one with gfs2_jadd -j 1, then unmount and mount it on the other nodes"),
             libc::EUNATCH if uses_dlm(kind) => f.write_str(
                 "the agent does not control the kernel's DLM here. Load its modules before the agent starts",
             ),
