@@ -124,7 +124,7 @@ enum Disk {
     Sg(SgDisk),
     Nvme(NvmeDisk),
     Ioctl(PrDevice),
-    /// dm-multipath: linux/pr.h changes all paths, and SG_IO reads where the kernel cannot.
+    /// dm-multipath: linux/pr.h changes all paths, and SG_IO reads.
     Both(PrDevice, SgDisk),
     Emulated(EmuDisk),
 }
@@ -175,6 +175,8 @@ impl Disk {
             Disk::Sg(disk) => sg(disk),
             Disk::Nvme(disk) => disk.ask(request).map_err(Refused::Disk),
             Disk::Ioctl(disk) => disk.ask(&request),
+            // Before Linux 6.5 a map has no ioctls for reading, and says so in a way that blames the disk.
+            Disk::Both(_, other) if matches!(request, Request::Pr(command) if !command.is_out()) => sg(other),
             Disk::Both(disk, other) => match disk.ask(&request) {
                 Err(Refused::Unsupported) if matches!(request, Request::Pr(_)) => sg(other),
                 // One path is enough to remove the victim's key from all of its paths.
