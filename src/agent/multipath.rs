@@ -24,6 +24,8 @@ pub struct Multipath {
     registered: Option<(PrKey, bool)>,
     /// The last reason for a refusal that was logged.
     refusal: String,
+    /// A path whose device was deleted still counts as missing.
+    most_in_use: u8,
     map: Option<Box<Map>>,
 }
 
@@ -56,7 +58,15 @@ impl Wake for Unpark {
 impl Multipath {
     /// For the disk with this name in the configuration.
     pub fn new(name: &str, timeout_ms: u32) -> Multipath {
-        Multipath { name: name.into(), timeout_ms, events: None, registered: None, refusal: String::new(), map: None }
+        Multipath {
+            name: name.into(),
+            timeout_ms,
+            events: None,
+            registered: None,
+            refusal: String::new(),
+            most_in_use: 0,
+            map: None,
+        }
     }
 
     /// Executes a command. `directly` does that for a disk without a map, and refuses one whose map cannot be managed.
@@ -87,9 +97,11 @@ impl Multipath {
     }
 
     /// The paths of the map; none without one.
-    pub fn count(&self) -> PathCount {
+    pub fn count(&mut self) -> PathCount {
         let paths = || self.map.iter().flat_map(|map| (0..PATHS_MAX).filter_map(|index| map.paths.path(index)));
-        PathCount { in_use: paths().filter(|path| path.carries_writes()).count() as u8, known: paths().count() as u8 }
+        let in_use = paths().filter(|path| path.carries_writes()).count() as u8;
+        self.most_in_use = self.most_in_use.max(in_use);
+        PathCount { in_use, known: self.most_in_use.max(paths().count() as u8) }
     }
 
     /// Has it taken over?
@@ -98,7 +110,7 @@ impl Multipath {
     }
 
     fn look(&mut self) {
-        let _turn = multipath::listing();
+        let _turn = multipath::lock_listing();
         if self.map.is_none() {
             self.map = self.find_map();
         }
@@ -114,7 +126,7 @@ impl Multipath {
     fn find_map(&mut self) -> Option<Box<Map>> {
         let device = boot::resolve_device(&self.name).ok()??;
         scan::multipath_map(&device)?;
-        match multipath::wwid_of(&device) {
+        match multipath::check_map(&device) {
             Ok(wwid) => {
                 let paths = Paths::new(self.timeout_ms, self.registered);
                 Some(Box::new(Map { wwid, paths, threads: Default::default(), logins: Vec::new() }))
@@ -207,7 +219,7 @@ fn is_second_session(logins: &mut Vec<(String, String)>, login: (String, String)
 
 fn describe(path: &Path) -> Option<&'static str> {
     Some(match (path.key, path.place) {
-        _ if path.register_is_lost() => "failed while it was registered; if it stays unused, delete it and rescan",
+        _ if path.register_is_lost() => "failed during its registration; if it stays unused, delete it and rescan",
         _ if path.failed => "has failed",
         (Key::Admitted, Place::Mapped) => "is registered and in use",
         (Key::Admitted, _) => "is registered and waits for multipathd",

@@ -145,6 +145,11 @@ impl PrKey {
         }
     }
 
+    /// True if this key belongs to an earlier incarnation of the same node.
+    pub fn is_earlier_than(self, own: PrKey) -> bool {
+        self.0 as u32 == own.0 as u32 && self.0 < own.0
+    }
+
     /// True if this key belongs to the same cluster as `own`, and to another node. No cluster has the id 0.
     pub fn is_of_peer(self, own: PrKey) -> bool {
         let cluster = ClusterId((own.0 >> 16) as u16);

@@ -35,6 +35,9 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
 /// Accepts only the spelling that `drv::wwid` produces, because disks are compared by their names.
 fn check_wwid(place: &dyn Display, wwid: &str) -> Result<(), CheckError> {
     let (id, partition) = wwid.split_once("-part").unwrap_or((wwid, "1"));
+    if let Some(naa) = id.strip_prefix('3').filter(|naa| [16, 32].contains(&naa.len()) && !naa.contains('.')) {
+        return refuse!("{place}"; "{id:?} is a WWID as multipath shows it"; "write \"wwid:naa.{naa}\"");
+    }
     if !id.contains('.') || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
         return refuse!("{place}"; "{id:?} is not a WWID as the kernel shows it"; "copy it from /sys/block/DISK/device/wwid, with one _ for each run of spaces, e.g. \"wwid:naa.6001405f1c2a7e9d\"");
     }
@@ -56,8 +59,11 @@ fn is_numbered(name: &str) -> bool {
 pub fn doubt(name: &str) -> Option<&'static str> {
     if name.strip_prefix("/dev/").is_some_and(is_numbered) {
         return Some(
-            "this name may belong to another disk after a reboot; write wwid:ID, with the ID in /sys/block/DISK/device/wwid",
+            "this name may belong to another disk after a reboot; write wwid:ID, with the ID in /sys/block/DISK/device/wwid (NVMe: /sys/block/DISK/wwid)",
         );
+    }
+    if ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind)) {
+        return Some("this looks like a WWID; write wwid: before it");
     }
     let is_file = !["/", "wwid:", "lun:", "label:"].iter().any(|kind| name.starts_with(kind));
     is_file.then_some("this is not a path in /dev; only an agent with --emulate finds it, in its directory")

@@ -31,7 +31,7 @@ const LIO_SIGNS: [(&str, &str); 3] =
 const REPEAT_MS: u64 = 10_000;
 
 /// Lets one thread at a time read directories, since each open one takes 32 KiB of the arena.
-pub fn listing() -> MutexGuard<'static, ()> {
+pub fn lock_listing() -> MutexGuard<'static, ()> {
     static LISTING: Mutex<()> = Mutex::new(());
     LISTING.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -42,7 +42,7 @@ pub fn event_count() -> Option<String> {
 }
 
 /// The WWID of the paths of a device that belongs to a map, or the reason why they cannot be managed.
-pub fn wwid_of(device: &Path) -> Result<String, String> {
+pub fn check_map(device: &Path) -> Result<String, String> {
     check_setup(Path::new("/"))?;
     let units = scan::units(device);
     let mut wwids = units.iter().filter(|unit| !unit.join("dm").exists()).map(|unit| attribute(unit, "device/wwid"));
@@ -185,7 +185,8 @@ impl PathDevice {
 
     /// True once the path is out of the map.
     fn hold(&mut self) -> io::Result<bool> {
-        let permit = self.guard()?;
+        self.guard()?;
+        let permit = self.name.permit();
         if permit.exists() {
             fs::remove_file(permit)?;
         }
@@ -206,21 +207,21 @@ impl PathDevice {
 
     /// True once the path is in the map.
     fn offer(&mut self) -> io::Result<bool> {
-        fs::write(self.guard()?, "")?;
+        self.guard()?;
+        fs::write(self.name.permit(), "")?;
         (self.held, self.claim) = (false, None);
         // Even a path in the map needs the event, since udev may have marked it meanwhile.
         self.announce("add")?;
         Ok(self.is_mapped())
     }
 
-    /// Puts the disk under the udev rule. Returns the name of this path's permit.
-    fn guard(&self) -> io::Result<PathBuf> {
+    /// Puts the disk under the udev rule.
+    fn guard(&self) -> io::Result<()> {
         if !self.name.exists() {
             return Err(io::ErrorKind::NotFound.into());
         }
         fs::create_dir_all(PERMITS)?;
-        fs::write(Path::new(PERMITS).join(&self.wwid), "")?;
-        Ok(self.name.permit())
+        fs::write(Path::new(PERMITS).join(&self.wwid), "")
     }
 
     /// Sends an event to udev, which passes it on to multipathd. The device itself does not change.
@@ -234,7 +235,7 @@ impl PathDevice {
     }
 
     fn is_mapped(&self) -> bool {
-        let _turn = listing();
+        let _turn = lock_listing();
         entries(&self.name.folder.join("holders")).next().is_some()
     }
 }

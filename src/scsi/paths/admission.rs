@@ -126,7 +126,7 @@ impl Admission {
             Job::Offer => path.place = Place::Mapped,
             Job::Send { command, .. } => {
                 path.failed = error.is_some_and(is_path_error);
-                path.key = self.key_after(path.key, command, &flight, outcome);
+                path.key = self.record_outcome(path.key, command, &flight, outcome);
                 let tested = matches!(error, None | Some(PrError::ReservationConflict));
                 match command {
                     PrCommand::Confirm { .. } if tested => path.confirm_ms = now_ms + CONFIRM_MS,
@@ -147,7 +147,7 @@ impl Admission {
         flight.awaited
     }
 
-    fn key_after(&mut self, key: Key, command: PrCommand, flight: &Flight, outcome: &PrOutcome) -> Key {
+    fn record_outcome(&mut self, key: Key, command: PrCommand, flight: &Flight, outcome: &PrOutcome) -> Key {
         let tick = self.next_tick();
         match (command, outcome) {
             // The core makes its own checks after its own REGISTER.
@@ -155,6 +155,7 @@ impl Admission {
             (PrCommand::Register { .. }, Ok(_)) => Key::Landed(tick),
             (PrCommand::Register { .. }, Err(error)) if !error.outcome_unknown() => Key::Untested,
             _ if flight.tick < self.restarted => key,
+            // Without a doubtful REGISTER, any path that has the key is a witness.
             (PrCommand::Confirm { .. }, Ok(PrReply::Good)) if key == Key::Admitted || !self.in_doubt() => {
                 self.witnessed = self.witnessed.max(flight.tick);
                 Key::Admitted

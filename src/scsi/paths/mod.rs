@@ -168,9 +168,7 @@ impl Paths {
     /// On LIO, removing such a key revokes the access of the present registration. The core repairs that for one path
     /// (`cluster::earlier_key`), so the others wait until the key is gone.
     fn has_earlier_key(&self) -> bool {
-        // The lower half of a key names cluster and node.
-        let is_earlier = |key: &PrKey, own: PrKey| key.0 as u32 == own.0 as u32 && key.0 < own.0;
-        self.admission.own.is_some_and(|(own, _)| self.keys.iter().any(|key| is_earlier(key, own)))
+        self.admission.own.is_some_and(|(own, _)| self.keys.iter().any(|key| key.is_earlier_than(own)))
     }
 
     /// Advances the core's REGISTER. It goes only to paths that have just answered a Confirm: to all of them while the

@@ -56,7 +56,7 @@ pub enum Place {
 pub struct PathCount {
     /// Those that carry writes.
     pub in_use: u8,
-    /// All that have a device.
+    /// All that have a device, or the most that were ever in use.
     pub known: u8,
 }
 
