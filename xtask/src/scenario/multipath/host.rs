@@ -118,7 +118,6 @@ impl Host {
     }
 
     pub fn start_agent(&self) -> Result<()> {
-        self.run("await_exit")?;
         self.started.set(self.mark());
         self.run("start_agent").map(drop)
     }

@@ -168,6 +168,7 @@ fn fence(story: &mut Story, survivor: &Host, victim: &Host, path: usize, fault: 
     story.saw(victim.heard(super::steps::RESETS, 0)?);
     let late: usize = BOTH.iter().map(|&path| victim.writes(path, released)).sum();
     ensure!(late == 0, "the disk accepted {late} writes of node {} after its fence", victim.id);
+    victim.run("as_after_reboot")?;
     survivor.await_writes(&[1 - path])
 }
 

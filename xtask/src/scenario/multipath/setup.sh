@@ -48,12 +48,17 @@ log_out() { iscsiadm -m node -T "$target" -p "10.0.2.2:$1" --logout; }
 await_paths() {
     until [ "$(dmsetup status --target multipath | grep -o ':[0-9]* A' | wc -l)" = "$1" ]; do sleep 0.5; done
 }
-# Reboots would take most of the run. So a self-fence only ends agent and writer, and their state is removed here.
 start_agent() {
-    rm -rf /run/quorate
     quorate agent --node "$node" --self-fence exit --pid-file /run/agent >/dev/ttyS1 2>&1 &
 }
-await_exit() { while pidof quorate; do sleep 0.2; done; }
+# Reboots would take most of the run. So a self-fence only ends agent and writer. This removes their state, and gives
+# multipathd the paths that the agent held back when it found its key gone.
+as_after_reboot() {
+    while pidof quorate; do sleep 0.2; done
+    rm -rf /run/quorate
+    udevadm settle
+    for path in /sys/block/sd*; do echo add > "$path/uevent"; done
+}
 signal_agent() { kill "-$1" "$(cat /run/agent)"; }
 signal_writer() { kill "-$1" $(cat "/proc/$(cat /run/agent)"/task/*/children); }
 # Tries one write on each path of the data disk, past the map, as soon as that path can be read.
