@@ -148,6 +148,10 @@ impl Node {
                 proof => return proof,
             }
         }
+        // The disks drain at the same time.
+        if self.disks.iter().any(|disk| self.now_ms < disk.drain_until_ms) {
+            return Proof::Wait;
+        }
         if !self.unaborted_victims(view).is_empty() {
             return Proof::Wait;
         }
@@ -210,7 +214,7 @@ impl Node {
             return command(abort);
         }
         // A member whose key is missing is evicted by the next view: see `unfit_members`.
-        if self.now_ms < disk.drain_until_ms || !self.missing_keys(view, disk).is_empty() {
+        if !self.missing_keys(view, disk).is_empty() {
             return Proof::Wait;
         }
         if disk.reservation_op < disk.keys_op {
