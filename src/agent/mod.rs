@@ -15,7 +15,7 @@
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |
-//! | `async-io` | smol's: waits for sockets and the deadline |
+//! | `async-io` | smol's: waits for consoles, clients and children |
 //!
 //! The loop, `async-io`, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
 //! quorum disk. Mounts, the payload and operations on the resources of services are separate processes.
@@ -47,6 +47,7 @@ mod refusal;
 pub mod run;
 pub mod server;
 mod services;
+mod sleep;
 mod space_facts;
 pub mod spaces;
 mod system;

@@ -7,13 +7,11 @@ mod requests;
 mod services;
 mod talk;
 
-use std::future::poll_fn;
 use std::io;
 use std::path::PathBuf;
-use std::task::Poll;
+use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
-
-use smol::Timer;
 
 use super::config_area::ConfigArea;
 use super::config_file::ConfigFile;
@@ -30,12 +28,13 @@ use super::probes::Probes;
 use super::reconfigure::Configs;
 use super::server::Server;
 use super::services::Resources;
+use super::sleep::Sleeper;
 use super::spaces::table::ENTRIES_MAX;
 use super::spaces::{CannotStart, Spaces};
 use super::system::Host;
 use super::workload::Workload;
 use super::{devices, early, memory};
-use crate::base::limits::{DATA_DISKS_MAX, NETWORKS_MAX};
+use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
 use crate::cluster::event::{Actions, Boot, Event, Score, System};
@@ -133,8 +132,7 @@ pub struct Agent {
     gate_line_ms: u64,
     /// When to next check for exited children.
     reap_ms: u64,
-    /// Networks that may have datagrams.
-    readable: [bool; NETWORKS_MAX],
+    sleeper: Arc<Sleeper>,
     /// No datagrams are read before this time.
     read_after_ms: u64,
     console_pending: bool,
@@ -231,7 +229,7 @@ impl Agent {
             events_told: 0,
             gate_line_ms: now_ms + GATE_LINE_MS,
             reap_ms: now_ms,
-            readable: [true; NETWORKS_MAX],
+            sleeper: Sleeper::new()?,
             read_after_ms: now_ms,
             console_pending: false,
         };
@@ -246,24 +244,25 @@ impl Agent {
     /// Runs the main loop. Never returns.
     pub fn run(mut self) -> ! {
         memory::seal();
-        smol::block_on(async {
-            let mut timer = Timer::never();
-            loop {
-                let begun_us = clock::boottime_us();
-                self.turn();
-                let ended_us = clock::boottime_us();
-                let (turn_us, now_ms) = (ended_us.saturating_sub(begun_us), ended_us / 1000);
-                self.pace.turns.record(turn_us);
-                if turn_us / 1000 <= HEALTHY_TURN_MS_MAX {
-                    self.feed_watchdog(now_ms);
-                }
-                let wake_ms = self.wake_ms(now_ms);
-                self.wait(&mut timer, wake_ms.saturating_sub(now_ms)).await;
-                if let Some(late_us) = clock::boottime_us().checked_sub(wake_ms.saturating_mul(1000)) {
-                    self.pace.lateness.record(late_us);
-                }
+        let waker = Waker::from(Arc::clone(&self.sleeper));
+        loop {
+            let begun_us = clock::boottime_us();
+            self.turn();
+            let ended_us = clock::boottime_us();
+            let (turn_us, now_ms) = (ended_us.saturating_sub(begun_us), ended_us / 1000);
+            self.pace.turns.record(turn_us);
+            if turn_us / 1000 <= HEALTHY_TURN_MS_MAX {
+                self.feed_watchdog(now_ms);
             }
-        })
+            let wake_ms = self.wake_ms(now_ms);
+            if !self.has_work(&mut Context::from_waker(&waker)) {
+                let sockets = if now_ms < self.read_after_ms { &[] } else { self.machine.peers.sockets() };
+                self.sleeper.sleep(sockets, Duration::from_micros((wake_ms * 1000).saturating_sub(ended_us)));
+            }
+            if let Some(late_us) = clock::boottime_us().checked_sub(wake_ms.saturating_mul(1000)) {
+                self.pace.lateness.record(late_us);
+            }
+        }
     }
 
     /// Feeds the watchdog if allowed. With watchdog fencing, other nodes may rely on it not being fed.
@@ -327,7 +326,7 @@ impl Agent {
         if self.leaving != Leaving::Gone {
             wake_ms = wake_ms.min(self.node.deadline_ms()).min(self.plocks.deadline_ms());
         }
-        wake_ms = wake_ms.max(now_ms + 1).min(self.reap_ms);
+        wake_ms = wake_ms.clamp(now_ms + 1, now_ms + REAP_MS);
         if self.console_pending {
             wake_ms = wake_ms.min(now_ms + CONSOLE_RETRY_MS);
         }
@@ -346,38 +345,30 @@ impl Agent {
         wake_ms
     }
 
-    async fn wait(&mut self, timer: &mut Timer, wait_ms: u64) {
-        timer.set_after(Duration::from_millis(wait_ms));
-        let reads = clock::boottime_ms() >= self.read_after_ms;
-        poll_fn(|cx| {
-            let mut ready = smol::future::FutureExt::poll(timer, cx).is_ready();
-            for (readable, socket) in self.readable.iter_mut().zip(self.machine.peers.sockets()).filter(|_| reads) {
-                *readable = socket.poll_readable(cx).is_ready();
-                ready |= *readable;
-            }
-            if let Some(qdisk) = &self.machine.qdisk {
-                ready |= qdisk.poll_done(cx).is_ready();
-            }
-            ready |= self.config_file.poll_done(cx).is_ready();
-            if let Some(area) = &self.config_area {
-                ready |= area.poll_done(cx).is_ready();
-            }
-            if let Some(spaces) = &self.machine.spaces {
-                ready |= spaces.poll_done(cx).is_ready();
-            }
-            for target in &self.machine.targets {
-                ready |= target.poll_done(cx).is_ready();
-            }
-            ready |= self.probes.poll(cx);
-            ready |= self.resources.poll(cx);
-            ready |= self.hooks.poll(cx);
-            ready |= self.consoles.poll(cx);
-            if let Some(server) = &mut self.server {
-                ready |= server.poll(cx);
-            }
-            if ready { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
+    /// Has a thread, a console or a client something for the loop? If not, they wake it when they have.
+    fn has_work(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut ready = false;
+        if let Some(qdisk) = &self.machine.qdisk {
+            ready |= qdisk.poll_done(cx).is_ready();
+        }
+        ready |= self.config_file.poll_done(cx).is_ready();
+        if let Some(area) = &self.config_area {
+            ready |= area.poll_done(cx).is_ready();
+        }
+        if let Some(spaces) = &self.machine.spaces {
+            ready |= spaces.poll_done(cx).is_ready();
+        }
+        for target in &self.machine.targets {
+            ready |= target.poll_done(cx).is_ready();
+        }
+        ready |= self.probes.poll(cx);
+        ready |= self.resources.poll(cx);
+        ready |= self.hooks.poll(cx);
+        ready |= self.consoles.poll(cx);
+        if let Some(server) = &mut self.server {
+            ready |= server.poll(cx);
+        }
+        ready
     }
 
     /// Passes an event to the core, and executes all resulting actions before returning.
@@ -434,9 +425,6 @@ impl Agent {
             return;
         }
         for network in 0..self.machine.peers.networks() {
-            if !self.readable[network] {
-                continue;
-            }
             for _ in 0..DATAGRAMS_PER_TURN {
                 match self.machine.peers.receive(network, now_ms) {
                     None => break,

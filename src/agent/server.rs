@@ -18,6 +18,7 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 use smol::Async;
 
+use crate::drv::ready;
 use crate::ui::answer;
 use crate::ui::query::SocketQuery;
 use crate::ui::socket;
@@ -134,10 +135,10 @@ impl Server {
     /// Wakes the task when a client is ready, or when there is a new connection.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         if let Some(client) = &self.receiving {
-            return client.stream.poll_writable(cx).is_ready();
+            return ready::to_write(&client.stream, cx);
         }
-        self.listener_ready = self.listener.poll_readable(cx).is_ready();
-        self.idle.iter().fold(self.listener_ready, |ready, client| client.stream.poll_readable(cx).is_ready() | ready)
+        self.listener_ready = ready::to_read(&self.listener, cx);
+        self.idle.iter().fold(self.listener_ready, |any, client| ready::to_read(&client.stream, cx) | any)
     }
 
     fn accept(&mut self, now_ms: u64) -> Option<Client> {

@@ -68,6 +68,8 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
                 let mut places = theirs.places();
                 places.done = Some(done);
                 if let Some(waker) = places.waker.take() {
+                    // The loop needs this lock as soon as it wakes.
+                    drop(places);
                     waker.wake();
                 }
             }
@@ -83,6 +85,7 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
         }
         places.busy = true;
         places.job = Some(job);
+        drop(places);
         self.shared.job_there.notify_one();
         Ok(())
     }

@@ -89,7 +89,7 @@ pub fn spawn_with_priority(command: &mut std::process::Command) -> std::io::Resu
     child
 }
 
-/// Starts the thread of async-io that waits for sockets and timers when the main loop does not. It wakes the main loop, so it needs the
+/// Starts the thread of async-io that waits for consoles and clients. It shares locks with the main loop, so it needs the
 /// same priority. The crate has no setting for that and starts the thread at its first use, and threads inherit the priority of their
 /// creator. Call this before any other use of smol.
 pub fn start_reactor() -> std::io::Result<()> {

@@ -138,7 +138,7 @@ impl Serial {
         if self.hung_up {
             return Poll::Pending;
         }
-        let polled = fd.poll_readable(cx).map(|_| ());
+        let polled = if super::ready::to_read(fd, cx) { Poll::Ready(()) } else { Poll::Pending };
         self.readable |= polled.is_ready();
         polled
     }

@@ -1,16 +1,14 @@
 //! UDP sockets, one per network of this node.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::task::{Context, Poll};
-
-use smol::Async;
+use std::os::fd::{AsFd, BorrowedFd};
 
 /// Datagrams read from one socket per turn, so that a flood cannot block the main loop.
 pub const DATAGRAMS_PER_TURN: usize = 256;
 
 /// A socket bound to one of this node's addresses.
 pub struct Socket {
-    inner: Async<UdpSocket>,
+    inner: UdpSocket,
     family_v4: bool,
     /// Source of the last datagram.
     from: Option<SocketAddr>,
@@ -22,7 +20,8 @@ pub struct Socket {
 impl Socket {
     /// Binds to the address.
     pub fn bind(ip: IpAddr, port: u16) -> std::io::Result<Socket> {
-        let inner = Async::<UdpSocket>::bind(SocketAddr::new(ip, port))?;
+        let inner = UdpSocket::bind(SocketAddr::new(ip, port))?;
+        inner.set_nonblocking(true)?;
         Ok(Socket { inner, family_v4: ip.is_ipv4(), from: None, send_errors: 0 })
     }
 
@@ -33,7 +32,7 @@ impl Socket {
 
     /// Sends without blocking. Errors are counted and treated like a lost frame.
     pub fn send(&mut self, frame: &[u8], to: SocketAddr) {
-        if self.inner.get_ref().send_to(frame, to).is_err() {
+        if self.inner.send_to(frame, to).is_err() {
             self.send_errors += 1;
         }
     }
@@ -50,7 +49,7 @@ impl Socket {
     pub fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, IpAddr)> {
         // A pending ICMP error, such as a closed port of a peer, is reported here once. It is not an error of this socket.
         for _ in 0..2 {
-            match self.inner.get_ref().recv_from(buffer) {
+            match self.inner.recv_from(buffer) {
                 Ok((length, from)) => {
                     self.from = Some(from);
                     return Some((length, from.ip()));
@@ -61,9 +60,10 @@ impl Socket {
         }
         None
     }
+}
 
-    /// Wakes the task when there may be a datagram.
-    pub fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.inner.poll_readable(cx).map(|_| ())
+impl AsFd for Socket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.inner.as_fd()
     }
 }

@@ -15,6 +15,7 @@ use smol::Async;
 use crate::agent::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
+use crate::drv::ready;
 use crate::drv::{process, program};
 use crate::resource::task::{self, Report, TEXT_BYTES_MAX, Task, ToLessee};
 
@@ -81,7 +82,7 @@ impl Child {
 
     /// True if it may have reported or ended.
     pub fn poll(&self, cx: &mut Context<'_>) -> bool {
-        self.socket.poll_readable(cx).is_ready()
+        ready::to_read(&self.socket, cx)
     }
 
     pub fn kill(self) -> Killed {
