@@ -84,6 +84,17 @@ pub fn ensure_for_page() -> Result<()> {
     ensure(FOR_PAGE)
 }
 
+/// Ensures that the benchmark can run, which requires root.
+pub fn ensure_for_bench() -> Result<()> {
+    ensure!(is_root()?, "the benchmark creates network namespaces; run it as root");
+    ensure(&[need("/usr/bin/ip", "iproute2")])
+}
+
+/// Ensures that this machine can be put under load.
+pub fn ensure_for_load() -> Result<()> {
+    ensure(&[need("/usr/bin/stress-ng", "stress-ng")])
+}
+
 /// Ensures that disks can be converted.
 pub fn ensure_for_disks() -> Result<()> {
     ensure(FOR_DISKS)
@@ -275,6 +286,8 @@ fn fetch(name: &str, lists: &Lists, packages: &[&str], prepare: impl FnOnce(&Pat
             // As root, apt would otherwise download as a user who cannot write here.
             .args(["-o", "APT::Sandbox::User=root", "download"])
             .args(packages)
+            // Our own standard output may be JSON.
+            .stdout(std::io::stderr())
             .current_dir(fetched.path()),
     )?;
     let archives = fs::read_dir(fetched.path())?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;

@@ -2,6 +2,7 @@
 
 mod agent;
 mod apply;
+mod bench;
 mod board;
 mod build;
 mod config;
@@ -62,6 +63,7 @@ struct Xtask {
 #[argh(subcommand)]
 enum Command {
     Apply(apply::Apply),
+    Bench(bench::Bench),
     Build(build::Build),
     Deb(deb::Deb),
     Demo(demo::Demo),
@@ -82,6 +84,7 @@ enum Command {
 fn main() -> ExitCode {
     let done = match argh::from_env::<Xtask>().command {
         Command::Apply(apply) => apply.run(),
+        Command::Bench(bench) => bench.run(),
         Command::Build(build) => build.run(),
         Command::Deb(deb) => deb.run(),
         Command::Demo(demo) => demo.run(),

@@ -57,6 +57,11 @@ impl Process {
         Ok(Self { name: name.into(), child, log: log.into() })
     }
 
+    /// The process id.
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Sends a signal by name.
     pub fn signal(&self, name: &str) -> Result<()> {
         run(Command::new("kill").args(["-s", name, &self.child.id().to_string()]))

@@ -1,0 +1,68 @@
+//! Verifies the forgiven pause: stops a node, resumes it, and looks for an eviction.
+
+use anyhow::Result;
+use rustix::process::Signal;
+
+use super::{COMPARED, NODES, complete, create};
+use crate::bench::Bench;
+use crate::bench::cluster::Cluster;
+use crate::bench::contestant::Contestant;
+use crate::bench::log::{Event, now_ms, sleep_until};
+use crate::bench::report::Report;
+
+/// Further pauses, in percent of the configured one. Each is tried once, to find the actual limit.
+const LADDER: [u32; 8] = [90, 103, 106, 110, 115, 125, 150, 180];
+/// The time from the start of a pause until the slowest contestant has evicted the node, if it does.
+const VERDICT_MS: i64 = 2600;
+
+struct Trial {
+    pause_ms: i64,
+    evicted: bool,
+}
+
+pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Result<()> {
+    let mut clusters = create(contestants, NODES, &COMPARED, report)?;
+    let mut rounds = Vec::new();
+    for (round, percent) in std::iter::repeat_n(100, bench.rounds).chain(LADDER).enumerate() {
+        eprintln!("pause: {percent} % of the forgiven pause, round {} of {}", round + 1, bench.rounds + LADDER.len());
+        complete(&mut clusters)?;
+        rounds.push(pause(&mut clusters, (round % usize::from(NODES)) as u8 + 1, percent)?);
+    }
+    for (index, cluster) in clusters.iter().enumerate() {
+        let section = format!("Pause by SIGSTOP; {}", cluster.timing);
+        let trials = || rounds.iter().map(|round| &round[index]);
+        let alarms = trials().take(bench.rounds).filter(|trial| trial.evicted).count();
+        report.add(&section, &format!("false alarms in {}", bench.rounds), cluster, Some(alarms as i64));
+        let pauses = |evicted| trials().filter(move |trial| trial.evicted == evicted).map(|trial| trial.pause_ms);
+        for (row, ms) in [("longest forgiven, ms", pauses(false).max()), ("shortest evicted, ms", pauses(true).min())] {
+            if ms.is_some() {
+                report.add(&section, row, cluster, ms);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Pauses the same node in every cluster.
+fn pause(clusters: &mut [Cluster], id: u8, percent: u32) -> Result<Vec<Trial>> {
+    let mut ends = Vec::new();
+    for (index, cluster) in clusters.iter_mut().enumerate() {
+        cluster.begin()?;
+        cluster.node(id).signal(Signal::STOP)?;
+        let pause_ms = cluster.timing.forgive_ms().unwrap_or_default() * percent / 100;
+        ends.push((cluster.began_ms + i64::from(pause_ms), index));
+    }
+    let verdict_ms = now_ms() + VERDICT_MS;
+    let mut actual_ms = vec![0; clusters.len()];
+    ends.sort();
+    for (end_ms, index) in ends {
+        sleep_until(end_ms);
+        actual_ms[index] = now_ms() - clusters[index].began_ms;
+        clusters[index].node(id).signal(Signal::CONT)?;
+    }
+    sleep_until(verdict_ms);
+    clusters.iter_mut().try_for_each(Cluster::poll)?;
+    let eviction = |event| event == Event::Exited || matches!(event, Event::Released(size) if size < NODES.into());
+    let evicted = clusters.iter().map(|cluster| cluster.nodes.iter().any(|node| node.count(eviction) > 0));
+    Ok(evicted.zip(actual_ms).map(|(evicted, pause_ms)| Trial { pause_ms, evicted }).collect())
+}
