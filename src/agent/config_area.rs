@@ -168,7 +168,7 @@ impl ConfigArea {
     /// Stores the active configuration if this node coordinates a released view that uses it. Writes the previous-key copy first, which
     /// nodes with older images need, and finishes by erasing the previous-key copy in the alternate location.
     fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
-        let config = node.settings().stamp();
+        let (config, _) = node.configs_of(node.id());
         let leads = node.coordinator() == Some(node.id())
             && node.followed().is_some_and(|(view, released)| released && view.config == config);
         if !leads {

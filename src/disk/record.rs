@@ -120,7 +120,11 @@ pub(super) fn node(id: u8, field: &'static str) -> Result<NodeId, RecordError> {
 
 /// Checks that reserved bytes are zero, so that every value has exactly one encoding.
 pub(super) fn blank(bytes: &[u8]) -> Result<(), RecordError> {
-    if bytes.iter().all(|&byte| byte == 0) { Ok(()) } else { Err(RecordError::Value("reserved")) }
+    if bytes.chunks(512).all(|part| *part == [0; 512][..part.len()]) {
+        Ok(())
+    } else {
+        Err(RecordError::Value("reserved"))
+    }
 }
 
 #[cfg(test)]
