@@ -111,9 +111,9 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
 /// Checks that nodes with the old and with the new timing do not suspect each other while the change is under way.
 fn timing(before: &Timing, after: &Timing) -> Result<(), CheckError> {
     for (patience, pace) in [(before, after), (after, before)] {
-        let (suspect_ms, heartbeat_ms) = (patience.suspect_ms(), pace.heartbeat_ms);
-        if suspect_ms < 3 * u64::from(heartbeat_ms) {
-            return refuse!("timing.heartbeat_ms"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {suspect_ms} ms"; "make the change in two steps");
+        let (silence_ms, heartbeat_ms) = (patience.silence_ms(), pace.heartbeat_ms);
+        if silence_ms < 3 * u64::from(heartbeat_ms) {
+            return refuse!("timing.heartbeat_ms"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {silence_ms} ms"; "make the change in two steps");
         }
     }
     Ok(())

@@ -5,7 +5,7 @@
 
 use core::fmt;
 
-use super::defaults::drain_ms;
+use super::defaults::{self, drain_ms};
 use super::device::{self, lun_of, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
 use super::{
@@ -272,6 +272,13 @@ pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
 }
 
 fn timing(timing: &Timing) -> Result<(), CheckError> {
+    let forgiven_ms = timing.standstill_ms();
+    if timing.forgive_ms.is_some() && timing.suspect != defaults::suspect(timing.forgive_ms, timing.heartbeat_ms) {
+        return refuse!("timing.suspect"; "it contradicts forgive_ms"; "remove the line");
+    }
+    if timing.forgive_max_ms.is_some_and(|ms| u64::from(ms) <= forgiven_ms) {
+        return refuse!("timing.forgive_max_ms"; "{forgiven_ms} ms are always forgiven"; "write more, or lower forgive_ms");
+    }
     let Err(TimingFault { key, is, limit, limit_ms, effect }) = timing.check() else { return Ok(()) };
     let write = if is == "above" { "less" } else { "more" };
     refuse!("timing.{key}"; "it is {is} {limit} = {limit_ms}, so {effect}"; "write {limit_ms} or {write}")
@@ -281,6 +288,9 @@ fn fencing(timing: &Timing, fencing: &Fencing) -> Result<(), CheckError> {
     let (drain, fence, io) = (fencing.drain_ms, timing.fence_timeout_ms, timing.io_timeout_ms);
     if fencing.abort == Demand::Preferred && drain < 1000 {
         return refuse!("fencing.drain_ms"; "{drain} ms is too short with abort = \"preferred\": a write that the victim had queued may still reach the disk"; "write 1000 or more, and more than a write has ever taken there, or remove the line for the default, 3000");
+    }
+    if fencing.watchdog.is_some() && timing.forgive_max_ms.is_some() {
+        return refuse!("timing.forgive_max_ms"; "with method = \"watchdog\" a node that stands still for longer is reset by its watchdog"; "remove the line");
     }
     let least = u64::from(io) + u64::from(drain);
     if u64::from(fence) < least {
@@ -313,7 +323,8 @@ impl Timing {
     /// ```text
     /// T+0      A node sends its last heartbeat.
     /// T+400    Two heartbeats are missing. One lost frame in each direction must not matter, hence suspect >= 3.
-    /// T+4200   heartbeat * suspect: all other nodes suspect it, and their next write to the quorum disk says so.
+    /// T+3250   silence_ms: the other nodes have lost it, and their next write to the quorum disk says so.
+    /// T+4200   heartbeat * suspect: they have lost it even if it still sends, but does not hear them.
     /// T+4700   One disk_interval later every partition's standing on the quorum disk is newer than the failure, and the weaker one
     ///          yields. Hence disk_interval <= heartbeat * suspect.
     /// T+5000   join_wait: a starting cluster has heard every node that is up (T+4200) and read its slot (T+4700) before it continues
@@ -325,7 +336,7 @@ impl Timing {
     ///          fence_timeout >= 2 * io_timeout.
     /// ```
     ///
-    /// A node that is paused for 3000 ms seems silent for up to six heartbeats longer, hence [`Timing::standstill_ms`]. A peer's silence
+    /// The echo of a node that is paused for 3000 ms is missing for up to six heartbeats longer, hence [`Timing::echo_lag_ms`]. That time
     /// begins when the last heartbeat that it echoed was sent, and ends when it echoes a newer one:
     ///
     /// ```text
@@ -360,8 +371,7 @@ impl Timing {
     }
 }
 
-// The defaults are for real hosts: live migrations, backups and busy neighbours stop a VM for seconds.
-const _: () = assert!(TIMING.standstill_ms() == 3000);
+const _: () = assert!(TIMING.standstill_ms() == defaults::FORGIVE_MS as u64);
 const _: () = assert!(TIMING.check().is_ok());
 // `abort = "preferred"` must be usable with the default times too.
 const _: () = assert!(TIMING.fence_timeout_ms >= TIMING.io_timeout_ms + drain_ms(Demand::Preferred));

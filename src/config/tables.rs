@@ -189,18 +189,25 @@ table! {
     /// Timing of the protocol. The keys depend on each other: see [`Timing::check`].
     #[derive(Copy, Hash)]
     pub struct Timing = TIMING, "timing" {
+        /// A node that stands still or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
+        // Stored after the tables in the blob, like the next key.
+        #[serde(skip)]
+        forgive_ms: Option<u32> = None => "3000", 150..=45000;
+        /// A node that was seen to stand still is forgiven longer, up to this time.
+        #[serde(skip)]
+        forgive_max_ms: Option<u32> = None => "none", 150..=120000;
         /// Time between two heartbeats.
-        heartbeat_ms: u32 = 200, 20..=5000;
-        /// Heartbeats without an echo until a peer is suspected. With fewer than 3, one lost frame would look like a dead node.
-        suspect: u32 = 21, 3..=100;
+        heartbeat_ms: u32 = defaults::heartbeat_ms(forgive_ms) => "200; `forgive_ms / 15`, within 20 to 500", 20..=5000;
+        /// Heartbeats without an echo until a peer is lost even if it is heard. With fewer than 3, one lost frame would look like a dead node.
+        suspect: u32 = defaults::suspect(forgive_ms, heartbeat_ms) => "21; `forgive_ms / heartbeat_ms + 6`", 3..=100;
         /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `heartbeat_ms * suspect`.
-        disk_interval_ms: u32 = 500, 50..=10000;
+        disk_interval_ms: u32 = defaults::disk_interval_ms(forgive_ms) => "500, or `forgive_ms` if that is less", 50..=10000;
         /// A disk command that takes longer has failed. At least `2 * disk_interval_ms`.
         io_timeout_ms: u32 = 5000, 500..=120000;
         /// A coordinator that has not proven a fence by then reports `cannot fence`, and another node tries. At least `2 * io_timeout_ms`.
         fence_timeout_ms: u32 = 10000, 1000..=600000;
         /// A starting cluster waits this long for all nodes. At least `heartbeat_ms * suspect + disk_interval_ms`.
-        join_wait_ms: u32 = 5000, 110..=600000;
+        join_wait_ms: u32 = defaults::join_wait_ms(heartbeat_ms, suspect, disk_interval_ms) => "5000, or the least that is allowed", 110..=600000;
     }
 }
 

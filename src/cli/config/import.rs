@@ -474,21 +474,10 @@ impl<'a> Import<'a> {
     fn token(&mut self) {
         let Some(totem) = self.first("totem") else { return };
         let Some(token) = self.number(totem, "token") else { return };
-        let default = TIMING;
-        let heartbeat = token.saturating_add(99) / 100;
-        let heartbeat = heartbeat.max(default.heartbeat_ms.into());
-        let suspect = token / heartbeat.max(1);
         self.line("\n[timing]");
-        let usual_ms = default.suspect_ms();
-        self.line(&format!(
-            "# Matches totem's token. Without these lines a node that is silent for {usual_ms} ms counts as lost."
-        ));
-        self.number_key("heartbeat_ms", Some(heartbeat));
-        self.number_key("suspect", Some(suspect));
-        let least = heartbeat.saturating_mul(suspect).saturating_add(default.disk_interval_ms.into());
-        if least > default.join_wait_ms.into() {
-            self.number_key("join_wait_ms", Some(least));
-        }
+        let usual_ms = TIMING.standstill_ms();
+        self.line(&format!("# From totem's token. Without this line a node may stand still for {usual_ms} ms."));
+        self.number_key("forgive_ms", Some(token.clamp(150, 45_000)));
         self.notes.push(format!(
             "totem token=\"{token}\" (line {}) was converted to [timing]; if it was only raised for qdiskd, remove it.",
             totem.line

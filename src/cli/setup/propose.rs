@@ -206,7 +206,7 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
     }
     if machines[0].has("hypervisor microsoft") {
         source.0 += "\n# Hyper-V pauses a VM for migrations and backups. This forgives 5 seconds.\n\
-                     [timing]\nsuspect = 31\njoin_wait_ms = 7000\n";
+                     [timing]\nforgive_ms = 5000\n";
     }
     if let Some(directory) = &choices.gfs2 {
         source.set_note("gfs2", directory);
