@@ -115,6 +115,8 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
         ("services", services()),
         ("spaces-page", SpacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() }.into()),
+        ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
+        ("alive", Message::Alive { pause_ms: 30_000 }),
     ]
 }
 

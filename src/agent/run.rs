@@ -37,7 +37,7 @@ use super::{devices, early, memory};
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
-use crate::cluster::event::{Actions, Boot, Event, Score, System};
+use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
 use crate::cluster::{Node, Settings};
@@ -117,6 +117,8 @@ pub struct Agent {
     mismatches: Mismatches,
     /// The request to restart or switch off the machine once the node has left.
     shutdown: Option<Request>,
+    /// The end of the pause that this node has announced.
+    pause_until_ms: Option<u64>,
     /// When the node left the cluster.
     ended_ms: Option<u64>,
     /// An operator request is in progress; the status does not reflect it yet.
@@ -220,6 +222,7 @@ impl Agent {
             leaving: Leaving::No,
             mismatches: Mismatches::new(),
             shutdown: None,
+            pause_until_ms: None,
             ended_ms: None,
             request_pending: false,
             emulated,
@@ -294,6 +297,7 @@ impl Agent {
         if clock::boottime_ms() >= self.node.deadline_ms() {
             self.step(Event::Tick);
         }
+        self.test_ports();
         self.take_refused();
         self.take_plocks();
         self.take_configs();
@@ -308,6 +312,9 @@ impl Agent {
             // Reap orphans, which PID 1 inherits.
             while program::reap_one(|pid| workload.has_child(pid) || self.resources.keeps(pid)) {}
             self.machine.retry_gate(now_ms);
+        }
+        if self.pause_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
+            self.fit_watchdog(now_ms);
         }
         self.leave_further(now_ms);
         self.talk(now_ms);
@@ -386,6 +393,15 @@ impl Agent {
             self.machine.apply(step_ms, action, &self.cluster);
             self.resources.submit(step_ms, action);
         }
+        // The peers send theirs at the same moment. A short wait lets one turn take them all.
+        if self
+            .actions
+            .iter()
+            .any(|action| matches!(action, Action::Send { message: Message::ShortHeartbeat { .. }, .. }))
+        {
+            let round_ms = 2 + self.cluster.nodes.len() as u64 / 4;
+            self.read_after_ms = step_ms + round_ms.min(self.cluster.timing.jitter_ms() / 4);
+        }
         self.actions.clear();
     }
 
@@ -407,6 +423,13 @@ impl Agent {
             reset::self_fence(format_args!(
                 "the heuristics score is {score}, min_score is {min}, and reboot_on_low_score is set"
             ));
+        }
+    }
+
+    fn test_ports(&mut self) {
+        let (overdue, interval_ms) = (self.node.overdue_peers(), self.cluster.timing.heartbeat_ms.into());
+        if let Some(node) = self.machine.peers.find_closed_port(overdue, clock::boottime_ms(), interval_ms) {
+            self.step(Event::PortClosed(node));
         }
     }
 

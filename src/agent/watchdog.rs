@@ -36,12 +36,14 @@ pub fn emulate(timeout_s: u32) -> io::Result<()> {
 /// The watchdog timeout with reservation fencing, in seconds. A stall that the other nodes tolerate must not cause a reset. The watchdog
 /// may keep counting while the machine is paused, and may last have been fed a quarter of its timeout earlier.
 fn patient_timeout_s(timing: &Timing) -> u32 {
-    WATCHDOG_S.max((2 * timing.suspect_ms()).div_ceil(1000) as u32)
+    let stall_ms = timing.suspect_ms().max(timing.forgive_max_ms.unwrap_or(0).into());
+    WATCHDOG_S.max((2 * stall_ms).div_ceil(1000) as u32)
 }
 
-/// Sets the watchdog timeout to `patient_timeout_s`. Also called when the running configuration changes.
-pub fn outlast_suspicion(timing: &Timing) {
-    let timeout_s = patient_timeout_s(timing);
+/// Sets the watchdog timeout to `patient_timeout_s`. Also called when the running configuration changes, and when an
+/// announced pause begins or ends: `pause_s` is the time that is left of it.
+pub fn outlast_suspicion(timing: &Timing, pause_s: u32) {
+    let timeout_s = patient_timeout_s(timing).max(2 * pause_s);
     if let Err(error) = reset::set_watchdog_timeout(timeout_s, clock::boottime_ms())
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -55,7 +57,7 @@ pub fn outlast_suspicion(timing: &Timing) {
 /// Sets the watchdog timeout. If the configuration fences by watchdog, other nodes rely on it, so it must not be longer than configured.
 pub fn suit(cluster: &Cluster) -> Result<(), String> {
     let Some(wanted) = cluster.fencing.watchdog else {
-        outlast_suspicion(&cluster.timing);
+        outlast_suspicion(&cluster.timing, 0);
         return Ok(());
     };
     match reset::set_watchdog_timeout(wanted.timeout_s, clock::boottime_ms()) {

@@ -7,7 +7,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use crate::ui::exit::Exit;
 use crate::ui::query::{Query, SocketQuery};
-use crate::ui::request::{NodeName, Request};
+use crate::ui::request::{NodeName, Request, pause_s};
 use crate::ui::socket::{self, Failure};
 use crate::ui::wrap::COLUMNS;
 
@@ -69,6 +69,23 @@ pub struct AdmitCommand {
     pub socket: Option<String>,
 }
 
+/// Announce that this node may stand still, as in a live migration or a backup. Until the time is over it is not evicted
+/// for that, nor fenced if it dies. Exit code 1: refused.
+#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+#[argh(subcommand, name = "expect-pause", example = "quorate expect-pause 30s")]
+pub struct ExpectPauseCommand {
+    /// the time from now, such as 30s, up to 10m; 0 ends an earlier announcement
+    #[argh(positional, from_str_fn(parse_pause))]
+    pub time: u32,
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    pub socket: Option<String>,
+}
+
+fn parse_pause(time: &str) -> Result<u32, String> {
+    pause_s(time).ok_or_else(|| "write a time such as 30s or 2m, up to 10m".into())
+}
+
 /// Stop the services and the payload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
 /// something is still in use; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
@@ -101,6 +118,17 @@ impl AdmitCommand {
     pub fn run(&self) -> Exit {
         let sent = name(&self.node).and_then(|name| send(self.socket.as_deref(), Request::Admit(name), self.yes));
         end("quorate admit", sent.map(|()| Exit::Ok))
+    }
+}
+
+impl ExpectPauseCommand {
+    /// Returns when the announcement has been sent.
+    pub fn run(&self) -> Exit {
+        let socket = self.socket.as_deref();
+        // The agent replies before it sends the announcement. Any second query waits until it is sent.
+        let sent = send(socket, Request::ExpectPause(self.time), true)
+            .and_then(|()| socket::fetch(socket, SocketQuery::DataDisks));
+        end("quorate expect-pause", sent.map(|_| Exit::Ok))
     }
 }
 

@@ -130,6 +130,7 @@ pub fn main(
         Command::Undrain(command) => command.run().into(),
         Command::Fence(command) => command.run().into(),
         Command::Ack(command) => command.run().into(),
+        Command::ExpectPause(command) => command.run().into(),
         Command::Admit(command) => command.run().into(),
         Command::Leave(command) => command.run().into(),
         Command::CheckDisk(command) => command.run().into(),

@@ -66,7 +66,10 @@ impl Node {
 
     /// Does this node follow a live coordinator other than `from`? If so, it rejects a takeover by `from`.
     fn follows_another_coordinator(&self, from: NodeId) -> bool {
-        self.living_coordinator().is_some_and(|coordinator| coordinator != from)
+        // All members lose a dead coordinator at nearly the same moment, and `from` may be the first.
+        let soon_ms = self.now_ms + self.settings.timing.jitter_ms();
+        let lasts = |node| node == self.me() || self.heard_until_ms(node) >= Some(soon_ms);
+        self.living_coordinator().is_some_and(|coordinator| coordinator != from && lasts(coordinator))
     }
 
     /// Promises a term, unless a higher one is promised. If this node leads or proposes under a lower term, it steps

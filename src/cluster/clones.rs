@@ -22,7 +22,10 @@ impl Node {
         match heard_ms.filter(|heard_ms| *heard_ms > self.started_ms) {
             Some(heard_ms) => self.record_clone_sign(heard_ms, step),
             // A clone sends in every heartbeat interval, so by now the member would have heard it, unless it is paused.
-            None => self.clone_signs.peer_hears_none |= self.now_ms - self.started_ms >= self.inquiry_ms(),
+            None => {
+                let reported_ms = heard_ms_ago.filter(|_| !self.clone_signs.was_stalled).map_or(0, u64::from);
+                self.clone_signs.peer_hears_none |= reported_ms.max(self.now_ms - self.started_ms) >= self.inquiry_ms();
+            }
         }
         if let Some(ago_ms) = heard_ms_ago {
             // Allow time for a paused machine to resume and be heard, and for this one to query the peers again.
@@ -59,7 +62,7 @@ impl Node {
         }
     }
 
-    /// Minimum time for which this node waits for the answers of its peers before it chooses its incarnation.
+    /// The time for which this node waits for the answers of its peers before it chooses its incarnation.
     pub(super) fn inquiry_ms(&self) -> u64 {
         u64::from(self.settings.timing.heartbeat_ms) * 2
     }
@@ -100,7 +103,7 @@ impl Node {
     fn must_start_without_slot(&self) -> bool {
         let unreadable = self.qdisk.read_ms.is_none() || self.now_ms - self.started_ms >= self.io_timeout_ms();
         let peers = self.settings.nodes.without(NodeSet::of(self.me()));
-        let has_peers = self.clone_signs.heard_a_peer || votes_of(&self.settings, peers) == 0;
+        let has_peers = !self.clone_signs.heard.is_empty() || votes_of(&self.settings, peers) == 0;
         let has_data_disks = self.disks.iter().all(|disk| disk.keys_op > 0);
         // A peer that has started may need this node's vote.
         let peer_started = peers.iter().any(|peer| self.peers.of(peer).incarnation != Incarnation::NONE);

@@ -2,12 +2,14 @@
 //!
 //! Each heartbeat echoes the number of the last one received from its receiver. A link that works in one direction only
 //! therefore counts as broken on both sides.
+//!
+//! While nothing changes, heartbeats have only those two numbers, and all nodes send theirs when that of the *pacer*
+//! arrives, the living node with the lowest id. A node then wakes up twice in a round instead of once for each peer.
 
 use super::data::DataDisk;
 use super::event::SelfFence;
 use super::node::Node;
 use super::step::Step;
-use super::trace::Trace;
 use crate::base::{Incarnation, NodeId, NodeSet, Phase, ViewId};
 use crate::disk::Standing;
 use crate::wire::{Heartbeat, Message};
@@ -18,7 +20,10 @@ impl Node {
         if self.now_ms < self.next_heartbeat_ms && !step.heartbeat_now {
             return;
         }
-        self.next_heartbeat_ms = self.now_ms + u64::from(self.settings.timing.heartbeat_ms);
+        let interval_ms = u64::from(self.settings.timing.heartbeat_ms);
+        // The pacer is a little faster, so that its heartbeat arrives before the others' own timers expire.
+        let paces = self.warm() && self.hears().first() == Some(self.me());
+        self.next_heartbeat_ms = self.now_ms + interval_ms - if paces { interval_ms / 64 } else { 0 };
         let others = self.settings.nodes.without(NodeSet::of(self.me()));
         if self.is_starting() {
             // A clone has the IP address of the original. Its frames would redirect the original's traffic to it.
@@ -37,30 +42,50 @@ impl Node {
             acked_view: self.acked_view,
             hears: self.hears(),
             score: self.score.sum,
-            standing: self.standing(),
+            standing: self.standing() | Standing::SHORT_HEARTBEATS,
             config: self.config,
             staged: self.staged_config(),
             spaces: self.spaces.version(),
             eviction_request: self.eviction_request(),
         };
+        let first = self.unchanged_since.filter(|first| Heartbeat { number: common.number, ..*first } == common);
+        let since = self.unchanged_since.insert(first.unwrap_or(common)).number;
         for node in others.iter() {
-            let echo = self.peers.of(node).heartbeat.map_or(0, |last| last.number);
-            let heartbeat = Heartbeat { echo, known_incarnation: self.known_incarnation(node), ..common };
-            step.send(NodeSet::of(node), Message::Heartbeat(heartbeat));
+            step.send(NodeSet::of(node), self.heartbeat_for(node, &common, since));
         }
+        self.repeat_pause(step);
         self.repeat_requests(step);
         self.repeat_checks(step);
         self.repeat_report(step);
         self.repeat_spaces(step);
     }
 
-    /// Sends the next heartbeat early if none has arrived from this peer yet: two nodes count as alive to each other
-    /// only after a heartbeat in each direction. Heartbeats stay at least a quarter of the usual interval apart, since
-    /// many nodes may start at the same time.
-    pub(super) fn beat_soon_for(&mut self, peer: NodeId) {
-        if self.peers.of(peer).heartbeat.is_none() && !self.is_starting() {
-            let soon_ms = self.peers.last_sent_ms() + u64::from(self.settings.timing.heartbeat_ms) / 4;
-            self.next_heartbeat_ms = self.next_heartbeat_ms.min(soon_ms);
+    /// The heartbeat for one peer. It is short if the peer has echoed number `since` or a later one.
+    fn heartbeat_for(&self, node: NodeId, common: &Heartbeat, since: u32) -> Message {
+        let (peer, known_incarnation) = (self.peers.of(node), self.known_incarnation(node));
+        let echo = peer.heartbeat.map_or(0, |last| last.number);
+        let has_contents = peer.heartbeat.is_some_and(|last| last.echo >= since) && self.peers.is_alive(node);
+        if has_contents && known_incarnation == peer.incarnation && peer.standing().contains(Standing::SHORT_HEARTBEATS)
+        {
+            return Message::ShortHeartbeat { number: common.number, echo };
+        }
+        Message::Heartbeat(Heartbeat { echo, known_incarnation, ..*common })
+    }
+
+    /// Sends the next heartbeat early after the first frame and the first heartbeat of a peer's session: two nodes
+    /// count as alive to each other only after an echo in each direction.
+    pub(super) fn beat_soon_for(&mut self, node: NodeId, message: &Message) {
+        let peer = self.peers.of(node);
+        if peer.heard_ms.is_none() || (peer.heartbeat.is_none() && matches!(message, Message::Heartbeat(_))) {
+            self.beat_soon();
+        }
+    }
+
+    /// Sends the next heartbeat early. Many nodes may start at once, so each adds a millisecond to the least interval.
+    pub(super) fn beat_soon(&mut self) {
+        if !self.is_starting() {
+            let soon_ms = self.peers.last_sent_ms() + self.settings.nodes.count() as u64;
+            self.next_heartbeat_ms = self.next_heartbeat_ms.min(soon_ms.max(self.now_ms));
         }
     }
 
@@ -90,14 +115,21 @@ impl Node {
         self.settings.qdisk.is_none_or(|qdisk| self.score.sum >= qdisk.min_score)
     }
 
+    /// Handles a heartbeat that repeats the peer's last one.
+    pub(super) fn short_heartbeat(&mut self, from: NodeId, number: u32, echo: u32, step: &mut Step<'_>) {
+        let (peer, interval_ms) = (self.peers.of(from), u64::from(self.settings.timing.heartbeat_ms));
+        let Some(last) = peer.heartbeat else { return };
+        let punctual = peer.echoed_ms.is_some_and(|at_ms| self.now_ms <= at_ms + self.suspect_ms() / 2);
+        self.heartbeat(from, &Heartbeat { number, echo, ..last }, step);
+        step.routine = punctual && self.peers.is_alive(from) && !step.progressed && !self.is_over();
+        if self.hears().first() == Some(from) && self.now_ms >= self.peers.last_sent_ms() + interval_ms / 2 {
+            self.next_heartbeat_ms = self.now_ms;
+        }
+    }
+
     /// Handles a peer's heartbeat.
     pub(super) fn heartbeat(&mut self, from: NodeId, heartbeat: &Heartbeat, step: &mut Step<'_>) {
-        let echoed_ms = self.peers.of(from).echoed_ms;
         let echo_sent_ms = self.peers.record_heartbeat(from, heartbeat, step.counters.op);
-        let suspect_ms = self.suspect_ms();
-        if let Some(ms) = self.peers.record_silence(from, echoed_ms, self.now_ms, suspect_ms / 2) {
-            step.trace(Trace::Silent { node: from, ms, suspect_ms });
-        }
         if let Some(sent_ms) = echo_sent_ms {
             self.renew_by_heartbeat(from, sent_ms);
         }

@@ -8,7 +8,7 @@ use super::node::Node;
 use super::qdisk::OwnSlot;
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::{Incarnation, NodeId};
+use crate::base::{Incarnation, NodeId, NodeSet};
 use crate::wire::Message;
 
 impl Node {
@@ -18,7 +18,9 @@ impl Node {
             return;
         }
         let waited_ms = self.now_ms - self.started_ms;
-        let asked_peers = waited_ms >= self.inquiry_ms();
+        let unheard = self.settings.nodes.without(self.clone_signs.heard);
+        let all_answered = unheard == NodeSet::of(self.me()) && !self.clone_signs.was_stalled;
+        let asked_peers = all_answered || waited_ms >= self.inquiry_ms();
         let asked_disks = (self.settings.qdisk.is_none() || self.qdisk.was_tried)
             && self.disks.iter().all(|disk| disk.keys_op > 0 || disk.error.is_some());
         // With a valid clock, wait at most one I/O timeout for an unresponsive disk: the clock alone yields a higher
@@ -81,6 +83,17 @@ impl Node {
             heard_ms_ago: self.peers.of(node).frame_ms.map(ago_ms),
         };
         Some(greeting).filter(|_| !asks || self.incarnation != Incarnation::NONE)
+    }
+
+    /// Records a frame of a peer. A node that starts answers the first one, since that peer may be waiting for it too.
+    pub(super) fn greet_back(&mut self, node: NodeId, step: &mut Step<'_>) {
+        if !self.clone_signs.heard.contains(node) && self.is_starting() && !self.clone_suspected() {
+            step.send(
+                NodeSet::of(node),
+                Message::Greeting { known_incarnation: Incarnation::NONE, heard_ms_ago: None },
+            );
+        }
+        self.clone_signs.heard.insert(node);
     }
 
     /// Handles a peer's record of this node's incarnation. Self-fences if it is newer than the current one.

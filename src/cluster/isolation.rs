@@ -10,9 +10,9 @@
 //! ```text
 //!  0 s    the switch goes silent
 //!  2.1 s  half the suspect time: the heuristics run at once
-//!  4.2 s  the peers are lost; if their slots have stopped changing too, they are evicted
-//! 19.2 s  `ISOLATION_MS` is over, and the grace period begins
-//! 23.4 s  they are evicted if the heuristics have passed, after a head start for any stronger partition
+//!  3.3 s  the peers are lost; if their slots have stopped changing too, they are evicted
+//! 18.3 s  `ISOLATION_MS` is over, and the grace period begins
+//! 22.5 s  they are evicted if the heuristics have passed, after a head start for any stronger partition
 //! ```
 
 use super::node::Node;

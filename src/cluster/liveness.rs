@@ -1,5 +1,5 @@
-//! Peer liveness. A peer is alive if it runs the same configuration and has echoed a heartbeat sent within the suspect
-//! time.
+//! Peer liveness. A peer is alive if it runs the same configuration, is heard, and echoes heartbeats. `patience` has
+//! the time limits.
 
 use super::node::Node;
 use super::step::Step;
@@ -17,7 +17,7 @@ impl Node {
                 step.trace(Trace::OtherConfig(node, config));
             }
             // A node with a different configuration may count votes differently, so ignore its votes.
-            let heard = self.peers.suspect_at_ms(node, &self.settings).is_some_and(|at| self.now_ms <= at);
+            let heard = self.alive_until_ms(node) >= Some(self.now_ms);
             let alive = heard && foreign.is_none();
             if alive == self.peers.is_alive(node) {
                 continue;
@@ -31,6 +31,7 @@ impl Node {
                 continue;
             }
             self.extend_grace();
+            self.beat_soon();
             step.trace(Trace::PeerUp(node, self.peers.of(node).incarnation));
             if self.kept_out_ms(node) > 0 {
                 step.trace(Trace::AdmissionDelayed(node));

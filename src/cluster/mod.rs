@@ -46,6 +46,7 @@ mod named_configs;
 mod next_view;
 pub mod node;
 mod operator;
+pub mod patience;
 mod peers;
 pub mod plocks;
 mod prepare;

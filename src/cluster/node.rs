@@ -20,7 +20,7 @@ use super::trace::Trace;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, Phase, PrKey, View, ViewId};
-use crate::wire::{Message, SpacesPage};
+use crate::wire::{Heartbeat, Message, SpacesPage};
 
 /// Maximum number of polls per step. Polling repeats while it makes progress; exceeding this limit means a livelock.
 const POLLS_MAX: u32 = 64;
@@ -54,6 +54,10 @@ pub struct Node {
     pub(super) clone_signs: CloneSigns,
     pub(super) score: Score,
     pub(super) next_heartbeat_ms: u64,
+    /// The first heartbeat that had the contents of the latest one.
+    pub(super) unchanged_since: Option<Heartbeat>,
+    /// When `send_reminders` last sent any.
+    pub(super) reminded_ms: u64,
 
     pub(super) peers: Peers,
     pub(super) qdisk: Qdisk,
@@ -139,6 +143,8 @@ impl Node {
             clone_signs: CloneSigns::default(),
             score: Score { sum: u16::MAX, passed_ms: None },
             next_heartbeat_ms: now_ms,
+            unchanged_since: None,
+            reminded_ms: 0,
             peers: Peers::new(),
             qdisk: Qdisk::new(now_ms),
             acceptor: Acceptor::new(),
@@ -185,12 +191,22 @@ impl Node {
         // `deadline_ms` is never later than the next heartbeat. If more time than that has passed, this process was
         // stalled.
         let paused_ms = off_cpu_ms.saturating_sub(self.settings.timing.heartbeat_ms.into());
-        self.peers.stood_still(paused_ms);
+        if paused_ms > 0 {
+            self.peers.stood_still(paused_ms);
+        }
+        // The stall may have begun right after the last step.
+        if self.now_ms > self.next_heartbeat_ms + self.settings.timing.jitter_ms() {
+            self.peers.was_deaf(off_cpu_ms);
+        }
         self.extend_wait_for_abort(paused_ms);
         if off_cpu_ms > self.stall_ms() {
             self.stalled(off_cpu_ms, &mut step);
         }
         self.take_event(event, &mut step);
+        if step.routine && self.now_ms < self.next_heartbeat_ms {
+            self.counters = step.counters;
+            return;
+        }
         for poll in 0.. {
             assert!(poll < POLLS_MAX, "a step must end");
             step.progressed = false;
@@ -205,6 +221,7 @@ impl Node {
             // At most once in a step: `ACTIONS_MAX` depends on it.
             self.drive_services(&mut step);
             self.send_heartbeats(&mut step);
+            self.send_reminders(&mut step);
         }
         self.counters = step.counters;
         if self.is_over() {
@@ -222,6 +239,8 @@ impl Node {
             Event::Leave => self.request_leave(step),
             Event::Acknowledge(node) => self.acknowledge(node, step),
             Event::Admit(node) => self.forgive_failures(node, step),
+            Event::ExpectPause(ms) => self.announce_pause(ms, step),
+            Event::PortClosed(node) => self.peers.of_mut(node).port_closed = true,
             Event::Config(settings) => self.stage_config(settings, step),
             Event::Frame { from, incarnation, nonce, message } => self.frame(from, incarnation, nonce, message, step),
             Event::Twin { from, incarnation } => self.handle_twin(from, incarnation, step),
@@ -263,10 +282,14 @@ impl Node {
             return u64::MAX;
         }
         let mut deadline = self.next_heartbeat_ms;
-        let suspects = self.peers.alive().iter().filter_map(|peer| self.peers.suspect_at_ms(peer, &self.settings));
-        for suspect in suspects {
-            deadline = deadline.min(suspect + 1);
+        for peer in self.peers.alive().iter() {
+            let lost_ms = self.alive_until_ms(peer).map(|at_ms| at_ms + 1);
+            deadline = lost_ms.into_iter().chain(self.reminder_ms(peer)).fold(deadline, u64::min);
         }
+        // A coordinator is followed for as long as it is heard, which may be longer than it is alive.
+        let leaderless_ms = self.coordinator().and_then(|node| self.heard_until_ms(node)).map(|at_ms| at_ms + 1);
+        let turns = leaderless_ms.into_iter().chain([self.backoff_until_ms]);
+        deadline = turns.filter(|at_ms| *at_ms > self.now_ms).fold(deadline, u64::min);
         if self.settings.qdisk.is_some() && self.qdisk.in_flight.is_none() {
             deadline = deadline.min(self.qdisk.next_ms.max(self.abort_in_flight_until_ms()));
         }
@@ -404,7 +427,7 @@ impl Node {
         if from == self.me() || !self.settings.nodes.contains(from) {
             return;
         }
-        self.clone_signs.record_peer();
+        self.greet_back(from, step);
         if incarnation != Incarnation::NONE {
             self.notice_end_of_silence(from);
             match self.peers.update_session(from, incarnation, nonce, self.now_ms) {
@@ -412,7 +435,8 @@ impl Node {
                 Session::Twin => return self.handle_twin(from, incarnation, step),
                 Session::Current => {}
             }
-            self.beat_soon_for(from);
+            self.beat_soon_for(from, message);
+            self.end_silence(from, step);
         }
         if let Message::Greeting { known_incarnation, heard_ms_ago } = message {
             if incarnation != Incarnation::NONE && self.incarnation == Incarnation::NONE {
@@ -435,6 +459,8 @@ impl Node {
     fn message(&mut self, from: NodeId, message: &Message, step: &mut Step<'_>) {
         match *message {
             Message::Heartbeat(_) | Message::Greeting { .. } => {}
+            Message::ShortHeartbeat { number, echo } => self.short_heartbeat(from, number, echo, step),
+            Message::Alive { pause_ms } => self.record_announcement(from, pause_ms),
             Message::Prepare { term } => self.prepare(from, term, step),
             Message::Promise { term, accepted, phase, standing } => {
                 self.promised_by(from, term, accepted.as_ref(), phase, standing, step);

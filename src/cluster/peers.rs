@@ -4,7 +4,7 @@
 //! its previous session is discarded.
 
 use super::event::{Op, Settings};
-use super::silence::Silences;
+use super::silence::{LastHour, LastTwoDays};
 use crate::base::limits::NODES_MAX;
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, ViewId};
 use crate::disk::{Slot, SlotRead, Standing};
@@ -29,8 +29,18 @@ pub struct Peer {
     /// Send time of the newest heartbeat that the peer has echoed, advanced by any local stalls since then so that they
     /// do not count against the peer.
     pub echoed_ms: Option<u64>,
-    /// Its silences in the last hour.
-    pub silences: Silences,
+    /// `frame_ms`, advanced by any local stalls since then.
+    pub heard_ms: Option<u64>,
+    /// The times between its frames. They show an admin how close it has come to its eviction.
+    pub silences: LastHour,
+    /// Those silences in which it did not write to the quorum disk either.
+    pub standstills: LastTwoDays,
+    /// It has announced that it may stand still until then.
+    pub pause_until_ms: u64,
+    /// The first and the last of a series of signs that it runs although its echo is overdue.
+    pub running_ms: Option<(u64, u64)>,
+    /// Since its last frame, its kernel has said that nothing listens on its port.
+    pub port_closed: bool,
     /// Its slot as last read.
     pub slot: Option<Slot>,
     /// When a read first showed the slot's present contents. `None` if it has not changed since this node first read
@@ -74,7 +84,12 @@ impl Peer {
         heartbeat: None,
         frame_ms: None,
         echoed_ms: None,
-        silences: Silences::NONE,
+        heard_ms: None,
+        silences: LastHour::NONE,
+        standstills: LastTwoDays::NONE,
+        pause_until_ms: 0,
+        running_ms: None,
+        port_closed: false,
         slot: None,
         slot_changed_ms: None,
         no_eviction_ms: None,
@@ -140,13 +155,7 @@ impl Peers {
         &self.all[node.index()]
     }
 
-    #[cfg(not(test))]
-    fn of_mut(&mut self, node: NodeId) -> &mut Peer {
-        &mut self.all[node.index()]
-    }
-
     /// The state of one peer, mutable.
-    #[cfg(test)]
     pub fn of_mut(&mut self, node: NodeId) -> &mut Peer {
         &mut self.all[node.index()]
     }
@@ -191,6 +200,7 @@ impl Peers {
                 nonce,
                 known: peer.known.max(incarnation),
                 silences: peer.silences,
+                standstills: peer.standstills,
                 slot: peer.slot,
                 slot_changed_ms: peer.slot_changed_ms,
                 no_eviction_ms: peer.no_eviction_ms,
@@ -224,7 +234,9 @@ impl Peers {
         let sent = self.sent[heartbeat.echo as usize % SENT_RING];
         // Discount local stalls, during which the echo may have been queued.
         let echoed_ms = sent.at_ms + (self.paused_ms - sent.paused_ms);
-        peer.echoed_ms = peer.echoed_ms.max(Some(echoed_ms));
+        if peer.echoed_ms < Some(echoed_ms) {
+            (peer.echoed_ms, peer.running_ms) = (Some(echoed_ms), None);
+        }
         Some(sent.at_ms)
     }
 
@@ -254,16 +266,6 @@ impl Peers {
         core::mem::replace(&mut self.of_mut(node).foreign_config, config) != config
     }
 
-    /// Records the silence that a heartbeat has ended. `before` is `echoed_ms` from before that heartbeat. Nothing is
-    /// recorded if the heartbeat echoes nothing newer. Returns the length if it is worth logging (see
-    /// `Silences::record`); a lost peer has its own events.
-    pub fn record_silence(&mut self, node: NodeId, before: Option<u64>, now_ms: u64, alarm_ms: u64) -> Option<u64> {
-        let peer = &mut self.all[node.index()];
-        let before_ms = before.filter(|_| peer.echoed_ms > before)?;
-        let silence_ms = now_ms.saturating_sub(before_ms);
-        (peer.silences.record(now_ms, silence_ms, alarm_ms) && self.alive.contains(node)).then_some(silence_ms)
-    }
-
     /// Discounts a local stall of `ms` from the peers' silence. Hosts pause VMs one after another, so this stall and
     /// the next VM's would otherwise add up.
     pub fn stood_still(&mut self, ms: u64) {
@@ -274,10 +276,16 @@ impl Peers {
         }
     }
 
+    /// Discounts a time in which this node may have missed frames.
+    pub fn was_deaf(&mut self, ms: u64) {
+        self.all.iter_mut().flat_map(|peer| &mut peer.heard_ms).for_each(|at_ms| *at_ms += ms);
+    }
+
     /// Every peer that is alive gets a full suspect time from now.
     pub fn restart_suspect_timers(&mut self, now_ms: u64) {
         for node in self.alive.iter() {
-            self.of_mut(node).echoed_ms = Some(now_ms);
+            let peer = self.of_mut(node);
+            (peer.echoed_ms, peer.heard_ms) = (Some(now_ms), Some(now_ms));
         }
     }
 
@@ -384,33 +392,17 @@ pub struct CloneSigns {
     pub peer_hears_none: bool,
     /// Until this time, the machine last heard under this node's id may be merely paused rather than off.
     pub may_be_paused_until_ms: u64,
-    /// A frame of another node has arrived, so this machine is not isolated.
-    pub heard_a_peer: bool,
+    /// The nodes from which a frame has arrived. With any, this machine is not isolated.
+    pub heard: NodeSet,
+    /// This process was stalled, so the frames of `heard` may be old.
+    pub was_stalled: bool,
     /// Sequence of this node's slot as last read.
     pub slot_sequence: Option<u64>,
 }
 
 impl CloneSigns {
-    /// A frame of another node has arrived.
-    pub fn record_peer(&mut self) {
-        self.heard_a_peer = true;
-    }
-
     /// Forgets all signs, because this process was stalled.
     pub fn restart(&mut self) {
-        *self = CloneSigns { heard_a_peer: self.heard_a_peer, ..CloneSigns::default() };
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_silence_of_a_lost_peer_is_recorded() {
-        let (mut peers, node) = (Peers::new(), NodeId::new(2).unwrap());
-        peers.of_mut(node).echoed_ms = Some(10_900);
-        assert_eq!(peers.record_silence(node, Some(1_000), 11_000, 2_100), None);
-        assert_eq!(peers.of(node).silences.longest_ms(11_000), 10_000);
+        *self = CloneSigns { heard: self.heard, was_stalled: true, ..CloneSigns::default() };
     }
 }

@@ -160,6 +160,7 @@ impl Node {
         for slot in image.slots.iter().filter_map(SlotRead::valid) {
             if self.peers.of(slot.node).slot.is_some_and(|before| before.sequence != slot.sequence) {
                 self.record_standing(slot.standing);
+                self.record_running(slot.node);
             }
         }
         let is_valid = self.check_own_slot(image, version, step);

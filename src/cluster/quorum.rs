@@ -87,8 +87,7 @@ impl Node {
         let peer = self.peers.of(coordinator);
         let standing = peer.standing();
         let present = view.has_member(coordinator, peer.incarnation);
-        let heard =
-            self.peers.is_alive(coordinator) || peer.frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms());
+        let heard = self.is_heard(coordinator);
         (heard && present && standing.contains(Standing::QUORATE) && !standing.contains(Standing::CANNOT_FENCE))
             .then_some(coordinator)
     }

@@ -1,24 +1,25 @@
-//! The longest silence of each peer in the last hour. It shows an admin how close a node has come to its eviction.
-//!
-//! The hour is divided into ten-minute buckets, each holding its longest silence.
+//! The longest silence of a peer in a sliding window of time, which is divided into six buckets.
 
-/// Buckets per hour, including the current one.
+/// Buckets in the window, including the current one.
 const PARTS: usize = 6;
-/// Duration of a bucket.
-const PART_MS: u64 = 3_600_000 / PARTS as u64;
 
-/// The longest silences of one peer.
+/// Covers the last 50 to 60 minutes.
+pub type LastHour = Silences<600_000>;
+/// Covers the last 40 to 48 hours, and so a nightly backup whenever it runs.
+pub type LastTwoDays = Silences<{ 8 * 3_600_000 }>;
+
+/// The longest silences of one peer, in buckets of `PART_MS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Silences {
+pub struct Silences<const PART_MS: u64> {
     /// Longest silence per bucket. Bucket n, counted from time 0, is at index n modulo `PARTS`.
     longest_ms: [u32; PARTS],
     /// The bucket of the most recent silence.
     part: u64,
 }
 
-impl Silences {
+impl<const PART_MS: u64> Silences<PART_MS> {
     /// No silence yet.
-    pub const NONE: Silences = Silences { longest_ms: [0; PARTS], part: 0 };
+    pub const NONE: Self = Silences { longest_ms: [0; PARTS], part: 0 };
 
     /// Records a silence that has ended. Returns whether to log it: true for the first in its bucket to exceed
     /// `alarm_ms`.
@@ -34,7 +35,7 @@ impl Silences {
         first && silence_ms > alarm_ms
     }
 
-    /// The longest silence of the last 50 to 60 minutes.
+    /// The longest silence in the window.
     pub fn longest_ms(&self, now_ms: u64) -> u64 {
         let over = (now_ms / PART_MS).saturating_sub(self.part);
         let kept =
@@ -49,8 +50,8 @@ mod tests {
 
     #[test]
     fn only_the_last_hour_is_remembered() {
-        let mut silences = Silences::NONE;
-        let minute = |minute: u64| 1_000_000_000 * PART_MS + minute * 60_000;
+        let mut silences = LastHour::NONE;
+        let minute = |minute: u64| 1_000_000_000 * 600_000 + minute * 60_000;
         silences.record(minute(5), 900, 2_000);
         silences.record(minute(15), 300, 2_000);
         assert_eq!(silences.longest_ms(minute(15)), 900);
@@ -66,7 +67,7 @@ mod tests {
 
     #[test]
     fn at_most_one_alarm_in_ten_minutes() {
-        let mut silences = Silences::NONE;
+        let mut silences = LastHour::NONE;
         let told = [(0, 2_000), (1, 2_001), (2, 3_000), (9, 4_000), (10, 500), (11, 2_500), (12, 2_600)];
         let told = told.map(|(minute, silence_ms)| silences.record(minute * 60_000, silence_ms, 2_000));
         assert_eq!(told, [false, true, false, false, false, true, false]);

@@ -7,6 +7,7 @@ use super::data::Registration;
 use super::event::SelfFence;
 pub use super::event::TargetRefusal;
 use super::node::Node;
+use super::patience::Forgiven;
 use super::requests::RequestRefused;
 use super::votes::{expected, quorum, votes_of};
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
@@ -197,6 +198,8 @@ pub struct NodeStatus {
     pub heard_ms_ago: Option<u64>,
     /// Its longest silence in the last hour; 0 for this node.
     pub longest_silence_ms: u64,
+    /// The standstill that it is forgiven.
+    pub forgiven: Forgiven,
     /// Age of the last change of its slot on the quorum disk. For this node: age of the last good cycle. `None` if
     /// there was none.
     pub slot_ms_ago: Option<u64>,
@@ -376,11 +379,6 @@ impl Node {
         None
     }
 
-    /// Has a frame from `node` arrived within the suspect time?
-    fn is_heard(&self, node: NodeId) -> bool {
-        self.peers.of(node).frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms())
-    }
-
     /// The first node that is heard and runs another configuration.
     fn other_config(&self) -> Option<Waiting> {
         let mut heard = self.settings.nodes.iter().filter(|node| self.is_heard(*node));
@@ -493,6 +491,7 @@ impl Node {
             score: if me { self.score.sum } else { peer.heartbeat.map_or(0, |last| last.score) },
             heard_ms_ago: peer.echoed_ms.map(|at| now_ms.saturating_sub(at)),
             longest_silence_ms: peer.silences.longest_ms(now_ms),
+            forgiven: self.forgiven(node),
             slot_ms_ago: if me { self.qdisk.last_good_ms } else { peer.slot_changed_ms }
                 .map(|at| now_ms.saturating_sub(at)),
             ack_refused: self.may_acknowledge(node).err(),

@@ -17,6 +17,8 @@ pub(super) struct Step<'a> {
     pub progressed: bool,
     /// Heartbeats are sent at the end of the step even if they are not due.
     pub heartbeat_now: bool,
+    /// The event was a punctual heartbeat without news, so there is nothing to poll for.
+    pub routine: bool,
     actions: &'a mut Actions,
     log: &'a mut Ring<Trace>,
 }
@@ -34,7 +36,7 @@ pub(super) struct Counters {
 
 impl<'a> Step<'a> {
     pub fn new(now_ms: u64, counters: Counters, actions: &'a mut Actions, log: &'a mut Ring<Trace>) -> Step<'a> {
-        Step { now_ms, counters, progressed: false, heartbeat_now: false, actions, log }
+        Step { now_ms, counters, progressed: false, heartbeat_now: false, routine: false, actions, log }
     }
 
     /// Adds an action for the caller.

@@ -63,8 +63,10 @@ impl Node {
             let peer = self.peers.of(coordinator);
             let hears_us = self.peers.is_alive(coordinator)
                 || peer.heartbeat.is_none_or(|heartbeat| heartbeat.hears.contains(self.me()));
-            let lately = peer.frame_ms.is_some_and(|at| self.now_ms - at <= self.suspect_ms());
-            coordinator != self.me() && hears_us && lately && !requested_evictions.contains(coordinator)
+            coordinator != self.me()
+                && hears_us
+                && self.is_heard(coordinator)
+                && !requested_evictions.contains(coordinator)
         })
     }
 
@@ -118,10 +120,12 @@ impl Node {
         // Nodes with a working quorum disk rank higher. Until all have finished their first cycle on it, several nodes
         // would each rank themselves first.
         let peer_has_qdisk = |node: NodeId| self.peers.of(node).standing().contains(Standing::QDISK_OK);
-        let ranked = self.settings.qdisk.is_none()
-            || waited_ms >= self.disk_interval_ms()
-            || (self.qdisk_usable() && self.peers.alive().iter().all(peer_has_qdisk));
-        !self.warm() && (incomplete || !ranked)
+        let ranked =
+            self.settings.qdisk.is_none() || (self.qdisk_usable() && self.peers.alive().iter().all(peer_has_qdisk));
+        // A peer refuses a proposer that it does not hear yet, and the next attempt takes a heartbeat.
+        let hears_us = |node| self.peers.of(node).heartbeat.is_some_and(|last| last.hears.contains(self.me()));
+        let ready = (ranked && self.peers.alive().iter().all(hears_us)) || waited_ms >= self.disk_interval_ms();
+        !self.warm() && (incomplete || !ready)
     }
 
     /// Does the quorum disk show that the coordinator of the committed view is alive and has quorum? If so, a node that
@@ -145,7 +149,7 @@ impl Node {
     /// A partition cuts off all remote nodes at once, but their timeouts expire up to two heartbeats apart. If this
     /// node acted on the first, it would count the rest as its own side, mistake that side for the stronger one, and
     /// evict working nodes. So it waits while any live peer has been silent for half the suspect time. Packet loss can
-    /// look the same, so the wait is capped at one suspect time.
+    /// look the same, so the wait is capped at one suspect time, or the longer standstill that the peer is forgiven.
     ///
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, since_ms: u64) -> bool {
@@ -154,7 +158,9 @@ impl Node {
             return true;
         }
         let silent = |node: NodeId| self.peers.of(node).echoed_ms.is_none_or(|at| self.now_ms - at > half_ms);
-        self.now_ms < since_ms + self.suspect_ms() && self.peers.alive().iter().any(silent)
+        let excused_ms = |node| self.excused_until_ms(node).saturating_sub(self.peers.of(node).echoed_ms.unwrap_or(0));
+        let is_awaited = |node| self.now_ms < since_ms + self.suspect_ms().max(excused_ms(node));
+        self.peers.alive().iter().any(|node| silent(node) && is_awaited(node))
     }
 
     /// Is this node warm, with a member of its view unreachable?

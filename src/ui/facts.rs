@@ -367,7 +367,8 @@ impl<'a> Snapshot<'a> {
     /// Whether a silent peer is still writing to the quorum disk, which means that only its network connection can have failed.
     pub fn is_on_qdisk(&self, node: &NodeStatus) -> bool {
         let timing = &self.facts.cluster.timing;
-        let fresh_ms = timing.standstill_ms().max(2 * u64::from(timing.disk_interval_ms));
+        let interval_ms = u64::from(timing.disk_interval_ms);
+        let fresh_ms = timing.standstill_ms().clamp(2 * interval_ms, 6 * interval_ms);
         let reads = self.status.qdisk.is_some_and(|qdisk| qdisk.usable);
         // The last write of a node that has left looks fresh for a while.
         let just_left = self.facts.departures.iter().any(|gone| {

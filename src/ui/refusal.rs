@@ -12,6 +12,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::ServiceRefused;
 use crate::cluster::status::Stage;
+use crate::disk::Standing;
 
 /// Why this agent refuses the request; `None` if it carries it out.
 pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
@@ -61,6 +62,12 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         // The agent exits after leaving, which would drop any pending eviction that it requested.
         Request::LeaveNow | Request::Reboot | Request::Poweroff => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
+        }
+        Request::ExpectPause(_) if snapshot.facts.cluster.fencing.watchdog.is_some() => Some(Refusal::WatchdogFences),
+        Request::ExpectPause(_) => {
+            let mut peers = status.nodes.iter().filter(|node| node.alive && node.id != status.node);
+            // Both messages came with the same release.
+            peers.any(|node| !node.standing.contains(Standing::SHORT_HEARTBEATS)).then_some(Refusal::EarlierRelease)
         }
         Request::Apply(_) => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
@@ -116,6 +123,9 @@ impl Display for Consequences<'_> {
                  and the file system is destroyed. Make sure that it is off before you type yes.",
                 node(name)
             ),
+            Request::ExpectPause(seconds) => {
+                write!(f, "If this node dies within {seconds} s, the others wait until then before they fence it.")
+            }
             Request::Admit(name) => write!(
                 f,
                 "{} joins at once. If it fails again, the others pause for another recovery, and it is kept out for longer.",
@@ -193,6 +203,10 @@ pub enum Refusal {
     Emulated,
     /// The operating system shuts this machine down, not the agent.
     NotInit,
+    /// A pause cannot be forgiven, because watchdogs fence.
+    WatchdogFences,
+    /// A peer would not understand the request.
+    EarlierRelease,
     /// The configuration has no such node.
     NoNode,
     /// The core's reason.
@@ -218,6 +232,8 @@ impl Display for Refusal {
             Refusal::Emulated => {
                 f.write_str("this agent is emulated and has no machine to reset. Stop its process instead.")
             }
+            Refusal::WatchdogFences => f.write_str("this cluster fences by watchdogs, and a pause may outlast them. Use `leave` before it."),
+Refusal::EarlierRelease => f.write_str("another node runs an earlier release. Upgrade it first."),
             Refusal::NotInit => f.write_str(
                 "the operating system shuts this machine down: use `systemctl reboot` or `systemctl poweroff` in a \
                  shell. `reboot now` on this console resets it, as by a power cut.",

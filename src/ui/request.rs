@@ -4,6 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use crate::base::directives::Verb;
 use crate::base::limits::NAME_BYTES_MAX;
+use crate::cluster::patience::PAUSE_MS_MAX;
 
 /// A request argument of at most N bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +121,8 @@ pub enum Request {
     Ack(NodeName),
     /// Let this node join at once although it failed repeatedly.
     Admit(NodeName),
+    /// Forgive this node any standstill within this many seconds.
+    ExpectPause(u32),
     /// Leave the cluster if the other members keep quorum.
     Leave,
     /// Leave the cluster even if the other members lose quorum.
@@ -136,6 +139,13 @@ pub enum Request {
     Service(ServiceCommand),
 }
 
+/// The seconds in `30`, `30s` or `2m`. `None` if that is more than can be announced.
+pub fn pause_s(time: &str) -> Option<u32> {
+    let (number, unit_s) =
+        time.strip_suffix('m').map_or((time.strip_suffix('s').unwrap_or(time), 1), |rest| (rest, 60));
+    number.parse::<u32>().ok()?.checked_mul(unit_s).filter(|seconds| *seconds <= PAUSE_MS_MAX / 1000)
+}
+
 impl Request {
     /// `None` if the words are not exactly one request.
     pub fn parse<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<Request> {
@@ -146,6 +156,7 @@ impl Request {
             ("fence", Some(node), None) => NodeName::of(node).map(Request::Fence),
             ("ack", Some(node), None) => NodeName::of(node).map(Request::Ack),
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
+            ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
             ("config", Some("apply"), Some(file)) if rest.next().is_none() => FilePath::of(file).map(Request::Apply),
             ("leave", None, None) => Some(Request::Leave),
             ("leave", Some("now" | "--now"), None) => Some(Request::LeaveNow),
@@ -162,6 +173,8 @@ impl Request {
             Request::Fence(_) => "The other members are evicting that node; `fences` shows when it is fenced.",
             Request::Ack(_) => "Accepted. `fences` shows when fencing is complete.",
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
+            Request::ExpectPause(0) => "The announcement has ended.",
+            Request::ExpectPause(_) => "Announced to the other nodes; `status` shows the time that is left.",
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
             Request::Service(_) => "Accepted. `services` shows the result.",
@@ -178,6 +191,7 @@ impl Display for Request {
             Request::Fence(name) => write!(f, "fence {}", name.as_str()),
             Request::Ack(name) => write!(f, "ack {}", name.as_str()),
             Request::Admit(name) => write!(f, "admit {}", name.as_str()),
+            Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
             Request::Leave => f.write_str("leave"),
             Request::LeaveNow => f.write_str("leave now"),
             Request::Apply(file) => write!(f, "config apply {}", file.as_str()),
@@ -191,10 +205,11 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 14] = [
+pub(super) const LINES: [&str; 15] = [
     "fence my-vm3",
     "ack 3",
     "admit 3",
+    "expect-pause 30s",
     "leave",
     "leave now",
     "reboot",

@@ -56,7 +56,7 @@ const fn noun(noun: Noun) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 34] = [
+pub static WORDS: [Usage; 35] = [
     noun(Noun::Status),
     noun(Noun::Nodes),
     noun(Noun::Services),
@@ -120,6 +120,13 @@ pub static WORDS: [Usage; 34] = [
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
+    row(
+        Kind::Change,
+        "expect-pause",
+        "TIME, up to 10m",
+        "do not evict this node for standing still: `expect-pause 30s`",
+        &[],
+    ),
     row(Kind::Change, "leave", "[now]", "unmount and leave the cluster; `leave now`: even if quorum ends", &["now"]),
     row(Kind::Change, "reboot", "[now]", "leave and restart; `reboot now`: reset, as by a power cut", &["now"]),
     row(Kind::Change, "poweroff", "", "leave the cluster and switch this machine off; asks first", &[]),

@@ -172,6 +172,18 @@ pub enum Message {
     Services(ServicesReport),
     /// Takes the place of `Spaces` if the report needs several frames.
     SpacesPage(SpacesPage),
+    /// A heartbeat whose other fields are those of one that the receiver has echoed.
+    ShortHeartbeat {
+        /// See `Heartbeat::number`.
+        number: u32,
+        /// See `Heartbeat::echo`.
+        echo: u32,
+    },
+    /// A sign of life between heartbeats, or the announcement of a pause.
+    Alive {
+        /// The sender may stand still at any time until this many ms from now.
+        pause_ms: u32,
+    },
 }
 
 impl Message {

@@ -76,6 +76,8 @@ impl fmt::Display for Message {
                 beat.spaces,
                 beat.standing
             ),
+            Message::ShortHeartbeat { number, echo } => write!(f, "heartbeat {number} echo {echo}"),
+            Message::Alive { pause_ms } => write!(f, "alive, may pause for {pause_ms} ms"),
             Message::Prepare { term } => write!(f, "prepare {term}"),
             Message::Promise { term, accepted: Some(proposal), phase: far, standing } => {
                 write!(f, "promise {term} {standing} {} {}", phase(*far), ProposalText(proposal))

@@ -7,7 +7,7 @@
 //! copy of the cluster are rejected. All other signed frames are answered with a greeting that contains our nonce, so
 //! the sender's next frame is accepted. The greeting also contains the nonce of the frame that it answers; the sender
 //! accepts it only if it just sent that frame. Valid greetings are not answered. Thus a replayed frame causes at most
-//! two greetings, and both are shorter than a heartbeat.
+//! two greetings, and both are shorter than a full heartbeat.
 //!
 //! # Floods
 //! Frames with our nonce are always verified. Verification of other frames is rate-limited while more frames are

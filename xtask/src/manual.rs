@@ -140,7 +140,7 @@ const CHAPTERS: [(&str, &str, &[&str]); 7] = [
     (
         "Administration",
         "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use `--yes`.",
-        &["console", "fence", "ack", "admit", "leave", "mount", "umount", "wait"],
+        &["console", "fence", "ack", "admit", "expect-pause", "leave", "mount", "umount", "wait"],
     ),
     (
         "Services",
@@ -204,7 +204,7 @@ fn command_page(commands: &Commands) -> Result<String> {
             let (_, command) = found.with_context(|| format!("there is no command `{path}`"))?;
             let same =
                 first.filter(|first: &&CommandInfoWithArgs| first.flags == command.flags).map(|first| first.name);
-            describe(&mut page, path, command, same);
+            describe(&mut page, path, command, same.filter(|_| flags(command).count() > 1));
             first = first.or(Some(command));
             told += 1;
         }

@@ -15,7 +15,7 @@ use crate::target::Kind;
 use crate::{control, process, selftest};
 
 /// Emulated processors on a busy host stall for seconds, and boot far apart.
-const EMULATED_TIMING: Timing = Timing { suspect: 50, join_wait_ms: 30_000, ..TIMING };
+const EMULATED_TIMING: Timing = Timing { suspect: 55, join_wait_ms: 30_000, ..TIMING };
 const _: () = assert!(EMULATED_TIMING.check().is_ok());
 
 /// Run clusters of QEMU VMs on shared disks with real SCSI-3 persistent reservations.
@@ -226,7 +226,7 @@ impl Up {
                 let (config, given_up) =
                     Config::for_lab_with(&self.config, &timing)?.first_nodes(self.nodes).suited_to(self.target);
                 given_up.iter().for_each(|what| eprintln!("adjusted for this target: {what}"));
-                let silence_s = config.cluster()?.timing.suspect_ms() as f64 / 1000.0;
+                let silence_s = config.cluster()?.timing.silence_ms() as f64 / 1000.0;
                 eprintln!("{host}: a node is fenced after {silence_s} s of silence");
                 Some(config)
             }

@@ -34,8 +34,14 @@ impl Agent {
         }
         probes.follow(cluster.qdisk.as_ref(), now.qdisk.as_ref(), emulate.as_deref());
         change::take_over(cluster, now);
-        if cluster.fencing.watchdog.is_none() {
-            watchdog::outlast_suspicion(&cluster.timing);
+        self.fit_watchdog(clock::boottime_ms());
+    }
+
+    /// Gives the watchdog a timeout that outlasts every standstill that the other nodes forgive.
+    pub(super) fn fit_watchdog(&self, now_ms: u64) {
+        if self.cluster.fencing.watchdog.is_none() {
+            let pause_ms = self.pause_until_ms.map_or(0, |until_ms| until_ms.saturating_sub(now_ms));
+            watchdog::outlast_suspicion(&self.cluster.timing, pause_ms.div_ceil(1000) as u32);
         }
     }
 

@@ -105,6 +105,11 @@ impl Agent {
                 self.step(Event::ServiceRequest(ServiceRequest { verb, service, node, force }));
             }
             Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
+            Request::ExpectPause(seconds) => {
+                self.pause_until_ms = Some(now_ms + u64::from(seconds) * 1000);
+                self.fit_watchdog(now_ms);
+                self.step(Event::ExpectPause(seconds * 1000));
+            }
             Request::Fence(_) => node.into_iter().for_each(|node| self.step(Event::Fence(node))),
             Request::Leave | Request::LeaveNow => self.begin_leaving(now_ms, request == Request::Leave),
             Request::Reboot | Request::Poweroff => {

@@ -6,6 +6,7 @@ use super::super::facts::{Mismatch, Snapshot};
 use super::super::json::Json;
 use super::super::words::{Age, MaybeAge, WithNames};
 use super::super::wrap::Wrap;
+use crate::cluster::patience::Forgiven;
 use crate::cluster::status::NodeStatus;
 use crate::disk::Standing;
 
@@ -78,7 +79,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "{}.", WithNames(snapshot, *mismatch))?;
     }
     if status.nodes.iter().any(|node| node.longest_silence_ms > 0) {
-        write!(out, "Longest silence in the last hour (evicted after {}):", Age(suspect_ms(snapshot)))?;
+        write!(out, "Longest silence in the last hour (evicted after {}):", Age(silence_ms(snapshot)))?;
         let others = status.nodes.iter().filter(|node| node.id != status.node);
         for (index, node) in others.enumerate() {
             let comma = if index > 0 { "," } else { "" };
@@ -86,20 +87,68 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         }
         writeln!(out)?;
     }
-    Ok(())
+    forgiven(snapshot, out)
 }
 
 /// How long a node may be silent before it is evicted.
-fn suspect_ms(snapshot: &Snapshot<'_>) -> u64 {
-    snapshot.facts.cluster.timing.suspect_ms()
+fn silence_ms(snapshot: &Snapshot<'_>) -> u64 {
+    snapshot.facts.cluster.timing.silence_ms()
+}
+
+fn forgiven_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
+    let configured_ms = snapshot.facts.cluster.timing.standstill_ms();
+    match node.forgiven {
+        Forgiven::AsConfigured => configured_ms,
+        Forgiven::Learning(ms) | Forgiven::Learned(ms) | Forgiven::Announced(ms) => ms.max(configured_ms),
+    }
 }
 
 /// Writes the node that came closest to its eviction, for `status`.
 pub(super) fn nearest_miss(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let nearest = snapshot.status.nodes.iter().max_by_key(|node| node.longest_silence_ms);
     let Some(node) = nearest.filter(|node| node.longest_silence_ms > 0) else { return Ok(()) };
-    let (silence, limit) = (Age(node.longest_silence_ms), Age(suspect_ms(snapshot)));
+    let (silence, limit) = (Age(node.longest_silence_ms), Age(silence_ms(snapshot)));
     writeln!(out, "Longest silence in the last hour: {}, {silence} (evicted after {limit})", snapshot.name(node.id))
+}
+
+/// Nodes that get a line of their own for a standstill.
+const NAMED_MAX: usize = 4;
+
+/// Writes the members that would have been evicted by now without a longer forgiven time.
+pub(super) fn paused(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let is_overdue = |ms: &u64| *ms > silence_ms(snapshot);
+    let excused = snapshot.status.nodes.iter().filter(|node| node.alive && node.forgiven != Forgiven::AsConfigured);
+    for (node, ms) in excused.filter_map(|node| Some((node.id, node.heard_ms_ago.filter(is_overdue)?))).take(NAMED_MAX)
+    {
+        let (name, time) = (snapshot.name(node), Age(ms));
+        writeln!(
+            out,
+            "Paused: {name}, silent for {time}. Storage and recoveries wait for it; `fence {name}` gives it up"
+        )?;
+    }
+    Ok(())
+}
+
+/// Writes the nodes that are forgiven more than the configured standstill.
+pub(super) fn forgiven(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let all = || snapshot.status.nodes.iter().map(|node| (snapshot.name(node.id), node.forgiven));
+    let mut reasons = all().filter_map(|(name, forgiven)| match forgiven {
+        Forgiven::AsConfigured | Forgiven::Learning(_) => None,
+        Forgiven::Learned(ms) => Some((name, Age(ms), "after a standstill in the last two days")),
+        Forgiven::Announced(ms) => Some((name, Age(ms), "from now, as announced")),
+    });
+    for (name, time, why) in reasons.by_ref().take(NAMED_MAX) {
+        writeln!(out, "Forgiven: {name} {time} {why}")?;
+    }
+    if let more @ 1.. = reasons.count() {
+        writeln!(out, "Forgiven: {more} more; see `nodes --json`")?;
+    }
+    match all().map(|(_, forgiven)| forgiven).find(|forgiven| matches!(forgiven, Forgiven::Learning(_))) {
+        Some(Forgiven::Learning(ms)) => {
+            writeln!(out, "Forgiven: at least {}, until this agent has run for an hour", Age(ms))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn online(yes: bool) -> &'static str {
@@ -108,7 +157,7 @@ fn online(yes: bool) -> &'static str {
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     let status = snapshot.status;
-    json.number("suspect_ms", suspect_ms(snapshot))?;
+    json.number("suspect_ms", silence_ms(snapshot))?;
     json.list("nodes", |list| {
         for node in &status.nodes {
             list.object("", |row| {
@@ -128,6 +177,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.maybe_number("heard_ms_ago", node.heard_ms_ago)?;
                 row.maybe_number("slot_ms_ago", node.slot_ms_ago)?;
                 row.number("longest_silence_ms", node.longest_silence_ms)?;
+                row.number("forgiven_ms", forgiven_ms(snapshot, node))?;
                 row.list("addresses", |list| {
                     let configured = snapshot.facts.cluster.node(node.id);
                     configured.iter().flat_map(|node| &node.addresses).try_for_each(|address| list.text("", address.ip))

@@ -16,6 +16,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (status, facts) = (snapshot.status, snapshot.facts);
     let gone = facts.leaving == Some(Leaving::Gone);
     summary::lines(snapshot, &mut |line| writeln!(out, "{line}"))?;
+    super::nodes::paused(snapshot, out)?;
     super::services::down_line(snapshot, out)?;
     if status.waiting_for != Waiting::Nothing && !gone {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;
@@ -63,6 +64,7 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "Quorum: {}{}", status.quorum, if status.quorate { "" } else { " Activity blocked" })?;
     super::heuristics::score_line(snapshot, out)?;
     super::nodes::nearest_miss(snapshot, out)?;
+    super::nodes::forgiven(snapshot, out)?;
     match status.renewed_ms_ago {
         _ if cluster.fencing.watchdog.is_none() => Ok(()),
         Some(ms) => writeln!(out, "Watchdog: may be fed, this node was not evicted as of {ms} ms ago"),
@@ -105,7 +107,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     super::mounts::json(snapshot, json)?;
     json.maybe_number("renewed_ms_ago", status.renewed_ms_ago)?;
     json.number("longest_silence_ms", status.nodes.iter().map(|node| node.longest_silence_ms).max().unwrap_or(0))?;
-    json.number("suspect_ms", facts.cluster.timing.suspect_ms())?;
+    json.number("suspect_ms", facts.cluster.timing.silence_ms())?;
     json.object("waiting_for", |json| {
         json.text("kind", waiting_kind(&status.waiting_for))?;
         json.text("text", WithNames(snapshot, status.waiting_for))

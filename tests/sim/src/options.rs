@@ -228,6 +228,9 @@ impl Options {
         options.applies = Rng::new(seed ^ APPLIES_STREAM).below(4) == 0;
         if options.applies {
             options.faults.retain(|fault| *fault != Fault::NewImage);
+        } else if options.watchdog.is_none() && seed.is_multiple_of(4) {
+            let (forgive_ms, forgive_max_ms) = (Some(900), seed.is_multiple_of(8).then_some(4000));
+            options.timing = Timing { forgive_ms, forgive_max_ms, heartbeat_ms: 150, suspect: 12, ..options.timing };
         }
         options
     }

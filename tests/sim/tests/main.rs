@@ -3,6 +3,7 @@
 
 mod calm;
 mod directed;
+mod hosts;
 mod incarnations;
 mod network;
 mod seeds;

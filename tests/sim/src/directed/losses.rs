@@ -334,6 +334,10 @@ pub(super) fn f53_holder_that_lost_reservation_resets() {
     let options = Options { personality: Personality::Lio, ..Options::calm(2, true) };
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
     let all = set(&[1, 2]);
+    // The holder's key has to be the first one listed, so that the next coordinator takes the reservation first.
+    world.hold(node(2), |command| matches!(command, PrCommand::Register { .. }));
+    reach(&mut world, "node 1 has reserved", |world| world.holder(0).is_some());
+    world.release_held(node(2));
     reach(&mut world, "all are members", |world| world.all_in(all));
     all.iter().for_each(|node| world.power_off(node));
     all.iter().for_each(|node| world.power_on(node, 0));

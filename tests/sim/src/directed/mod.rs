@@ -21,6 +21,7 @@ mod nvme;
 mod orders;
 mod outages;
 mod paths;
+mod patience;
 mod services;
 mod services_placement;
 mod services_plans;
@@ -40,6 +41,7 @@ use nvme::*;
 use orders::*;
 use outages::*;
 use paths::*;
+use patience::*;
 use services::*;
 use services_placement::*;
 use services_plans::*;
@@ -275,6 +277,12 @@ macro_rules! each_directed_scenario {
             n2_lost_answer_to_an_abort_is_no_proof,
             n3_abort_of_an_earlier_coordinator_is_no_proof,
             n4_fence_after_a_loss_of_keys_waits_for_keyless_writes,
+            p1_forgiven_standstill_is_one_number,
+            p2_announced_pause_is_forgiven,
+            p3_each_peer_is_forgiven_what_it_has_needed,
+            p4_closed_port_evicts_only_a_node_that_has_ended,
+            p5_data_disks_drain_together,
+            p6_rejoin_waits_for_no_heartbeat,
         }
     };
 }

@@ -5,22 +5,21 @@ use quorate::config::TIMING;
 
 use super::*;
 
-/// The network is silent, or a node is paused, for slightly less than the tolerated time, starting at any moment. No
+/// The network is silent, or a node is paused, for the tolerated time, starting at any moment. No
 /// node may time out a peer. There is no quorum disk, which could hide a false suspicion.
 pub(super) fn e1_short_silence_loses_no_node() {
     let mut world = World::new(Options { trace: true, timing: TIMING, ..Options::calm(5, false) });
     let all = set(&[1, 2, 3, 4, 5]);
     reach(&mut world, "all are members", |world| world.all_in(all));
-    let heartbeat = u64::from(TIMING.heartbeat_ms) * MS;
-    let tolerated = TIMING.suspect_ms() * MS;
+    let tolerated = TIMING.standstill_ms() * MS;
     for phase in 0..10 {
         world.run_to(world.now() + 6 * S + phase * 23 * MS);
         world.cut_network(0, true);
-        world.run_to(world.now() + tolerated - 3 * heartbeat);
+        world.run_to(world.now() + tolerated);
         world.cut_network(0, false);
         world.run_to(world.now() + 6 * S);
         world.pause(node(2), true);
-        world.run_to(world.now() + tolerated - 5 * heartbeat / 2);
+        world.run_to(world.now() + tolerated);
         world.resume(node(2));
     }
     world.run_to(world.now() + 6 * S);
@@ -193,7 +192,17 @@ pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
             World::new(Options { qdisk, seed, delay_max: 10 * MS, drift_ppm: 5_000, ..behind_a_switch(5) });
         formed.run_to(25 * S);
         assert!(formed.all_in(set(&[1, 2, 3, 4, 5])), "not reached: all are members");
-        for silent_ms in (3_700..4_100).step_by(20) {
+        // One port returns a second after the others.
+        let (mut world, others) = (formed.clone(), [1, 2, 3, 4].map(node));
+        world.cut_network(0, true);
+        world.run_to(world.now() + 2_900 * MS);
+        world.cut_network(0, false);
+        world.cut(&others, &[node(5)], true);
+        world.run_to(world.now() + S);
+        world.cut(&others, &[node(5)], false);
+        world.run_to(world.now() + 2 * S);
+        assert!(world.all_in(set(&[1, 2, 3, 4, 5])), "the last port's node was evicted, seed {seed}, qdisk {qdisk}");
+        for silent_ms in (2_900..3_300).step_by(20) {
             let mut world = formed.clone();
             world.silence_switch(false);
             world.run_to(world.now() + silent_ms * MS);

@@ -238,7 +238,8 @@ fn pause_nodes(qdisk: bool) {
         for silent in [leader, second] {
             let others: Vec<NodeId> = all.without(NodeSet::of(silent)).iter().collect();
             world.cut(&[silent], &others, true);
-            world.run_to(world.now() + FORGIVEN);
+            // The frames that are under way are lost too.
+            world.run_to(world.now() + FORGIVEN - 80 * MS);
             world.cut(&[silent], &others, false);
             world.run_to(world.now() + 2 * S);
             assert!(world.all_in(all) && incarnations(&world, all) == before, "phase {phase}, {silent} silent");

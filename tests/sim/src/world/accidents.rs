@@ -57,7 +57,7 @@ impl World {
         };
         self.silence_switch(with_disks);
         // The hardest outage ends just as the first peers are lost.
-        let about_suspect = self.settings.timing.suspect_ms() * MS - self.rng.below(500 * MS);
+        let about_suspect = self.settings.timing.silence_ms() * MS - self.rng.below(500 * MS);
         let length = if self.rng.below(3) == 0 { about_suspect } else { self.rng.magnitude(S, longest) };
         self.run_to(self.now + length.min(longest));
         let apart = if with_disks { self.rng.between(0, 2 * S) } else { 0 };

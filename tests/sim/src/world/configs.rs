@@ -207,7 +207,7 @@ impl World {
     /// staged on the peer.
     pub(super) fn fetch_configs(&mut self, node: usize, opened: &Opened) {
         let asks = self.options.applies && self.now >= self.configs.asked_until[node];
-        if !asks || !matches!(opened.message, Message::Heartbeat(_)) {
+        if !asks || !matches!(opened.message, Message::Heartbeat(_) | Message::ShortHeartbeat { .. }) {
             return;
         }
         let Some(core) = &self.machines[node].node else { return };

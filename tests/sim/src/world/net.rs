@@ -282,7 +282,7 @@ impl World {
         let nonce = wire.nonce;
         let intact = datagram.sealed.as_ref().filter(|sealed| *sealed.bytes == *datagram.received());
         self.checker.frame_opened(self.now, (who.0, boot, nonce), &opened, intact.map(|sealed| &sealed.emitted));
-        if matches!(opened.message, Message::Heartbeat(_)) {
+        if matches!(opened.message, Message::Heartbeat(_) | Message::ShortHeartbeat { .. }) {
             self.machines[opened.from.index()].heard += 1;
         }
         match opened.message {
@@ -332,7 +332,10 @@ impl World {
             Message::Withdrawn { id } => checker.withdrawn(now, *id),
             _ => {}
         }
-        if !matches!(message, Message::Heartbeat(_) | Message::Greeting { .. }) {
+        if !matches!(
+            message,
+            Message::Heartbeat(_) | Message::ShortHeartbeat { .. } | Message::Alive { .. } | Message::Greeting { .. }
+        ) {
             self.tell(|| format!("n{}: sends {}", node + 1, brief(message)));
         }
     }

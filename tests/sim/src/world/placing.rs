@@ -266,6 +266,7 @@ impl World {
                 let plain = Heartbeat { number: 0, echo: 0, ..*heartbeat };
                 (said.heartbeats.insert(*to, plain) != Some(plain)).then_some(Output::Frame)
             }
+            Action::Send { message: Message::ShortHeartbeat { .. }, .. } => None,
             Action::Send { to, message } => {
                 let times = said.messages.entry(hash((to, message))).or_default();
                 *times = times.saturating_add(1);

@@ -1,7 +1,7 @@
 //! The same web server on the same Debian under Pacemaker, Corosync and fence_scsi, and then under quorate.
 //!
 //! Where there is a choice, Pacemaker gets the faster one. It has no fencing delay, although two nodes need one against
-//! a fencing race. Corosync drops a node after `token` plus `consensus`, so that sum is set to our suspect time, and not
+//! a fencing race. Corosync drops a node after `token` plus `consensus`, so that sum is set to our limit of silence, and not
 //! `token` alone.
 
 use std::time::{Duration, Instant};
@@ -101,7 +101,7 @@ fn rounds(
 fn install(tree: &Tree, config: &Config) -> Result<()> {
     let timing = config.cluster()?.timing;
     // `consensus` is 1.2 times `token` by default.
-    let token_ms = timing.heartbeat_ms * timing.suspect * 10 / 22;
+    let token_ms = timing.silence_ms() * 10 / 22;
     tree.add_file("etc/corosync/corosync.conf", 0o644, COROSYNC.replace("@TOKEN@", &token_ms.to_string()))?;
     tree.add_file("etc/lvm/lvmlocal.conf", 0o644, "global { system_id_source = \"uname\" }\n")?;
     tree.add_file("root/pacemaker.xml", 0o644, include_str!("pacemaker.xml"))?;

@@ -1,0 +1,151 @@
+//! How long a silent node is waited for, and how soon nodes start (docs/timing.md).
+
+use quorate::config::{TIMING, Timing};
+
+use super::*;
+
+/// A view change and its fence take no longer than this on the simulated disks.
+const FENCE: u64 = 100 * MS;
+const LEARNS: Timing = Timing { forgive_max_ms: Some(30_000), ..TIMING };
+
+fn all() -> NodeSet {
+    set(&[1, 2, 3])
+}
+
+/// Three members whose grace period after the start is over, the coordinator, and another member.
+fn settled(options: Options) -> (World, NodeId, NodeId) {
+    let mut world = World::new(options);
+    reach(&mut world, "all are members", |world| world.all_in(all()));
+    world.run_to(world.now() + 20 * S);
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    (world, leader, if leader == node(3) { node(2) } else { node(3) })
+}
+
+fn with_timing(timing: Timing) -> (World, NodeId, NodeId) {
+    settled(Options { timing, ..Options::calm(3, true) })
+}
+
+/// The time until exactly these nodes work.
+fn time_until(world: &mut World, members: NodeSet) -> u64 {
+    let since = world.now();
+    assert!(world.run_until_exactly(90 * S, |world| world.all_in(members)), "no view of {members}");
+    holds(world);
+    world.now() - since
+}
+
+/// The time that the others would take to recover if this node died now.
+fn recovery(world: &World, dead: NodeId) -> u64 {
+    let mut world = world.clone();
+    world.power_off(dead);
+    time_until(&mut world, all().without(NodeSet::of(dead)))
+}
+
+fn survives(world: &mut World, paused: NodeId, time: u64) -> bool {
+    let key = world.key_of(paused);
+    world.pause(paused, true);
+    world.run_to(world.now() + time);
+    world.resume(paused);
+    world.run_to(world.now() + 5 * S);
+    holds(world);
+    world.all_in(all()) && world.key_of(paused) == key
+}
+
+fn cut_off(world: &mut World, id: NodeId, cut: bool) {
+    world.cut(&[id], &[node(1), node(2), node(3)], cut);
+}
+
+/// P1: at any moment, the configured standstill or outage is forgiven, and any death costs hardly more.
+pub(super) fn p1_forgiven_standstill_is_one_number() {
+    for timing in [Timing::forgiving(1100), TIMING] {
+        let ((mut world, leader, member), forgiven) = (with_timing(timing), timing.standstill_ms() * MS);
+        for id in [leader, member].repeat(8) {
+            world.run_to(world.now() + u64::from(timing.heartbeat_ms) * MS / 16);
+            let took = recovery(&world, id);
+            assert!(took <= forgiven * 11 / 10 + FENCE, "the death of {id} took {took} us");
+            assert!(survives(&mut world.clone(), id, forgiven), "{id} was evicted for a pause");
+            let mut cut = world.clone();
+            cut_off(&mut cut, id, true);
+            cut.run_to(cut.now() + forgiven);
+            cut_off(&mut cut, id, false);
+            assert!(survives(&mut cut, id, 0), "{id} was evicted for an outage");
+        }
+    }
+}
+
+/// P2: an announcement covers a standstill for its time. It does not cover a node that runs behind a cut.
+pub(super) fn p2_announced_pause_is_forgiven() {
+    let (world, leader, member) = with_timing(TIMING);
+    for id in [leader, member] {
+        let mut world = world.clone();
+        world.expect_pause(id, 30 * S);
+        world.run_to(world.now() + S);
+        let mut cut = world.clone();
+        cut_off(&mut cut, id, true);
+        assert!(time_until(&mut cut, all().without(NodeSet::of(id))) < 6 * S, "waited for a node that runs");
+        assert!(recovery(&world, id) < 31 * S);
+        let mut paused = world.clone();
+        paused.pause(id, true);
+        paused.run_to(paused.now() + 8 * S);
+        let mut fenced = paused.clone();
+        fenced.request_eviction(if id == leader { member } else { leader }, id);
+        assert!(time_until(&mut fenced, all().without(NodeSet::of(id))) < S, "the operator has to wait");
+        paused.resume(id);
+        paused.run_to(paused.now() + 40 * MS);
+        assert!(survives(&mut paused, id, 8 * S), "{id} was evicted in its second pause");
+        assert!(survives(&mut world, id, 29 * S), "{id} was evicted");
+        assert!(recovery(&world, id) < 4 * S, "the announcement has not expired");
+    }
+}
+
+/// P3: a node with growing standstills is not evicted, and the death of another one costs no more for it.
+pub(super) fn p3_each_peer_is_forgiven_what_it_has_needed() {
+    let (mut world, leader, member) = with_timing(LEARNS);
+    assert!(!survives(&mut world.clone(), member, 5 * S));
+    for seconds in [3, 5, 9, 17, 30] {
+        assert!(survives(&mut world, member, seconds * S), "evicted after {seconds} s");
+    }
+    assert!(recovery(&world, leader) < 4 * S);
+    assert!(!survives(&mut world, member, 33 * S), "forgiven beyond the limit");
+    let (mut world, _, member) = settled(Options { timing: LEARNS, ..Options::calm(3, false) });
+    for cut in [true, false] {
+        world.cut_network(0, cut);
+        world.run_to(world.now() + 8 * S);
+    }
+    assert!(recovery(&world, member) < 4 * S, "an outage of the network was taken for a standstill");
+}
+
+/// P4: a closed port shortens the wait for a dead agent. Forged reports harm no node that runs, even behind a cut.
+pub(super) fn p4_closed_port_evicts_only_a_node_that_has_ended() {
+    let (mut world, _, member) = with_timing(TIMING);
+    let mut dead = world.clone();
+    dead.power_off(member);
+    dead.run_to(dead.now() + 400 * MS);
+    dead.report_closed_port(member);
+    assert!(time_until(&mut dead, all().without(NodeSet::of(member))) < 2 * S);
+    for round in 0..600 {
+        cut_off(&mut world, member, (200..500).contains(&round));
+        world.report_closed_port(member);
+        world.run_to(world.now() + 10 * MS);
+    }
+    world.run_to(world.now() + S);
+    assert!(world.all_in(all()) && survives(&mut world, member, 3 * S));
+}
+
+/// P5: four disks that cannot abort take no longer to fence than one.
+pub(super) fn p5_data_disks_drain_together() {
+    let [one, four] = [1, 4].map(|data_disks| {
+        let (world, _, member) = settled(Options { data_disks, target_aborts: false, ..Options::calm(3, true) });
+        recovery(&world, member)
+    });
+    assert!(four < one + 500 * MS, "{one} us and {four} us");
+}
+
+/// P6: a node that was off for a while rejoins in less than a heartbeat.
+pub(super) fn p6_rejoin_waits_for_no_heartbeat() {
+    let (mut world, _, member) = with_timing(TIMING);
+    world.power_off(member);
+    world.run_to(world.now() + 10 * S);
+    world.power_on(member, 0);
+    let took = time_until(&mut world, all());
+    assert!(took < 150 * MS, "{took} us");
+}
