@@ -427,23 +427,9 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::view::Incarnations;
 
     fn view(members: &[(u8, u32)]) -> View {
-        let mut view = View {
-            id: ViewId::ZERO,
-            members: NodeSet::EMPTY,
-            victims: NodeSet::EMPTY,
-            reregister: NodeSet::EMPTY,
-            lost_disks: 0,
-            forgotten: NodeSet::EMPTY,
-            incarnations: Incarnations::NONE,
-            holds_qdisk: false,
-            qdisk_uuid: 0,
-            config: crate::base::ConfigStamp { version: 1, digest: 0 },
-            config_before: crate::base::ConfigStamp::NONE,
-            directives: crate::base::Directives::NONE,
-        };
+        let mut view = View::of_test();
         for &(id, incarnation) in members {
             let node = NodeId::new(id).unwrap();
             view.members.insert(node);
