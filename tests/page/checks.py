@@ -187,12 +187,13 @@ def overview(lab, page):
 def failover(lab, page):
     "a node fails: silence, view, fence, release, service"
     page.tab_to("Drain node2")
-    lab.node3.signal("KILL")
     if lab.screenshots:
+        lab.node3.signal("STOP")
         page.see("No heartbeat from node3")
         lab.shoot("failing")
         page.tab_to("Drain node2")
-    page.card("Timeline", "node3 fell silent", "Silence +15.0 s", "View +", "Fence +", "Release +", "Service +")
+    lab.node3.signal("KILL")
+    page.card("Timeline", "node3 fell silent", "Silence +", "View +", "Fence +", "Release +", "Service +")
     page.card("Services", "web Running node2")
     page.card("Redundancy", "1 more node may fail", "missing: node3")
     assert page.focused() == "Drain node2", "a refresh took the focus"

@@ -28,22 +28,25 @@ function silence(nodes, { suspect_ms }) {
     const longest = Math.max(...nodes.map(node => node.heard_ms_ago));
     return [
         h("p", state("warn", `No heartbeat from ${nodes.map(node => node.name).join(", ")}.`)),
-        track({ silence: [duration(longest), `The limit is ${duration(suspect_ms)}`] }, "Not yet"),
+        track({ silence: [duration(longest), `The usual limit is ${duration(suspect_ms)}`] }, "Not yet"),
     ];
 }
 
-function failover(fence, { events, status, name }) {
+function failover(fence, { events, nodes, name }) {
     const before = events.filter(event => event.phase === "silence" && event.time_ms <= fence.time_ms + SLACK_MS);
     const lost = fence.why === "lost" && before.findLast(event => event.node === fence.node);
     const after = events.filter(event => event.phase && event.time_ms >= fence.time_ms - SLACK_MS);
-    const beginMs = lost ? lost.time_ms - status.suspect_ms : fence.time_ms;
+    // The wait differs from case to case, and is known only until the node is heard again.
+    const heardMsAgo = nodes.find(node => node.id === fence.node)?.heard_ms_ago ?? 0;
+    const silenceMs = lost ? Math.max(0, heardMsAgo - lost.ms_ago) : 0;
+    const beginMs = lost ? lost.time_ms - silenceMs : fence.time_ms;
     const reached = {};
     let endMs = beginMs;
     for (const [phase, words] of Object.entries(PHASES)) {
         const last = phase === "silence" ? lost : after.findLast(event => event.phase === phase);
         if (!last) continue;
         const tookMs = Math.max(0, last.time_ms - endMs);
-        reached[phase] = [`+${duration(tookMs)}`, words];
+        reached[phase] = [phase === "silence" && !silenceMs ? null : `+${duration(tookMs)}`, words];
         endMs += tookMs;
     }
     const story = `${name(fence.node)} ${REASONS[fence.why] ?? "was evicted"} at ${clock(beginMs)}`;
