@@ -32,13 +32,14 @@ fn disks(path: &Path) -> Vec<PathBuf> {
     units
 }
 
-fn data_disks(names: &[impl AsRef<str>]) -> Vec<PathBuf> {
-    names.iter().filter_map(|name| find(name.as_ref())).flat_map(|path| disks(&path)).collect()
+/// The whole disks of each `[[data]]` name: none if it is missing, several for a multipath map.
+fn data_disks(names: &[impl AsRef<str>]) -> Vec<Vec<PathBuf>> {
+    names.iter().map(|name| find(name.as_ref()).map_or(Vec::new(), |path| disks(&path))).collect()
 }
 
 /// True if the device lies entirely on the data disks with these names.
 pub fn is_fenced(path: &Path, data: &[impl AsRef<str>]) -> bool {
-    let (below, data) = (disks(path), data_disks(data));
+    let (below, data) = (disks(path), data_disks(data).concat());
     !below.is_empty() && below.iter().all(|disk| data.contains(disk))
 }
 
@@ -53,7 +54,24 @@ pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
 /// True if the device is known to share nothing with the `[[data]]` disks. No start has accepted it, and a stop must
 /// leave it alone: a mistake in the configuration may name the system's own disk.
 pub fn is_foreign(path: &Path, cx: &Context<'_>) -> bool {
-    let (below, data) = (disks(path), data_disks(&cx.task.data));
-    let known = !cx.task.emulated && !below.is_empty() && data.len() >= cx.task.data.len();
-    known && !below.iter().any(|disk| data.contains(disk))
+    !cx.task.emulated && are_apart(&disks(path), &data_disks(&cx.task.data))
+}
+
+/// A data disk that is missing could be any of the disks below the device.
+fn are_apart(below: &[PathBuf], data: &[Vec<PathBuf>]) -> bool {
+    !below.is_empty() && data.iter().all(|paths| !paths.is_empty() && !paths.iter().any(|path| below.contains(path)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_second_path_of_one_data_disk_does_not_stand_in_for_a_missing_one() {
+        let [a, b, c, d] = ["sda", "sdb", "sdc", "sdd"].map(PathBuf::from);
+        let (map, below) = (vec![a, b], [c.clone()]);
+        assert!(are_apart(&below, &[map.clone(), vec![d]]));
+        assert!(!are_apart(&below, &[map.clone(), vec![c]]));
+        assert!(!are_apart(&below, &[map, vec![]]));
+    }
 }
