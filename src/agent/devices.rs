@@ -103,6 +103,7 @@ impl Target for Sg {
             PrCommand::ReportCapabilities => {
                 if let Err(error) = multipath::permit_only(&self.path) {
                     log::error!("{}: cannot keep further paths from multipathd: {error}", self.path.display());
+                    return Err(PrError::Multipath);
                 }
             }
             PrCommand::Confirm { .. } => {

@@ -11,7 +11,7 @@ use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
 use crate::drv::multipath::{self, PathDevice, PathName};
 use crate::drv::{boot, clock, scan};
-use crate::scsi::paths::{Job, Key, NO_PATH, Output, POLL_MS, Path, PathCount, Paths, Place};
+use crate::scsi::paths::{Job, KeyState, NO_PATH, Output, POLL_MS, Path, PathCount, Paths, Place};
 use crate::scsi::{PrCommand, PrOutcome};
 
 /// Watches a data disk, and takes over its commands once it has a map.
@@ -221,8 +221,8 @@ fn describe(path: &Path) -> Option<&'static str> {
     Some(match (path.key, path.place) {
         _ if path.register_is_lost() => "failed during its registration; if it stays unused, delete it and rescan",
         _ if path.failed => "has failed",
-        (Key::Admitted, Place::Mapped) => "is registered and in use",
-        (Key::Admitted, _) => "is registered and waits for multipathd",
+        (KeyState::Admitted, Place::Mapped) => "is registered and in use",
+        (KeyState::Admitted, _) => "is registered and waits for multipathd",
         (_, Place::Held) => "is kept out of the map until it is registered",
         (_, Place::Leaving) => "is not registered and waits for multipathd to release it",
         _ => return None,

@@ -18,7 +18,7 @@ use super::wwid::{attribute, entries};
 use super::{clock, scan};
 use crate::base::limits::PATHS_MAX;
 use crate::scsi::paths::{Job, NO_PATH};
-use crate::scsi::{PrError, PrOutcome, PrReply};
+use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
 
 /// Has a file named by the WWID of each guarded disk, and one named by the `diskseq` of each permitted path.
 const PERMITS: &str = "/run/quorate/paths";
@@ -144,6 +144,8 @@ pub struct PathDevice {
     disk: Option<SgDisk>,
     /// The path has to stay out of the map.
     held: bool,
+    /// At the last command it led to another LUN.
+    misdirected: bool,
     /// The exclusive open.
     claim: Option<File>,
     /// The last event sent to udev, and when.
@@ -153,34 +155,53 @@ pub struct PathDevice {
 impl PathDevice {
     /// Opens nothing yet.
     pub fn new(name: PathName, wwid: &str, timeout_ms: u32) -> PathDevice {
-        PathDevice { name, wwid: wwid.into(), timeout_ms, disk: None, held: false, claim: None, announced: ("", 0) }
+        PathDevice {
+            name,
+            wwid: wwid.into(),
+            timeout_ms,
+            disk: None,
+            held: false,
+            misdirected: false,
+            claim: None,
+            announced: ("", 0),
+        }
     }
 
     /// Runs one job.
     pub fn run(&mut self, job: Job) -> PrOutcome {
         let done = match job {
-            Job::Send { command, not_after_ms } => {
-                let timeout_ms = self.timeout_ms;
-                let disk = self.open().ok_or(NO_PATH)?;
-                let _way = disk.make_way(&command);
-                let late = clock::boottime_ms() > not_after_ms;
-                return if late { Err(PrError::Stale) } else { disk.execute(&command, timeout_ms) };
-            }
+            Job::Send { command, not_after_ms } => return self.send(command, not_after_ms),
             Job::Hold => self.hold(),
             Job::Offer => self.offer(),
         };
         if done.unwrap_or(false) { Ok(PrReply::Good) } else { Err(PrError::Busy) }
     }
 
-    fn open(&mut self) -> Option<&SgDisk> {
-        if self.held && self.claim.is_none() {
-            self.hold().ok()?;
-            self.claim.as_ref()?;
+    /// An array may map another LUN to a port at any time, and the kernel keeps the device and its WWID. The keys of
+    /// that LUN would prove nothing, so each command follows a question for the name.
+    fn send(&mut self, command: PrCommand, not_after_ms: u64) -> PrOutcome {
+        let (true, Some(disk)) = (self.open(), &self.disk) else { return Err(NO_PATH) };
+        let is_ours = disk.leads_to(&self.wwid, self.timeout_ms).ok_or(NO_PATH)?;
+        if !std::mem::replace(&mut self.misdirected, !is_ours) && !is_ours {
+            let node = self.name.node();
+            log::error!("path {} no longer leads to {}; check the target's LUN mapping", node.display(), self.wwid);
+        }
+        if !is_ours {
+            return Err(PrError::NoUnit);
+        }
+        let _way = disk.make_way(&command);
+        if clock::boottime_ms() > not_after_ms { Err(PrError::Stale) } else { disk.execute(&command, self.timeout_ms) }
+    }
+
+    /// Opens the device unless it is open. False if a held path cannot be claimed.
+    fn open(&mut self) -> bool {
+        if self.held && self.claim.is_none() && (self.hold().is_err() || self.claim.is_none()) {
+            return false;
         }
         if self.disk.is_none() {
             self.disk = SgDisk::open(&self.name.node()).ok().filter(|_| self.name.exists());
         }
-        self.disk.as_ref()
+        true
     }
 
     /// True once the path is out of the map.

@@ -27,7 +27,7 @@ use super::narrow::Narrow;
 use super::sys::{self, Transfer};
 use crate::scsi::cdb::{ANSWER_BYTES_MAX, Cdb, Data};
 use crate::scsi::target::Request;
-use crate::scsi::{PrCommand, PrError, PrOutcome, outcome};
+use crate::scsi::{PrCommand, PrError, PrOutcome, identity, outcome};
 
 /// An open disk.
 #[derive(Debug)]
@@ -63,6 +63,15 @@ impl SgDisk {
     /// commands, so one call is at most one execution.
     pub fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
         self.send(&Cdb::new(command), command, timeout_ms)
+    }
+
+    /// Does this device lead to the logical unit with this WWID? `None` if it does not answer.
+    pub fn leads_to(&self, wwid: &str, timeout_ms: u32) -> Option<bool> {
+        let mut page = [0; identity::PAGE_BYTES];
+        let done = sys::sg_io(self.file.as_fd(), &identity::INQUIRY, Transfer::In(&mut page), timeout_ms).ok()?;
+        outcome(&PrCommand::TestUnitReady, done.status, done.host_status, done.driver_status, done.sense(), &[])
+            .ok()?;
+        Some(identity::names(&page[..done.transferred], wwid))
     }
 
     /// Sends an operator request. Data are returned only for commands that the agent also uses.

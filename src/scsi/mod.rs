@@ -5,6 +5,7 @@
 //! out the same commands on NVMe.
 
 pub mod cdb;
+pub mod identity;
 pub mod nvme;
 pub mod paths;
 pub mod reply;

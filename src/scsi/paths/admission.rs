@@ -4,7 +4,7 @@
 //! admitted path, sent after the REGISTER had returned. A preempt before the witness would have made it fail, and a
 //! preempt after it removes the key from both paths.
 
-use super::path::{Flight, Job, Key, Path, Place, Tick, is_path_error};
+use super::path::{Flight, Job, KeyState, Path, Place, Tick, is_path_error};
 use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
 use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
@@ -47,7 +47,7 @@ impl Admission {
 
     /// Is there a sign that the registration is gone, and no later one that it exists?
     pub fn seems_unregistered(&self) -> bool {
-        let refused = self.in_doubt() || self.any(|path| matches!(path.key, Key::Missing(_)));
+        let refused = self.in_doubt() || self.any(|path| matches!(path.key, KeyState::Missing(_)));
         self.revoked > self.witnessed || (refused && !self.any(Path::is_admitted))
     }
 
@@ -78,23 +78,23 @@ impl Admission {
         let due = path.failed || now_ms >= path.confirm_ms;
         let held = path.place == Place::Held;
         match path.key {
-            Key::Admitted if due || self.needs_witness() => Some(confirm),
-            Key::Admitted => (path.place != Place::Mapped).then_some(Job::Offer),
+            KeyState::Admitted if due || self.needs_witness() => Some(confirm),
+            KeyState::Admitted => (path.place != Place::Mapped).then_some(Job::Offer),
             // The last working path stays in the map, since multipathd removes a map without paths.
             _ if !held && may_hold && self.any(Path::carries_writes) => Some(Job::Hold),
-            Key::Untested => Some(confirm),
+            KeyState::Untested => Some(confirm),
             // This earlier witness is not needed for safety. It keeps a fenced node from leaving its key behind.
-            Key::Missing(tick) if held && may_register && !due && tick < self.witnessed => {
+            KeyState::Missing(tick) if held && may_register && !due && tick < self.witnessed => {
                 Some(send(PrCommand::Register { key, aptpl }))
             }
             // A second REGISTER could be admitted while the first is still on its way, to arrive after a fence.
-            Key::Missing(_) | Key::Sent => due.then_some(confirm),
-            Key::Landed(_) => None,
+            KeyState::Missing(_) | KeyState::Sent => due.then_some(confirm),
+            KeyState::Landed(_) => None,
         }
     }
 
     fn needs_witness(&self) -> bool {
-        self.any(|path| matches!(path.key, Key::Missing(tick) | Key::Landed(tick) if tick > self.witnessed))
+        self.any(|path| matches!(path.key, KeyState::Missing(tick) | KeyState::Landed(tick) if tick > self.witnessed))
     }
 
     /// Records the start of a job.
@@ -103,7 +103,7 @@ impl Admission {
         let Some(path) = &mut self.paths[index] else { return };
         path.flight = Some(Flight { job, tick, since_ms: now_ms, awaited });
         match job {
-            Job::Send { command: PrCommand::Register { .. }, .. } => path.key = Key::Sent,
+            Job::Send { command: PrCommand::Register { .. }, .. } => path.key = KeyState::Sent,
             Job::Send { .. } => {}
             Job::Hold => path.place = Place::Leaving,
             Job::Offer => path.place = Place::Unknown,
@@ -140,32 +140,32 @@ impl Admission {
         }
         self.paths[index] = Some(path);
         for path in self.paths.iter_mut().flatten() {
-            if matches!(path.key, Key::Landed(tick) if tick < self.witnessed) {
-                path.key = Key::Admitted;
+            if matches!(path.key, KeyState::Landed(tick) if tick < self.witnessed) {
+                path.key = KeyState::Admitted;
             }
         }
         flight.awaited
     }
 
-    fn record_outcome(&mut self, key: Key, command: PrCommand, flight: &Flight, outcome: &PrOutcome) -> Key {
+    fn record_outcome(&mut self, key: KeyState, command: PrCommand, flight: &Flight, outcome: &PrOutcome) -> KeyState {
         let tick = self.next_tick();
         match (command, outcome) {
             // The core makes its own checks after its own REGISTER.
-            (PrCommand::Register { .. }, Ok(_)) if flight.awaited => Key::Admitted,
-            (PrCommand::Register { .. }, Ok(_)) => Key::Landed(tick),
-            (PrCommand::Register { .. }, Err(error)) if !error.outcome_unknown() => Key::Untested,
+            (PrCommand::Register { .. }, Ok(_)) if flight.awaited => KeyState::Admitted,
+            (PrCommand::Register { .. }, Ok(_)) => KeyState::Landed(tick),
+            (PrCommand::Register { .. }, Err(error)) if !error.outcome_unknown() => KeyState::Untested,
             _ if flight.tick < self.restarted => key,
             // Without a doubtful REGISTER, any path that has the key is a witness.
-            (PrCommand::Confirm { .. }, Ok(PrReply::Good)) if key == Key::Admitted || !self.in_doubt() => {
+            (PrCommand::Confirm { .. }, Ok(PrReply::Good)) if key == KeyState::Admitted || !self.in_doubt() => {
                 self.witnessed = self.witnessed.max(flight.tick);
-                Key::Admitted
+                KeyState::Admitted
             }
-            (PrCommand::Confirm { .. }, Ok(_)) => Key::Landed(tick),
-            (PrCommand::Confirm { .. }, Err(PrError::ReservationConflict)) if key != Key::Sent => {
-                if key == Key::Admitted {
+            (PrCommand::Confirm { .. }, Ok(_)) => KeyState::Landed(tick),
+            (PrCommand::Confirm { .. }, Err(PrError::ReservationConflict)) if key != KeyState::Sent => {
+                if key == KeyState::Admitted {
                     self.revoked = tick;
                 }
-                Key::Missing(tick)
+                KeyState::Missing(tick)
             }
             _ => key,
         }

@@ -13,12 +13,12 @@ use crate::base::PrKey;
 use crate::base::limits::{KEYS_MAX, PATHS_MAX};
 use admission::Admission;
 use path::is_path_error;
-pub use path::{Job, Key, Path, PathCount, Place};
+pub use path::{Job, KeyState, Path, PathCount, Place};
 
 /// "Logical unit is in process of becoming ready": no path has taken the command.
 pub const NO_PATH: PrError = PrError::NotReady { asc: 0x04, ascq: 0x01 };
 /// A path that is silent for this fraction of the I/O timeout is passed over.
-const PATIENCE_DIVISOR: u64 = 5;
+const FAILOVER_DIVISOR: u64 = 5;
 /// Longest time between two polls while a command is pending.
 pub const POLL_MS: u64 = 50;
 
@@ -161,8 +161,8 @@ impl Paths {
         self.request = Some(request);
     }
 
-    fn patience_ms(&self) -> u64 {
-        self.timeout_ms / PATIENCE_DIVISOR
+    fn failover_ms(&self) -> u64 {
+        self.timeout_ms / FAILOVER_DIVISOR
     }
 
     /// On LIO, removing such a key revokes the access of the present registration. The core repairs that for one path
@@ -176,8 +176,8 @@ impl Paths {
     fn register(&mut self, request: &mut Request, now_ms: u64) -> Option<(usize, Job)> {
         let paths = &self.admission;
         let to_all = self.stage == Stage::Unregistered && !self.has_earlier_key();
-        let patient = now_ms < request.since_ms + self.patience_ms();
-        let not_after_ms = request.since_ms + 2 * self.patience_ms();
+        let patient = now_ms < request.since_ms + self.failover_ms();
+        let not_after_ms = request.since_ms + 2 * self.failover_ms();
         let expects_more = paths.any(|path| !path.is_admitted() && !path.failed);
         let sent = request.tried.contains(&true);
         if paths.any(Path::is_admitted) && !(to_all && patient && expects_more) {
@@ -187,7 +187,7 @@ impl Paths {
             request.answer = Some(Ok(PrReply::Good));
         } else if expects_more && now_ms <= not_after_ms && (to_all || !sent) {
             let suits = |path: &Path| to_all || !patient || path.place != Place::Held;
-            let ready = |path: &Path| matches!(path.key, Key::Missing(_)) && path.flight.is_none() && suits(path);
+            let ready = |path: &Path| matches!(path.key, KeyState::Missing(_)) && path.flight.is_none() && suits(path);
             let (index, _) = paths.iter().find(|(_, path)| ready(path))?;
             return Some((index, Job::Send { command: request.command, not_after_ms }));
         } else if !paths.any(Path::is_awaited) {
@@ -203,10 +203,10 @@ impl Paths {
         if self.stage == Stage::Settling && !unsettled && paths.any(Path::carries_writes) {
             self.stage = Stage::Registered;
         }
-        if self.stage == Stage::Settling && now_ms < request.since_ms + self.patience_ms() {
+        if self.stage == Stage::Settling && now_ms < request.since_ms + self.failover_ms() {
             return None;
         }
-        let hangs = |path: &Path| path.flight.is_some_and(|flight| now_ms >= flight.since_ms + self.patience_ms());
+        let hangs = |path: &Path| path.flight.is_some_and(|flight| now_ms >= flight.since_ms + self.failover_ms());
         let any_will_do = is_read(command) || !(paths.any(Path::is_admitted) || paths.in_doubt());
         let best = paths
             .iter()

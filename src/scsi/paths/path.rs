@@ -23,7 +23,7 @@ pub enum Job {
 
 /// This incarnation's registration on one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Key {
+pub enum KeyState {
     /// Not tested yet.
     #[default]
     Untested,
@@ -74,7 +74,7 @@ pub(super) struct Flight {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Path {
     /// Its registration.
-    pub key: Key,
+    pub key: KeyState,
     /// Its place.
     pub place: Place,
     /// Its last command failed in a way that another path might not.
@@ -88,7 +88,7 @@ pub struct Path {
 
 impl Path {
     pub(super) fn is_admitted(&self) -> bool {
-        self.key == Key::Admitted
+        self.key == KeyState::Admitted
     }
 
     /// Is it registered, in the map, and working?
@@ -98,7 +98,7 @@ impl Path {
 
     /// Could it bring the key back after a fence?
     pub(super) fn is_doubtful(&self) -> bool {
-        matches!(self.key, Key::Sent | Key::Landed(_))
+        matches!(self.key, KeyState::Sent | KeyState::Landed(_))
     }
 
     pub(super) fn is_awaited(&self) -> bool {
@@ -108,7 +108,7 @@ impl Path {
     /// Has a REGISTER ended without a result? The path is then of use only if that command turns out to have arrived.
     pub fn register_is_lost(&self) -> bool {
         let registers = |flight: Flight| matches!(flight.job, Job::Send { command: PrCommand::Register { .. }, .. });
-        self.key == Key::Sent && !self.flight.is_some_and(registers)
+        self.key == KeyState::Sent && !self.flight.is_some_and(registers)
     }
 }
 

@@ -20,6 +20,7 @@ mod multipath;
 mod nvme;
 mod orders;
 mod outages;
+mod path_jobs;
 mod paths;
 mod patience;
 mod services;
@@ -40,6 +41,7 @@ use multipath::*;
 use nvme::*;
 use orders::*;
 use outages::*;
+use path_jobs::*;
 use paths::*;
 use patience::*;
 use services::*;
@@ -158,6 +160,7 @@ macro_rules! each_directed_scenario {
             m6_fault_of_one_path_harms_no_member,
             m7_all_paths_write_after_a_power_cut,
             m8_random_faults_of_paths_keep_the_invariants,
+            m9_no_order_of_jobs_undoes_a_fence,
             u1_node_with_refused_slot_is_admitted,
             u2_cold_start_with_stale_reservation,
             u3_no_early_key_while_a_view_is_alive,
