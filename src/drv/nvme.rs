@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use super::wwid::attribute;
 use super::{scan, sys};
 use crate::scsi::nvme::Namespace;
 use crate::scsi::nvme::command::Status;
@@ -19,6 +20,7 @@ use crate::scsi::{Capabilities, PrOutcome, SlowAbort};
 const RESCAP: usize = 31;
 /// The model number of Linux's own target, unless its administrator has changed it (`NVMET_DEFAULT_CTRL_MODEL`).
 const LINUX_MODEL: &str = "Linux";
+const DRIVER_PARAMETERS: &str = "/sys/module/nvme_core/parameters";
 
 /// An open namespace.
 #[derive(Debug)]
@@ -45,11 +47,12 @@ impl NvmeDisk {
             write_exclusive_registrants_only: identity[RESCAP] & 1 << 3 != 0,
             slow_abort: Some(slow_abort),
         };
-        Ok(Some(NvmeDisk { file, nsid, namespace: Namespace { capabilities, host }, timeout_ms: slow_abort.within_ms }))
+        let timeout_ms = slow_abort.within_ms.max(io_timeout_ms(&unit, Path::new(DRIVER_PARAMETERS)));
+        Ok(Some(NvmeDisk { file, nsid, namespace: Namespace { capabilities, host }, timeout_ms }))
     }
 
-    /// Executes one request. Every command gets as long as an abort may take: when one times out, the kernel resets the
-    /// controller, and all I/O of this machine to it stands still until the reconnect.
+    /// Executes one request. Every command gets as long as an abort or a write may take: when one times out, the kernel
+    /// resets the controller, and all I/O of this machine to it stands still until the reconnect.
     pub fn ask(&self, request: Request) -> PrOutcome {
         let (file, nsid) = (self.file.as_fd(), self.nsid);
         self.namespace.ask(request, &mut |command, data| match sys::nvme::submit(
@@ -64,6 +67,14 @@ impl NvmeDisk {
             status => status.ok(),
         })
     }
+}
+
+/// The time that the kernel allows a write to this namespace. Cloud images set minutes, to outlast stalls of their
+/// storage. A namespace with several paths has no timeout of its own.
+fn io_timeout_ms(unit: &Path, driver: &Path) -> u32 {
+    let number = |folder, file| attribute(folder, file)?.parse::<u32>().ok();
+    let of_driver = || Some(number(driver, "io_timeout")?.saturating_mul(1000));
+    number(unit, "queue/io_timeout").or_else(of_driver).unwrap_or(0)
 }
 
 /// The host identifier and the manner of aborts, from the sysfs directory of a controller, or of a subsystem with its
@@ -105,6 +116,10 @@ mod tests {
         assert_eq!(connection(&root).unwrap(), (Some([0xaa; 16]), SlowAbort { within_ms: 60_000, in_order: true }));
         write("nvme1/hostid", "bbbbbbbb-aaaa-aaaa-aaaa-aaaaaaaaaaaa");
         assert!(connection(&root).unwrap_err().to_string().contains("different NVMe host IDs"));
+        write("io_timeout", "240");
+        assert_eq!(io_timeout_ms(&root, &root), 240_000);
+        write("queue/io_timeout", "90000");
+        assert_eq!(io_timeout_ms(&root, &root), 90_000);
         fs::remove_dir_all(&root).unwrap();
     }
 }
