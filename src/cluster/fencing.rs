@@ -52,7 +52,9 @@ impl Node {
         if !matches!(proof, Proof::Done) {
             let release = self.release_progress()?;
             let fence_timeout_ms = u64::from(self.settings.timing.fence_timeout_ms);
-            let late = self.now_ms - release.since_ms > fence_timeout_ms + self.abort_allowance_ms();
+            // No successor could prove a lost abort either, and it would lose the proofs that this node has.
+            let late = self.now_ms - release.since_ms > fence_timeout_ms + self.abort_allowance_ms()
+                && self.unprovable_aborts(&view).is_empty();
             if (late || self.others_reach_the_disks(&view)) && self.self_fenced.is_none() && !release.was_proven {
                 step.trace(Trace::CannotFence);
                 self.cannot_fence_until_ms = self.now_ms + fence_timeout_ms;

@@ -90,7 +90,7 @@ impl Node {
         };
         let incarnation = view.incarnations.of(node);
         let by_watchdog = self.settings.watchdog().is_some() && self.victims_running(&view).contains(node);
-        let unprovable = view.victims.intersection(view.reregister).union(self.unaborted_victims(&view));
+        let unprovable = view.victims.intersection(view.reregister).union(self.unprovable_aborts(&view));
         let awaited = by_watchdog || unprovable.contains(node);
         if self.committed_phase == Phase::Released || !awaited || incarnation == Incarnation::NONE {
             return Err(RequestRefused::NotAwaited);

@@ -337,12 +337,15 @@ impl Display for WithNames<'_, Waiting> {
                 disk(index),
                 WithNames(snapshot, RemoveKey { disk: index, key })
             ),
-            Waiting::Abort(nodes) => write!(
-                f,
-                "the end of the last writes of {} on an NVMe disk. If this lasts longer than a minute, restart that \
-                 machine, or switch it off and confirm that here with `ack NODE`. If it still lasts, the target hangs",
-                WithNames(snapshot, nodes)
-            ),
+            Waiting::Abort(nodes) => {
+                write!(f, "the end of the last writes of {} on an NVMe disk. ", WithNames(snapshot, nodes))?;
+                f.write_str(if snapshot.status.nodes.iter().any(|node| node.ack_refused.is_none()) {
+                    "If this lasts longer than a minute, restart that machine, or switch it off and confirm that \
+                     here with `ack NODE`"
+                } else {
+                    "If this lasts for minutes, the target hangs: see its log"
+                })
+            }
             Waiting::Fencing(nodes) => write!(
                 f,
                 "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \
