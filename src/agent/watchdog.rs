@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::config::{Cluster, Timing};
+use crate::config::Cluster;
 use crate::drv::watchdog::Watchdog;
 use crate::drv::{clock, reset};
 
@@ -33,17 +33,21 @@ pub fn emulate(timeout_s: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The watchdog timeout with reservation fencing, in seconds. A stall that the other nodes tolerate must not cause a reset. The watchdog
-/// may keep counting while the machine is paused, and may last have been fed a quarter of its timeout earlier.
-fn patient_timeout_s(timing: &Timing) -> u32 {
-    let stall_ms = timing.suspect_ms().max(timing.forgive_max_ms.unwrap_or(0).into());
-    WATCHDOG_S.max((2 * stall_ms).div_ceil(1000) as u32)
+/// The timeout that outlasts every standstill that the other nodes forgive, and the `pause_s` that are left of an
+/// announced one. `None` with watchdog fencing: the others then rely on the configured timeout.
+///
+/// The watchdog may keep counting while the machine is paused, and may last have been fed a quarter of its timeout
+/// earlier.
+fn patient_timeout_s(cluster: &Cluster, pause_s: u32) -> Option<u32> {
+    let stall_ms = cluster.timing.suspect_ms().max(cluster.timing.forgive_max_ms.unwrap_or(0).into());
+    let timeout_s = WATCHDOG_S.max((2 * stall_ms).div_ceil(1000) as u32).max(2 * pause_s);
+    cluster.fencing.watchdog.is_none().then_some(timeout_s)
 }
 
-/// Sets the watchdog timeout to `patient_timeout_s`. Also called when the running configuration changes, and when an
-/// announced pause begins or ends: `pause_s` is the time that is left of it.
-pub fn outlast_suspicion(timing: &Timing, pause_s: u32) {
-    let timeout_s = patient_timeout_s(timing).max(2 * pause_s);
+/// Sets the timeout to `patient_timeout_s`. Called again when the configuration changes, and when an announced pause
+/// begins or ends.
+pub fn outlast_suspicion(cluster: &Cluster, pause_s: u32) {
+    let Some(timeout_s) = patient_timeout_s(cluster, pause_s) else { return };
     if let Err(error) = reset::set_watchdog_timeout(timeout_s, clock::boottime_ms())
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -57,7 +61,7 @@ pub fn outlast_suspicion(timing: &Timing, pause_s: u32) {
 /// Sets the watchdog timeout. If the configuration fences by watchdog, other nodes rely on it, so it must not be longer than configured.
 pub fn suit(cluster: &Cluster) -> Result<(), String> {
     let Some(wanted) = cluster.fencing.watchdog else {
-        outlast_suspicion(&cluster.timing, 0);
+        outlast_suspicion(cluster, 0);
         return Ok(());
     };
     match reset::set_watchdog_timeout(wanted.timeout_s, clock::boottime_ms()) {
@@ -75,11 +79,28 @@ pub fn suit(cluster: &Cluster) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::TIMING;
+    use crate::config::build::Loopback;
+    use crate::config::{Timing, defaults};
+
+    fn cluster() -> Cluster {
+        let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "d", qdisk: Some("q") };
+        plan.cluster().unwrap()
+    }
 
     #[test]
-    fn the_watchdog_timeout_covers_the_tolerated_stall() {
-        assert_eq!(patient_timeout_s(&TIMING), 15);
-        assert_eq!(patient_timeout_s(&Timing { heartbeat_ms: 500, suspect: 66, ..TIMING }), 66);
+    fn the_timeout_covers_every_forgiven_standstill() {
+        let mut cluster = cluster();
+        assert_eq!([0, 30].map(|pause_s| patient_timeout_s(&cluster, pause_s)), [Some(15), Some(60)]);
+        cluster.timing = Timing::forgiving(30_000);
+        assert_eq!(patient_timeout_s(&cluster, 0), Some(66));
+        cluster.timing.forgive_max_ms = Some(100_000);
+        assert_eq!(patient_timeout_s(&cluster, 0), Some(200));
+    }
+
+    #[test]
+    fn a_watchdog_that_fences_is_never_lengthened() {
+        let mut cluster = cluster();
+        cluster.fencing.watchdog = Some(defaults::WATCHDOG);
+        assert_eq!([0, 30].map(|pause_s| patient_timeout_s(&cluster, pause_s)), [None, None]);
     }
 }

@@ -39,10 +39,8 @@ impl Agent {
 
     /// Gives the watchdog a timeout that outlasts every standstill that the other nodes forgive.
     pub(super) fn fit_watchdog(&self, now_ms: u64) {
-        if self.cluster.fencing.watchdog.is_none() {
-            let pause_ms = self.pause_until_ms.map_or(0, |until_ms| until_ms.saturating_sub(now_ms));
-            watchdog::outlast_suspicion(&self.cluster.timing, pause_ms.div_ceil(1000) as u32);
-        }
+        let pause_ms = self.pause_until_ms.map_or(0, |until_ms| until_ms.saturating_sub(now_ms));
+        watchdog::outlast_suspicion(&self.cluster, pause_ms.div_ceil(1000) as u32);
     }
 
     /// Fetches a configuration that this node is missing.
