@@ -20,9 +20,8 @@ pub struct ChildCommand {
     #[argh(option)]
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
-    /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `fenced` DEVICE, which succeeds if
-    /// the device lies on data disks; or `initiator`, which
-    /// gets its commands from `check-disk`
+    /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
+    /// which succeeds if fencing covers the device; or `initiator`, which gets its commands from `check-disk`
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }
@@ -48,7 +47,7 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
-            ["fenced", device] => return fenced(device),
+            ["on-data-disks", device] => return on_data_disks(device),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,
@@ -58,7 +57,8 @@ impl ChildCommand {
     }
 }
 
-fn fenced(device: &str) -> Exit {
+/// Does fencing cover this device?
+fn on_data_disks(device: &str) -> Exit {
     match socket::fetch(None, SocketQuery::DataDisks) {
         Ok((Exit::Ok, names)) if resource::is_fenced(device.as_ref(), &Vec::from_iter(names.lines())) => Exit::Ok,
         Ok(_) => Exit::No,

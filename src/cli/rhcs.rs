@@ -75,7 +75,10 @@ fn dlm_tool(socket: Option<&str>, words: &[&str]) -> ExitCode {
             print!("{DLM_TOOL_USAGE}");
             ExitCode::SUCCESS
         }
-        None => refuse("dlm_tool", "the commands are ls [NAME], status and plocks NAME"),
+        None => refuse(
+            "dlm_tool",
+            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate lockspaces`, and `quorate ack` for fence_ack",
+        ),
     }
 }
 

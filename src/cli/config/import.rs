@@ -468,6 +468,11 @@ impl<'a> Import<'a> {
                 self.text_key("options", options);
             }
         }
+        if !seen.is_empty() {
+            let note = "Only images mount a [[mount]]. On Debian write a line in /etc/fstab for each clusterfs: see \
+                        docs/gfs2.md, and docs/volumes.md for a volume group of clvmd.";
+            self.notes.push(note.into());
+        }
     }
 
     /// Converts the totem token timeout, after which a silent node is considered lost.
@@ -477,9 +482,10 @@ impl<'a> Import<'a> {
         self.line("\n[timing]");
         let usual_ms = TIMING.standstill_ms();
         self.line(&format!("# From totem's token. Without this line a node may stand still for {usual_ms} ms."));
-        self.number_key("forgive_ms", Some(token.clamp(150, 45_000)));
+        let forgive_ms = token.clamp(150, 45_000);
+        self.number_key("forgive_ms", Some(forgive_ms));
         self.notes.push(format!(
-            "totem token=\"{token}\" (line {}) was converted to [timing]; if it was only raised for qdiskd, remove it.",
+            "totem token=\"{token}\" (line {}) became forgive_ms = {forgive_ms}; if it was only raised for qdiskd, remove it.",
             totem.line
         ));
     }
