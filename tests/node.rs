@@ -445,6 +445,7 @@ impl Names {
             Trace::ConfigMissing(config) => format!("lacks configuration {}", config.version),
             Trace::Removed(config) => format!("was removed by configuration {}", config.version),
             Trace::CloneNode(node) => format!("found another machine that runs as n{node}"),
+            Trace::PauseAnnounced(node, _) => format!("expects a pause of n{node}"),
             Trace::Stalled { .. } => "stood still".into(),
             Trace::FenceRequested(peer, incarnation) => {
                 format!("is requested to fence {}", self.incarnation(peer, incarnation))

@@ -460,7 +460,7 @@ impl Node {
         match *message {
             Message::Heartbeat(_) | Message::Greeting { .. } => {}
             Message::ShortHeartbeat { number, echo } => self.short_heartbeat(from, number, echo, step),
-            Message::Alive { pause_ms } => self.record_announcement(from, pause_ms),
+            Message::Alive { pause_ms } => self.record_announcement(from, pause_ms, step),
             Message::Prepare { term } => self.prepare(from, term, step),
             Message::Promise { term, accepted, phase, standing } => {
                 self.promised_by(from, term, accepted.as_ref(), phase, standing, step);

@@ -109,7 +109,7 @@ impl Node {
         let (ms, limit_ms) = (now_ms.saturating_sub(before_ms), until_ms.unwrap_or(0).saturating_sub(before_ms));
         // A lost peer has its own events.
         if peer.silences.record(now_ms, ms, timing.silence_ms() / 2) && alive {
-            step.trace(Trace::Silent { node, ms, suspect_ms: limit_ms });
+            step.trace(Trace::Silent { node, ms, limit_ms });
         }
         // A standstill that could never be forgiven is no reason to wait longer for a dead node.
         let forgivable = timing.forgive_max_ms.is_some_and(|most_ms| ms <= u64::from(most_ms + timing.heartbeat_ms));
@@ -145,8 +145,11 @@ impl Node {
     }
 
     /// Records a peer's announcement, or its end.
-    pub(super) fn record_announcement(&mut self, node: NodeId, ms: u32) {
+    pub(super) fn record_announcement(&mut self, node: NodeId, ms: u32, step: &mut Step<'_>) {
         let until_ms = &mut self.peers.of_mut(node).pause_until_ms;
+        if ms > 0 && *until_ms <= self.now_ms {
+            step.trace(Trace::PauseAnnounced(node, ms));
+        }
         *until_ms = if ms == 0 { self.now_ms.min(*until_ms) } else { self.now_ms + u64::from(ms.min(PAUSE_MS_MAX)) };
     }
 

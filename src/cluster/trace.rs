@@ -25,8 +25,10 @@ pub enum Trace {
         /// Length of the silence.
         ms: u64,
         /// Length at which it would count as lost.
-        suspect_ms: u64,
+        limit_ms: u64,
     },
+    /// A peer may stand still within this many ms.
+    PauseAnnounced(NodeId, u32),
     /// This node tries to become the coordinator.
     Proposing(Term),
     /// This partition waits, because the quorum disk shows a stronger one. Names a node of the stronger one.

@@ -198,7 +198,7 @@ table! {
         forgive_max_ms: Option<u32> = None => "none", 150..=120000;
         /// Time between two heartbeats.
         heartbeat_ms: u32 = defaults::heartbeat_ms(forgive_ms) => "200; `forgive_ms / 15`, within 20 to 500", 20..=5000;
-        /// Heartbeats without an echo until a peer is lost even if it is heard. With fewer than 3, one lost frame would look like a dead node.
+        /// Heartbeats without an echo until a peer is lost even if it is heard. With fewer than 3, one lost frame would look like a dead node. Below 21 and without `forgive_ms`, a silent peer is lost only after this whole time.
         suspect: u32 = defaults::suspect(forgive_ms, heartbeat_ms) => "21; `forgive_ms / heartbeat_ms + 6`", 3..=100;
         /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `heartbeat_ms * suspect`.
         disk_interval_ms: u32 = defaults::disk_interval_ms(forgive_ms) => "500, or `forgive_ms` if that is less", 50..=10000;

@@ -15,6 +15,7 @@ use crate::cluster::services::{Overview, ServiceRefused};
 use crate::cluster::status::{NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
+use crate::config::defaults::FORGIVE_MS;
 use crate::drv::mount::Fault;
 use crate::heuristics::{Note, Tracker};
 use crate::scsi::paths::PathCount;
@@ -345,6 +346,13 @@ impl<'a> Snapshot<'a> {
     pub fn is_heard(&self, node: &NodeStatus) -> bool {
         let is_gone = |gone: &Departure| (gone.node, gone.incarnation) == (node.id, node.incarnation);
         node.id == self.status.node || (node.alive && (node.member || !self.facts.departures.iter().any(is_gone)))
+    }
+
+    /// For how long a member has been standing still, if that is noticeable and it is still forgiven.
+    pub fn standstill_ms(&self, node: &NodeStatus) -> Option<u64> {
+        let timing = &self.facts.cluster.timing;
+        let noticeable_ms = timing.echo_lag_ms().max(FORGIVE_MS.into()).min(timing.silence_ms());
+        node.heard_ms_ago.filter(|ms| *ms > noticeable_ms && node.member && node.alive && node.id != self.status.node)
     }
 
     /// The mismatch that keeps this node from hearing a peer.

@@ -11,6 +11,7 @@ use super::words::{Age, Count, WithNames};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::ServiceRefused;
+use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Stage;
 use crate::disk::Standing;
 
@@ -168,7 +169,8 @@ impl Display for Consequences<'_> {
 fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::Result {
     let WithNames(snapshot, id) = victim;
     write!(f, "Fence {victim}? ")?;
-    match snapshot.status.nodes.iter().find(|node| node.id == id && !node.alive) {
+    let is_silent = |node: &NodeStatus| !node.alive || snapshot.standstill_ms(node).is_some();
+    match snapshot.status.nodes.iter().find(|node| node.id == id && is_silent(node)) {
         None => f.write_str("It is online and will be reset, as by a power cut.")?,
         Some(node) => write!(
             f,

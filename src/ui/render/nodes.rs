@@ -69,7 +69,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             None => write!(out, " {:>10}", "-")?,
         }
         let drained = if snapshot.drained().contains(node.id) { ", drained" } else { "" };
-        writeln!(out, " {}{}{drained}", words(snapshot, node), lack(snapshot, node))?;
+        let silent = if snapshot.standstill_ms(node).is_some() { ", silent" } else { "" };
+        writeln!(out, " {}{silent}{}{drained}", words(snapshot, node), lack(snapshot, node))?;
     }
     if let Some(qdisk) = &status.qdisk {
         write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, snapshot.qdisk_device(), qdisk.votes, "-", "-")?;
@@ -79,7 +80,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         writeln!(out, "{}.", WithNames(snapshot, *mismatch))?;
     }
     if status.nodes.iter().any(|node| node.longest_silence_ms > 0) {
-        write!(out, "Longest silence in the last hour (evicted after {}):", Age(silence_ms(snapshot)))?;
+        write!(out, "Longest silence in the last hour (the usual limit is {}):", Age(silence_ms(snapshot)))?;
         let others = status.nodes.iter().filter(|node| node.id != status.node);
         for (index, node) in others.enumerate() {
             let comma = if index > 0 { "," } else { "" };
@@ -103,30 +104,26 @@ fn forgiven_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
     }
 }
 
-/// Writes the node that came closest to its eviction, for `status`.
+/// Writes the longest silence of any node, for `status`.
 pub(super) fn nearest_miss(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let nearest = snapshot.status.nodes.iter().max_by_key(|node| node.longest_silence_ms);
     let Some(node) = nearest.filter(|node| node.longest_silence_ms > 0) else { return Ok(()) };
-    let (silence, limit) = (Age(node.longest_silence_ms), Age(silence_ms(snapshot)));
-    writeln!(out, "Longest silence in the last hour: {}, {silence} (evicted after {limit})", snapshot.name(node.id))
+    let margin_ms = silence_ms(snapshot) - snapshot.facts.cluster.timing.standstill_ms();
+    let limit_ms = forgiven_ms(snapshot, node).saturating_add(margin_ms);
+    let (name, silence, limit) = (snapshot.name(node.id), Age(node.longest_silence_ms), Age(limit_ms));
+    writeln!(out, "Longest silence in the last hour: {name}, {silence} (its limit is now {limit})")
 }
 
 /// Nodes that get a line of their own for a standstill.
 const NAMED_MAX: usize = 4;
 
-/// Writes the members that would have been evicted by now without a longer forgiven time.
-pub(super) fn paused(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let is_overdue = |ms: &u64| *ms > silence_ms(snapshot);
-    let excused = snapshot.status.nodes.iter().filter(|node| node.alive && node.forgiven != Forgiven::AsConfigured);
-    for (node, ms) in excused.filter_map(|node| Some((node.id, node.heard_ms_ago.filter(is_overdue)?))).take(NAMED_MAX)
-    {
+/// Writes the members that stand still and are still forgiven.
+pub(super) fn silent(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let silent = snapshot.status.nodes.iter().filter_map(|node| Some((node.id, snapshot.standstill_ms(node)?)));
+    silent.take(NAMED_MAX).try_for_each(|(node, ms)| {
         let (name, time) = (snapshot.name(node), Age(ms));
-        writeln!(
-            out,
-            "Paused: {name}, silent for {time}. Storage and recoveries wait for it; `fence {name}` gives it up"
-        )?;
-    }
-    Ok(())
+        writeln!(out, "Silent: {name} for {time}. Its locks, joins and the fences of other nodes wait for it; `fence {name}` ends the wait")
+    })
 }
 
 /// Writes the nodes that are forgiven more than the configured standstill.
@@ -134,11 +131,11 @@ pub(super) fn forgiven(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Resu
     let all = || snapshot.status.nodes.iter().map(|node| (snapshot.name(node.id), node.forgiven));
     let mut reasons = all().filter_map(|(name, forgiven)| match forgiven {
         Forgiven::AsConfigured | Forgiven::Learning(_) => None,
-        Forgiven::Learned(ms) => Some((name, Age(ms), "after a standstill in the last two days")),
-        Forgiven::Announced(ms) => Some((name, Age(ms), "from now, as announced")),
+        Forgiven::Learned(ms) => Some((name, Age(ms), ", learned from its standstills of the last two days")),
+        Forgiven::Announced(ms) => Some((name, Age(ms), " from now, as it has announced")),
     });
     for (name, time, why) in reasons.by_ref().take(NAMED_MAX) {
-        writeln!(out, "Forgiven: {name} {time} {why}")?;
+        writeln!(out, "Forgiven: {name} may stand still for {time}{why}")?;
     }
     if let more @ 1.. = reasons.count() {
         writeln!(out, "Forgiven: {more} more; see `nodes --json`")?;

@@ -16,7 +16,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let (status, facts) = (snapshot.status, snapshot.facts);
     let gone = facts.leaving == Some(Leaving::Gone);
     summary::lines(snapshot, &mut |line| writeln!(out, "{line}"))?;
-    super::nodes::paused(snapshot, out)?;
+    super::nodes::silent(snapshot, out)?;
     super::services::down_line(snapshot, out)?;
     if status.waiting_for != Waiting::Nothing && !gone {
         writeln!(out, "Waiting for: {}", WithNames(snapshot, status.waiting_for))?;

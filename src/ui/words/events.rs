@@ -19,8 +19,11 @@ impl Display for WithNames<'_, Trace> {
             Trace::Started(incarnation) => write!(f, "Started as incarnation {incarnation}."),
             Trace::PeerUp(peer, incarnation) => write!(f, "In contact with {}, incarnation {incarnation}.", node(peer)),
             Trace::PeerLost(peer) => write!(f, "Lost contact with {}.", node(peer)),
-            Trace::Silent { node: peer, ms, suspect_ms } => {
-                write!(f, "{} was silent for {}; a node is evicted after {}.", node(peer), Age(ms), Age(suspect_ms))
+            Trace::Silent { node: peer, ms, limit_ms } => {
+                write!(f, "{} was silent for {}; its limit was {}.", node(peer), Age(ms), Age(limit_ms))
+            }
+            Trace::PauseAnnounced(peer, ms) => {
+                write!(f, "{} has announced that it may stand still for {}.", node(peer), Age(ms.into()))
             }
             Trace::Proposing(_) => f.write_str("Trying to become the coordinator."),
             Trace::HeadStart(peer) => write!(f, "Waiting: the partition of {} is stronger.", node(peer)),
