@@ -10,6 +10,7 @@ use quorate::cluster::Settings;
 use quorate::config::check::EXAMPLE_KEY;
 use quorate::config::{Cluster, Watchdog};
 use quorate::ui::{Exit, socket};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::lab::Lab;
 use crate::process::Agent;
@@ -190,4 +191,17 @@ fn the_example_key_raises_an_alarm_and_can_only_be_replaced() {
     let (code, said) = apply([1; 32], None);
     assert_eq!(code, Some(0), "{said}");
     assert!(!status().contains("example"), "{}", status());
+}
+
+#[test]
+fn an_announced_pause_has_to_reach_every_member() {
+    let lab = Lab::new("pause", 2, |_| ());
+    let mut agents = lab.start_all();
+    assert_eq!(lab.quorate(2, &["expect-pause", "5m"]).0, Some(0));
+    agents[0].wait_line("my-vm2 (node 2) has announced that it may stand still");
+    kill_process(Pid::from_child(&agents[1].child), Signal::STOP).unwrap();
+    let (code, _, why) = lab.quorate(1, &["expect-pause", "1m"]);
+    assert!(code == Some(7) && unwrapped(&why).contains("my-vm2 (node 2) has not answered"), "{code:?} {why}");
+    let (_, status, _) = lab.quorate(1, &["status"]);
+    assert!(status.contains("Silent: my-vm2 for "), "{status}");
 }

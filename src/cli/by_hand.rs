@@ -70,7 +70,7 @@ pub struct AdmitCommand {
 }
 
 /// Announce that this node may stand still, as in a live migration or a backup. Until the time is over it is not evicted
-/// for that, nor fenced if it dies. Exit code 1: refused.
+/// for that, nor fenced if it dies. Returns when all members know. Exit code 1: refused; 7: a member has not answered in 10 s.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "expect-pause", example = "quorate expect-pause 30s")]
 pub struct ExpectPauseCommand {
@@ -122,13 +122,28 @@ impl AdmitCommand {
 }
 
 impl ExpectPauseCommand {
-    /// Returns when the announcement has been sent.
+    /// Sends the announcement, and waits until every member has it.
     pub fn run(&self) -> Exit {
         let socket = self.socket.as_deref();
+        let sent = send(socket, Request::ExpectPause(self.time), true);
+        end(Self::TOOL, sent.and_then(|()| if self.time == 0 { Ok(Exit::Ok) } else { Self::wait(socket) }))
+    }
+
+    const TOOL: &str = "quorate expect-pause";
+    /// Two heartbeats suffice unless a member is silent.
+    const TIMEOUT_S: u64 = 10;
+
+    /// Every heartbeat repeats the announcement, so an answer to a later one shows that it has arrived.
+    fn wait(socket: Option<&str>) -> Result<Exit, Failure> {
         // The agent replies before it sends the announcement. Any second query waits until it is sent.
-        let sent = send(socket, Request::ExpectPause(self.time), true)
-            .and_then(|()| socket::fetch(socket, SocketQuery::DataDisks));
-        end("quorate expect-pause", sent.map(|_| Exit::Ok))
+        socket::fetch(socket, SocketQuery::Answered(0))?;
+        let (patience, announced) = (Patience::new(Self::TOOL, Self::TIMEOUT_S), Instant::now());
+        loop {
+            match socket::fetch(socket, SocketQuery::Answered(announced.elapsed().as_millis() as u64))? {
+                (Exit::Ok, _) => return Ok(Exit::Ok),
+                (_, text) => patience.go_on(text.trim_end())?,
+            }
+        }
     }
 }
 

@@ -281,8 +281,9 @@ impl Node {
     pub(super) fn unfit_members(&self, view: &View) -> NodeSet {
         let missing = self.disks.iter().map(|disk| self.missing_keys(view, disk));
         let mut unfit = missing.fold(NodeSet::EMPTY, NodeSet::union);
-        if self.release_progress().is_some_and(|release| self.now_ms - release.since_ms > self.suspect_ms() * 2) {
-            unfit = unfit.union(self.unacknowledged(view));
+        if let Some(release) = self.release_progress() {
+            let is_late = |node: &NodeId| self.answer_overdue_ms(*node, release.since_ms) > self.suspect_ms() * 2;
+            unfit = unfit.union(self.unacknowledged(view).iter().filter(is_late).collect());
         }
         unfit.without(NodeSet::of(self.me()))
     }

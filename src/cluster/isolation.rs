@@ -25,7 +25,7 @@ use crate::disk::Standing;
 pub const ISOLATION_MS: u64 = 15_000;
 /// Time that nodes may need to hear each other again once the network works. After some seconds of silence Linux has
 /// dropped their MAC addresses from its ARP cache, and asks for them once a second (`retrans_time_ms` of arp(7)).
-const RETURN_MS: u64 = 3_000;
+pub(super) const RETURN_MS: u64 = 3_000;
 
 impl Node {
     /// Tracks since when this node has been able to use the quorum disk, and to claim its votes.

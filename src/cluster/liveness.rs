@@ -16,6 +16,7 @@ impl Node {
             {
                 step.trace(Trace::OtherConfig(node, config));
             }
+            self.poll_excuse(node);
             // A node with a different configuration may count votes differently, so ignore its votes.
             let heard = self.alive_until_ms(node) >= Some(self.now_ms);
             let alive = heard && foreign.is_none();

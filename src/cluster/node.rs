@@ -58,6 +58,8 @@ pub struct Node {
     pub(super) unchanged_since: Option<Heartbeat>,
     /// When `send_reminders` last sent any.
     pub(super) reminded_ms: u64,
+    /// The latest end of any pause that this node has announced, even if it was cancelled.
+    pub(super) announced_until_ms: u64,
 
     pub(super) peers: Peers,
     pub(super) qdisk: Qdisk,
@@ -145,6 +147,7 @@ impl Node {
             next_heartbeat_ms: now_ms,
             unchanged_since: None,
             reminded_ms: 0,
+            announced_until_ms: 0,
             peers: Peers::new(),
             qdisk: Qdisk::new(now_ms),
             acceptor: Acceptor::new(),

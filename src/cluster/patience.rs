@@ -4,6 +4,7 @@
 //! but only while it really stands still: the two sides of a partition must lose each other at about the same time. It
 //! gets less if its kernel and the quorum disk both show that its agent has ended.
 
+use super::isolation::RETURN_MS;
 use super::node::Node;
 use super::step::Step;
 use super::trace::Trace;
@@ -58,10 +59,40 @@ impl Node {
         let until_ms = learned_until_ms.max(peer.pause_until_ms);
         let is_given_up =
             |view: &View| view.condemns(node, peer.incarnation) || self.requested_evictions(view).contains(node);
-        if until_ms == 0 || self.runs_unheard(node) || self.committed.as_ref().is_some_and(is_given_up) {
+        if until_ms == 0 || self.committed.as_ref().is_some_and(is_given_up) {
             return 0;
         }
-        until_ms + self.settings.timing.echo_lag_ms()
+        let until_ms = until_ms + self.settings.timing.echo_lag_ms();
+        // The usual limits have expired during the standstill, and the network may return later than the machine.
+        let resumed_ms = self.resumed_ms(node).filter(|at_ms| *at_ms <= until_ms);
+        let reconnected_ms = resumed_ms.map_or(0, |at_ms| at_ms + self.suspect_ms().max(RETURN_MS));
+        if self.runs_unheard(node) { reconnected_ms } else { until_ms.max(reconnected_ms) }
+    }
+
+    /// When a peer that has not echoed yet began to run again. `None` if it has been running all the time.
+    fn resumed_ms(&self, node: NodeId) -> Option<u64> {
+        let peer = self.peers.of(node);
+        let ((first_ms, _), echoed_ms) = peer.running_ms.zip(peer.echoed_ms)?;
+        Some(first_ms).filter(|at_ms| *at_ms > echoed_ms + self.sign_lag_ms() + self.fresh_ms())
+    }
+
+    /// Notes that a peer stands still and is excused for it. No wait for its answer may expire meanwhile.
+    pub(super) fn poll_excuse(&mut self, node: NodeId) {
+        let lag_ms = self.settings.timing.echo_lag_ms();
+        let is_overdue = self.peers.of(node).echoed_ms.is_some_and(|at_ms| self.now_ms > at_ms + lag_ms);
+        if is_overdue && self.now_ms <= self.excused_until_ms(node) {
+            self.peers.of_mut(node).excused_ms = self.now_ms;
+        }
+    }
+
+    /// For how long a peer has been able to answer a request that was sent at `since_ms`.
+    pub(super) fn answer_overdue_ms(&self, node: NodeId, since_ms: u64) -> u64 {
+        self.now_ms - since_ms.max(self.peers.of(node).excused_ms)
+    }
+
+    /// For this long after a peer's last echo, its frames and its slot may still date from before a standstill.
+    fn sign_lag_ms(&self) -> u64 {
+        self.settings.timing.echo_lag_ms() / 2 + 2 * self.disk_interval_ms()
     }
 
     /// Has the peer been running for long enough to echo a heartbeat, and not done so?
@@ -118,9 +149,9 @@ impl Node {
         }
     }
 
-    /// Records a frame or a changed slot. Soon after a peer's last echo these may date from before its standstill.
+    /// Records a frame or a changed slot.
     pub(super) fn record_running(&mut self, node: NodeId) {
-        let lag_ms = self.settings.timing.echo_lag_ms() / 2 + 2 * self.disk_interval_ms();
+        let lag_ms = self.sign_lag_ms();
         let (is_proven, peer) = (self.runs_unheard(node), self.peers.of_mut(node));
         if peer.echoed_ms.is_some_and(|at_ms| self.now_ms > at_ms + lag_ms) {
             // A host may pause a machine again before it has echoed anything.
@@ -133,13 +164,16 @@ impl Node {
 
     /// Tells the peers that this node may stand still within the next `ms`. Replaces an earlier announcement.
     pub(super) fn announce_pause(&mut self, ms: u32, step: &mut Step<'_>) {
-        self.peers.of_mut(self.boot.node).pause_until_ms = self.now_ms + u64::from(ms);
+        let until_ms = self.now_ms + u64::from(ms);
+        self.peers.of_mut(self.boot.node).pause_until_ms = until_ms;
+        self.announced_until_ms = self.announced_until_ms.max(until_ms);
         self.send_alive(self.peers.alive(), step);
     }
 
-    /// Repeats the announcement. Called with every heartbeat.
+    /// Repeats the announcement, or its end, for as long as a peer may go by any earlier one. Called with every
+    /// heartbeat.
     pub(super) fn repeat_pause(&self, step: &mut Step<'_>) {
-        if self.now_ms < self.peers.of(self.me()).pause_until_ms {
+        if self.now_ms < self.announced_until_ms {
             self.send_alive(self.peers.alive(), step);
         }
     }
@@ -193,7 +227,9 @@ impl Node {
     /// report of a closed port is not signed, and a firewall sends it too.
     fn agent_has_ended(&self, node: NodeId) -> bool {
         let peer = self.peers.of(node);
-        let Some(cycle) = self.qdisk.good_cycle.as_ref().filter(|_| peer.port_closed) else { return false };
+        // Any machine that has taken the address of a paused one refuses the test.
+        let is_closed = peer.port_closed && self.now_ms >= peer.pause_until_ms;
+        let Some(cycle) = self.qdisk.good_cycle.as_ref().filter(|_| is_closed) else { return false };
         let last_sign_ms = peer.slot_changed_ms.max(peer.heard_ms).max(self.qdisk.usable_since_ms).unwrap_or(0);
         let begun_ms = cycle.at_ms.saturating_sub(self.qdisk.cycle_took_ms);
         peer.standing().contains(Standing::QDISK_OK) && begun_ms > last_sign_ms + self.fresh_ms()

@@ -37,6 +37,8 @@ pub struct Peer {
     pub standstills: LastTwoDays,
     /// It has announced that it may stand still until then.
     pub pause_until_ms: u64,
+    /// When it was last seen in a standstill that is announced or learned.
+    pub excused_ms: u64,
     /// The first and the last of a series of signs that it runs although its echo is overdue.
     pub running_ms: Option<(u64, u64)>,
     /// Since its last frame, its kernel has said that nothing listens on its port.
@@ -88,6 +90,7 @@ impl Peer {
         silences: LastHour::NONE,
         standstills: LastTwoDays::NONE,
         pause_until_ms: 0,
+        excused_ms: 0,
         running_ms: None,
         port_closed: false,
         slot: None,

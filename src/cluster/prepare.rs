@@ -112,7 +112,9 @@ impl Node {
         }
         let mut ballot = preparing.ballot;
         ballot.qdisk = self.may_claim_qdisk() && self.qdisk.confirms(preparing.version, preparing.term);
-        let waited_ms = self.now_ms - preparing.since_ms;
+        let unanswered = self.peers.alive().without(ballot.warm.union(ballot.cold));
+        let overdue_ms = unanswered.iter().map(|node| self.answer_overdue_ms(node, preparing.since_ms));
+        let waited_ms = overdue_ms.min().unwrap_or(self.now_ms - preparing.since_ms);
         // A member that does not promise is evicted, so wait for the full suspect time that it may stay silent.
         let patience_ms = self.suspect_ms() + self.slot_lag_ms();
         // The missing nodes may have turned out to be the stronger partition, or the network may have failed since.

@@ -53,6 +53,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         }
         SocketQuery::Reached(goal) => reached(goal, snapshot, out),
         SocketQuery::Fenced(node, ms) => fenced(&node, ms, snapshot, out),
+        SocketQuery::Answered(ms) => answered(ms, snapshot, out),
         SocketQuery::Progress(command) => progress::answer(&command, snapshot, out),
         SocketQuery::Settled(name) => progress::settled(name, snapshot, out),
         SocketQuery::Verdict(command) => {
@@ -190,6 +191,15 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Res
 }
 
 /// `Ok` if the node was evicted within the last `ms` and is proven fenced, otherwise `No` and what the fence is waiting for.
+fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let mut peers = snapshot.status.nodes.iter().filter(|node| node.member && node.id != snapshot.status.node);
+    let Some(silent) = peers.find(|node| node.heard_ms_ago.is_none_or(|ago_ms| ago_ms > ms)) else {
+        return head(Exit::Ok, out);
+    };
+    head(Exit::No, out)?;
+    writeln!(out, "{} has not answered, so it may not forgive the pause", WithNames(snapshot, silent.id))
+}
+
 fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let Some(id) = snapshot.find(node) else {
         head(Exit::Usage, out)?;

@@ -24,6 +24,8 @@ pub enum SocketQuery<'a> {
     Reached(Goal),
     /// Was the named node evicted at most this many milliseconds ago, and is it proven fenced?
     Fenced(NodeName, u64),
+    /// Has every member answered a heartbeat that was sent at most this many milliseconds ago?
+    Answered(u64),
     /// Has this node left the cluster?
     Left,
     /// How far has this request about services come?
@@ -116,6 +118,8 @@ impl<'a> SocketQuery<'a> {
                 } else if let Some(asked) = line.strip_prefix("fenced ") {
                     let (node, ms) = asked.split_once(' ')?;
                     SocketQuery::Fenced(NodeName::of(node)?, ms.parse().ok()?)
+                } else if let Some(ms) = line.strip_prefix("answered ") {
+                    SocketQuery::Answered(ms.parse().ok()?)
                 } else if let Some(number) = line.strip_prefix("events since ") {
                     SocketQuery::EventsSince(number.parse().ok()?)
                 } else if let Some(asked) = line.strip_prefix("config status ") {
@@ -137,7 +141,7 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::Forced(_) | SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply => true,
             SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
-            SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Left => false,
+            SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
             SocketQuery::EventsSince(_) | SocketQuery::InForce(_) => false,
             SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceNames => false,
         }
@@ -160,6 +164,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Forced(what) => write!(f, "forced {what}"),
             SocketQuery::Reached(goal) => write!(f, "wait {goal}"),
             SocketQuery::Fenced(node, ms) => write!(f, "fenced {} {ms}", node.as_str()),
+            SocketQuery::Answered(ms) => write!(f, "answered {ms}"),
             SocketQuery::Progress(command) => write!(f, "progress {command}"),
             SocketQuery::Settled(name) => write!(f, "settled {name}"),
             SocketQuery::Verdict(command) => write!(f, "verdict {command}"),
@@ -181,7 +186,7 @@ mod tests {
     use crate::ui::noun::{Form, Noun};
     use crate::ui::request::LINES;
 
-    const READ: [&str; 25] = [
+    const READ: [&str; 26] = [
         "status",
         "nodes json",
         "metrics",
@@ -197,6 +202,7 @@ mod tests {
         "data",
         "wait released",
         "fenced 3 1000",
+        "answered 1000",
         "leaving",
         "events since 7",
         "progress service move web 2",

@@ -286,6 +286,9 @@ macro_rules! each_directed_scenario {
             p4_closed_port_evicts_only_a_node_that_has_ended,
             p5_data_disks_drain_together,
             p6_rejoin_waits_for_no_heartbeat,
+            p7_network_may_return_after_an_announced_pause,
+            p8_view_changes_wait_for_an_announced_pause,
+            p9_cancelled_announcement_is_repeated,
         }
     };
 }

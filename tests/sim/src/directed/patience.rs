@@ -117,6 +117,18 @@ pub(super) fn p3_each_peer_is_forgiven_what_it_has_needed() {
 /// P4: a closed port shortens the wait for a dead agent. Forged reports harm no node that runs, even behind a cut.
 pub(super) fn p4_closed_port_evicts_only_a_node_that_has_ended() {
     let (mut world, _, member) = with_timing(TIMING);
+    let mut without_qdisk = world.clone();
+    without_qdisk.unplug_qdisk(member, true);
+    without_qdisk.run_to(without_qdisk.now() + 10 * S);
+    let mut announced = world.clone();
+    announced.expect_pause(member, 30 * S);
+    announced.run_to(announced.now() + S);
+    for mut world in [without_qdisk, announced] {
+        world.pause(member, true);
+        world.run_to(world.now() + 400 * MS);
+        world.report_closed_port(member);
+        assert!(survives(&mut world, member, 2500 * MS), "a slot that was expected to stand still counted as a death");
+    }
     let mut dead = world.clone();
     dead.power_off(member);
     dead.run_to(dead.now() + 400 * MS);
@@ -148,4 +160,67 @@ pub(super) fn p6_rejoin_waits_for_no_heartbeat() {
     world.power_on(member, 0);
     let took = time_until(&mut world, all());
     assert!(took < 150 * MS, "{took} us");
+}
+
+/// P7: after a migration a machine runs for a while before its frames pass again.
+pub(super) fn p7_network_may_return_after_an_announced_pause() {
+    for timing in [Timing::forgiving(1000), TIMING] {
+        let (world, leader, member) = with_timing(timing);
+        for id in [leader, member] {
+            let mut world = world.clone();
+            world.expect_pause(id, 60 * S);
+            world.run_to(world.now() + S);
+            world.pause(id, true);
+            world.run_to(world.now() + 20 * S);
+            cut_off(&mut world, id, true);
+            world.resume(id);
+            assert!(
+                time_until(&mut world.clone(), all().without(NodeSet::of(id))) < 10 * S,
+                "waited for a node that runs"
+            );
+            world.run_to(world.now() + 2300 * MS);
+            cut_off(&mut world, id, false);
+            assert!(survives(&mut world, id, 0), "{id} was evicted after its pause");
+        }
+    }
+}
+
+/// P8: an election or a join begins just after an announced pause has. Neither may give up the paused node.
+pub(super) fn p8_view_changes_wait_for_an_announced_pause() {
+    let (mut world, leader, member) = with_timing(TIMING);
+    let third = all().without([leader, member].into_iter().collect()).first().unwrap();
+    world.expect_pause(member, 120 * S);
+    world.run_to(world.now() + S);
+
+    let mut election = world.clone();
+    election.power_off(leader);
+    election.run_to(election.now() + 2500 * MS);
+    let key = election.key_of(member);
+    election.pause(member, true);
+    election.run_to(election.now() + 25 * S);
+    election.resume(member);
+    time_until(&mut election, all().without(NodeSet::of(leader)));
+    assert_eq!(election.key_of(member), key, "evicted by the election");
+
+    world.power_off(third);
+    world.run_to(world.now() + 10 * S);
+    for phase_ms in (0..200).step_by(25) {
+        let mut join = world.clone();
+        join.pause(member, true);
+        join.power_on(third, 0);
+        assert!(survives(&mut join, member, 25 * S + phase_ms * MS), "evicted by the join");
+    }
+}
+
+/// P9: the end of an announcement is lost. The others must not wait for the rest of its time.
+pub(super) fn p9_cancelled_announcement_is_repeated() {
+    let (mut world, _, member) = with_timing(TIMING);
+    for (time, cut) in [(60 * S, false), (0, true)] {
+        cut_off(&mut world, member, cut);
+        world.expect_pause(member, time);
+        world.run_to(world.now() + 300 * MS);
+    }
+    cut_off(&mut world, member, false);
+    world.run_to(world.now() + S);
+    assert!(recovery(&world, member) < 4 * S);
 }
