@@ -53,7 +53,7 @@ impl fmt::Display for Timing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Timing::Default => f.write_str("default timing"),
-            Timing::Plain(ms) => write!(f, "forgiving {ms} ms"),
+            Timing::Plain(ms) => write!(f, "forgiving {ms} ms, knet untuned"),
             Timing::Tuned(ms) => write!(f, "forgiving {ms} ms, corosync tuned"),
         }
     }

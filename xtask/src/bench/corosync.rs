@@ -92,7 +92,8 @@ pub fn configure(directory: &Path, nodes: u8, timing: Timing) -> Result<String> 
 }
 
 /// A silent node is evicted after the token and consensus timeouts, together 2.2 tokens. By default knet takes its link
-/// down much earlier, and a node that resumes late cannot answer in time. The tuning keeps the link up.
+/// down much earlier, and a node that resumes late cannot answer in time. The tuning keeps the link up, and brings
+/// it up after one answer.
 fn timing_keys(timing: Timing) -> String {
     let token = |ms: u32| format!("token: {ms}\ntoken_coefficient: 0\n");
     match timing {
@@ -101,7 +102,8 @@ fn timing_keys(timing: Timing) -> String {
         Timing::Tuned(ms) => {
             // corosync refuses to retransmit more often than every 30 ms.
             let retransmits = if ms < 300 { "token_retransmits_before_loss_const: 2\n" } else { "" };
-            let link = "interface {\nlinknumber: 0\nknet_ping_interval: 200\nknet_ping_timeout: 2000\n}\n";
+            let link =
+                "interface {\nlinknumber: 0\nknet_ping_interval: 200\nknet_ping_timeout: 2000\nknet_pong_count: 1\n}\n";
             token(ms / 2) + retransmits + link
         }
     }

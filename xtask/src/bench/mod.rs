@@ -52,8 +52,8 @@ pub struct Bench {
     /// view changes at each cluster size (default 3)
     #[argh(option, default = "3")]
     view_rounds: usize,
-    /// how long each cluster size is measured at rest (default 10)
-    #[argh(option, default = "10")]
+    /// how long each cluster size is measured at rest (default 30, to include corosync's periodic traffic)
+    #[argh(option, default = "30")]
     rest_seconds: u32,
     /// how long flaps are counted under load (default 1)
     #[argh(option, default = "1.0")]

@@ -28,6 +28,7 @@ const CASES: [(&str, Role, Fault, Option<&str>); 4] = [
 
 pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Result<()> {
     let mut clusters = create(contestants, NODES, &COMPARED, report)?;
+    report.note("Faults come after quorate's first 3 s, and nodes that fail repeatedly are admitted by hand.".into());
     for (row, role, fault, file) in CASES {
         let mut pictures = Vec::new();
         for round in 0..bench.rounds {

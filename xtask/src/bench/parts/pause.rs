@@ -18,6 +18,8 @@ const VERDICT_MS: i64 = 2600;
 struct Trial {
     pause_ms: i64,
     evicted: bool,
+    /// A new view was formed, even if it had the same members.
+    disturbed: bool,
 }
 
 pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Result<()> {
@@ -33,6 +35,8 @@ pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Re
         let trials = || rounds.iter().map(|round| &round[index]);
         let alarms = trials().take(bench.rounds).filter(|trial| trial.evicted).count();
         report.add(&section, &format!("false alarms in {}", bench.rounds), cluster, Some(alarms as i64));
+        let views = trials().take(bench.rounds).filter(|trial| trial.disturbed).count();
+        report.add(&section, &format!("new views in {}", bench.rounds), cluster, Some(views as i64));
         let pauses = |evicted| trials().filter(move |trial| trial.evicted == evicted).map(|trial| trial.pause_ms);
         for (row, ms) in [("longest forgiven, ms", pauses(false).max()), ("shortest evicted, ms", pauses(true).min())] {
             if ms.is_some() {
@@ -63,6 +67,9 @@ fn pause(clusters: &mut [Cluster], id: u8, percent: u32) -> Result<Vec<Trial>> {
     sleep_until(verdict_ms);
     clusters.iter_mut().try_for_each(Cluster::poll)?;
     let eviction = |event| event == Event::Exited || matches!(event, Event::Released(size) if size < NODES.into());
-    let evicted = clusters.iter().map(|cluster| cluster.nodes.iter().any(|node| node.count(eviction) > 0));
-    Ok(evicted.zip(actual_ms).map(|(evicted, pause_ms)| Trial { pause_ms, evicted }).collect())
+    let trial = |(cluster, pause_ms): (&Cluster, i64)| {
+        let saw = |matches: fn(Event) -> bool| cluster.nodes.iter().any(|node| node.count(matches) > 0);
+        Trial { pause_ms, evicted: saw(eviction), disturbed: saw(|event| event == Event::Committed) }
+    };
+    Ok(clusters.iter().zip(actual_ms).map(trial).collect())
 }

@@ -21,15 +21,17 @@ const SIDE_BY_SIDE_MAX: u8 = 16;
 const EQUAL_PAUSE_MS: u32 = 3000;
 /// The time for the traffic of the start to end.
 const WARM_UP_MS: i64 = 1000;
+const FAILOVER: &str = "Fault to last survivor released, ms; member's host dead, default timing";
 const VIEW_CHANGE: &str = "First loss noticed to last survivor released, ms; member's host dead";
 const STARVED: &str = "Starved nodes: stalled, reset, or lost contact with a running peer";
 
 type Rate = fn(&Usage, &Usage) -> i64;
 /// The sections, each with the difference that is divided by the elapsed milliseconds.
-const RATES: [(&str, Rate); 3] = [
+const RATES: [(&str, Rate); 4] = [
     ("CPU ms a minute, per node at rest", |from, to| (to.cpu_ns - from.cpu_ns) * 60 / 1000),
     ("Context switches a minute, per node at rest", |from, to| (to.switches - from.switches) * 60_000),
     ("Bytes sent a second with headers, per node at rest", |from, to| (to.sent_bytes - from.sent_bytes) * 1000),
+    ("Bytes a second from and to disks, per node at rest", |from, to| (to.file_bytes - from.file_bytes) * 1000),
 ];
 
 pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Result<()> {
@@ -67,7 +69,10 @@ fn measure(bench: &Bench, contestants: &[Contestant], size: u8, report: &mut Rep
             cluster.fail(cluster.member(round)?, Fault::DeadHost)?;
         }
         settle(&mut clusters, PATIENCE_MS)?;
-        clusters.iter().for_each(|cluster| report.add(VIEW_CHANGE, &row, cluster, cluster.view_change_ms()));
+        for cluster in &clusters {
+            report.add(FAILOVER, &row, cluster, cluster.released_ms());
+            report.add(VIEW_CHANGE, &row, cluster, cluster.view_change_ms());
+        }
     }
     for (cluster, starved) in clusters.iter().zip(starved) {
         report.add(STARVED, &row, cluster, Some(starved.union(&starved_nodes(cluster, 1)).count() as i64));

@@ -1,4 +1,4 @@
-//! The time from the start of daemons until all five work in one view, at the default timing.
+//! The time from the start of daemons until all five work in one view.
 
 use anyhow::Result;
 
@@ -10,7 +10,8 @@ use crate::bench::log::{now_ms, sleep_until};
 use crate::bench::node::Trigger;
 use crate::bench::report::Report;
 
-const SECTION: &str = "Start to all five released, ms; default timing";
+/// corosync brings its links up at a pace that follows its token, unless it is tuned.
+const TIMINGS: [Timing; 2] = [Timing::Default, Timing::Tuned(3000)];
 /// Rounds that share the wait for an eviction, which takes corosync 11 s. Each has clusters of its own.
 const BATCH: usize = 5;
 /// How long a killed node stays off at least. If it returned earlier, it would wait as a possible clone.
@@ -19,24 +20,31 @@ const REBOOT_MS: i64 = 6000;
 const HEAD_START_MS: i64 = 600;
 
 pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Result<()> {
-    for first in (0..bench.rounds).step_by(BATCH) {
-        let rounds = BATCH.min(bench.rounds - first);
-        let mut clusters = create(contestants, NODES, &vec![Timing::Default; rounds], report)?;
-        let mut measure = |row: &str, clusters: &mut [Cluster]| {
-            eprintln!("start: {row}, rounds {} to {} of {}", first + 1, first + rounds, bench.rounds);
-            start(clusters).map(|()| clusters.iter().for_each(|one| report.add(SECTION, row, one, one.released_ms())))
-        };
-        measure("first start", &mut clusters)?;
+    for timing in TIMINGS {
+        for first in (0..bench.rounds).step_by(BATCH) {
+            let rounds = BATCH.min(bench.rounds - first);
+            let mut clusters = create(contestants, NODES, &vec![timing; rounds], report)?;
+            let section = format!("Start to all five released, ms; {timing}");
+            let mut measure = |row: &str, clusters: &mut [Cluster]| {
+                eprintln!("start: {row}, {timing}, rounds {} to {} of {}", first + 1, first + rounds, bench.rounds);
+                start(clusters)
+                    .map(|()| clusters.iter().for_each(|one| report.add(&section, row, one, one.released_ms())))
+            };
+            measure("first start", &mut clusters)?;
 
-        for (index, cluster) in clusters.iter_mut().enumerate() {
-            cluster.fail(cluster.member(first + index / contestants.len())?, Fault::Killed)?;
+            clusters.iter_mut().try_for_each(|cluster| cluster.fail(cluster.member(first)?, Fault::Killed))?;
+            sleep_until(now_ms() + REBOOT_MS);
+            settle(&mut clusters, PATIENCE_MS)?;
+            measure("one node rejoins", &mut clusters)?;
+
+            for round in clusters.chunks_mut(contestants.len()) {
+                round.iter_mut().try_for_each(|one| one.fail(one.member(first + 1)?, Fault::Killed))?;
+                measure("one restarts at once", round)?;
+            }
+
+            clusters.iter_mut().try_for_each(Cluster::power_off)?;
+            measure("restart on used disks", &mut clusters)?;
         }
-        sleep_until(now_ms() + REBOOT_MS);
-        settle(&mut clusters, PATIENCE_MS)?;
-        measure("one node rejoins", &mut clusters)?;
-
-        clusters.iter_mut().try_for_each(Cluster::power_off)?;
-        measure("restart on used disks", &mut clusters)?;
     }
     Ok(())
 }
