@@ -40,6 +40,8 @@ pub enum Path {
     Errors,
     /// The target refuses every command with LOGICAL UNIT NOT SUPPORTED, as if the disk were unmapped.
     Gone,
+    /// Inquiries and reservation commands go to LUN 1 in place of LUN 0, as after a wrong mapping. Writes are spared.
+    Misdirected,
     /// Closes all connections, including new ones. The initiator retries forever, and its commands wait.
     Cut,
 }
@@ -52,6 +54,7 @@ impl fmt::Display for Path {
             Self::Hang => out.write_str("hanging"),
             Self::Errors => out.write_str("failing reads and writes"),
             Self::Gone => out.write_str("unmapped by the target"),
+            Self::Misdirected => out.write_str("mapped to another LUN"),
             Self::Cut => out.write_str("cut"),
         }
     }
@@ -298,7 +301,9 @@ fn spoil(pdu: &mut [u8], path: Path) {
                 _ => {}
             }
         }
-        Path::Good | Path::Slow(_) | Path::Hang | Path::Cut => {}
+        // SPC-4: INQUIRY, and PERSISTENT RESERVE IN and OUT.
+        Path::Misdirected if matches!(pdu[CDB_AT], 0x12 | 0x5e | 0x5f) => pdu[LUN_AT + 1] = 1,
+        Path::Good | Path::Slow(_) | Path::Hang | Path::Misdirected | Path::Cut => {}
     }
 }
 

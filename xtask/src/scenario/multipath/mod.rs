@@ -71,7 +71,7 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     let initrd = host::image(&place, &target, &config)?;
     let _switch = Switch::start(&files, &[1, 2])?;
     let hosts = [Host::boot(1, &place, &target, &initrd)?, Host::boot(2, &place, &target, &initrd)?];
-    let done = rounds(story, &hosts, run.rounds);
+    let done = rounds(story, &hosts, run.rounds, layout);
     if run.keep {
         println!("{done:?}\nthe VMs keep running until Enter is pressed");
         std::io::stdin().read_line(&mut String::new())?;
@@ -79,7 +79,7 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
     done
 }
 
-fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32) -> Result<()> {
+fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32, layout: Layout) -> Result<()> {
     story.step("two nodes write through two paths each", |story| {
         hosts.iter().try_for_each(Host::connect)?;
         hosts.iter().try_for_each(|host| host.await_paths(2).and_then(|()| host.run("udevadm settle").map(drop)))?;
@@ -90,6 +90,9 @@ fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32) -> Result<()> {
         mend(hosts)
     })?;
     story.step("a new path stays out of the map while the agent is stopped", |story| unattended(story, hosts))?;
+    if !matches!(layout, Layout::OneLun) {
+        story.step("a path that leads to another LUN is not used", |story| misdirected(story, hosts))?;
+    }
     for (round, path) in (1..=rounds).flat_map(|round| BOTH.map(|path| (round, path))) {
         story.step(&format!("round {round}, path {path} cut: idle, load, fence, join"), |story| {
             cut(story, hosts, path, false)?;
@@ -130,6 +133,19 @@ fn unattended(story: &Story, hosts: &[Host; 2]) -> Result<()> {
     story.saw(hosts[0].run("multipathd reconfigure && multipathd show paths")?);
     hosts[0].await_writes(&[0])?;
     signal("CONT")?;
+    mend(hosts)
+}
+
+/// The path keeps its device and the WWID in sysfs, but the keys that it shows are those of the quorum disk's LUN.
+fn misdirected(story: &Story, hosts: &[Host; 2]) -> Result<()> {
+    for (path, host) in hosts.iter().enumerate() {
+        let mark = host.mark();
+        host.relays[path].set(Path::Misdirected);
+        story.saw(host.heard("no longer leads to", mark)?);
+        story.saw(host.heard("has failed", mark)?);
+        host.relays[path].set(WORKS);
+        story.saw(host.heard("is registered and in use", mark)?);
+    }
     mend(hosts)
 }
 
