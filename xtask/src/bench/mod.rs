@@ -49,8 +49,8 @@ pub struct Bench {
     /// a cluster size for scale, may be repeated (default 5, 16, 32 and 64)
     #[argh(option)]
     nodes: Vec<u8>,
-    /// view changes at each cluster size (default 3)
-    #[argh(option, default = "3")]
+    /// view changes at each cluster size (default 10)
+    #[argh(option, default = "10")]
     view_rounds: usize,
     /// how long each cluster size is measured at rest (default 30, to include corosync's periodic traffic)
     #[argh(option, default = "30")]
