@@ -8,7 +8,6 @@ use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::drv::clock;
-use crate::drv::port_test::PortTest;
 use crate::drv::udp::Socket;
 use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Unheard, Verifier, seal, sender};
 
@@ -30,8 +29,6 @@ pub struct Peers {
     pub arrived: u64,
     suspect_ms: u64,
     signs: [Signs; NODES_MAX],
-    /// The latest test of an overdue peer's port, with that peer and the time of the next test.
-    port_test: Option<(Option<PortTest>, NodeId, u64)>,
 }
 
 /// A socket cannot be bound.
@@ -84,7 +81,6 @@ impl Peers {
             arrived: 0,
             suspect_ms: cluster.timing.suspect_ms(),
             signs: [Signs::new(clock::boottime_ms()); NODES_MAX],
-            port_test: None,
         })
     }
 
@@ -180,22 +176,6 @@ impl Peers {
             _ => {}
         }
         Some(opened.ok())
-    }
-
-    /// Tests the ports of these peers in turn, one every `interval_ms`. Returns a peer whose port is closed.
-    pub fn find_closed_port(&mut self, overdue: NodeSet, now_ms: u64, interval_ms: u64) -> Option<NodeId> {
-        let last = match self.port_test.take().filter(|(_, node, _)| overdue.contains(*node)) {
-            Some((Some(test), node, _)) if test.is_refused() => return Some(node),
-            Some(waiting @ (.., next_ms)) if now_ms < next_ms => {
-                self.port_test = Some(waiting);
-                return None;
-            }
-            last => last.map(|(_, node, _)| node),
-        };
-        let node = overdue.iter().find(|node| Some(*node) > last).or(overdue.first())?;
-        let [from, to] = [self.me, node].map(|node| self.addresses[node.index()].first());
-        self.port_test = Some((PortTest::send(from?.ip(), *to?).ok(), node, now_ms + interval_ms));
-        None
     }
 
     /// The nodes whose frames are refused for a lasting reason.

@@ -297,7 +297,6 @@ impl Agent {
         if clock::boottime_ms() >= self.node.deadline_ms() {
             self.step(Event::Tick);
         }
-        self.test_ports();
         self.take_refused();
         self.take_plocks();
         self.take_configs();
@@ -423,13 +422,6 @@ impl Agent {
             reset::self_fence(format_args!(
                 "the heuristics score is {score}, min_score is {min}, and reboot_on_low_score is set"
             ));
-        }
-    }
-
-    fn test_ports(&mut self) {
-        let (overdue, interval_ms) = (self.node.overdue_peers(), self.cluster.timing.heartbeat_ms.into());
-        if let Some(node) = self.machine.peers.find_closed_port(overdue, clock::boottime_ms(), interval_ms) {
-            self.step(Event::PortClosed(node));
         }
     }
 

@@ -70,8 +70,6 @@ pub enum Event<'a> {
     Admit(NodeId),
     /// The operator expects this node to stand still at some time within this many ms.
     ExpectPause(u32),
-    /// The machine of this peer has refused a datagram, because nothing listens on the agent's port.
-    PortClosed(NodeId),
     /// This node has to leave. Nothing on the machine can write to the shared disks any more. It leaves even if the
     /// others lose quorum; `Node::may_leave` checks for that in advance.
     Leave,

@@ -243,7 +243,6 @@ impl Node {
             Event::Acknowledge(node) => self.acknowledge(node, step),
             Event::Admit(node) => self.forgive_failures(node, step),
             Event::ExpectPause(ms) => self.announce_pause(ms, step),
-            Event::PortClosed(node) => self.peers.of_mut(node).port_closed = true,
             Event::Config(settings) => self.stage_config(settings, step),
             Event::Frame { from, incarnation, nonce, message } => self.frame(from, incarnation, nonce, message, step),
             Event::Twin { from, incarnation } => self.handle_twin(from, incarnation, step),

@@ -1,8 +1,7 @@
 //! Decides how long a silent peer still counts as alive. No rule for safety depends on it (docs/timing.md).
 //!
 //! The configured standstill is always forgiven. A peer gets longer if it has announced a pause or was seen to need it,
-//! but only while it really stands still: the two sides of a partition must lose each other at about the same time. It
-//! gets less if its kernel and the quorum disk both show that its agent has ended.
+//! but only while it really stands still: the two sides of a partition must lose each other at about the same time.
 
 use super::isolation::RETURN_MS;
 use super::node::Node;
@@ -10,7 +9,6 @@ use super::step::Step;
 use super::trace::Trace;
 use crate::base::{NodeId, NodeSet, View};
 use crate::config::defaults::FORGIVE_MS;
-use crate::disk::Standing;
 use crate::wire::Message;
 
 /// The longest pause that can be announced.
@@ -34,7 +32,7 @@ pub enum Forgiven {
 impl Node {
     /// The last moment at which a peer counts as heard unless another frame arrives.
     pub(super) fn heard_until_ms(&self, node: NodeId) -> Option<u64> {
-        let heard_ms = self.peers.of(node).heard_ms.filter(|_| !self.agent_has_ended(node))?;
+        let heard_ms = self.peers.of(node).heard_ms?;
         Some((heard_ms + self.settings.timing.silence_ms()).max(self.excused_until_ms(node)))
     }
 
@@ -136,7 +134,7 @@ impl Node {
         let before_ms = self.peers.of(node).heard_ms.unwrap_or(now_ms);
         let stood_still = !self.runs_unheard(node) && self.has_watched(node, before_ms);
         let (alive, peer) = (self.peers.is_alive(node), self.peers.of_mut(node));
-        (peer.heard_ms, peer.port_closed) = (Some(now_ms), false);
+        peer.heard_ms = Some(now_ms);
         let (ms, limit_ms) = (now_ms.saturating_sub(before_ms), until_ms.unwrap_or(0).saturating_sub(before_ms));
         // A lost peer has its own events.
         if peer.silences.record(now_ms, ms, timing.silence_ms() / 2) && alive {
@@ -209,29 +207,5 @@ impl Node {
             self.reminded_ms = self.now_ms;
             self.send_alive(due, step);
         }
-    }
-
-    // ---- an agent that has ended on a living machine -----------------------------------------------------------------
-
-    /// The peers that have missed a heartbeat. The agent tests their ports, and reports `Event::PortClosed`.
-    pub fn overdue_peers(&self) -> NodeSet {
-        let overdue_ms = u64::from(self.settings.timing.heartbeat_ms) + self.settings.timing.jitter_ms();
-        let is_overdue = |node: &NodeId| {
-            let peer = self.peers.of(*node);
-            !peer.port_closed && peer.heard_ms.is_some_and(|at_ms| self.now_ms > at_ms + overdue_ms)
-        };
-        self.peers.alive().iter().filter(is_overdue).collect()
-    }
-
-    /// Is the peer's port closed, and has it neither been heard nor written its slot for too long to be running? The
-    /// report of a closed port is not signed, and a firewall sends it too.
-    fn agent_has_ended(&self, node: NodeId) -> bool {
-        let peer = self.peers.of(node);
-        // Any machine that has taken the address of a paused one refuses the test.
-        let is_closed = peer.port_closed && self.now_ms >= peer.pause_until_ms;
-        let Some(cycle) = self.qdisk.good_cycle.as_ref().filter(|_| is_closed) else { return false };
-        let last_sign_ms = peer.slot_changed_ms.max(peer.heard_ms).max(self.qdisk.usable_since_ms).unwrap_or(0);
-        let begun_ms = cycle.at_ms.saturating_sub(self.qdisk.cycle_took_ms);
-        peer.standing().contains(Standing::QDISK_OK) && begun_ms > last_sign_ms + self.fresh_ms()
     }
 }

@@ -41,8 +41,6 @@ pub struct Peer {
     pub excused_ms: u64,
     /// The first and the last of a series of signs that it runs although its echo is overdue.
     pub running_ms: Option<(u64, u64)>,
-    /// Since its last frame, its kernel has said that nothing listens on its port.
-    pub port_closed: bool,
     /// Its slot as last read.
     pub slot: Option<Slot>,
     /// When a read first showed the slot's present contents. `None` if it has not changed since this node first read
@@ -92,7 +90,6 @@ impl Peer {
         pause_until_ms: 0,
         excused_ms: 0,
         running_ms: None,
-        port_closed: false,
         slot: None,
         slot_changed_ms: None,
         no_eviction_ms: None,

@@ -20,7 +20,6 @@ pub mod neighbours;
 pub mod nvme;
 pub mod ping;
 pub mod plock;
-pub mod port_test;
 pub mod probe;
 pub mod process;
 pub mod program;

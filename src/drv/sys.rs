@@ -171,17 +171,6 @@ pub fn sg_io(file: BorrowedFd<'_>, cdb: &[u8], transfer: Transfer<'_>, timeout_m
 /// Called with the requested size when an allocation fails, and with the state of the arena.
 pub type Exhausted = fn(bytes: usize, usage: Usage);
 
-/// Makes a UDP socket keep the ICMP errors for its datagrams (`IP_RECVERR` of ip(7)).
-pub fn queue_errors(socket: BorrowedFd<'_>, v4: bool) -> io::Result<()> {
-    let (level, name) = if v4 { (libc::SOL_IP, libc::IP_RECVERR) } else { (libc::SOL_IPV6, libc::IPV6_RECVERR) };
-    let on: libc::c_int = 1;
-    // JUSTIFICATION: neither std nor rustix has this option.
-    // SAFETY: the kernel reads one int, which outlives the call.
-    let result =
-        unsafe { libc::setsockopt(socket.as_raw_fd(), level, name, (&raw const on).cast(), size_of_val(&on) as _) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
 /// The heap of the process: `CHUNKS` times `CHUNK_BYTES` in .bss. main.rs makes it the global allocator.
 #[repr(C, align(4096))]
 pub struct Arena<const CHUNKS: usize> {

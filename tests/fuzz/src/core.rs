@@ -150,7 +150,6 @@ fn event(input: &mut Input<'_>, driver: &mut Driver) {
         _ => match input.u16() {
             0xa000..=0xdfff => lockspaces(input, driver, peer),
             0x9f00..=0x9fff => driver.step(Event::Fence(values::node(input))),
-            0x9e80..=0x9ebf => driver.step(Event::PortClosed(values::node(input))),
             0x9ec0..=0x9eef => driver.step(Event::ExpectPause(input.u32())),
             0x9ef0..=0x9eff => driver.step(Event::Leave),
             sum => driver.step(Event::Score(Score { sum, passed_ms: (sum % 2 == 0).then_some(u64::from(sum)) })),

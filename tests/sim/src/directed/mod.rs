@@ -283,7 +283,6 @@ macro_rules! each_directed_scenario {
             p1_forgiven_standstill_is_one_number,
             p2_announced_pause_is_forgiven,
             p3_each_peer_is_forgiven_what_it_has_needed,
-            p4_closed_port_evicts_only_a_node_that_has_ended,
             p5_data_disks_drain_together,
             p6_rejoin_waits_for_no_heartbeat,
             p7_network_may_return_after_an_announced_pause,

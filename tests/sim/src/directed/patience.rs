@@ -114,35 +114,6 @@ pub(super) fn p3_each_peer_is_forgiven_what_it_has_needed() {
     assert!(recovery(&world, member) < 4 * S, "an outage of the network was taken for a standstill");
 }
 
-/// P4: a closed port shortens the wait for a dead agent. Forged reports harm no node that runs, even behind a cut.
-pub(super) fn p4_closed_port_evicts_only_a_node_that_has_ended() {
-    let (mut world, _, member) = with_timing(TIMING);
-    let mut without_qdisk = world.clone();
-    without_qdisk.unplug_qdisk(member, true);
-    without_qdisk.run_to(without_qdisk.now() + 10 * S);
-    let mut announced = world.clone();
-    announced.expect_pause(member, 30 * S);
-    announced.run_to(announced.now() + S);
-    for mut world in [without_qdisk, announced] {
-        world.pause(member, true);
-        world.run_to(world.now() + 400 * MS);
-        world.report_closed_port(member);
-        assert!(survives(&mut world, member, 2500 * MS), "a slot that was expected to stand still counted as a death");
-    }
-    let mut dead = world.clone();
-    dead.power_off(member);
-    dead.run_to(dead.now() + 400 * MS);
-    dead.report_closed_port(member);
-    assert!(time_until(&mut dead, all().without(NodeSet::of(member))) < 2 * S);
-    for round in 0..600 {
-        cut_off(&mut world, member, (200..500).contains(&round));
-        world.report_closed_port(member);
-        world.run_to(world.now() + 10 * MS);
-    }
-    world.run_to(world.now() + S);
-    assert!(world.all_in(all()) && survives(&mut world, member, 3 * S));
-}
-
 /// P5: four disks that cannot abort take no longer to fence than one.
 pub(super) fn p5_data_disks_drain_together() {
     let [one, four] = [1, 4].map(|data_disks| {

@@ -130,13 +130,6 @@ impl World {
         self.give(node.index(), self.machines[node.index()].boot, Input::ExpectPause((within / 1000) as u32));
     }
 
-    /// Tells all other nodes that this node's port is closed, whether or not that is true.
-    pub fn report_closed_port(&mut self, node: NodeId) {
-        for other in (0..self.machines.len()).filter(|other| *other != node.index()) {
-            self.give(other, self.machines[other].boot, Input::PortClosed(node));
-        }
-    }
-
     /// Operators admit all nodes that are kept out because of repeated failures.
     pub fn admit_all(&mut self) {
         let nodes = self.settings.nodes;

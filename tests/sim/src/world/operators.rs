@@ -17,11 +17,6 @@ impl World {
         if self.now + LAST_ORDER < self.options.faults_for {
             let boot = self.machines[by].boot;
             self.give(by, boot, Input::Fence(node_id(victim)));
-            // Neither of these may matter for safety, whatever else happens at the time.
-            if self.options.timing.forgive_ms.is_some() {
-                self.report_closed_port(node_id(by));
-                self.expect_pause(node_id(victim), 5 * S);
-            }
         }
     }
 
