@@ -55,9 +55,7 @@ impl Node {
             _ => 0,
         };
         let until_ms = learned_until_ms.max(peer.pause_until_ms);
-        let is_given_up =
-            |view: &View| view.condemns(node, peer.incarnation) || self.requested_evictions(view).contains(node);
-        if until_ms == 0 || self.committed.as_ref().is_some_and(is_given_up) {
+        if until_ms == 0 || peer.given_up {
             return 0;
         }
         let until_ms = until_ms + self.settings.timing.echo_lag_ms();
@@ -76,6 +74,14 @@ impl Node {
 
     /// Notes that a peer stands still and is excused for it. No wait for its answer may expire meanwhile.
     pub(super) fn poll_excuse(&mut self, node: NodeId) {
+        // A request counts only while its sender is alive, so a silent leaver would be lost for its own request, and
+        // alive again without it. Only its next frame takes this decision back.
+        let incarnation = self.peers.of(node).incarnation;
+        let is_evicted =
+            |view: &View| view.condemns(node, incarnation) || self.requested_evictions(view).contains(node);
+        if self.excused_until_ms(node) > 0 && self.committed.as_ref().is_some_and(is_evicted) {
+            self.peers.of_mut(node).given_up = true;
+        }
         let lag_ms = self.settings.timing.echo_lag_ms();
         let is_overdue = self.peers.of(node).echoed_ms.is_some_and(|at_ms| self.now_ms > at_ms + lag_ms);
         if is_overdue && self.now_ms <= self.excused_until_ms(node) {
@@ -134,7 +140,7 @@ impl Node {
         let before_ms = self.peers.of(node).heard_ms.unwrap_or(now_ms);
         let stood_still = !self.runs_unheard(node) && self.has_watched(node, before_ms);
         let (alive, peer) = (self.peers.is_alive(node), self.peers.of_mut(node));
-        peer.heard_ms = Some(now_ms);
+        (peer.heard_ms, peer.given_up) = (Some(now_ms), false);
         let (ms, limit_ms) = (now_ms.saturating_sub(before_ms), until_ms.unwrap_or(0).saturating_sub(before_ms));
         // A lost peer has its own events.
         if peer.silences.record(now_ms, ms, timing.silence_ms() / 2) && alive {

@@ -41,6 +41,8 @@ pub struct Peer {
     pub excused_ms: u64,
     /// The first and the last of a series of signs that it runs although its echo is overdue.
     pub running_ms: Option<(u64, u64)>,
+    /// Since its last frame, a view or an operator has evicted it. It is forgiven no longer standstill then.
+    pub given_up: bool,
     /// Its slot as last read.
     pub slot: Option<Slot>,
     /// When a read first showed the slot's present contents. `None` if it has not changed since this node first read
@@ -90,6 +92,7 @@ impl Peer {
         pause_until_ms: 0,
         excused_ms: 0,
         running_ms: None,
+        given_up: false,
         slot: None,
         slot_changed_ms: None,
         no_eviction_ms: None,

@@ -283,6 +283,7 @@ macro_rules! each_directed_scenario {
             p1_forgiven_standstill_is_one_number,
             p2_announced_pause_is_forgiven,
             p3_each_peer_is_forgiven_what_it_has_needed,
+            p4_node_that_leaves_during_a_pause_is_lost_once,
             p5_data_disks_drain_together,
             p6_rejoin_waits_for_no_heartbeat,
             p7_network_may_return_after_an_announced_pause,
@@ -335,6 +336,16 @@ fn world(nodes: u8, on: &[u8]) -> World {
         World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..Options::calm(nodes, true) });
     (1..=nodes).filter(|id| !on.contains(id)).for_each(|id| world.keep_off(node(id)));
     world
+}
+
+/// A cluster whose nodes are all members. Returns the coordinator and the others.
+fn all_in(options: Options) -> (World, NodeId, Vec<NodeId>) {
+    let all: NodeSet = (1..=options.nodes).map(node).collect();
+    let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
+    reach(&mut world, "all are members", |world| world.all_in(all));
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    let others = all.without(NodeSet::of(leader)).iter().collect();
+    (world, leader, others)
 }
 
 /// Runs until the condition holds. A violation on the way is reported instead.

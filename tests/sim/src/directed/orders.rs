@@ -5,16 +5,6 @@ use quorate::cluster::status::Waiting;
 
 use super::*;
 
-/// A cluster whose nodes are all members. Returns the coordinator and the others.
-fn all_in(options: Options) -> (World, NodeId, Vec<NodeId>) {
-    let all: NodeSet = (1..=options.nodes).map(node).collect();
-    let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
-    reach(&mut world, "all are members", |world| world.all_in(all));
-    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
-    let others = all.without(NodeSet::of(leader)).iter().collect();
-    (world, leader, others)
-}
-
 /// A2: after a target lost its state, a member was told to register again, and is evicted while that REGISTER is in
 /// flight. Its missing key proves nothing: the key appears when the REGISTER is executed, and the member could write
 /// again.

@@ -114,6 +114,25 @@ pub(super) fn p3_each_peer_is_forgiven_what_it_has_needed() {
     assert!(recovery(&world, member) < 4 * S, "an outage of the network was taken for a standstill");
 }
 
+/// P4: all nodes announce a pause, one stands still, and the coordinator leaves. It ends without an answer, so it is
+/// silent, excused, and asks for its own eviction.
+pub(super) fn p4_node_that_leaves_during_a_pause_is_lost_once() {
+    let (mut world, leader, _) = all_in(Options { timing: TIMING, ..Options::calm(5, true) });
+    let nodes = set(&[1, 2, 3, 4, 5]);
+    let paused = if leader == node(5) { node(4) } else { node(5) };
+    nodes.iter().for_each(|id| world.expect_pause(id, 120 * S));
+    world.run_to(world.now() + S);
+    world.pause(paused, true);
+    world.run_to(world.now() + S);
+    world.leave(leader);
+    world.run_to(world.now() + 20 * S);
+    world.power_off(leader);
+    world.run_to(world.now() + 20 * S);
+    world.resume(paused);
+    assert!(time_until(&mut world, nodes.without(NodeSet::of(leader))) < 10 * S, "waited for the node that has left");
+    assert!(world.counters.self_fences.is_empty(), "nodes were reset: {:?}", world.counters.self_fences);
+}
+
 /// P5: four disks that cannot abort take no longer to fence than one.
 pub(super) fn p5_data_disks_drain_together() {
     let [one, four] = [1, 4].map(|data_disks| {
