@@ -334,6 +334,7 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Trace::QdiskFault(_)
         | Trace::QdiskRepaired(_)
         | Trace::QdiskSlotLost(_)
+        | Trace::StepUnfinished
         | Trace::ReservationLost { .. }
         | Trace::ForeignKey { .. } => (Kind::Alarm, None),
         _ => return None,

@@ -56,9 +56,9 @@ pub const SPACE_NAME_BYTES_MAX: usize = 64;
 pub const BLOB_BYTES_MAX: usize = 16 * 1024;
 /// Events kept in the event log.
 pub const TRACE_RING: usize = 128;
-/// Actions that one step of the core may emit: a heartbeat and a reply for every peer, a repeated and a new order for
-/// every lockspace, an operation for every service, and some spare.
-pub const ACTIONS_MAX: usize = 2 * NODES_MAX + 2 * SPACES_MAX + SERVICES_MAX + 32;
+/// Actions that one step of the core may emit. One half is for a reply to every peer and an order for every lockspace,
+/// the other for a heartbeat to every peer and a repeated order. Both have room for services, disks, and some spare.
+pub const ACTIONS_MAX: usize = 2 * (NODES_MAX + SPACES_MAX + SERVICES_MAX + 16);
 /// How many times the watchdog is fed within its timeout.
 pub const WATCHDOG_FEEDS: u64 = 4;
 /// POSIX locks of the whole cluster. A request beyond that fails with ENOLCK.

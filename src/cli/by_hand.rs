@@ -69,6 +69,15 @@ pub struct AdmitCommand {
     pub socket: Option<String>,
 }
 
+/// End this node's alarms about past faults, which `status` shows until then. Alarms about a present fault stay.
+#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+#[argh(subcommand, name = "dismiss")]
+pub struct DismissCommand {
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    pub socket: Option<String>,
+}
+
 /// Announce that this node may stand still, as in a live migration or a backup. Until the time is over it is not evicted
 /// for that, nor fenced if it dies. Returns when all members know. Exit code 1: refused; 7: a member has not answered in 10 s.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
@@ -118,6 +127,13 @@ impl AdmitCommand {
     pub fn run(&self) -> Exit {
         let sent = name(&self.node).and_then(|name| send(self.socket.as_deref(), Request::Admit(name), self.yes));
         end("quorate admit", sent.map(|()| Exit::Ok))
+    }
+}
+
+impl DismissCommand {
+    /// Sends the request.
+    pub fn run(&self) -> Exit {
+        end("quorate dismiss", send(self.socket.as_deref(), Request::Dismiss, true).map(|()| Exit::Ok))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::by_hand::{AckCommand, AdmitCommand, ExpectPauseCommand, FenceCommand, LeaveCommand};
+use super::by_hand::{AckCommand, AdmitCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand};
 use super::check_disk::CheckDiskCommand;
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
@@ -65,6 +65,7 @@ pub enum Command {
     Fence(FenceCommand),
     Ack(AckCommand),
     Admit(AdmitCommand),
+    Dismiss(DismissCommand),
     ExpectPause(ExpectPauseCommand),
     Leave(LeaveCommand),
     CheckDisk(CheckDiskCommand),

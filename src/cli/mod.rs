@@ -132,6 +132,7 @@ pub fn main(
         Command::Ack(command) => command.run().into(),
         Command::ExpectPause(command) => command.run().into(),
         Command::Admit(command) => command.run().into(),
+        Command::Dismiss(command) => command.run().into(),
         Command::Leave(command) => command.run().into(),
         Command::CheckDisk(command) => command.run().into(),
         Command::Pr(command) => command.run().into(),

@@ -66,6 +66,8 @@ pub enum Event<'a> {
     Fence(NodeId),
     /// An operator confirms that the machine of this node is off. Ignored if `Node::may_acknowledge` refuses it.
     Acknowledge(NodeId),
+    /// An operator has seen this node's `LastingAlarms`.
+    Dismiss,
     /// An operator admits this node although it has failed repeatedly.
     Admit(NodeId),
     /// The operator expects this node to stand still at some time within this many ms.

@@ -13,7 +13,7 @@ use super::named_configs::NamedConfigs;
 use super::peers::{CloneSigns, Peers, Session};
 use super::proposer_state::Proposer;
 use super::qdisk::Qdisk;
-use super::requests::{DEPARTURES_MAX, Departure, OperatorRequest};
+use super::requests::{DEPARTURES_MAX, Departure, LastingAlarms, OperatorRequest};
 use super::services::Services;
 use super::step::{Counters, Step};
 use super::trace::Trace;
@@ -22,7 +22,7 @@ use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, Phase, PrKey, View, ViewId};
 use crate::wire::{Heartbeat, Message, SpacesPage};
 
-/// Maximum number of polls per step. Polling repeats while it makes progress; exceeding this limit means a livelock.
+/// Maximum number of polls per step. Polling repeats while it makes progress, so only a livelock reaches this limit.
 const POLLS_MAX: u32 = 64;
 
 /// One node of the cluster.
@@ -92,6 +92,8 @@ pub struct Node {
     pub(super) request: OperatorRequest,
     /// Per node, the latest incarnation that an operator has confirmed dead. Covers all earlier ones too.
     pub(super) vouched: Incarnations,
+    /// The alarms that no operator has dismissed yet.
+    pub(super) alarms: LastingAlarms,
     /// Recently evicted members.
     pub(super) departures: Vec<Departure, DEPARTURES_MAX>,
 
@@ -164,6 +166,7 @@ impl Node {
             was_quorate: false,
             request: OperatorRequest::None,
             vouched: Incarnations::NONE,
+            alarms: LastingAlarms::default(),
             departures: Vec::new(),
             proposer: Proposer::Idle,
             eviction_blocks_due: NodeSet::EMPTY,
@@ -210,19 +213,11 @@ impl Node {
             self.counters = step.counters;
             return;
         }
-        for poll in 0.. {
-            assert!(poll < POLLS_MAX, "a step must end");
-            step.progressed = false;
-            if !self.is_over() {
-                self.poll(&mut step);
-            }
-            if !step.progressed || self.is_over() {
-                break;
-            }
-        }
+        self.settle(Node::poll, &mut step);
         if !self.is_over() {
             // At most once in a step: `ACTIONS_MAX` depends on it.
             self.drive_services(&mut step);
+            step.make_room_for_heartbeats();
             self.send_heartbeats(&mut step);
             self.send_reminders(&mut step);
         }
@@ -234,6 +229,26 @@ impl Node {
         self.assert_invariants();
     }
 
+    /// Polls until nothing changes any more, or gives up until the next event.
+    ///
+    /// All nodes compute the same from the same frames, so a panic here would reset them all together. Safety does not
+    /// need the last poll: each one leaves a state in which the next event could have arrived.
+    fn settle(&mut self, poll: impl Fn(&mut Node, &mut Step<'_>), step: &mut Step<'_>) {
+        for _ in 0..POLLS_MAX {
+            step.progressed = false;
+            if !self.is_over() {
+                poll(self, step);
+            }
+            if !step.progressed || self.is_over() {
+                return;
+            }
+        }
+        self.alarms.unfinished_steps = self.alarms.unfinished_steps.saturating_add(1);
+        if self.alarms.unfinished_steps == 1 {
+            step.trace(Trace::StepUnfinished);
+        }
+    }
+
     fn take_event(&mut self, event: Event<'_>, step: &mut Step<'_>) {
         match event {
             Event::Tick => {}
@@ -241,6 +256,7 @@ impl Node {
             Event::Fence(node) => self.request_fence(node, step),
             Event::Leave => self.request_leave(step),
             Event::Acknowledge(node) => self.acknowledge(node, step),
+            Event::Dismiss => self.alarms = LastingAlarms::default(),
             Event::Admit(node) => self.forgive_failures(node, step),
             Event::ExpectPause(ms) => self.announce_pause(ms, step),
             Event::Config(settings) => self.stage_config(settings, step),
@@ -529,5 +545,31 @@ impl Node {
         let settings = Settings::from_cluster(&plan.cluster().expect("it is in order"));
         let node = NodeId::new(1).expect("1 is an id");
         Node::new(settings, Boot { node, nonce: Nonce(1), boot_id: 1, clock_s: 1, random: 1 }, 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_that_does_not_end_raises_an_alarm_and_leaves_room_for_the_heartbeats() {
+        let (mut node, mut actions, mut log) = (Node::of_test(64), Actions::new(), Ring::new());
+        node.incarnation = Incarnation(1);
+        let mut step = Step::new(0, node.counters, &mut actions, &mut log);
+        let livelock = |node: &mut Node, step: &mut Step<'_>| {
+            node.settings.nodes.iter().for_each(|to| step.send(NodeSet::of(to), Message::Alive { pause_ms: 0 }));
+            step.progressed = true;
+        };
+        node.settle(livelock, &mut step);
+        step.make_room_for_heartbeats();
+        node.send_heartbeats(&mut step);
+        let is_heartbeat = |action: &&Action| matches!(action, Action::Send { message: Message::Heartbeat(_), .. });
+        assert_eq!(actions.iter().filter(is_heartbeat).count(), 63);
+        assert_eq!((node.alarms.unfinished_steps, node.self_fenced), (1, None));
+        assert!(log.iter().any(|entry| entry.what == Trace::StepUnfinished));
+        actions.clear();
+        node.step(1, Event::Dismiss, &mut actions, &mut log);
+        assert_eq!(node.alarms.unfinished_steps, 0);
     }
 }

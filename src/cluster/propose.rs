@@ -56,8 +56,8 @@ impl Node {
     pub(super) fn propose(&mut self, members: NodeSet, ballot: Ballot, step: &mut Step<'_>) {
         let Some(leading) = self.proposer.leading() else { return };
         let base = leading.base;
-        let Some(view) = self.next_view(leading, members, ballot) else { return self.step_down(step) };
-        assert!(view.has_member(self.me(), self.incarnation), "a proposer is a member of its view");
+        let view = self.next_view(leading, members, ballot).filter(|view| view.has_member(self.me(), self.incarnation));
+        let Some(view) = view else { return self.step_down(step) };
         self.inherit_aborts(base.as_ref(), &view);
         let proposal = Proposal { view, base };
         if !self.accept_proposal(&proposal, step) {

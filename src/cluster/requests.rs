@@ -71,6 +71,13 @@ pub struct Departure {
     pub forgiven: bool,
 }
 
+/// Faults that may be over, and that an operator has to know of all the same. They stay until `Event::Dismiss`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct LastingAlarms {
+    /// The steps that were cut short by a livelock, which is a bug.
+    pub unfinished_steps: u32,
+}
+
 /// The operator request in progress on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum OperatorRequest {

@@ -8,7 +8,7 @@ use super::event::SelfFence;
 pub use super::event::TargetRefusal;
 use super::node::Node;
 use super::patience::Forgiven;
-use super::requests::RequestRefused;
+use super::requests::{LastingAlarms, RequestRefused};
 use super::votes::{expected, quorum, votes_of};
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
@@ -50,6 +50,8 @@ pub struct Status {
     pub renewed_ms_ago: Option<u64>,
     /// The first condition that the node is waiting for, if any.
     pub waiting_for: Waiting,
+    /// The alarms that wait for an operator of this node.
+    pub alarms: LastingAlarms,
     /// Every configured node.
     pub nodes: Vec<NodeStatus, NODES_MAX>,
     /// The quorum disk, if one is configured.
@@ -293,6 +295,7 @@ impl Node {
             score: self.score.sum,
             renewed_ms_ago: self.renewed_ms().map(|at| now_ms.saturating_sub(at)),
             waiting_for: self.waiting_for(),
+            alarms: self.alarms,
             nodes,
             qdisk: self.settings.qdisk.map(|settings| QdiskStatus {
                 votes: settings.votes,

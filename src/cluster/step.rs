@@ -4,6 +4,7 @@
 use super::event::{Action, Actions, Op};
 use super::trace::Trace;
 use crate::base::NodeSet;
+use crate::base::limits::ACTIONS_MAX;
 use crate::base::trace::Ring;
 use crate::wire::Message;
 
@@ -19,6 +20,8 @@ pub(super) struct Step<'a> {
     pub heartbeat_now: bool,
     /// The event was a punctual heartbeat without news, so there is nothing to poll for.
     pub routine: bool,
+    /// A frame is dropped if there are this many actions already.
+    frames_below: usize,
     actions: &'a mut Actions,
     log: &'a mut Ring<Trace>,
 }
@@ -36,17 +39,26 @@ pub(super) struct Counters {
 
 impl<'a> Step<'a> {
     pub fn new(now_ms: u64, counters: Counters, actions: &'a mut Actions, log: &'a mut Ring<Trace>) -> Step<'a> {
-        Step { now_ms, counters, progressed: false, heartbeat_now: false, routine: false, actions, log }
+        let frames_below = ACTIONS_MAX / 2;
+        Step { now_ms, counters, progressed: false, heartbeat_now: false, routine: false, frames_below, actions, log }
     }
 
-    /// Adds an action for the caller.
+    /// Adds an action for the caller. There is room, since each disk, each service and the kernel have one operation in
+    /// flight at most.
     pub fn push(&mut self, action: Action) {
         assert!(self.actions.push(action).is_ok(), "a step emits at most ACTIONS_MAX actions");
     }
 
-    /// Sends a message to each of these nodes.
+    /// Sends a message to each of these nodes. The frames of a livelock are dropped, as any network may drop them.
     pub fn send(&mut self, to: NodeSet, message: Message) {
-        self.push(Action::Send { to, message });
+        if self.actions.len() < self.frames_below {
+            self.push(Action::Send { to, message });
+        }
+    }
+
+    /// Lets frames fill the rest of the list. No other action may follow.
+    pub fn make_room_for_heartbeats(&mut self) {
+        self.frames_below = ACTIONS_MAX;
     }
 
     /// Replaces this step's actions with the incarnation's terminal action.

@@ -140,6 +140,8 @@ pub enum Trace {
         /// Duration of the stall.
         ms: u64,
     },
+    /// Alarm: a step was cut short, because its polls kept changing something.
+    StepUnfinished,
     /// The kernel waits to enter a lockspace.
     SpaceEntering(SpaceName),
     /// The kernel waits to leave a lockspace.

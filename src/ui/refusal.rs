@@ -70,7 +70,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             // Both messages came with the same release.
             peers.any(|node| !node.standing.contains(Standing::SHORT_HEARTBEATS)).then_some(Refusal::EarlierRelease)
         }
-        Request::Apply(_) => None,
+        Request::Apply(_) | Request::Dismiss => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
     }
 }
@@ -124,6 +124,9 @@ impl Display for Consequences<'_> {
                  and the file system is destroyed. Make sure that it is off before you type yes.",
                 node(name)
             ),
+            Request::Dismiss => {
+                f.write_str("The alarms about past faults end on this node. Those about a present fault stay.")
+            }
             Request::ExpectPause(seconds) => {
                 write!(f, "If this node dies within {seconds} s, the others wait until then before they fence it.")
             }

@@ -121,6 +121,8 @@ pub enum Request {
     Ack(NodeName),
     /// Let this node join at once although it failed repeatedly.
     Admit(NodeName),
+    /// End the alarms of this node that stay until an operator has seen them.
+    Dismiss,
     /// Forgive this node any standstill within this many seconds.
     ExpectPause(u32),
     /// Leave the cluster if the other members keep quorum.
@@ -156,6 +158,7 @@ impl Request {
             ("fence", Some(node), None) => NodeName::of(node).map(Request::Fence),
             ("ack", Some(node), None) => NodeName::of(node).map(Request::Ack),
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
+            ("dismiss", None, None) => Some(Request::Dismiss),
             ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
             ("config", Some("apply"), Some(file)) if rest.next().is_none() => FilePath::of(file).map(Request::Apply),
             ("leave", None, None) => Some(Request::Leave),
@@ -173,6 +176,7 @@ impl Request {
             Request::Fence(_) => "The other members are evicting that node; `fences` shows when it is fenced.",
             Request::Ack(_) => "Accepted. `fences` shows when fencing is complete.",
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
+            Request::Dismiss => "Dismissed on this node. `status` shows the alarms that remain.",
             Request::ExpectPause(0) => "The announcement has ended.",
             Request::ExpectPause(_) => "Announced to the other nodes; `status` shows the time that is left.",
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
@@ -191,6 +195,7 @@ impl Display for Request {
             Request::Fence(name) => write!(f, "fence {}", name.as_str()),
             Request::Ack(name) => write!(f, "ack {}", name.as_str()),
             Request::Admit(name) => write!(f, "admit {}", name.as_str()),
+            Request::Dismiss => f.write_str("dismiss"),
             Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
             Request::Leave => f.write_str("leave"),
             Request::LeaveNow => f.write_str("leave now"),
@@ -205,10 +210,11 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 15] = [
+pub(super) const LINES: [&str; 16] = [
     "fence my-vm3",
     "ack 3",
     "admit 3",
+    "dismiss",
     "expect-pause 30s",
     "leave",
     "leave now",

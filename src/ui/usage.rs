@@ -56,7 +56,7 @@ const fn noun(noun: Noun) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 35] = [
+pub static WORDS: [Usage; 36] = [
     noun(Noun::Status),
     noun(Noun::Nodes),
     noun(Noun::Services),
@@ -120,6 +120,7 @@ pub static WORDS: [Usage; 35] = [
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
     row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
+    row(Kind::Change, "dismiss", "", "end this node's alarms about past faults", &[]),
     row(
         Kind::Change,
         "expect-pause",

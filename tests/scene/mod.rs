@@ -114,6 +114,7 @@ pub fn released() -> Status {
         score: 2,
         renewed_ms_ago: None,
         waiting_for: Waiting::Nothing,
+        alarms: Default::default(),
         nodes,
         qdisk: Some(QdiskStatus {
             votes: 4,

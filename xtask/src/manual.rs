@@ -140,7 +140,7 @@ const CHAPTERS: [(&str, &str, &[&str]); 7] = [
     (
         "Administration",
         "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use `--yes`.",
-        &["console", "fence", "ack", "admit", "expect-pause", "leave", "mount", "umount", "wait"],
+        &["console", "fence", "ack", "admit", "dismiss", "expect-pause", "leave", "mount", "umount", "wait"],
     ),
     (
         "Services",

@@ -105,6 +105,7 @@ impl Agent {
                 self.step(Event::ServiceRequest(ServiceRequest { verb, service, node, force }));
             }
             Request::Admit(_) => node.into_iter().for_each(|node| self.step(Event::Admit(node))),
+            Request::Dismiss => self.step(Event::Dismiss),
             Request::ExpectPause(seconds) => {
                 self.pause_until_ms = Some(now_ms + u64::from(seconds) * 1000);
                 self.fit_watchdog(now_ms);

@@ -114,6 +114,7 @@ impl Agent {
                     Request::Service(command) => requests::resolve(&command, snapshot).and_then(|request| request.node),
                     Request::Leave
                     | Request::LeaveNow
+                    | Request::Dismiss
                     | Request::ExpectPause(_)
                     | Request::Apply(_)
                     | Request::Reboot

@@ -17,6 +17,8 @@ use crate::wire::ServicesReport;
 const REQUEST_MS: u64 = 30_000;
 /// A changed report is sent with each of five heartbeats, and then with every fifth.
 const REPEATS: u8 = 5;
+/// Further plans wait for the next poll, so that a planner that contradicts itself cannot stop the agent.
+const PLANS_MAX: u8 = 8;
 
 /// Everything that one node knows and decides about services.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -151,20 +153,19 @@ impl Services {
         }
         self.poll_request(cx, effects);
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
-        loop {
+        for plans in 0.. {
             self.supervisor.poll(&self.plan, self.system, cx, effects);
             self.update_report(cx);
             let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
             self.first_start =
                 self.first_start && (0..cx.specs.len()).all(|service| overview.holders(service).is_empty());
-            if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() {
-                return Ok(());
+            if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() || plans == PLANS_MAX {
+                break;
             }
-            match self.planner.poll(overview, self.first_start, cx) {
-                Some(plan) => self.plan = plan,
-                None => return Ok(()),
-            }
+            let Some(plan) = self.planner.poll(overview, self.first_start, cx) else { break };
+            self.plan = plan;
         }
+        Ok(())
     }
 
     /// Rule V2: the orders of an older view are void.

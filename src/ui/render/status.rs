@@ -4,7 +4,9 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind};
+use super::super::words::{
+    Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
+};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
 use crate::base::NodeSet;
@@ -123,6 +125,13 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 
 /// Faults that do not block this node yet. `Waiting for` names the one that does.
 fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+    if let times @ 1.. = snapshot.status.alarms.unfinished_steps {
+        tell(format_args!(
+            "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \
+             risk. Please report it with `events`, then `quorate dismiss`",
+            Count(times as usize, "time")
+        ))?;
+    }
     for mismatch in snapshot.facts.mismatches {
         tell(format_args!("{}", WithNames(snapshot, *mismatch)))?;
     }

@@ -104,6 +104,9 @@ impl Display for WithNames<'_, Trace> {
                 write!(f, "ALARM: two machines run as {}. Give every machine its own node id.", node(peer))
             }
             Trace::Stalled { ms } => write!(f, "This machine was paused for {}; reading everything again.", Age(ms)),
+            Trace::StepUnfinished => {
+                f.write_str("ALARM: the agent could not finish a decision, which is a bug. `status` says what to do.")
+            }
             Trace::SpaceEntering(name) => write!(f, "The kernel wants to join lockspace {name}."),
             Trace::SpaceLeaving(name) => write!(f, "The kernel wants to leave lockspace {name}."),
             Trace::SpaceRefused(name) => {

@@ -214,7 +214,7 @@ impl Checker {
         const EXEMPT: [&str; 2] = ["I1", "I2"];
         // After a restore (see `world::boots`) the names and promises of that machine are unreliable, but the contents
         // of the disks are not.
-        const REWOUND: [&str; 6] = ["I4", "DATA", "FRAME", "CLONE", "L1", "busy"];
+        const REWOUND: [&str; 7] = ["I4", "DATA", "FRAME", "CLONE", "L1", "busy", "assert"];
         let exempt = self.qdisk_lied && EXEMPT.contains(&checker) || self.went_back && !REWOUND.contains(&checker);
         if self.violation.is_none() && !exempt {
             self.violation = Some(Violation { checker, at, text });

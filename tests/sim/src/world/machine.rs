@@ -1,6 +1,7 @@
 //! Machines: a node with its process, its clock, its pauses and its resets.
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate::base::directives::ServiceRequest;
 use quorate::base::limits::DATA_DISKS_MAX;
@@ -397,7 +398,11 @@ impl World {
         if let Event::Frame { message: Message::Heartbeat(heartbeat), .. } = &event {
             self.checker.heartbeat_shown(self.now, who, heartbeat.standing);
         }
-        core.step(now_ms, event, &mut actions, &mut machine.log);
+        // The panic is caught here, so that the trace leads up to it.
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| core.step(now_ms, event, &mut actions, &mut machine.log)))
+        {
+            self.checker.fail("assert", self.now, format!("n{}: {}", node + 1, crate::panic_text(panic.as_ref())));
+        }
         self.counters.steps += 1;
         if !actions.iter().any(|action| matches!(action, Action::SelfFence(_) | Action::Left(_))) {
             self.checker.continues(self.now, who);
@@ -445,6 +450,9 @@ impl World {
                     if let Some(written) = self.machines[node].unconfirmed_slot.take() {
                         self.checker.slot_reported(&written);
                     }
+                }
+                Trace::StepUnfinished => {
+                    self.checker.fail("busy", self.now, format!("n{}: a step does not end", node + 1))
                 }
                 Trace::Preempted { .. } => self.counters.preempts += 1,
                 Trace::Service(ServiceEvent::Amended(amendment)) => self.check_amendment(node, amendment),
