@@ -271,7 +271,8 @@ impl Node {
 
     /// Opens the gate: the system may use the shared storage from now on.
     pub(super) fn open_gate(&mut self, id: ViewId, step: &mut Step<'_>) {
-        debug_assert!(self.committed_phase == Phase::Released && self.can_write_everywhere());
+        let released = self.committed_phase == Phase::Released && self.joined_view().is_some_and(|view| view.id == id);
+        assert!(released && self.registered(), "I6: a gate opens only on a registered member of a released view");
         self.gate = Some(id);
         self.gate_opened_ms = self.now_ms;
         self.spaces.gate_opened();

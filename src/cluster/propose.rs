@@ -58,6 +58,8 @@ impl Node {
         let base = leading.base;
         let view = self.next_view(leading, members, ballot).filter(|view| view.has_member(self.me(), self.incarnation));
         let Some(view) = view else { return self.step_down(step) };
+        let may_admit = |node| base.is_none_or(|base| base.may_admit(node, view.incarnations.of(node)));
+        assert!(view.members.iter().all(may_admit), "B9: an evicted incarnation never returns");
         self.inherit_aborts(base.as_ref(), &view);
         let proposal = Proposal { view, base };
         if !self.accept_proposal(&proposal, step) {
