@@ -117,6 +117,8 @@ pub struct DataDisk {
     pub abort_begun: NodeSet,
     /// For each node, the highest incarnation whose abort this node has seen end.
     pub aborted: Incarnations,
+    /// The victims that were ordered to register again, and whose REGISTER has arrived.
+    pub ordered_keys_read: NodeSet,
     /// An NVMe target that has lost its keys accepts anybody's writes. No abort finds those, so they may land until then.
     pub keyless_writes_until_ms: u64,
     /// When the node has to confirm that its key is registered to this I_T nexus. READ KEYS does not show that. After a
@@ -227,6 +229,7 @@ impl DataDisk {
             drain_until_ms: 0,
             abort_begun: NodeSet::EMPTY,
             aborted: Incarnations::NONE,
+            ordered_keys_read: NodeSet::EMPTY,
             keyless_writes_until_ms: 0,
             confirm_ms: now_ms,
             unconfirmed_op: None,

@@ -138,6 +138,7 @@ impl Node {
             leading.release.fencing = true;
             leading.release.keys_after = [step.counters.op; DATA_DISKS_MAX];
         }
+        self.note_ordered_keys(view);
         // All coordinators go through the disks in the same order. So if two of them fence each other, the first disk
         // decides.
         for disk in 0..self.disks.len() {
@@ -167,15 +168,24 @@ impl Node {
         Proof::Done
     }
 
+    /// Notes the victims that were ordered to register again, and whose keys the proof has read. That is a fact and not
+    /// a check, so it outlives stalls, lost answers and further views.
+    fn note_ordered_keys(&mut self, view: &View) {
+        let Some(keys_after) = self.release_progress().map(|release| release.keys_after) else { return };
+        let ordered = view.victims.intersection(view.reregister);
+        for (disk, _) in self.disks.iter_mut().zip(keys_after).filter(|(disk, after)| disk.keys_op > *after) {
+            let key = |node: &NodeId| PrKey::new(self.settings.cluster, *node, view.incarnations.of(*node));
+            let arrived = ordered.iter().filter(|node| disk.keys.contains(&key(node))).collect();
+            disk.ordered_keys_read = disk.ordered_keys_read.union(arrived);
+        }
+    }
+
     /// Could a victim that was ordered to re-register still have a REGISTER in flight? If so, a missing key does not
-    /// prove it fenced. The victim is fenced once its key was read and preempted on each of the affected disks, once it
-    /// has rebooted, or if an operator vouches for it.
+    /// prove it fenced. The victim is fenced once its key was read on each of the affected disks and is gone again,
+    /// once it has rebooted, or if an operator vouches for it.
     fn expects_registers(&self, view: &View) -> bool {
-        let Some(release) = self.release_progress() else { return true };
-        let pending = |node| {
-            (0..self.disks.len())
-                .any(|disk| view.lost_disks & 1 << disk != 0 && !release.preempted[disk].contains(node))
-        };
+        let affected = || self.disks.iter().filter(|disk| view.lost_disks & 1 << disk.index != 0);
+        let pending = |node| affected().any(|disk| !disk.ordered_keys_read.contains(node));
         let ordered = view.victims.intersection(view.reregister);
         ordered.iter().any(|node| pending(node) && !self.has_ended(view, node))
     }
@@ -248,9 +258,6 @@ impl Node {
         if let Some(leading) = self.proposer.leading_mut() {
             leading.release.keys_after[index] = leading.release.keys_after[index].max(op);
             leading.release.before_release = Check::Idle;
-            if good && let Some((node, _)) = victim.owner(self.settings.cluster) {
-                leading.release.preempted[index].insert(node);
-            }
         }
         if good {
             step.trace(Trace::Preempted { disk: index as u8, key: victim });

@@ -12,7 +12,7 @@ use super::qdisk::OwnSlot;
 use super::same_lun::SHARED_DISK;
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::{Incarnation, NodeSet, Nonce, Phase, View, ViewId};
+use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
 use crate::wire::Message;
 
 impl Node {
@@ -52,6 +52,13 @@ impl Node {
         if let Some(old) = &before {
             self.record_departures(old, view);
         }
+        // A node that has joined and failed again since may have been ordered anew.
+        let is_same =
+            |node: &NodeId| before.is_some_and(|old| old.incarnations.of(*node) == view.incarnations.of(*node));
+        let same_victims = view.victims.iter().filter(is_same).collect();
+        self.disks
+            .iter_mut()
+            .for_each(|disk| disk.ordered_keys_read = disk.ordered_keys_read.intersection(same_victims));
         self.activate_config_of(view, step);
         self.committed = Some(*view);
         self.committed_phase = phase;

@@ -123,8 +123,6 @@ pub struct ReleaseProgress {
     pub fencing: bool,
     /// Per data disk: only a READ KEYS issued after this operation counts as proof.
     pub keys_after: [Op; DATA_DISKS_MAX],
-    /// For each data disk: nodes whose key was read and then preempted for this view.
-    pub preempted: [NodeSet; DATA_DISKS_MAX],
     /// With fencing by watchdog: the publication of the victims on the quorum disk.
     pub announcement: Announcement,
     /// The view was proven on every disk at least once.
@@ -142,7 +140,6 @@ impl ReleaseProgress {
             before_fencing: Check::Idle,
             fencing: false,
             keys_after: [0; DATA_DISKS_MAX],
-            preempted: [NodeSet::EMPTY; DATA_DISKS_MAX],
             announcement: Announcement::Idle,
             was_proven: false,
             before_release: Check::Idle,

@@ -69,6 +69,7 @@ macro_rules! each_directed_scenario {
             a1_superseded_coordinator_answers_no_joiner,
             a2_missing_key_is_no_fence_while_register_in_flight,
             a2_cold_quorum_orders_no_registration,
+            a2_ordered_key_that_was_read_is_not_forgotten,
             a4_no_release_before_all_members_stopped,
             a5_clone_is_detected,
             b1_superseded_coordinator_preempts_no_successor,
@@ -314,8 +315,13 @@ fn register(command: &PrCommand) -> bool {
     matches!(command, PrCommand::Register { .. })
 }
 
+/// Matches a command that removes a key. The probe for the abort names the sender's own key, and removes none.
+fn fences(command: &PrCommand) -> bool {
+    matches!(command, PrCommand::PreemptAbort { own, victim } | PrCommand::Preempt { own, victim } if own != victim)
+}
+
 fn preempts(action: &Action) -> bool {
-    matches!(action, Action::Pr { command: PrCommand::PreemptAbort { own, victim }, .. } if own != victim)
+    matches!(action, Action::Pr { command, .. } if fences(command))
 }
 
 /// Matches the first action by which this coordinator tells other nodes, by frame or qdisk, that its view is released.

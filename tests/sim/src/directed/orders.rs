@@ -103,6 +103,30 @@ pub(super) fn i2_check_before_last_fence_does_not_count() {
     check_recovery(world);
 }
 
+/// A2: the ordered REGISTER of a paused victim has arrived, and its key is removed. Neither a stall of the coordinator
+/// nor a lost answer may leave the cluster waiting for that machine's reboot.
+pub(super) fn a2_ordered_key_that_was_read_is_not_forgotten() {
+    for stalls in [true, false] {
+        let (mut world, leader, others) = all_in(Options { target_persists: false, ..Options::calm(2, true) });
+        let victim = others[0];
+        world.hold(victim, register);
+        world.reset_target(0);
+        reach(&mut world, "the ordered REGISTER is in flight", |world| world.holds_some(victim));
+        world.pause(victim, false);
+        world.release_held(victim);
+        if !stalls {
+            world.lose_answer(leader, fences);
+        }
+        stop(&mut world, leader, preempts);
+        if stalls {
+            stop(&mut world, leader, |action| matches!(action, Action::Pr { command: PrCommand::ReadKeys, .. }));
+            world.jump_clock(leader, 2 * S);
+        }
+        reach(&mut world, "released without the victim", |world| world.all_in(NodeSet::of(leader)));
+        check_recovery(world);
+    }
+}
+
 /// A target without PREEMPT AND ABORT: writes that a member issued before the loss of its key are still queued, and may
 /// reach the medium until the drain time has passed.
 pub(super) fn i4_queued_writes_drain_without_abort() {
