@@ -166,6 +166,8 @@ impl DataDisk {
         let listed = self.keys.contains(&own.key());
         if listed {
             self.own_key_ms = Some(self.issued_ms);
+            // A target that restarts may list no key at first, and restore them a moment later.
+            (self.lost_state, self.lost_since_ms) = (false, None);
         }
         if matches!(self.registration, Registration::Ordered(after) if after < op) {
             // If the key is still there, there is no need to register again.

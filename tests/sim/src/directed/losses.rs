@@ -357,3 +357,19 @@ pub(super) fn f53_holder_that_lost_reservation_resets() {
     reach(&mut world, "all are members", |world| world.all_in(all));
     check_recovery(world);
 }
+
+/// A target lists no key for a moment, and then all of them again. Only a plain member has seen that.
+pub(super) fn f3_keys_that_are_restored_reset_no_node() {
+    let (mut world, leader, others) = all_in(Options { target_persists: false, ..Options::calm(2, true) });
+    let state = world.target_state(0);
+    world.hold(leader, |_| true);
+    world.reset_target(0);
+    reach(&mut world, "the member has read no key", |world| {
+        world.status_of(others[0]).is_some_and(|status| status.disks[0].keys.is_empty())
+    });
+    world.restore_target(0, state);
+    world.release_held(leader);
+    world.run_to(world.now() + 30 * S);
+    assert!(world.counters.self_fences.is_empty(), "nodes were reset: {:?}", world.counters.self_fences);
+    check_recovery(world);
+}

@@ -82,6 +82,7 @@ macro_rules! each_directed_scenario {
             f1_proposal_of_dead_incarnation_does_not_block,
             f2_registrations_lost_during_proof_are_read_again,
             f3_lost_key_is_not_checked_endlessly,
+            f3_keys_that_are_restored_reset_no_node,
             f4_reserve_refused_as_not_ready_reads_keys,
             f5_qdisk_replaced_before_release_is_dropped,
             f52_new_qdisk_with_bad_slot_is_dropped,

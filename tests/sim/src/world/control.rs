@@ -12,6 +12,7 @@ use super::machine::{Input, Power};
 use super::{CLUSTER, Due, World};
 use crate::qdisk::SECTOR_BYTES;
 use crate::queue::{MS, Micros};
+use crate::unit::Unit;
 
 /// A trigger on an action of a node.
 #[derive(Clone)]
@@ -347,6 +348,11 @@ impl World {
     /// An outside initiator registers and takes the reservation of a data disk. It stays until all faults are healed.
     pub fn reserve_from_outside_initiator(&mut self, disk: usize, kind: u8) {
         self.reserve_from_outside(disk, kind);
+    }
+
+    /// The keys and the reservation of a data disk, for `restore_target`.
+    pub fn target_state(&self, disk: usize) -> Unit {
+        self.disks[disk].target.clone()
     }
 
     /// Power-cycles the target of a data disk.

@@ -9,7 +9,7 @@ use super::machine::Input;
 use super::{CLUSTER, Device, Due, World, node_id};
 use crate::check::IncarnationId;
 use crate::queue::{MS, Micros, S};
-use crate::unit::{Effects, Nexus};
+use crate::unit::{Effects, Nexus, Unit};
 
 /// A command in flight.
 #[derive(Debug, Clone)]
@@ -332,6 +332,12 @@ impl World {
             self.disks[disk].unguarded = true;
             self.checker.registrations_lost(disk as u8);
         }
+    }
+
+    /// A target comes back with an earlier state of its reservations.
+    pub fn restore_target(&mut self, disk: usize, state: Unit) {
+        self.tell(|| format!("   disk {disk}: goes back to the keys {:?}", state.keys().collect::<Vec<_>>()));
+        self.disks[disk].target = state;
     }
 
     /// Removes a registration.
