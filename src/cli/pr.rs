@@ -386,7 +386,7 @@ pub fn read(reply: &PrReply, out: &mut dyn fmt::Write) -> fmt::Result {
         None => writeln!(out, "{start}{key}"),
     };
     match reply {
-        PrReply::Good => Ok(()),
+        PrReply::Good | PrReply::Identity { .. } => Ok(()),
         PrReply::Keys { generation, keys } => {
             write!(out, "  PR generation={generation:#x}, ")?;
             match keys.len() {

@@ -39,6 +39,8 @@ pub enum Registration {
 pub struct Probe {
     /// TEST UNIT READY was successful: no unit attention is pending.
     pub ready: bool,
+    /// Is the target LIO?
+    pub lio: Option<bool>,
     /// Does the target support PREEMPT AND ABORT?
     pub abort: Option<bool>,
     /// Can registrations persist through a power loss?

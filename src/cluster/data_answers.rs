@@ -87,6 +87,7 @@ impl DataDisk {
     ) -> Consequence {
         match (command, reply) {
             (PrCommand::TestUnitReady, _) => self.probe.ready = true,
+            (PrCommand::Identify, PrReply::Identity { lio }) => self.probe.lio = Some(lio),
             (PrCommand::ReadKeys, PrReply::Keys { generation, keys }) => {
                 self.generation = generation;
                 return self.take_keys(op, keys, facts, step);
@@ -131,7 +132,8 @@ impl DataDisk {
                 return Consequence::Preempted { victim, good: true };
             }
             (
-                PrCommand::ReadKeys
+                PrCommand::Identify
+                | PrCommand::ReadKeys
                 | PrCommand::ReadReservation
                 | PrCommand::ReportCapabilities
                 | PrCommand::ReadFullStatus,
@@ -337,7 +339,12 @@ impl DataDisk {
                 }
                 None
             }
-            PrCommand::TestUnitReady | PrCommand::ReadReservation => None,
+            // LIO has this page. Any other failure proves nothing, and the question is repeated.
+            PrCommand::Identify if matches!(error, PrError::IllegalRequest { .. }) => {
+                self.probe.lio = Some(false);
+                Some(Consequence::Nothing)
+            }
+            PrCommand::TestUnitReady | PrCommand::Identify | PrCommand::ReadReservation => None,
         };
         if verdict.is_none() {
             self.path_failed(error, facts, step);

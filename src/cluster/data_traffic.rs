@@ -80,6 +80,9 @@ impl Node {
         if probe.check_path {
             return Some(PrCommand::ReadKeys);
         }
+        if probe.lio.is_none() {
+            return Some(PrCommand::Identify);
+        }
         if probe.persist.is_none() {
             return Some(PrCommand::ReportCapabilities);
         }

@@ -1,7 +1,7 @@
 //! Encodes commands: the CDB and its parameter list, or the buffer size for its answer.
 
 use super::target::Request;
-use super::{PrCommand, TYPE_WERO};
+use super::{PrCommand, TYPE_WERO, identity};
 use crate::base::PrKey;
 use crate::base::limits::KEYS_MAX;
 
@@ -63,7 +63,7 @@ pub const LIST_BYTES: usize = 24;
 
 /// Length of the longest CDB used here.
 const CDB_BYTES_MAX: usize = 10;
-/// Length of TEST UNIT READY's CDB.
+/// Length of the CDBs of TEST UNIT READY and INQUIRY.
 const CDB_BYTES_SHORT: usize = 6;
 
 // The ALLOCATION LENGTH field has 16 bits.
@@ -97,6 +97,11 @@ impl Cdb {
                 // All bytes are zero, including the operation code.
                 const { assert!(TEST_UNIT_READY == 0) };
                 Cdb { bytes: [0; CDB_BYTES_MAX], len: CDB_BYTES_SHORT, data: Data::None }
+            }
+            PrCommand::Identify => {
+                let mut bytes = [0; CDB_BYTES_MAX];
+                bytes[..CDB_BYTES_SHORT].copy_from_slice(&identity::INQUIRY);
+                Cdb { bytes, len: CDB_BYTES_SHORT, data: Data::In(identity::PAGE_BYTES) }
             }
             PrCommand::ReadKeys => Cdb::persistent_in(service_in::READ_KEYS, KEYS_BYTES_MAX),
             PrCommand::ReadReservation => Cdb::persistent_in(service_in::READ_RESERVATION, RESERVATION_BYTES),

@@ -29,6 +29,8 @@ use crate::base::limits::{KEYS_MAX, REGISTRANTS_MAX};
 pub enum PrCommand {
     /// TEST UNIT READY. Also clears a pending unit attention of the I_T nexus.
     TestUnitReady,
+    /// INQUIRY with the Device Identification page, to recognize the target (see `identity`).
+    Identify,
     /// PR IN, READ KEYS.
     ReadKeys,
     /// PR IN, READ RESERVATION.
@@ -73,7 +75,7 @@ pub enum PrCommand {
         /// The key whose registrations are removed.
         victim: PrKey,
     },
-    /// PR OUT, PREEMPT, type 5. Used if the configuration allows targets without PREEMPT AND ABORT.
+    /// PR OUT, PREEMPT, type 5. Used on LIO, and on targets without PREEMPT AND ABORT.
     Preempt {
         /// Our key.
         own: PrKey,
@@ -85,8 +87,8 @@ pub enum PrCommand {
 impl PrCommand {
     /// True for PERSISTENT RESERVE OUT.
     pub const fn is_out(self) -> bool {
-        use PrCommand::{ReadFullStatus, ReadKeys, ReadReservation, ReportCapabilities, TestUnitReady};
-        !matches!(self, TestUnitReady | ReadKeys | ReadReservation | ReportCapabilities | ReadFullStatus)
+        use PrCommand::{Identify, ReadFullStatus, ReadKeys, ReadReservation, ReportCapabilities, TestUnitReady};
+        !matches!(self, TestUnitReady | Identify | ReadKeys | ReadReservation | ReportCapabilities | ReadFullStatus)
     }
 }
 
@@ -125,6 +127,11 @@ impl SlowAbort {
 pub enum PrReply {
     /// GOOD status, no data.
     Good,
+    /// The answer to `Identify`.
+    Identity {
+        /// The target is the Linux kernel's, LIO. It deviates from SPC-4 in ways that no command reveals.
+        lio: bool,
+    },
     /// READ KEYS.
     Keys {
         /// PRGENERATION.

@@ -1,6 +1,6 @@
 //! Decodes SCSI status and sense data into the result of a command.
 
-use super::{PrCommand, PrError, PrOutcome, PrReply, reply};
+use super::{PrCommand, PrError, PrOutcome, PrReply, identity, reply};
 
 /// SCSI status bytes (SAM-5 5.3.1).
 pub mod status {
@@ -109,6 +109,7 @@ pub fn outcome(
 /// Decodes the data of a successful command.
 fn good(command: &PrCommand, data: &[u8]) -> PrOutcome {
     match command {
+        PrCommand::Identify => identity::reply(data),
         PrCommand::ReadKeys => reply::keys(data),
         PrCommand::ReadReservation => reply::reservation(data),
         PrCommand::ReportCapabilities => reply::capabilities(data),

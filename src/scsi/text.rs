@@ -8,6 +8,7 @@ impl fmt::Display for PrCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             PrCommand::TestUnitReady => f.write_str("test-unit-ready"),
+            PrCommand::Identify => f.write_str("identify"),
             PrCommand::ReadKeys => f.write_str("read-keys"),
             PrCommand::ReadReservation => f.write_str("read-reservation"),
             PrCommand::ReportCapabilities => f.write_str("report-capabilities"),
@@ -30,6 +31,7 @@ impl fmt::Display for PrReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             PrReply::Good => f.write_str("good"),
+            PrReply::Identity { lio } => f.write_str(if *lio { "LIO" } else { "not LIO" }),
             PrReply::Keys { generation, keys } => {
                 write!(f, "generation {generation} keys")?;
                 if keys.is_empty() {

@@ -165,7 +165,7 @@ impl Initiator {
             PrReply::Keys { .. } | PrReply::Reservation { .. } => "none".into(),
             PrReply::Registrants(all) if all.iter().any(|one| one.port != all[0].port) => "distinct ports".into(),
             PrReply::Registrants(_) => "one port".into(),
-            PrReply::Good | PrReply::Capabilities(_) => reply.to_string(),
+            PrReply::Good | PrReply::Identity { .. } | PrReply::Capabilities(_) => reply.to_string(),
         }
     }
 

@@ -47,6 +47,7 @@ impl Namespace {
         match command {
             // NVMe has no unit attentions to clear.
             PrCommand::TestUnitReady => Ok(PrReply::Good),
+            PrCommand::Identify => Ok(PrReply::Identity { lio: false }),
             PrCommand::ReportCapabilities => {
                 // This must not fail: the core would go on without capabilities, and trust a missing key.
                 let ptpl_active = read_report(room, submit).is_ok_and(|report| report.persists());

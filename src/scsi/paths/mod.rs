@@ -260,7 +260,11 @@ impl Paths {
 fn is_read(command: PrCommand) -> bool {
     matches!(
         command,
-        PrCommand::TestUnitReady | PrCommand::ReadKeys | PrCommand::ReadReservation | PrCommand::ReportCapabilities
+        PrCommand::TestUnitReady
+            | PrCommand::Identify
+            | PrCommand::ReadKeys
+            | PrCommand::ReadReservation
+            | PrCommand::ReportCapabilities
     )
 }
 

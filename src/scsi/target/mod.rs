@@ -99,8 +99,12 @@ impl Target {
     /// A pending unit attention is reported first, even before a reservation conflict (SAM-5 5.3.2), and the command is not executed. A
     /// command that fails changes nothing except the reported unit attention.
     pub fn execute(&mut self, nexus: u32, request: impl Into<Request>) -> PrOutcome {
-        self.take_attention(nexus)?;
-        match request.into() {
+        let request = request.into();
+        // INQUIRY neither reports a unit attention nor clears it (SAM-5 5.14.4).
+        if request != Request::Pr(PrCommand::Identify) {
+            self.take_attention(nexus)?;
+        }
+        match request {
             Request::Pr(command) => self.product(nexus, command),
             Request::Register { existing, new, aptpl } => self.register(nexus, Some(existing), new, aptpl),
             Request::Reserve { key, kind } => self.reserve(nexus, key, kind),
@@ -178,6 +182,7 @@ impl Target {
         match command {
             // Allowed for every nexus under any reservation (SPC-4 table 66).
             PrCommand::TestUnitReady => Ok(PrReply::Good),
+            PrCommand::Identify => Ok(PrReply::Identity { lio: self.personality == Personality::Lio }),
             PrCommand::ReadKeys => {
                 // Fits, because there are at most KEYS_MAX nexuses.
                 let keys = self.registrations().map(|(_, key)| key).collect();

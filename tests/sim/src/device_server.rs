@@ -5,6 +5,7 @@
 //! | bytes | SPC-4 |
 //! |---|---|
 //! | TEST UNIT READY | 6.47 |
+//! | INQUIRY, Device Identification | 6.6, 7.8.6 |
 //! | PERSISTENT RESERVE IN | 6.15 |
 //! | PERSISTENT RESERVE OUT | 6.16 |
 //! | sense data, fixed and descriptor format | 4.5 |
@@ -66,6 +67,7 @@ pub fn encode(outcome: &PrOutcome, descriptor_sense: bool) -> Answer {
 fn parse(cdb: &[u8], list: &[u8]) -> Asked {
     match (cdb.first(), cdb.len()) {
         (Some(0x00), 6) => Asked::Do(PrCommand::TestUnitReady.into()),
+        (Some(0x12), 6) if cdb[1..3] == [0x01, 0x83] => Asked::Do(PrCommand::Identify.into()),
         (Some(0x5e), 10) => match cdb[1] & 0x1f {
             0x00 => Asked::Do(PrCommand::ReadKeys.into()),
             0x01 => Asked::Do(PrCommand::ReadReservation.into()),
@@ -103,14 +105,23 @@ fn parse_out(cdb: &[u8], list: &[u8]) -> Asked {
     })
 }
 
-/// The ALLOCATION LENGTH of PERSISTENT RESERVE IN. No other command returns data.
+/// The ALLOCATION LENGTH of INQUIRY and PERSISTENT RESERVE IN. No other command returns data.
 fn allocation_length(cdb: &[u8]) -> usize {
-    if cdb.first() == Some(&0x5e) { be(&cdb[7..9]) as usize } else { 0 }
+    match cdb {
+        [0x12, ..] => be(&cdb[3..5]) as usize,
+        [0x5e, ..] => be(&cdb[7..9]) as usize,
+        _ => 0,
+    }
 }
 
 fn parameter_data(reply: &PrReply) -> Vec<u8> {
     match reply {
         PrReply::Good => Vec::new(),
+        PrReply::Identity { lio } => {
+            // One designator: NAA 6 with a company id, and a serial number of zeros.
+            let company: u32 = if *lio { 0x00_1405 } else { 0x00_0001 };
+            [&[0, 0x83, 0, 20, 1, 3, 0, 16], &(6 << 28 | company << 4).to_be_bytes()[..], &[0; 12]].concat()
+        }
         PrReply::Keys { generation, keys } => {
             let mut data = Vec::with_capacity(8 + 8 * keys.len());
             data.extend(generation.to_be_bytes());

@@ -51,7 +51,8 @@ fn aborts(command: &PrCommand) -> bool {
 impl World {
     pub(super) fn pr_issue(&mut self, node: usize, disk: u8, op: Op, in_time: bool, command: PrCommand) {
         let (boot, who) = (self.machines[node].boot, self.machines[node].incarnation_id());
-        if self.options.personality.is_nvme() && command == PrCommand::ReportCapabilities {
+        if self.options.personality.is_nvme() && matches!(command, PrCommand::Identify | PrCommand::ReportCapabilities)
+        {
             // The driver knows them from the time when it opened the disk.
             let outcome = self.carry_out(node, disk.into(), who, &command);
             return self.enqueue(node, boot, Input::PrDone(disk, op, Box::new(outcome)));
