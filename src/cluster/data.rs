@@ -30,7 +30,7 @@ pub enum Registration {
     Ordered(Op),
     /// Registered, but the key and the reservation have not been read back since this operation.
     Unverified(Op),
-    /// Registered. The key was read back, and there is a reservation.
+    /// Registered. The key was read back, and there is a reservation, or an earlier key has to go before there is one.
     Verified,
 }
 
@@ -87,8 +87,10 @@ pub struct DataDisk {
     pub registration: Registration,
     /// This incarnation has completed a REGISTER. It may register again only if a view orders it to.
     pub was_registered: bool,
-    /// Peak number of earlier incarnations' keys listed alongside this node's current key (see `earlier_key`).
+    /// On LIO: the peak number of earlier incarnations' keys listed beside this node's key (see `earlier_key`).
     pub earlier_keys: usize,
+    /// This node's REGISTER has replaced its earlier key, so its initiator keeps the session's name over a reboot.
+    pub keeps_its_nexus: bool,
     /// The keys as last read.
     pub keys: Vec<PrKey, KEYS_MAX>,
     /// The last successful READ KEYS; 0 if there was none.
@@ -216,6 +218,7 @@ impl DataDisk {
             registration: Registration::Absent,
             was_registered: false,
             earlier_keys: 0,
+            keeps_its_nexus: false,
             keys: Vec::new(),
             keys_op: 0,
             generation: 0,
@@ -286,6 +289,16 @@ impl DataDisk {
         self.owners(own.cluster).filter(later).map(|(_, other)| other).max()
     }
 
+    /// Is the target known to be LIO?
+    pub fn is_lio(&self) -> bool {
+        self.probe.lio == Some(true)
+    }
+
+    /// The number of earlier incarnations' keys whose removal would take this node's access away.
+    pub fn count_earlier_keys(&self, own: Identity) -> usize {
+        if self.is_lio() && !self.keeps_its_nexus { self.earlier_keys_of(own).count() } else { 0 }
+    }
+
     /// Is the target certain to accept this node's writes? Assumes that the node is registered.
     pub fn has_access(&self, own: Identity) -> bool {
         self.earlier_keys == 0 || self.reservation.is_some_and(|held| held.key == own.key())
@@ -295,8 +308,7 @@ impl DataDisk {
     /// unaffected (see `earlier_key`).
     pub fn has_lost_access(&self, own: Identity) -> bool {
         let known = self.reservation_op > self.keys_op && self.keys.contains(&own.key());
-        let gone = known && self.reservation.is_some() && self.earlier_keys_of(own).count() < self.earlier_keys;
-        gone && !self.has_access(own)
+        known && self.count_earlier_keys(own) < self.earlier_keys && !self.has_access(own)
     }
 
     // ---- commands ----------------------------------------------------------------------------------------------------

@@ -110,7 +110,7 @@ impl DataDisk {
                 self.registration = Registration::Unverified(op);
                 self.was_registered = true;
                 // Counted now, because an earlier key may be removed before the keys are read again.
-                self.earlier_keys = self.earlier_keys_of(facts.own).count();
+                self.earlier_keys = self.count_earlier_keys(facts.own);
                 (self.lost_state, self.lost_since_ms) = (false, None);
                 self.confirm_ms = step.now_ms + facts.interval_ms * CONFIRM_INTERVALS;
                 return Consequence::MayWrite;
@@ -189,7 +189,7 @@ impl DataDisk {
             }
         }
         if listed {
-            self.earlier_keys = self.earlier_keys.max(self.earlier_keys_of(own).count());
+            self.earlier_keys = self.earlier_keys.max(self.count_earlier_keys(own));
             return Consequence::Nothing;
         }
         self.judge_missing_key(op, facts, step)
@@ -243,13 +243,23 @@ impl DataDisk {
     }
 
     fn judge_reservation(&mut self, facts: &Facts, step: &mut Step<'_>) -> Consequence {
-        let held = self.reservation.is_some_and(|held| held.kind == TYPE_WERO);
+        // A node that will have to register again must not reserve: the reservation would go with its registration.
+        let held = self.reservation.map_or(self.earlier_keys > 0, |held| held.kind == TYPE_WERO);
+        let holder = self.reservation.map(|held| held.key);
         match self.registration {
+            // Behind an open gate only a reboot brings the access back.
+            Registration::Verified if facts.gate_open && holder.is_some() && self.has_lost_access(facts.own) => {
+                return Consequence::SelfFence(SelfFence::NexusLost { disk: self.index });
+            }
             Registration::Unverified(registered) if registered <= self.keys_op && held => {
+                // This node has not reserved, so it can hold the reservation only in place of its earlier key.
+                if self.earlier_keys > 0 && holder == Some(facts.own.key()) {
+                    (self.earlier_keys, self.keeps_its_nexus) = (0, true);
+                }
                 self.registration = Registration::Verified;
                 return Consequence::Registered;
             }
-            Registration::Verified if self.reservation.is_none() && self.keys.contains(&facts.own.key()) => {
+            Registration::Verified if !held && holder.is_none() && self.keys.contains(&facts.own.key()) => {
                 step.trace(Trace::ReservationLost { disk: self.index });
             }
             _ => {}
@@ -414,12 +424,8 @@ impl DataDisk {
             // LIO will refuse the next PREEMPT as well.
             self.not_before_ms = step.now_ms + facts.pause_ms;
         }
-        let refused = error == PrError::ReservationConflict;
-        if refused && facts.gate_open && self.has_lost_access(facts.own) {
-            return Consequence::SelfFence(SelfFence::NexusLost { disk: self.index });
-        }
         // Either the victim's key is gone, or this node's. The next READ KEYS shows which.
-        if refused {
+        if error == PrError::ReservationConflict {
             self.confirm_ms = step.now_ms;
             return verdict;
         }

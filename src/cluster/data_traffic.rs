@@ -114,7 +114,8 @@ impl Node {
         }
         let own = self.own_key();
         let audited = disk.registration == Registration::Verified && disk.keys.contains(&own);
-        (audited && disk.reservation.is_none()).then_some(PrCommand::Reserve { key: own })
+        let registers_again = self.gate.is_none() && disk.earlier_keys > 0;
+        (audited && disk.reservation.is_none() && !registers_again).then_some(PrCommand::Reserve { key: own })
     }
 
     /// The next command for this node's registration: REGISTER, then the reads that verify it, and RESERVE if there is

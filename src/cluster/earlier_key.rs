@@ -1,13 +1,16 @@
-//! Keys that earlier incarnations of this node left on the data disks.
+//! Keys that earlier incarnations of this node left on a data disk of LIO.
 //!
 //! LIO grants access by the initiator's name, not by the session (docs/targets.md). This has two consequences:
-//! - When the key of an earlier incarnation is removed, the present registration loses its access as well, unless it
-//!   holds the reservation.
+//! - When the key of an earlier incarnation is removed, the present registration loses its access as well. Only the
+//!   holder of the reservation is not refused, for as long as it holds it.
 //! - While the earlier key holds the reservation, LIO refuses every command of the present session except REGISTER.
 //!
-//! docs/PROTOCOL.md, "The key of an earlier incarnation", derives the rules from this.
+//! So a gate opens only on a registration that was made after the last earlier key had gone. docs/PROTOCOL.md, "The key
+//! of an earlier incarnation", derives the rules from this.
 
+use super::data::DataDisk;
 use super::node::Node;
+use crate::base::{NodeId, NodeSet, PrKey, View};
 
 impl Node {
     /// Index of a disk whose reservation is held by a key of an earlier incarnation. Another node has to remove that
@@ -28,12 +31,21 @@ impl Node {
         self.registered() && !refused && self.disks.iter().all(|disk| disk.has_access(self.identity()))
     }
 
-    /// Must this node unregister from the disk and register again, because its registration has lost its access?
-    ///
-    /// That is safe only while the gate is shut, since nothing was written under the old registration. With an open
-    /// gate, access can be lost only if an initiator outside of the cluster releases the reservation that this node
-    /// held.
+    /// Must this node unregister from the disk and register again, because its registration has lost its access? That
+    /// is safe only while the gate is shut, since nothing was written under the old registration.
     pub(super) fn must_register_again(&self, index: usize) -> bool {
         self.gate.is_none() && self.disks[index].has_lost_access(self.identity())
+    }
+
+    /// The members whose earlier key has come back beside the key with which they work. Removing it would take their
+    /// access away unnoticed, so the next view evicts them.
+    pub(super) fn members_beside_earlier_key(&self, view: &View) -> NodeSet {
+        let is_beside = |node: &NodeId| {
+            let present = PrKey::new(self.settings.cluster, *node, view.incarnations.of(*node));
+            let reported = |disk: &&DataDisk| self.peers.of(*node).gate_op.is_some_and(|op| disk.keys_op > op);
+            let mut disks = self.disks.iter().filter(|disk| disk.is_lio()).filter(reported);
+            disks.any(|disk| disk.keys.iter().any(|key| key.is_earlier_than(present)))
+        };
+        view.members.without(NodeSet::of(self.me())).iter().filter(is_beside).collect()
     }
 }

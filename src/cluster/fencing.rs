@@ -219,7 +219,9 @@ impl Node {
         let is_no_member = |key: &&PrKey| {
             key.owner(self.settings.cluster).is_some_and(|(node, incarnation)| !view.has_member(node, incarnation))
         };
-        if let Some(&victim) = disk.keys.iter().find(is_no_member) {
+        // On LIO this node has to register again once its own earlier key is gone, which it cannot do as the holder.
+        let first = disk.earlier_keys_of(self.identity()).next().filter(|_| disk.is_lio());
+        if let Some(victim) = first.or(disk.keys.iter().find(is_no_member).copied()) {
             return self.preempt(view, index, victim);
         }
         if let Some(abort) = self.repeated_abort(view, index) {
@@ -243,8 +245,10 @@ impl Node {
     /// The command that removes this key, if the view condemns it. Otherwise a new view has to condemn it first: see
     /// `has_unknown_keys`.
     fn preempt(&self, view: &View, index: usize, victim: PrKey) -> Proof {
-        let condemned =
-            victim.owner(self.settings.cluster).is_some_and(|(node, incarnation)| view.condemns_key(node, incarnation));
+        let spared = self.members_beside_earlier_key(view);
+        let condemned = victim
+            .owner(self.settings.cluster)
+            .is_some_and(|(node, incarnation)| view.condemns_key(node, incarnation) && !spared.contains(node));
         let own = self.own_key();
         match self.disks[index].probe.abort.filter(|_| condemned) {
             Some(true) => Proof::Command(index, PrCommand::PreemptAbort { own, victim }),
@@ -283,11 +287,11 @@ impl Node {
         view.members.without(ordered).iter().filter(missing).collect()
     }
 
-    /// Members that the next view has to evict even if they are reachable: their key is missing, or they have not
-    /// acknowledged the view in time.
+    /// Members that the next view has to evict even if they are reachable: their key is missing or about to lose
+    /// its access, or they have not acknowledged the view in time.
     pub(super) fn unfit_members(&self, view: &View) -> NodeSet {
         let missing = self.disks.iter().map(|disk| self.missing_keys(view, disk));
-        let mut unfit = missing.fold(NodeSet::EMPTY, NodeSet::union);
+        let mut unfit = missing.fold(self.members_beside_earlier_key(view), NodeSet::union);
         if let Some(release) = self.release_progress() {
             let is_late = |node: &NodeId| self.answer_overdue_ms(*node, release.since_ms) > self.suspect_ms() * 2;
             unfit = unfit.union(self.unacknowledged(view).iter().filter(is_late).collect());

@@ -128,7 +128,7 @@ impl Node {
             (InFlight::Eviction | InFlight::Repair, Ok(())) => {}
             (_, Err(error)) => {
                 if error == DiskError::Conflict {
-                    self.write_was_refused(op, step);
+                    self.write_was_refused(op);
                 }
                 self.qdisk_failed(error, step);
             }

@@ -6,14 +6,13 @@
 //! may need the quorum disk's votes to form one, so they may register before they are admitted (`may_register_early`).
 
 use super::data::{DataDisk, Registration};
-use super::event::{Op, SelfFence};
+use super::event::Op;
 use super::node::Node;
 use super::proposer_state::Proposer;
-use super::step::Step;
 use super::votes::{Ballot, is_quorum};
 use crate::base::{NodeSet, PrKey};
 use crate::disk::{DiskError, Standing};
-use crate::scsi::{PrCommand, TYPE_WERO};
+use crate::scsi::PrCommand;
 
 /// Index of the data disk whose LUN has the quorum disk.
 pub const SHARED_DISK: usize = 0;
@@ -21,23 +20,11 @@ pub const SHARED_DISK: usize = 0;
 impl Node {
     /// A reservation refused a write to the quorum disk. The disk works, but this node may have been fenced. So the
     /// keys are read at once, and the target has to confirm that this I_T nexus is registered.
-    pub(super) fn write_was_refused(&mut self, op: Op, step: &mut Step<'_>) {
-        if self.settings.shares_lun && self.gate.is_some() && self.refusal_shows_lost_access() {
-            self.self_fence(SelfFence::NexusLost { disk: SHARED_DISK as u8 }, step);
-        }
+    pub(super) fn write_was_refused(&mut self, op: Op) {
         self.qdisk.refused_op = op;
         if self.settings.shares_lun {
             self.disks[SHARED_DISK].doubt_registration(op, self.now_ms);
         }
-    }
-
-    /// Was the previous write refused too, and has the target since shown this node's key and a reservation that admits
-    /// registrants? Then the registration has lost its access (see `earlier_key`), and only a reboot restores it.
-    fn refusal_shows_lost_access(&self) -> bool {
-        let disk = &self.disks[SHARED_DISK];
-        let admits_registrants = disk.reservation.is_some_and(|held| held.kind == TYPE_WERO);
-        let read_since = self.slot_is_refused() && disk.keys_op > self.qdisk.refused_op;
-        read_since && admits_registrants && disk.has_lost_access(self.identity())
     }
 
     /// Did a reservation refuse the last write of this node's slot? This can also happen on a dedicated LUN.

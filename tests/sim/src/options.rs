@@ -72,6 +72,8 @@ pub struct Options {
     pub aborts_holders_only: bool,
     /// The platform whose deviations from SPC-4 the targets show.
     pub personality: Personality,
+    /// Initiators of LIO choose a new session name at every boot, as QEMU's does. open-iscsi keeps its name.
+    pub new_session_at_boot: bool,
     /// Targets return sense data in descriptor format.
     pub descriptor_sense: bool,
     /// The faults that may occur.
@@ -151,6 +153,7 @@ impl Options {
             target_aborts: true,
             aborts_holders_only: false,
             personality: Personality::Spc4,
+            new_session_at_boot: true,
             descriptor_sense: false,
             faults: Vec::new(),
             accident: None,

@@ -328,34 +328,33 @@ pub(super) fn f51_registration_without_access_is_renewed() {
     check_recovery(world);
 }
 
-/// The earlier key of the reservation holder is gone, so the node has access only as the holder. An operator releases
-/// the reservation, and another node takes it.
-pub(super) fn f53_holder_that_lost_reservation_resets() {
-    let options = Options { personality: Personality::Lio, ..Options::calm(2, true) };
-    let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
-    let all = set(&[1, 2]);
-    // The holder's key has to be the first one listed, so that the next coordinator takes the reservation first.
-    world.hold(node(2), |command| matches!(command, PrCommand::Register { .. }));
-    reach(&mut world, "node 1 has reserved", |world| world.holder(0).is_some());
-    world.release_held(node(2));
-    reach(&mut world, "all are members", |world| world.all_in(all));
-    all.iter().for_each(|node| world.power_off(node));
-    all.iter().for_each(|node| world.power_on(node, 0));
-    world.run_to(world.now() + S);
-    reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-    let holder = all.iter().find(|node| world.holder(0) == Some(world.key_of(*node))).unwrap();
-    let other = all.without(NodeSet::of(holder)).first().unwrap();
-    world.hold(holder, |command| matches!(command, PrCommand::Reserve { .. }));
-    world.release_reservation(0);
-    reach(&mut world, "the other node holds the reservation", |world| world.holder(0) == Some(world.key_of(other)));
-    world.release_held(holder);
-    world.run_to(world.now() + S);
-    world.power_off(other);
-    reach(&mut world, "the former holder resets, as it cannot fence", |world| !world.is_on(holder));
-    world.power_on(other, 0);
-    world.run_to(world.now() + S);
-    reach(&mut world, "all are members", |world| world.all_in(all));
-    check_recovery(world);
+/// After a power cut of all nodes on LIO, an operator releases the reservation and another node takes it. Whichever key
+/// had held it before, and whether or not sessions keep their names, no node may lose its access or reset.
+pub(super) fn f53_release_by_hand_costs_no_node_its_access() {
+    for seed in 0..24 {
+        let (new_session_at_boot, shares_lun, unreserved) = (seed % 2 == 0, seed / 2 % 2 == 0, seed / 4 % 2 == 0);
+        let lio =
+            Options { seed, new_session_at_boot, shares_lun, personality: Personality::Lio, ..Options::calm(2, true) };
+        let ((mut world, ..), all) = (all_in(lio), set(&[1, 2]));
+        let holder = |world: &World| all.iter().find(|id| world.holder(0) == Some(world.key_of(*id)));
+        // Where sessions keep their names, the holder returns alone and replaces its own key.
+        let first = holder(&world).filter(|_| !new_session_at_boot);
+        all.iter().for_each(|id| world.power_off(id));
+        if unreserved {
+            world.release_reservation(0);
+        }
+        all.iter().for_each(|id| world.power_on(id, if first.is_none_or(|first| first == id) { 0 } else { 15 * S }));
+        world.run_to(world.now() + S);
+        reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
+        let before = holder(&world).unwrap();
+        world.hold(before, |command| matches!(command, PrCommand::Reserve { .. }));
+        world.release_reservation(0);
+        reach(&mut world, "the other node holds the reservation", |world| holder(world).is_some_and(|id| id != before));
+        world.release_held(before);
+        world.run_to(world.now() + 5 * S);
+        holds(&world);
+        assert!(world.converged() && world.counters.self_fences.is_empty(), "{seed}: {:?}", world.counters.self_fences);
+    }
 }
 
 /// A target lists no key for a moment, and then all of them again. Only a plain member has seen that.

@@ -214,34 +214,6 @@ pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
     check_recovery(world);
 }
 
-/// On LIO, the node that removed its own earlier key can write only while it holds the reservation. An operator releases
-/// it, and another node takes it.
-pub(super) fn u10_member_whose_writes_are_refused_resets() {
-    let mut lost = 0;
-    for seed in 1..=12 {
-        let lio = Options {
-            seed,
-            shares_lun: true,
-            stale_keys: true,
-            personality: Personality::Lio,
-            ..Options::calm(3, true)
-        };
-        let (mut world, all) = (World::new(lio), set(&[1, 2, 3]));
-        reach(&mut world, "all are members", |world| world.all_in(all));
-        world.run_to(world.now() + 2 * S);
-        let holder = all.iter().find(|id| Some(world.key_of(*id)) == world.holder(0)).unwrap();
-        world.hang_disk(holder, 0, world.now() + S);
-        world.release_reservation(0);
-        world.run_to(world.now() + 5 * S);
-        reach(&mut world, "all can write", |world| {
-            all.iter().all(|id| world.status_of(id).is_some_and(|status| status.qdisk.unwrap().usable))
-        });
-        lost += world.counters.self_fences.get("nexus lost").unwrap_or(&0);
-        check_recovery(world);
-    }
-    assert!(lost > 0, "not reached: a node loses its access");
-}
-
 /// The coordinator is paused for almost a disk interval just before it sends a PREEMPT AND ABORT, which is slow.
 pub(super) fn u11_pause_does_not_shorten_the_wait_for_an_abort() {
     let mut world = World::new(Options { shares_lun: true, ..Options::calm(2, true) });

@@ -32,9 +32,7 @@ impl World {
         if !self.options.late_after_reboot {
             self.nexus_lost(node);
         }
-        // Some initiators (QEMU's, for example) choose a new session name at every start. They are simulated together
-        // with this target.
-        if self.options.personality == Personality::Lio {
+        if self.options.personality == Personality::Lio && self.options.new_session_at_boot {
             (0..self.disks.len()).for_each(|disk| self.renew_session(disk, node));
         }
         let drift = self.options.drift_ppm;

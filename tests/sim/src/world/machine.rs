@@ -543,10 +543,6 @@ impl World {
         let (id, incarnation) = self.machines[node].incarnation_id();
         let key = PrKey::new(CLUSTER, id, incarnation);
         let refused = |disk: &DataDisk| {
-            // A node that lost its access a moment ago, or during a pause, finds out from the next reply from the disk.
-            if disk.released.is_some_and(|at| self.now < at.max(self.machines[node].well_since) + S) {
-                return false;
-            }
             let (target, nexus) = (&disk.target, disk.nexuses[node]);
             let guarded = target.held().is_some_and(|held| held.kind == TYPE_WERO);
             guarded && target.key_of(nexus) == Some(key) && !target.lets_write(nexus)

@@ -123,8 +123,6 @@ struct DataDisk {
     /// The target lost its state, or an operator released the reservation, and there is no new reservation yet: the
     /// documented exception of I4.
     unguarded: bool,
-    /// When an operator last released its reservation.
-    released: Option<Micros>,
 }
 
 /// The whole simulation. A clone continues exactly as the original would.
@@ -210,7 +208,6 @@ impl World {
                 abort_ends: 0,
                 paths: vec![Path::default(); nodes],
                 unguarded: false,
-                released: None,
             })
             .collect();
         let uuid = u128::from(rng.bits()) << 64 | u128::from(rng.bits()) | 1;

@@ -35,7 +35,6 @@ impl World {
         let Some(held) = target.held() else { return };
         let holder = target.registrations().find(|(_, key)| *key == held.key || held.key.0 == 0);
         if let Some((nexus, key)) = holder {
-            self.disks[disk].released = Some(self.now);
             let _ = self.tool(disk, nexus, Request::Release { key, kind: held.kind });
         }
     }
@@ -190,13 +189,15 @@ impl World {
         }
     }
 
-    /// Whether every data disk has our reservation, and each node's key is registered for its current I_T nexus.
+    /// Whether every data disk has our reservation, and each node's key is registered for its current I_T nexus,
+    /// which may write.
     pub(super) fn targets_guard_all(&self) -> bool {
         self.disks.iter().all(|disk| {
             let held = disk.target.held().is_some_and(|held| held.kind == TYPE_WERO);
             let registered = |machine: &super::machine::Machine| {
                 let key = PrKey::new(CLUSTER, node_id(machine.index), machine.incarnation);
-                disk.target.key_of(disk.nexuses[machine.index]) == Some(key)
+                let nexus = disk.nexuses[machine.index];
+                disk.target.key_of(nexus) == Some(key) && disk.target.lets_write(nexus)
             };
             held && self.machines.iter().all(registered)
         })

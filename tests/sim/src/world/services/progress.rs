@@ -137,12 +137,10 @@ impl World {
             |node| !flags.contains(Flags::STOPPED) && is_listed(spec, node) && !view.directives.drained.contains(node);
         let apart = |node| !rivals(&self.settings.services, spec.id).any(|rival| host(node).holds_part_of(rival));
         let idle = |node| host(node).stuck.is_empty() && host(node).jobs.iter().all(|job| job.operation.only_reads());
-        // On LIO a registration can lose its access when somebody releases the reservation by hand.
-        let can_write = |node: NodeId| self.disks[0].target.lets_write(self.disks[0].nexuses[node.index()]);
         let holders: Vec<NodeId> = view.members.iter().filter(|node| host(*node).holds_part_of(spec)).collect();
         match holders[..] {
             _ if flags.contains(Flags::FROZEN) || !view.members.iter().all(idle) => false,
-            [] => !view.members.iter().any(|node| allowed(node) && apart(node) && can_write(node)),
+            [] => !view.members.iter().any(|node| allowed(node) && apart(node)),
             [owner] => allowed(owner) && host(owner).runs(spec),
             _ => false,
         }
