@@ -8,7 +8,7 @@ use heapless::Vec;
 use super::event::{Op, SelfFence, TargetRefusal};
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::limits::{KEYS_MAX, NODES_MAX};
+use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
 use crate::base::view::Incarnations;
 use crate::base::{ClusterId, Incarnation, NodeId, NodeSet, PrKey};
 use crate::config::Fencing;
@@ -113,10 +113,10 @@ pub struct DataDisk {
     pub own_key_ms: Option<u64>,
     /// When the last command was issued. Unlike the time in `in_flight`, a stall does not move it.
     pub issued_ms: u64,
+    /// A command has failed or hung behind an open gate, so writes may have been given up too.
+    pub has_failed: bool,
     /// The last error; `None` after a successful command.
     pub error: Option<PrError>,
-    /// End of the drain period, during which a preempted node's queued commands may still execute.
-    pub drain_until_ms: u64,
     /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last release.
     pub abort_begun: NodeSet,
     /// For each node, the highest incarnation whose abort this node has seen end.
@@ -137,6 +137,52 @@ pub struct DataDisk {
     pub lost_since_ms: Option<u64>,
     /// Keys of other clusters.
     pub foreign: ForeignKeys,
+}
+
+/// The writes that may still be queued in any data disk, and how long the disks have had to finish them (see `drain`).
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Drain {
+    /// Some incarnation that is no member may have writes queued.
+    pub due: bool,
+    /// For each node, the one such incarnation whose key an abort can name.
+    pub writers: Incarnations,
+    /// There may be writers besides these, and another coordinator's abort of them may still be running.
+    pub unnamed: bool,
+    /// For each node, an incarnation that has left with all its writes answered.
+    pub left: Incarnations,
+    /// For each disk, when reads first showed that only members can write.
+    pub since_ms: [Option<u64>; DATA_DISKS_MAX],
+}
+
+impl Drain {
+    /// No write of a node outside the view is queued.
+    pub const DONE: Drain = Drain {
+        due: false,
+        writers: Incarnations::NONE,
+        unnamed: false,
+        left: Incarnations::NONE,
+        since_ms: [None; DATA_DISKS_MAX],
+    };
+
+    /// Starts the wait anew, for writes that need no abort.
+    pub fn restart(&mut self) {
+        (self.due, self.since_ms) = (true, [None; DATA_DISKS_MAX]);
+    }
+
+    /// Notes an incarnation that may have writes queued.
+    pub fn add_writer(&mut self, node: NodeId, incarnation: Incarnation) {
+        let known = self.writers.of(node);
+        if known != incarnation {
+            self.unnamed |= known != Incarnation::NONE;
+            self.writers.raise(node, incarnation);
+            self.restart();
+        }
+    }
+
+    /// A stall does not count as drain time, since a clock that has jumped looks the same.
+    pub fn stood_still(&mut self, ms: u64) {
+        self.since_ms.iter_mut().flatten().for_each(|since_ms| *since_ms += ms);
+    }
 }
 
 /// The contents of a reservation key: cluster, node and incarnation.
@@ -230,8 +276,8 @@ impl DataDisk {
             keys_ms: None,
             own_key_ms: None,
             issued_ms: now_ms,
+            has_failed: false,
             error: None,
-            drain_until_ms: 0,
             abort_begun: NodeSet::EMPTY,
             aborted: Incarnations::NONE,
             ordered_keys_read: NodeSet::EMPTY,
@@ -292,6 +338,17 @@ impl DataDisk {
     /// Is the target known to be LIO?
     pub fn is_lio(&self) -> bool {
         self.probe.lio == Some(true)
+    }
+
+    /// Does a PREEMPT AND ABORT end a victim's queued writes here? On LIO it ends none unless the victim holds the
+    /// reservation. Then it hangs if the victim is dead, and costs its sender the session (docs/targets.md).
+    pub fn aborts(&self) -> bool {
+        self.probe.abort == Some(true) && !self.is_lio()
+    }
+
+    /// The command that removes a key from this disk.
+    pub fn preempt(&self, own: PrKey, victim: PrKey) -> PrCommand {
+        if self.aborts() { PrCommand::PreemptAbort { own, victim } } else { PrCommand::Preempt { own, victim } }
     }
 
     /// The number of earlier incarnations' keys whose removal would take this node's access away.

@@ -61,12 +61,11 @@ impl DataDisk {
         }
     }
 
-    /// Records whether the answer to an abort proves that the victim's commands have ended (see `aborts`).
+    /// Records whether the answer to an abort proves that the victim's commands have ended (see `drain` and `aborts`).
     fn record_abort(&mut self, victim: PrKey, error: Option<&PrError>, facts: &Facts) {
-        let Some((slow, (node, incarnation))) = self.probe.slow_abort.zip(victim.owner(facts.own.cluster)) else {
-            return;
-        };
-        let ended = error.is_none_or(|error| *error == PrError::ReservationConflict && slow.in_order);
+        let Some((node, incarnation)) = victim.owner(facts.own.cluster) else { return };
+        let in_order = self.probe.slow_abort.is_some_and(|slow| slow.in_order);
+        let ended = error.is_none_or(|error| *error == PrError::ReservationConflict && in_order);
         // A forged key must not vouch for the incarnations to come.
         if ended && incarnation.is_plausible() {
             self.aborted.raise(node, incarnation);
@@ -127,8 +126,6 @@ impl DataDisk {
             // The probe for PREEMPT AND ABORT.
             (PrCommand::PreemptAbort { own, victim }, _) if own == victim => self.probe.abort = Some(true),
             (PrCommand::PreemptAbort { victim, .. } | PrCommand::Preempt { victim, .. }, _) => {
-                // Drain even after an abort: some targets fail to abort every command.
-                self.drain_until_ms = step.now_ms + u64::from(facts.fencing.drain_ms);
                 return Consequence::Preempted { victim, good: true };
             }
             (

@@ -181,6 +181,8 @@ impl Node {
 
     /// Applies the consequence of a disk's response.
     fn act_on(&mut self, index: usize, op: Op, verdict: Consequence, step: &mut Step<'_>) {
+        let disk = &mut self.disks[index];
+        disk.has_failed |= self.gate.is_some() && !disk.usable();
         match verdict {
             Consequence::Nothing => {}
             Consequence::SelfFence(reason) => self.self_fence(reason, step),

@@ -422,7 +422,7 @@ impl Settings {
         let fencing = [
             demand(fencing.abort),
             demand(fencing.persist),
-            fencing.drain_ms,
+            fencing.drain_ms.unwrap_or(0),
             fencing.watchdog.map_or(0, |watchdog| watchdog.timeout_s),
             fencing.watchdog.map_or(0, |watchdog| watchdog.margin_ms),
         ];

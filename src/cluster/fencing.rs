@@ -1,8 +1,8 @@
 //! Fences the victims of a committed view, and releases the view once that is proven.
 //!
-//! The coordinator goes through these steps: a fresh check that no newer view can exist; PREEMPT AND ABORT for the key
-//! of each victim; reads of keys and reservation as proof, on every data disk; the acknowledgement of each member that
-//! it acts on no older view; and another fresh check.
+//! The coordinator goes through these steps: a fresh check that no newer view can exist; a PREEMPT for the key of each
+//! victim; reads of keys and reservation as proof, on every data disk; the wait for queued writes (`drain`); the
+//! acknowledgement of each member that it acts on no older view; and another fresh check.
 
 use super::data::{DataDisk, Registration};
 use super::event::{Op, SelfFence};
@@ -53,7 +53,8 @@ impl Node {
             let release = self.release_progress()?;
             let fence_timeout_ms = u64::from(self.settings.timing.fence_timeout_ms);
             // No successor could prove a lost abort either, and it would lose the proofs that this node has.
-            let late = self.now_ms - release.since_ms > fence_timeout_ms + self.abort_allowance_ms()
+            let since_ms = release.since_ms.max(self.drain_end_ms());
+            let late = self.now_ms > since_ms + fence_timeout_ms + self.abort_allowance_ms()
                 && self.unprovable_aborts(&view).is_empty();
             if (late || self.others_reach_the_disks(&view)) && self.self_fenced.is_none() && !release.was_proven {
                 step.trace(Trace::CannotFence);
@@ -128,9 +129,13 @@ impl Node {
 
     /// Checks that the latest reads of every disk prove the victims fenced.
     fn prove(&mut self, view: &View, step: &mut Step<'_>) -> Proof {
+        if !self.registered() {
+            return Proof::Wait;
+        }
+        self.note_open_disks(view);
         // The fresh check must follow this node's last REGISTER. Then either the check detects the newer term, or that
         // term's coordinator sees this node's key and removes it before releasing its view.
-        if !self.registered() || !self.fresh_check(|leading| &mut leading.release.before_fencing, step) {
+        if !self.fresh_check(|leading| &mut leading.release.before_fencing, step) {
             return Proof::Wait;
         }
         let Some(leading) = self.proposer.leading_mut() else { return Proof::Wait };
@@ -143,7 +148,7 @@ impl Node {
         // decides.
         for disk in 0..self.disks.len() {
             match self.disk_proof(view, disk) {
-                Proof::Done => {}
+                Proof::Done => self.begin_drain(disk, step),
                 Proof::KeyGone => {
                     self.self_fence(SelfFence::KeyGone { disk: disk as u8 }, step);
                     return Proof::Wait;
@@ -151,8 +156,7 @@ impl Node {
                 proof => return proof,
             }
         }
-        // The disks drain at the same time.
-        if self.disks.iter().any(|disk| self.now_ms < disk.drain_until_ms) {
+        if self.drain_wait().is_some() {
             return Proof::Wait;
         }
         if !self.unaborted_victims(view).is_empty() {
@@ -249,12 +253,7 @@ impl Node {
         let condemned = victim
             .owner(self.settings.cluster)
             .is_some_and(|(node, incarnation)| view.condemns_key(node, incarnation) && !spared.contains(node));
-        let own = self.own_key();
-        match self.disks[index].probe.abort.filter(|_| condemned) {
-            Some(true) => Proof::Command(index, PrCommand::PreemptAbort { own, victim }),
-            Some(false) => Proof::Command(index, PrCommand::Preempt { own, victim }),
-            None => Proof::Wait,
-        }
+        if condemned { Proof::Command(index, self.disks[index].preempt(self.own_key(), victim)) } else { Proof::Wait }
     }
 
     /// Handles the result of a PREEMPT. Even if it failed, the keys have to be read again, and the proof starts again.

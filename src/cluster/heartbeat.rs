@@ -104,6 +104,7 @@ impl Node {
         standing.set(Standing::CANNOT_FENCE, cannot_fence);
         standing.set(Standing::QDISK_OK, self.settings.qdisk.is_some() && self.qdisk_usable());
         standing.set(Standing::DATA_OK, self.disks.iter().all(DataDisk::usable));
+        standing.set(Standing::DISK_FAULT, self.disks.iter().any(|disk| disk.has_failed));
         standing.set(Standing::GATE_OPEN, self.gate.is_some());
         standing.set(Standing::SCORE_OK, self.score_ok());
         standing.set(Standing::UNANSWERED, !self.heuristics_passed());

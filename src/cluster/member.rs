@@ -5,6 +5,7 @@
 //! itself only after a wait for the withdrawal.
 
 use super::acceptor_state::PendingExclusion;
+use super::data::Drain;
 use super::event::{Action, SelfFence};
 use super::node::Node;
 use super::proposer_state::Proposer;
@@ -51,6 +52,7 @@ impl Node {
         let before = self.committed;
         if let Some(old) = &before {
             self.record_departures(old, view);
+            self.note_evicted_writers(old, view);
         }
         // A node that has joined and failed again since may have been ordered anew.
         let is_same =
@@ -110,6 +112,7 @@ impl Node {
 
     fn record_release(&mut self, view: &View, step: &mut Step<'_>) {
         self.record_fenced();
+        self.drain = Drain::DONE;
         self.disks.iter_mut().for_each(|disk| disk.abort_begun = NodeSet::EMPTY);
         step.trace(Trace::Released(view.id, view.members));
         // The keys of this node's earlier incarnations have been removed. The next read shows that it may register.

@@ -30,6 +30,7 @@ mod clones;
 mod data;
 mod data_answers;
 mod data_traffic;
+mod drain;
 mod earlier_key;
 pub mod event;
 mod fencing;

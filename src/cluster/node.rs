@@ -6,7 +6,7 @@
 use heapless::Vec;
 
 use super::acceptor_state::{Acceptor, PendingExclusion};
-use super::data::DataDisk;
+use super::data::{DataDisk, Drain};
 use super::event::{Action, Actions, Boot, Event, Score, SelfFence, Settings};
 use super::lockspaces::{SpaceCoordinator, Spaces};
 use super::named_configs::NamedConfigs;
@@ -64,6 +64,7 @@ pub struct Node {
     pub(super) peers: Peers,
     pub(super) qdisk: Qdisk,
     pub(super) disks: Vec<DataDisk, DATA_DISKS_MAX>,
+    pub(super) drain: Drain,
     pub(super) acceptor: Acceptor,
 
     /// The highest committed view that this node knows.
@@ -152,6 +153,7 @@ impl Node {
             announced_until_ms: 0,
             peers: Peers::new(),
             qdisk: Qdisk::new(now_ms),
+            drain: Drain::DONE,
             acceptor: Acceptor::new(),
             committed: None,
             committed_phase: Phase::Committed,
@@ -199,6 +201,7 @@ impl Node {
         let paused_ms = off_cpu_ms.saturating_sub(self.settings.timing.heartbeat_ms.into());
         if paused_ms > 0 {
             self.peers.stood_still(paused_ms);
+            self.drain.stood_still(paused_ms);
         }
         // The stall may have begun right after the last step.
         if self.now_ms > self.next_heartbeat_ms + self.settings.timing.jitter_ms() {
@@ -306,7 +309,7 @@ impl Node {
         }
         // A coordinator is followed for as long as it is heard, which may be longer than it is alive.
         let leaderless_ms = self.coordinator().and_then(|node| self.heard_until_ms(node)).map(|at_ms| at_ms + 1);
-        let turns = leaderless_ms.into_iter().chain([self.backoff_until_ms]);
+        let turns = leaderless_ms.into_iter().chain([self.backoff_until_ms, self.drain_end_ms()]);
         deadline = turns.filter(|at_ms| *at_ms > self.now_ms).fold(deadline, u64::min);
         if self.settings.qdisk.is_some() && self.qdisk.in_flight.is_none() {
             deadline = deadline.min(self.qdisk.next_ms.max(self.abort_in_flight_until_ms()));
@@ -319,9 +322,6 @@ impl Node {
         deadline = retries.into_iter().flatten().fold(deadline, u64::min);
         for disk in self.disks.iter().filter(|disk| self.needs_disk_deadline(disk)) {
             deadline = deadline.min(disk.audit_ms.max(disk.not_before_ms));
-            if disk.drain_until_ms > self.now_ms {
-                deadline = deadline.min(disk.drain_until_ms);
-            }
         }
         // Never now or in the past, or the caller would spin.
         deadline.max(self.now_ms + 1)

@@ -247,7 +247,7 @@ impl Node {
     }
 
     /// Why the incarnation `gone` is not in the view `new`. `gone` is also the request that would have evicted it.
-    fn departure_reason(&self, new: &View, gone: EvictionRequest) -> DepartureReason {
+    pub(super) fn departure_reason(&self, new: &View, gone: EvictionRequest) -> DepartureReason {
         let last_request_of = |by: NodeId| {
             let heard = self.peers.of(by).heartbeat.and_then(|heartbeat| heartbeat.eviction_request);
             if by == self.me() { self.eviction_request() } else { heard }

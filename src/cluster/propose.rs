@@ -132,6 +132,7 @@ impl Node {
             leading.release = ReleaseProgress::new(view.id, now_ms);
             leading.joining = JoinRound::default();
             self.eviction_blocks_due = if view.holds_qdisk { view.victims } else { NodeSet::EMPTY };
+            self.note_missed_writers(outstanding.proposal.base.as_ref(), &view);
             self.learn(&view, Phase::Committed, step);
             // Members count the quorum disk's votes only if their coordinator reports that it has quorum.
             step.heartbeat_now = true;

@@ -9,6 +9,7 @@ pub use super::event::TargetRefusal;
 use super::node::Node;
 use super::patience::Forgiven;
 use super::requests::{LastingAlarms, RequestRefused};
+use super::trace::DrainWait;
 use super::votes::{expected, quorum, votes_of};
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
@@ -148,6 +149,8 @@ pub enum Waiting {
     },
     /// The proof that these victims are fenced.
     Fencing(NodeSet),
+    /// The time that a target gets for the writes that it had accepted from evicted nodes.
+    Drain(DrainWait),
     /// The end of these victims' writes on an NVMe disk.
     Abort(NodeSet),
     /// The time at which the watchdogs of all victims must have fired.
@@ -263,6 +266,10 @@ pub struct DataStatus {
     pub read_ms_ago: Option<u64>,
     /// The target supports PREEMPT AND ABORT; `None` until probed.
     pub abort: Option<bool>,
+    /// The target is LIO, whose abort is not used.
+    pub lio: bool,
+    /// The time that every fence waits for the writes in its queue.
+    pub drain_ms: u32,
     /// The target keeps registrations over a power loss; `None` until probed.
     pub persist: Option<bool>,
     /// Why the target is refused, if it is.
@@ -466,6 +473,8 @@ impl Node {
             Waiting::Watchdogs { victims: running, left_ms: self.watchdogs_fire_in_ms(&led) }
         } else if !unaborted.is_empty() {
             Waiting::Abort(unaborted)
+        } else if let Some(wait) = self.drain_wait() {
+            Waiting::Drain(wait)
         } else if !led.victims.is_empty() {
             Waiting::Fencing(led.victims)
         } else if !acks.is_empty() {
@@ -515,6 +524,8 @@ impl Node {
             reservation: disk.reservation,
             read_ms_ago: disk.keys_ms.map(|at| now_ms.saturating_sub(at)),
             abort: disk.probe.abort,
+            lio: disk.is_lio(),
+            drain_ms: if disk.probe.abort.is_some() { self.drain_ms(disk) } else { 0 },
             persist: disk.probe.persist,
             refused: disk.refused,
             error: disk.error,

@@ -48,6 +48,8 @@ pub enum Trace {
         /// The victim's key.
         key: PrKey,
     },
+    /// Only members can write, and a timer decides when the writes in the target's queue have ended.
+    Draining(DrainWait),
     /// On every data disk, only the members of this view can write.
     Proven(ViewId),
     /// The victims are announced on the quorum disk.
@@ -186,6 +188,17 @@ pub enum Trace {
     Excluded(ViewId),
     /// This node resets its machine.
     SelfFence(SelfFence),
+}
+
+/// The wait for the writes that are queued in one data disk (see `drain`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DrainWait {
+    /// The time that is left.
+    pub left_ms: u64,
+    /// Index of the data disk.
+    pub disk: u8,
+    /// The target aborts, but this node has no answer to an abort of every writer.
+    pub unanswered: bool,
 }
 
 /// An entry of the event log about services.

@@ -5,12 +5,12 @@
 
 use core::fmt;
 
-use super::defaults::{self, drain_ms};
+use super::defaults;
 use super::device::{self, lun_of, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
 use super::{
-    Address, Cluster, Demand, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service,
-    show, watchdog,
+    Address, Cluster, Fencing, Node, TIMING, Timing, console, heuristic, hook, is_unicast, mount, service, show,
+    watchdog,
 };
 use crate::base::limits::{DATA_DISKS_MAX, NODES_MAX};
 
@@ -285,16 +285,8 @@ fn timing(timing: &Timing) -> Result<(), CheckError> {
 }
 
 fn fencing(timing: &Timing, fencing: &Fencing) -> Result<(), CheckError> {
-    let (drain, fence, io) = (fencing.drain_ms, timing.fence_timeout_ms, timing.io_timeout_ms);
-    if fencing.abort == Demand::Preferred && drain < 1000 {
-        return refuse!("fencing.drain_ms"; "{drain} ms is too short with abort = \"preferred\": a write that the victim had queued may still reach the disk"; "write 1000 or more, and more than a write has ever taken there, or remove the line for the default, 3000");
-    }
     if fencing.watchdog.is_some() && timing.forgive_max_ms.is_some() {
         return refuse!("timing.forgive_max_ms"; "with method = \"watchdog\" a node that stands still for longer is reset by its watchdog"; "remove the line");
-    }
-    let least = u64::from(io) + u64::from(drain);
-    if u64::from(fence) < least {
-        return refuse!("fencing.drain_ms"; "after {drain} ms no time is left to prove a fence within timing.fence_timeout_ms = {fence}"; "write timing.fence_timeout_ms = {least} or more, or a shorter drain_ms");
     }
     Ok(())
 }
@@ -373,7 +365,5 @@ impl Timing {
 
 const _: () = assert!(TIMING.standstill_ms() == defaults::FORGIVE_MS as u64);
 const _: () = assert!(TIMING.check().is_ok());
-// `abort = "preferred"` must be usable with the default times too.
-const _: () = assert!(TIMING.fence_timeout_ms >= TIMING.io_timeout_ms + drain_ms(Demand::Preferred));
 // The core counts disks in a u8, and has one bit of a u64 for each node.
 const _: () = assert!(DATA_DISKS_MAX <= u8::BITS as usize && NODES_MAX == 64);

@@ -2,8 +2,8 @@
 
 use core::net::IpAddr;
 
+use super::Watchdog;
 use super::service::Kind;
-use super::{Demand, Watchdog};
 
 /// UDP port, the one that cman used.
 pub const PORT: u16 = 5405;
@@ -24,13 +24,11 @@ pub(super) fn text<const N: usize>(default: &str) -> heapless::String<N> {
     heapless::String::try_from(default).unwrap_or_default()
 }
 
-/// Time for commands queued at the target to drain after a PREEMPT. Without ABORT this is the only protection.
-pub const fn drain_ms(abort: Demand) -> u32 {
-    match abort {
-        Demand::Required => 0,
-        Demand::Preferred => 3000,
-    }
-}
+/// The wait for a victim's queued writes on a target that does not abort them. It covers the slowest queue that was
+/// measured, six writes on a disk that takes one a second (docs/targets.md).
+pub const DRAIN_MS: u32 = 7000;
+/// The wait for a SCSI abort to which there is no answer. One took 5.3 s on that disk.
+pub const ABORT_MS: u32 = 10_000;
 
 /// Prefix length of an address: 24 with IPv4 and 64 with IPv6, except for loopback addresses.
 pub const fn prefix(ip: IpAddr) -> u8 {

@@ -219,8 +219,8 @@ table! {
         abort: Demand = Demand::Required => "`required`";
         /// Reservations that survive a power loss of the target. `preferred`: a target that forgets them is accepted.
         persist: Demand = Demand::Required => "`required`";
-        /// Wait after every PREEMPT for writes of the victim that the target still holds: longer than a write ever takes there. At least 1000 with `abort = "preferred"`.
-        drain_ms: u32 = defaults::drain_ms(abort) => "0; 3000 with `abort = \"preferred\"`", 0..=600000;
+        /// Wait after a fence for writes of the victim that the target has already accepted: longer than its queue ever takes.
+        drain_ms: Option<u32> = None => "7000 on LIO and on targets without the abort, else none", 1000..=600000;
         /// Fencing by the victim's own watchdog: no commands are sent to the data disks.
         watchdog: Option<Watchdog> = None;
     }

@@ -119,6 +119,8 @@ bitflags::bitflags! {
         const REPAIRS_SLOTS = 1 << 9;
         /// Its release understands `Message::ShortHeartbeat`. Set in heartbeats only.
         const SHORT_HEARTBEATS = 1 << 10;
+        /// A data disk has failed since its gate opened, so writes that it has given up may still reach the disk.
+        const DISK_FAULT = 1 << 11;
     }
 }
 

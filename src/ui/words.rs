@@ -10,6 +10,7 @@ use super::facts::{Mismatch, Snapshot};
 use crate::base::{NodeId, NodeSet, Phase, PrKey};
 use crate::cluster::event::SelfFence;
 use crate::cluster::status::{QdiskStatus, Stage, TargetRefusal, Waiting};
+use crate::cluster::trace::DrainWait;
 use crate::config::Cluster;
 use crate::disk::{DiskError, HeaderFault};
 use crate::scsi::PrError;
@@ -236,6 +237,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::TargetRefused { .. } => "target-refused",
         Waiting::ForeignKey { .. } => "foreign-key",
         Waiting::Fencing(_) => "fencing",
+        Waiting::Drain(_) => "drain",
         Waiting::Abort(_) => "abort",
         Waiting::Watchdogs { .. } => "watchdogs",
         Waiting::EarlierKey { .. } => "earlier-key",
@@ -337,6 +339,7 @@ impl Display for WithNames<'_, Waiting> {
                 disk(index),
                 WithNames(snapshot, RemoveKey { disk: index, key })
             ),
+            Waiting::Drain(wait) => WithNames(snapshot, wait).fmt(f),
             Waiting::Abort(nodes) => {
                 write!(f, "the end of the last writes of {} on an NVMe disk. ", WithNames(snapshot, nodes))?;
                 f.write_str(if snapshot.status.nodes.iter().any(|node| node.ack_refused.is_none()) {
@@ -375,6 +378,15 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Registering => f.write_str("this node's own registration on the data disks"),
             Waiting::JoinAnswer => f.write_str("the coordinator to confirm this node's keys"),
         }
+    }
+}
+
+impl Display for WithNames<'_, DrainWait> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, DrainWait { left_ms, disk, unanswered }) = *self;
+        let why = if unanswered { "this node has no answer to their abort" } else { "see fencing.drain_ms" };
+        let (disk, left) = (WithNames(snapshot, Disk(disk)), Age(left_ms));
+        write!(f, "writes of evicted nodes that may still be queued in {disk}. A timer decides, in {left}: {why}")
     }
 }
 

@@ -92,6 +92,8 @@ pub fn released() -> Status {
         reservation: Some(Held { key: PrKey::new(cluster.id, node(5), Incarnation(7)), kind: 5 }),
         read_ms_ago: Some(310),
         abort: Some(true),
+        lio: false,
+        drain_ms: 0,
         persist: Some(true),
         refused: None,
         error: None,

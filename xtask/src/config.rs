@@ -182,7 +182,6 @@ impl Config {
         }
         if !target.can_abort() && fencing.abort != Demand::Preferred {
             fencing.abort = Demand::Preferred;
-            fencing.drain_ms = fencing.drain_ms.max(defaults::drain_ms(Demand::Preferred));
             given_up.push(format!("fencing.abort = \"preferred\": {target} does not support PREEMPT AND ABORT"));
         }
         (self, given_up)

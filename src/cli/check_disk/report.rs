@@ -22,11 +22,6 @@ impl Report {
         self.found.fault.is_none()
     }
 
-    /// LIO does not abort the writes of a victim (docs/targets.md). Only a slow disk shows that, so its name decides.
-    fn needs_drain(&self) -> bool {
-        self.model.starts_with("LIO-ORG")
-    }
-
     /// The settings that differ from the defaults, each with its consequence.
     pub(in crate::cli) fn settings(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let (usable, found) = (self.usable(), &self.found);
@@ -34,7 +29,6 @@ impl Report {
             (!usable && found.passed > 0, "method = \"watchdog\"", "needs a quorum disk; unsafe if a VM is paused"),
             (usable && !found.abort, "abort = \"preferred\"", "each fence waits drain_ms for queued writes"),
             (usable && !found.persist, "persist = \"preferred\"", "a power loss of the target undoes fences"),
-            (usable && self.needs_drain(), "drain_ms = 3000", "LIO: more than its slowest write takes"),
         ];
         all.into_iter().filter_map(|(applies, line, why)| applies.then_some((line, why)))
     }

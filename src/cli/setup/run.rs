@@ -98,10 +98,7 @@ fn test_disk(disk: &str, hosts: &Hosts, goal: &mut Goal, report: &Report) -> Res
             return Err(format!("{text} Write that under [fencing] in {SOURCE}."));
         }
         table += &format!("{setting} # {reason}\n");
-        // Waiting longer costs no protection.
-        if !setting.starts_with("drain_ms") {
-            report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
-        }
+        report.problem(&Problem { fatal: false, text: format!("{text} It is now in the configuration.") });
     }
     if !table.is_empty() {
         goal.source.0 += &format!("\n# As found by `quorate check-disk`.\n[fencing]\n{table}");

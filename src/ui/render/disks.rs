@@ -86,6 +86,8 @@ fn disk_json(snapshot: &Snapshot<'_>, index: usize, disk: &DataStatus, row: &mut
     row.number("generation", disk.generation)?;
     row.maybe_number("read_ms_ago", disk.read_ms_ago)?;
     row.maybe_flag("abort", disk.abort)?;
+    row.flag("lio", disk.lio)?;
+    row.number("drain_ms", disk.drain_ms)?;
     row.maybe_flag("persist", disk.persist)?;
     row.maybe_text("refused", disk.refused.map(Plain))?;
     row.maybe_text("error", disk.error.map(Plain))

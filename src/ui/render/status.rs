@@ -199,11 +199,12 @@ fn residues(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) ->
     }
     for (index, disk) in snapshot.status.disks.iter().enumerate() {
         let device = snapshot.data_device(index);
-        if fencing.abort == Demand::Preferred && disk.abort == Some(false) {
+        if disk.drain_ms > 0 && (disk.lio || (fencing.abort == Demand::Preferred && disk.abort == Some(false))) {
+            let target = if disk.lio { "is on LIO, which does not abort" } else { "cannot abort" };
             tell(format_args!(
-                "{device} does not support PREEMPT AND ABORT: a write that a fenced node had queued there for more \
-                 than {} ms can still reach it",
-                fencing.drain_ms
+                "{device} {target} the queued writes of a fenced node. Each fence waits {} for them \
+                 (fencing.drain_ms); a slower write can still reach the disk",
+                Age(disk.drain_ms.into())
             ))?;
         }
         if fencing.persist == Demand::Preferred && disk.persist == Some(false) {

@@ -41,6 +41,7 @@ impl Display for WithNames<'_, Trace> {
                     nodes(victims)
                 )
             }
+            Trace::Draining(wait) => write!(f, "Waiting for {}.", WithNames(snapshot, wait)),
             Trace::Proven(view) => {
                 write!(f, "Verified keys and reservation of view {} on every data disk.", view.number())
             }

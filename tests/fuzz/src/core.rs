@@ -66,7 +66,6 @@ fn chosen(input: &mut Input<'_>) -> Cluster {
     }
     if is(2) {
         chosen.fencing.abort = Demand::Preferred;
-        chosen.fencing.drain_ms = defaults::drain_ms(Demand::Preferred);
         chosen.fencing.persist = Demand::Preferred;
     }
     for name in ["/dev/sdc", "/dev/sdd", "/dev/sde"].into_iter().take(usize::from(odd >> 3 & 3)) {

@@ -67,9 +67,10 @@ pub struct Options {
     pub target_persists: bool,
     /// Targets support PREEMPT AND ABORT.
     pub target_aborts: bool,
-    /// PREEMPT AND ABORT aborts commands only if its victim held the reservation, as on LIO. The configuration
-    /// compensates with a drain time.
-    pub aborts_holders_only: bool,
+    /// `fencing.drain_ms`. Writes end sooner than this, or than its default.
+    pub drain_ms: Option<u32>,
+    /// Writes per million that take seconds inside the target.
+    pub slow_writes: u32,
     /// The platform whose deviations from SPC-4 the targets show.
     pub personality: Personality,
     /// Initiators of LIO choose a new session name at every boot, as QEMU's does. open-iscsi keeps its name.
@@ -151,7 +152,8 @@ impl Options {
             stale_keys: false,
             target_persists: true,
             target_aborts: true,
-            aborts_holders_only: false,
+            drain_ms: None,
+            slow_writes: 0,
             personality: Personality::Spc4,
             new_session_at_boot: true,
             descriptor_sense: false,
@@ -190,6 +192,13 @@ impl Options {
             app_every: 50 * MS,
             ..Options::calm(nodes, true)
         }
+    }
+
+    /// The same on this platform, with the abilities that it really has.
+    pub fn on(self, personality: Personality) -> Options {
+        let target_aborts = !matches!(personality, Personality::Tgt | Personality::Azure);
+        let target_persists = target_aborts && personality != Personality::Nvmet;
+        Options { personality, target_aborts, target_persists, ..self }
     }
 
     /// Whether the fault can have an effect in this world.
@@ -336,7 +345,6 @@ impl Options {
             target_aborts: rng.below(8) != 0 || platform == Some(Personality::Nvmet),
             personality: platform.unwrap_or(kernel),
             descriptor_sense: targets.coin(),
-            aborts_holders_only: Rng::new(seed ^ 0x5157_4f52_4d00_0057).below(6) == 0,
             fault_every: rng.magnitude(300 * MS, 20 * S),
             fault_length_max: rng.pick(&[2 * S, 10 * S, 30 * S, 120 * S]),
             faults_for: if big { 20 * S } else { rng.between(30, 180) * S },

@@ -30,7 +30,7 @@ const QDISK: &str = "qdisk.img";
 /// The name of the quorum disk if it is a partition of the first data disk.
 const QDISK_PARTITION: &str = "data1/disk-part1";
 const QDISK_BYTES: u64 = 1024 * 1024;
-/// The minimum drain time that a configuration accepts for a target without PREEMPT AND ABORT.
+/// The minimum drain time that a configuration accepts. An emulated disk has no queue.
 const DRAIN_MS: u32 = 1000;
 /// The number of samples of a node's memory. In almost all of them the disk threads are idle.
 const MEMORY_LOOKS: u32 = 50;
@@ -83,7 +83,9 @@ impl Cluster {
         let probe = personality.target().execute(0, abort_probe(PrKey(1)));
         if knows_abort(&probe) == Some(false) {
             (config.fencing.abort, config.fencing.persist) = (Demand::Preferred, Demand::Preferred);
-            config.fencing.drain_ms = DRAIN_MS;
+        }
+        if personality == Personality::Lio || config.fencing.abort == Demand::Preferred {
+            config.fencing.drain_ms = Some(DRAIN_MS);
         }
         if personality == Personality::Nvmet {
             config.fencing.persist = Demand::Preferred;

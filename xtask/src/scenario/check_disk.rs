@@ -42,7 +42,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
         shell("dmesg -n 1; yes old | head -c 2097152 | dd of=$a bs=64k seek=1 conv=fsync")?;
         let before = shell(STATE)?;
         story.step("the verdict", |story| match run.target {
-            Kind::Lio => expect(story, CHECK, 0, "[fencing] drain_ms"),
+            Kind::Lio => expect(story, CHECK, 0, "Reservations can fence"),
             Kind::Tgt => expect(story, CHECK, 0, "[fencing] abort = \"preferred\""),
             Kind::Nvmet => expect(story, CHECK, 0, "[fencing] persist = \"preferred\""),
             Kind::Istgt => expect(story, CHECK, 1, "CANNOT fence"),

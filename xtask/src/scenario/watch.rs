@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate::config::Cluster;
+use quorate::config::{Cluster, defaults};
 use serde::Deserialize;
 
 use super::{steps, writes};
@@ -78,7 +78,7 @@ impl<'a> Watch<'a> {
 
     /// How long a fence waits for writes that the target does not abort.
     pub fn drain(&self) -> Duration {
-        Duration::from_millis(self.cluster.fencing.drain_ms.into())
+        Duration::from_millis(self.cluster.fencing.drain_ms.unwrap_or(defaults::DRAIN_MS).into())
     }
 
     /// The status of a node.

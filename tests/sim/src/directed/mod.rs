@@ -12,6 +12,7 @@ use quorate::scsi::target::Personality;
 use quorate::wire::Message;
 
 mod arbitration;
+mod drain;
 mod frames;
 mod lockspaces;
 mod losses;
@@ -33,6 +34,7 @@ mod strangers;
 mod watchdog;
 
 use arbitration::*;
+use drain::*;
 use frames::*;
 use lockspaces::*;
 use losses::*;
@@ -111,8 +113,16 @@ macro_rules! each_directed_scenario {
             f56_owner_waits_while_others_repair_its_slot,
             i1_first_view_waits_for_all,
             i2_check_before_last_fence_does_not_count,
-            i4_queued_writes_drain_without_abort,
-            i4_queued_writes_drain_if_only_holders_are_aborted,
+            i4_queued_writes_end_before_the_release,
+            i4_lost_answer_to_a_preempt_shortens_no_wait,
+            i4_successor_waits_for_the_same_writes,
+            i4_coordinator_that_has_just_booted_waits_for_an_older_abort,
+            i4_rebooted_member_has_queued_writes_too,
+            i4_key_that_is_listed_again_restarts_the_wait,
+            i4_clock_that_jumps_drains_nothing,
+            i4_joins_and_clean_leaves_wait_for_nothing,
+            i4_leaver_with_a_disk_fault_is_waited_for,
+            i4_long_drain_is_no_failure_to_fence,
             i5_evicted_node_resets_when_told,
             q1_promise_not_on_disk_may_be_lost,
             q2_no_command_while_slot_write_is_overdue,

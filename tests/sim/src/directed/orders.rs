@@ -127,31 +127,6 @@ pub(super) fn a2_ordered_key_that_was_read_is_not_forgotten() {
     }
 }
 
-/// A target without PREEMPT AND ABORT: writes that a member issued before the loss of its key are still queued, and may
-/// reach the medium until the drain time has passed.
-pub(super) fn i4_queued_writes_drain_without_abort() {
-    queued_writes_drain(Options { target_aborts: false, ..Options::calm(2, true) });
-}
-
-/// A target that claims to support PREEMPT AND ABORT, but does not abort the commands of a victim that did not hold the
-/// reservation.
-pub(super) fn i4_queued_writes_drain_if_only_holders_are_aborted() {
-    (1..=20)
-        .for_each(|seed| queued_writes_drain(Options { seed, aborts_holders_only: true, ..Options::calm(2, true) }));
-}
-
-fn queued_writes_drain(target: Options) {
-    let slow = Options { disk_spike: 1_000_000, app_every: 20 * MS, ..target };
-    let (mut world, leader, others) = all_in(slow);
-    let victim = others[0];
-    world.cut(&[leader], &[victim], true);
-    world.hang_qdisk(victim, world.now() + 20 * S);
-    reach(&mut world, "released without the victim", |world| world.all_in(NodeSet::of(leader)));
-    world.run_to(world.now() + 5 * S);
-    holds(&world);
-    check_recovery(world);
-}
-
 /// A member was evicted while it had access to neither disk. It is told as soon as a peer hears it, and must not wait
 /// for evidence on the disks.
 pub(super) fn i5_evicted_node_resets_when_told() {

@@ -1,6 +1,6 @@
 //! Applications. On every node whose gate has opened they write to the data disks, whatever the agent does.
 
-use quorate::base::ViewId;
+use quorate::base::{NodeId, ViewId};
 use quorate::cluster::status::Stage;
 
 use super::machine::{Machine, Power};
@@ -9,8 +9,8 @@ use crate::check::Write;
 use crate::queue::{MS, Micros, S};
 use crate::unit::Nexus;
 
-/// The longest time of a write inside the unit, which is shorter than the drain time.
-const WORK_MAX: Micros = 2_500 * MS;
+/// The longest time of a write inside a unit, as measured on LIO with a slow disk (docs/targets.md).
+const WORK_MAX: Micros = 6 * S;
 /// The time after which an NVMe target gives up a frozen host.
 const KEEP_ALIVE_ENDS: Micros = 11 * S;
 
@@ -23,6 +23,8 @@ pub(super) struct WriteFlight {
     write: Write,
     /// The unit has accepted the write from this I_T nexus: the reservation has been checked.
     inside: Option<Nexus>,
+    /// When it reaches the medium, once it is inside.
+    ends: Micros,
     /// The write was accepted while the target had lost its reservation: the documented exception of I4.
     unguarded: bool,
 }
@@ -61,7 +63,8 @@ impl World {
             let disk = self.rng.below(self.disks.len() as u64) as usize;
             let write = Write { who, issued: self.now, under };
             let ticket = self.ticket();
-            self.writes.insert(ticket, WriteFlight { node, boot, disk, write, inside: None, unguarded: false });
+            self.writes
+                .insert(ticket, WriteFlight { node, boot, disk, write, inside: None, ends: 0, unguarded: false });
             let arrives = self.now + self.disk_latency();
             self.queue.push(arrives, Due::WriteLand(ticket));
         }
@@ -97,12 +100,18 @@ impl World {
             return;
         }
         let unguarded = self.disks[disk].unguarded;
+        // An operator who sets `drain_ms` knows that the disk is faster than that.
+        let slowest = self.options.drain_ms.map_or(WORK_MAX, |ms| WORK_MAX.min(u64::from(ms) * MS * 5 / 6));
+        let is_slow = self.rng.chance(self.options.slow_writes);
+        let ends = self.now + if is_slow { self.rng.between(MS, slowest) } else { self.rng.between(10, MS) };
         let flight = self.writes.get_mut(&ticket).expect("just seen");
-        flight.inside = Some(nexus);
-        flight.unguarded = unguarded;
-        let spike = self.rng.chance(self.options.disk_spike);
-        let work = if spike { self.rng.between(MS, WORK_MAX) } else { self.rng.between(10, MS) };
-        self.queue.push(self.now + work, Due::WriteDone(ticket));
+        (flight.inside, flight.ends, flight.unguarded) = (Some(nexus), ends, unguarded);
+        self.queue.push(ends, Due::WriteDone(ticket));
+    }
+
+    /// Whether a target has accepted writes of this node that have not reached the medium yet.
+    pub fn has_queued_writes(&self, node: NodeId) -> bool {
+        self.writes.values().any(|flight| flight.node == node.index() && flight.inside.is_some())
     }
 
     pub(super) fn write_done(&mut self, ticket: u64) {
@@ -117,27 +126,26 @@ impl World {
         }
     }
 
-    /// PREEMPT AND ABORT: a write inside the unit does not reach the medium. On LIO a registration also covers later
-    /// sessions of the same initiator.
+    /// Drops the writes of an initiator that are inside the unit, whichever of its sessions has sent them.
     pub(super) fn abort_writes(&mut self, nexus: Nexus, disk: usize) {
         let of_it = |inside: Nexus| inside % SESSION == nexus % SESSION;
         self.writes.retain(|_, flight| !(flight.inside.is_some_and(of_it) && flight.disk == disk));
     }
 
-    /// An abort on NVMe waits for the writes inside the unit. A frozen machine has one there whose data arrive just
-    /// before the target would give up. Returns the time at which all have ended.
+    /// An abort cannot take back a write that the medium is working on, and waits for it. On NVMe a frozen machine has
+    /// one there whose data arrive just before the target would give up. Returns the time at which all have ended.
     pub(super) fn await_writes(&mut self, nexus: Nexus, disk: usize) -> Micros {
         let node = (nexus % SESSION) as usize;
         let frozen = |machine: &&Machine| machine.gate_open && !matches!(machine.power, Power::On | Power::Off);
-        if let Some(machine) = self.machines.get(node).filter(frozen) {
+        if let Some(machine) = self.machines.get(node).filter(frozen).filter(|_| self.options.personality.is_nvme()) {
             let (boot, write) = (machine.boot, Write { who: machine.incarnation_id(), issued: self.now, under: None });
-            let ticket = self.ticket();
-            self.writes.insert(ticket, WriteFlight { node, boot, disk, write, inside: Some(nexus), unguarded: false });
-            self.queue.push(self.now + KEEP_ALIVE_ENDS - MS, Due::WriteDone(ticket));
-            return self.now + KEEP_ALIVE_ENDS;
+            let (ticket, inside, ends) = (self.ticket(), Some(nexus), self.now + KEEP_ALIVE_ENDS - MS);
+            self.writes.insert(ticket, WriteFlight { node, boot, disk, write, inside, ends, unguarded: false });
+            self.queue.push(ends, Due::WriteDone(ticket));
         }
-        let busy = self.writes.values().any(|flight| flight.node == node && flight.inside.is_some());
-        self.now + if busy { WORK_MAX } else { 0 }
+        let of_it = |flight: &&WriteFlight| flight.inside.is_some_and(|inside| inside % SESSION == nexus % SESSION);
+        let queued = self.writes.values().filter(of_it).filter(|flight| flight.disk == disk);
+        queued.map(|flight| flight.ends + 1).fold(self.now, Micros::max)
     }
 
     /// A power cycle or LOGICAL UNIT RESET drops all writes inside the unit.

@@ -117,7 +117,7 @@ struct DataDisk {
     unmapped_until: Micros,
     /// PREEMPT AND ABORT is answered too late until this time.
     abort_hangs_until: Micros,
-    /// NVMe: the last abort ends at this time.
+    /// The last abort ends at this time.
     abort_ends: Micros,
     paths: Vec<Path>,
     /// The target lost its state, or an operator released the reservation, and there is no new reservation yet: the
@@ -454,7 +454,7 @@ fn settings_of(options: &Options, specs: &[ServiceSpec]) -> Settings {
             watchdog: options.watchdog,
             abort: demand(options.target_aborts),
             persist: demand(options.target_persists),
-            drain_ms: if options.target_aborts && !options.aborts_holders_only { 0 } else { 3_000 },
+            drain_ms: options.drain_ms,
         },
         wait_for_all: options.wait_for_all,
         services: specs.iter().cloned().collect(),

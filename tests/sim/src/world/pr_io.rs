@@ -220,10 +220,9 @@ impl World {
             self.tell(|| format!("   disk {disk}: key {key} of nexus {} preempted by n{}", nexus + 1, node + 1));
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
-            if effects.aborts && self.options.personality.is_nvme() {
-                self.disks[disk].abort_ends = self.await_writes(*nexus, disk);
-            } else if effects.aborts && (!self.options.aborts_holders_only || holder == Some(*key)) {
-                self.abort_writes(*nexus, disk);
+            // LIO aborts nothing unless the victim held the reservation.
+            if effects.aborts && (self.options.personality != Personality::Lio || holder == Some(*key)) {
+                self.disks[disk].abort_ends = self.disks[disk].abort_ends.max(self.await_writes(*nexus, disk));
             }
         }
         if self.disks[disk].target.held().is_some() {

@@ -1,0 +1,169 @@
+//! I4 for writes that a target has accepted before their node's key was removed. No world here sets `drain_ms` unless
+//! it says so.
+
+use quorate::cluster::status::Waiting;
+
+use super::*;
+
+/// LIO, a target without the abort, and one whose abort takes as long as the writes that it waits for.
+const TARGETS: [Personality; 3] = [Personality::Lio, Personality::Tgt, Personality::Spc4];
+
+/// Three busy members on a disk that takes seconds for a write: the world, the coordinator, and two more members.
+fn on_slow_disk(personality: Personality, seed: u64) -> (World, NodeId, NodeId, NodeId) {
+    let options = Options { seed, app_every: 20 * MS, slow_writes: 1_000_000, ..Options::calm(3, true) };
+    let (mut world, leader, others) = all_in(options.on(personality));
+    world.run_to(world.now() + S);
+    (world, leader, others[0], others[1])
+}
+
+/// The victim hears of nothing, and writes until its key is gone.
+fn isolate(world: &mut World, victim: NodeId) {
+    world.cut(&[victim], &[node(1), node(2), node(3)], true);
+    world.hang_qdisk(victim, world.now() + 60 * S);
+    world.keep_off(victim);
+}
+
+fn reach_removal(world: &mut World, victim: NodeId) {
+    let key = world.key_of(victim);
+    reach(world, "the victim's key is gone", |world| !world.keys(0).contains(&key));
+    assert!(world.has_queued_writes(victim), "not reached: writes in the target's queue");
+}
+
+/// Runs until these nodes work, and then until every write has ended. Returns the time until they worked.
+fn check_release(world: &mut World, members: &[NodeId]) -> u64 {
+    let since = world.now();
+    reach(world, "released", |world| world.all_in(members.iter().copied().collect()));
+    let took = world.now() - since;
+    world.run_to(world.now() + 7 * S);
+    holds(world);
+    took
+}
+
+fn drains(world: &World, leader: NodeId) -> bool {
+    world.status_of(leader).is_some_and(|status| matches!(status.waiting_for, Waiting::Drain(_)))
+}
+
+pub(super) fn i4_queued_writes_end_before_the_release() {
+    for personality in TARGETS {
+        let (mut world, leader, victim, other) = on_slow_disk(personality, 1);
+        isolate(&mut world, victim);
+        reach_removal(&mut world, victim);
+        check_release(&mut world, &[leader, other]);
+        check_recovery(world);
+    }
+}
+
+/// The PREEMPT is carried out, and its answer is lost.
+pub(super) fn i4_lost_answer_to_a_preempt_shortens_no_wait() {
+    for (personality, seed) in TARGETS.into_iter().flat_map(|target| (1..=20).map(move |seed| (target, seed))) {
+        let (mut world, leader, victim, other) = on_slow_disk(personality, seed);
+        world.lose_answer(leader, fences);
+        isolate(&mut world, victim);
+        reach_removal(&mut world, victim);
+        check_release(&mut world, &[leader, other]);
+    }
+}
+
+/// The coordinator loses its path to the disk just after its PREEMPT, or leaves. Its successor never sees the key.
+pub(super) fn i4_successor_waits_for_the_same_writes() {
+    for (personality, leaves) in TARGETS.into_iter().flat_map(|target| [(target, false), (target, true)]) {
+        let (mut world, leader, victim, other) = on_slow_disk(personality, 1);
+        isolate(&mut world, victim);
+        reach_removal(&mut world, victim);
+        if leaves {
+            world.power_off(leader);
+        } else {
+            world.unplug_disk(leader, 0, true);
+        }
+        check_release(&mut world, &[other, leader][..if leaves { 1 } else { 2 }]);
+    }
+}
+
+/// A member reboots, and the coordinator dies during the abort of its earlier key. The view names no victim, and the
+/// only node that is left has followed no view before it.
+pub(super) fn i4_coordinator_that_has_just_booted_waits_for_an_older_abort() {
+    let (mut world, leader, _, other) = on_slow_disk(Personality::Spc4, 1);
+    let rebooted = set(&[1, 2, 3]).without([leader, other].into_iter().collect()).first().unwrap();
+    world.pause_before(leader, preempts);
+    world.power_off(rebooted);
+    world.power_on(rebooted, 0);
+    reach(&mut world, "about to preempt", |world| world.is_paused(leader));
+    world.resume(leader);
+    reach(&mut world, "the earlier key is gone", |world| world.keys(0).len() < 3);
+    [leader, rebooted, other].into_iter().for_each(|id| world.power_off(id));
+    world.power_on(other, 0);
+    let mut waited = false;
+    while !world.all_in(NodeSet::of(other)) && world.now() < 90 * S {
+        world.run_to(world.now() + 100 * MS);
+        waited |= drains(&world, other);
+    }
+    assert!(waited, "released without a wait, although an abort may still run");
+    check_recovery(world);
+}
+
+/// A member is back before it is missed, so no view names it as a victim. The answer to the PREEMPT is lost.
+pub(super) fn i4_rebooted_member_has_queued_writes_too() {
+    let (mut world, leader, rebooted, _) = on_slow_disk(Personality::Spc4, 1);
+    world.lose_answer(leader, fences);
+    world.pause_before(leader, preempts);
+    world.power_off(rebooted);
+    world.power_on(rebooted, 0);
+    reach(&mut world, "about to preempt", |world| world.is_paused(leader));
+    assert!(led_by(&world, leader).unwrap().victims.is_empty(), "not reached: a view without victims");
+    world.remove_key(rebooted, 0);
+    world.resume(leader);
+    assert!(check_release(&mut world, &[node(1), node(2), node(3)]) > 9 * S, "released without a wait");
+}
+
+/// In the middle of the wait the victim's key is registered again.
+pub(super) fn i4_key_that_is_listed_again_restarts_the_wait() {
+    let (mut world, leader, victim, other) = on_slow_disk(Personality::Lio, 1);
+    let before = world.target_state(0);
+    world.pause(victim, false);
+    isolate(&mut world, victim);
+    reach(&mut world, "the wait has begun", |world| drains(world, leader));
+    world.run_to(world.now() + 5 * S);
+    world.restore_target(0, before);
+    world.resume(victim);
+    world.run_to(world.now() + MS);
+    assert!(check_release(&mut world, &[leader, other]) > 6 * S, "the wait did not begin anew");
+}
+
+pub(super) fn i4_clock_that_jumps_drains_nothing() {
+    let (mut world, leader, victim, other) = on_slow_disk(Personality::Lio, 1);
+    isolate(&mut world, victim);
+    reach(&mut world, "the wait has begun", |world| drains(world, leader));
+    world.jump_clock(leader, 10 * S);
+    check_release(&mut world, &[leader, other]);
+}
+
+/// Not even the leave of the coordinator costs a wait.
+pub(super) fn i4_joins_and_clean_leaves_wait_for_nothing() {
+    let (mut world, leader, others) = all_in(Options::calm(3, true).on(Personality::Lio));
+    for id in [others[0], leader] {
+        let rest: Vec<NodeId> = set(&[1, 2, 3]).iter().filter(|other| *other != id).collect();
+        world.leave(id);
+        assert!(check_release(&mut world, &rest) < 3 * S, "waited for a node that has left");
+        world.power_on(id, 0);
+        assert!(check_release(&mut world, &[node(1), node(2), node(3)]) < 3 * S, "a join has waited");
+    }
+}
+
+/// The node has unmounted, but its kernel may have given up writes that are still on their way.
+pub(super) fn i4_leaver_with_a_disk_fault_is_waited_for() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true).on(Personality::Lio));
+    for unplugged in [true, false] {
+        world.unplug_disk(others[0], 0, unplugged);
+        world.run_to(world.now() + S);
+    }
+    world.leave(others[0]);
+    assert!(check_release(&mut world, &[leader]) > 6 * S, "released without a wait");
+}
+
+pub(super) fn i4_long_drain_is_no_failure_to_fence() {
+    let (mut world, leader, others) = all_in(Options { drain_ms: Some(20_000), ..Options::calm(2, true) });
+    let term = led_by(&world, leader).unwrap().id.term;
+    world.power_off(others[0]);
+    assert!(check_release(&mut world, &[leader]) > 20 * S, "the configured time was not waited");
+    assert_eq!(led_by(&world, leader).unwrap().id.term, term, "the coordinator gave up");
+}
