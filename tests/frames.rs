@@ -67,6 +67,7 @@ fn heartbeat() -> Message {
         staged: ConfigStamp { version: 8, digest: 0x8765_4321 },
         spaces: 3,
         eviction_request: Some(EvictionRequest { node: node(3), incarnation: Incarnation(70) }),
+        returned_keys: NodeSet::EMPTY,
     })
 }
 
@@ -273,6 +274,7 @@ fn the_largest_messages_fit() {
             staged: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             spaces: u32::MAX,
             eviction_request: Some(EvictionRequest { node: node(64), incarnation: Incarnation(u32::MAX) }),
+            returned_keys: NodeSet::EMPTY,
         }),
         spaces_max(),
         Message::SpaceOrder {

@@ -335,6 +335,7 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         | Trace::QdiskRepaired(_)
         | Trace::QdiskSlotLost(_)
         | Trace::StepUnfinished
+        | Trace::KeyReturned { .. }
         | Trace::ReservationLost { .. }
         | Trace::ForeignKey { .. } => (Kind::Alarm, None),
         _ => return None,

@@ -378,6 +378,7 @@ mod tests {
                 staged,
                 spaces: 0,
                 eviction_request: None,
+                returned_keys: NodeSet::EMPTY,
             });
             let (from, incarnation, nonce) = (id(from), Incarnation(1), Nonce(9));
             let event = Event::Frame { from, incarnation, nonce, message: &message };

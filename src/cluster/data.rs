@@ -95,6 +95,8 @@ pub struct DataDisk {
     pub keys: Vec<PrKey, KEYS_MAX>,
     /// The last successful READ KEYS; 0 if there was none.
     pub keys_op: Op,
+    /// The last PREEMPT that was sent; 0 if there was none.
+    pub preempt_op: Op,
     /// PRGENERATION as last read.
     pub generation: u32,
     /// The reservation as last read.
@@ -267,6 +269,7 @@ impl DataDisk {
             keeps_its_nexus: false,
             keys: Vec::new(),
             keys_op: 0,
+            preempt_op: 0,
             generation: 0,
             reservation: None,
             reservation_op: 0,
@@ -420,6 +423,7 @@ impl DataDisk {
         self.issued_ms = now_ms;
         match command {
             PrCommand::Register { .. } | PrCommand::Unregister { .. } => self.registration = Registration::InFlight,
+            PrCommand::Preempt { .. } | PrCommand::PreemptAbort { .. } => self.preempt_op = op,
             PrCommand::ReadFullStatus => self.foreign.generation = Some(self.generation),
             _ => {}
         }

@@ -1,5 +1,5 @@
 //! Chooses the next command for each data disk. In this order: probe the target, register this node, prove that the
-//! victims of a view are fenced, audit the keys. Each disk has at most one command in flight.
+//! victims of a view are fenced, remove keys that have come back, audit the keys. Each disk has at most one command in flight.
 
 use super::data::{Consequence, Facts, Identity, Registration};
 use super::event::{Action, Op};
@@ -71,7 +71,7 @@ impl Node {
         }
         // This node may have just unregistered from another disk, to register there again.
         let proof = proof.filter(|command| self.registered() && !self.waits_for_qdisk(index, *command));
-        proof.or_else(|| self.audit_command(index))
+        proof.or_else(|| self.remove_returned_key(index)).or_else(|| self.audit_command(index))
     }
 
     /// The next capability probe.
@@ -148,6 +148,9 @@ impl Node {
         if index < self.disks.len() {
             let facts = self.facts(index);
             let verdict = self.disks[index].answered(op, outcome, &facts, step);
+            if self.disks[index].keys_op == op {
+                self.notice_returned_keys(index, step);
+            }
             self.act_on(index, op, verdict, step);
         }
     }

@@ -42,7 +42,8 @@ impl Node {
     pub(super) fn members_beside_earlier_key(&self, view: &View) -> NodeSet {
         let is_beside = |node: &NodeId| {
             let present = PrKey::new(self.settings.cluster, *node, view.incarnations.of(*node));
-            let reported = |disk: &&DataDisk| self.peers.of(*node).gate_op.is_some_and(|op| disk.keys_op > op);
+            let peer = self.peers.of(*node);
+            let reported = |disk: &&DataDisk| peer.registered_op.or(peer.gate_op).is_some_and(|op| disk.keys_op > op);
             let mut disks = self.disks.iter().filter(|disk| disk.is_lio()).filter(reported);
             disks.any(|disk| disk.keys.iter().any(|key| key.is_earlier_than(present)))
         };

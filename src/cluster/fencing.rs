@@ -302,12 +302,8 @@ impl Node {
     /// view must condemn it.
     pub(super) fn has_unknown_keys(&self, view: &View, next_members: NodeSet) -> bool {
         self.disks.iter().flat_map(|disk| disk.owners(self.settings.cluster)).any(|(node, incarnation)| {
-            if !incarnation.is_plausible() && !view.has_member(node, incarnation) {
-                // Every view condemns such a key, but after the release it takes a new view to remove it.
-                return self.committed_phase == Phase::Released;
-            }
             let joins = next_members.contains(node) && self.incarnation_of(node) == incarnation;
-            incarnation > view.incarnations.of(node) && !joins
+            incarnation.is_plausible() && incarnation > view.incarnations.of(node) && !joins
         })
     }
 

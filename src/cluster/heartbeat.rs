@@ -47,6 +47,7 @@ impl Node {
             staged: self.staged_config(),
             spaces: self.spaces.version(),
             eviction_request: self.eviction_request(),
+            returned_keys: self.alarms.returned_keys,
         };
         let first = self.unchanged_since.filter(|first| Heartbeat { number: common.number, ..*first } == common);
         let since = self.unchanged_since.insert(first.unwrap_or(common)).number;

@@ -113,6 +113,7 @@ impl Node {
     fn record_release(&mut self, view: &View, step: &mut Step<'_>) {
         self.record_fenced();
         self.drain = Drain::DONE;
+        self.last_release = Some((*view, step.counters.op));
         self.disks.iter_mut().for_each(|disk| disk.abort_begun = NodeSet::EMPTY);
         step.trace(Trace::Released(view.id, view.members));
         // The keys of this node's earlier incarnations have been removed. The next read shows that it may register.

@@ -60,6 +60,7 @@ mod reconfigure;
 mod repair;
 pub mod requests;
 mod reregister;
+mod returned_keys;
 mod same_lun;
 mod service_traffic;
 pub mod services;

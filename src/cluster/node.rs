@@ -7,7 +7,7 @@ use heapless::Vec;
 
 use super::acceptor_state::{Acceptor, PendingExclusion};
 use super::data::{DataDisk, Drain};
-use super::event::{Action, Actions, Boot, Event, Score, SelfFence, Settings};
+use super::event::{Action, Actions, Boot, Event, Op, Score, SelfFence, Settings};
 use super::lockspaces::{SpaceCoordinator, Spaces};
 use super::named_configs::NamedConfigs;
 use super::peers::{CloneSigns, Peers, Session};
@@ -71,6 +71,8 @@ pub struct Node {
     pub(super) committed: Option<View>,
     /// The phase of `committed`: `Committed` or `Released`.
     pub(super) committed_phase: Phase,
+    /// The last view that this node knows to be released, and the last operation that was issued before it knew.
+    pub(super) last_release: Option<(View, Op)>,
     /// The view that admitted this incarnation.
     pub(super) admitted: Option<ViewId>,
     /// This node acts on no view older than this one.
@@ -157,6 +159,7 @@ impl Node {
             acceptor: Acceptor::new(),
             committed: None,
             committed_phase: Phase::Committed,
+            last_release: None,
             admitted: None,
             acked_view: ViewId::ZERO,
             join_nonce: Nonce(0),

@@ -1,6 +1,6 @@
 //! Types of `operator`: requests, the reasons why they are refused, and the record of former members.
 
-use crate::base::{Incarnation, NodeId, ViewId};
+use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
 use crate::wire::EvictionRequest;
 
 /// Size of the departure history. When it is full, the oldest entry is dropped.
@@ -76,6 +76,8 @@ pub struct Departure {
 pub struct LastingAlarms {
     /// The steps that were cut short by a livelock, which is a bug.
     pub unfinished_steps: u32,
+    /// The nodes whose keys have come back after they were fenced. They may have written.
+    pub returned_keys: NodeSet,
 }
 
 /// The operator request in progress on this node.

@@ -208,6 +208,8 @@ pub struct NodeStatus {
     /// Age of the last change of its slot on the quorum disk. For this node: age of the last good cycle. `None` if
     /// there was none.
     pub slot_ms_ago: Option<u64>,
+    /// The fenced nodes whose keys it has seen come back, until its operator dismisses that.
+    pub returned_keys: NodeSet,
     /// Evicted, and not yet proven fenced.
     pub victim: bool,
     /// Why an operator may not evict it now. For this node: why it may not leave.
@@ -506,6 +508,10 @@ impl Node {
             forgiven: self.forgiven(node),
             slot_ms_ago: if me { self.qdisk.last_good_ms } else { peer.slot_changed_ms }
                 .map(|at| now_ms.saturating_sub(at)),
+            returned_keys: match peer.heartbeat.filter(|_| self.peers.is_alive(node)) {
+                _ if me => self.alarms.returned_keys,
+                heartbeat => heartbeat.map_or(NodeSet::EMPTY, |last| last.returned_keys),
+            },
             ack_refused: self.may_acknowledge(node).err(),
             kept_out_ms: if self.peers.is_alive(node) && !member { self.kept_out_ms(node) } else { 0 },
             fence_refused: if me { self.may_leave().err() } else { self.may_fence(node).err() },

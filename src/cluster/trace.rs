@@ -125,6 +125,13 @@ pub enum Trace {
         /// The key.
         key: PrKey,
     },
+    /// Alarm: the key of a fenced incarnation is on a data disk again.
+    KeyReturned {
+        /// Disk index.
+        disk: u8,
+        /// The key.
+        key: PrKey,
+    },
     /// A peer runs another configuration, and its votes do not count.
     OtherConfig(NodeId, ConfigStamp),
     /// A configuration is staged. It becomes active once a view is committed with it.

@@ -246,6 +246,7 @@ mod tests {
             staged: ConfigStamp::NONE,
             spaces: 0,
             eviction_request: None,
+            returned_keys: NodeSet::EMPTY,
         }
     }
 

@@ -311,6 +311,8 @@ pub struct Heartbeat {
     /// The eviction requested by the sender's operator. It names the sender itself if the sender is leaving the
     /// cluster.
     pub eviction_request: Option<EvictionRequest>,
+    /// The fenced nodes whose keys the sender has seen come back. It may have removed them before any other node read.
+    pub returned_keys: NodeSet,
 }
 
 /// A request to remove one incarnation of a node from the membership.

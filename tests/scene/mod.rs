@@ -61,6 +61,7 @@ pub fn released() -> Status {
             forgiven: quorate::cluster::patience::Forgiven::AsConfigured,
             longest_silence_ms: [0, 412, 398, 3_140, 405][usize::from(id) - 1],
             slot_ms_ago: Some(90 * u64::from(id)),
+            returned_keys: NodeSet::EMPTY,
             victim: false,
             fence_refused: None,
             ack_refused: Some(RequestRefused::NotAwaited),

@@ -4,6 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
+use super::super::words::services::some_nodes;
 use super::super::words::{
     Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
 };
@@ -125,6 +126,15 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 
 /// Faults that do not block this node yet. `Waiting for` names the one that does.
 fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+    let witnesses = || snapshot.status.nodes.iter().filter(|node| !node.returned_keys.is_empty());
+    if witnesses().next().is_some() {
+        tell(format_args!(
+            "the key of a fenced node has come back, so {} may have written to the data disks. Find out whether the \
+             target has restarted, and check the file systems. Then run `quorate dismiss` on {}",
+            some_nodes(snapshot, witnesses().fold(NodeSet::EMPTY, |all, node| all.union(node.returned_keys))),
+            some_nodes(snapshot, witnesses().map(|node| node.id).collect())
+        ))?;
+    }
     if let times @ 1.. = snapshot.status.alarms.unfinished_steps {
         tell(format_args!(
             "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \

@@ -87,6 +87,12 @@ impl Display for WithNames<'_, Trace> {
             Trace::ForeignKey { disk: index, key } => {
                 write!(f, "ALARM: {} has the key {key} of another cluster; `status` says what to do.", disk(index))
             }
+            Trace::KeyReturned { disk: index, key } => write!(
+                f,
+                "ALARM: the key of a fenced node has come back to {}: {}. Removing it again; see `status`.",
+                disk(index),
+                WithNames(snapshot, key)
+            ),
             Trace::ConfigStaged(config) => write!(f, "Configuration {config} is ready to be agreed on."),
             Trace::ConfigTaken(config) => write!(f, "Now running configuration {config}."),
             Trace::ConfigMissing(config) => {

@@ -123,6 +123,7 @@ pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
         staged: ConfigStamp::NONE,
         spaces: (input.peek() & 7).into(),
         eviction_request: input.flag().then(|| EvictionRequest { node: node(input), incarnation: incarnation(input) }),
+        returned_keys: NodeSet::EMPTY,
     }
 }
 

@@ -38,7 +38,7 @@ impl Checker {
             SelfFence::KeyGone { disk } => {
                 let state = entry.registers[usize::from(disk)];
                 // A target that lost every registration is not a fence: no node may reset for that alone.
-                state.preempted || (!key_there(disk) && state.empty_since != Some(now))
+                state.preempted || state.came_back || (!key_there(disk) && state.empty_since != Some(now))
             }
             SelfFence::NexusLost { disk } => !key_ours(disk),
             SelfFence::RegisterUnknown { disk } => {

@@ -5,7 +5,7 @@ use quorate::base::{Incarnation, NodeId, PrKey, View, ViewId};
 use quorate::disk::{SlotRead, Standing};
 use quorate::scsi::{Held, TYPE_WERO};
 
-use super::{Checker, IncarnationId};
+use super::{Checker, IncarnationId, Known};
 use crate::queue::Micros;
 
 /// The registration of one incarnation on one disk.
@@ -21,6 +21,8 @@ pub struct RegisterState {
     pub done: bool,
     /// A PREEMPT removed the key.
     pub preempted: bool,
+    /// The key was removed, and came back with an earlier state of the target.
+    pub came_back: bool,
     /// The node has read the keys since and can tell that it was fenced.
     pub seen_fenced: bool,
     /// The PREEMPT came from an initiator outside the cluster.
@@ -153,6 +155,21 @@ impl Checker {
         }
     }
 
+    /// A target has gone back from the keys `before` to the keys `now`. No node can tell that its own key had been
+    /// preempted, or that a missing one was not.
+    pub fn target_went_back(&mut self, disk: u8, before: &[PrKey], now: &[PrKey]) {
+        if now.is_empty() {
+            return self.registrations_lost(disk);
+        }
+        for key in before.iter().filter(|key| !now.contains(key)) {
+            self.preempted_from_outside(disk, *key);
+        }
+        for owner in now.iter().filter_map(|key| key.owner(self.settings.cluster)).collect::<Vec<_>>() {
+            let state = self.register_state(owner, disk);
+            (state.came_back, state.preempted, state.from_outside) = (state.came_back || state.preempted, false, false);
+        }
+    }
+
     /// A committed view orders its members to register again. A member whose key was preempted by an outside initiator
     /// cannot tell that from the loss.
     pub(super) fn ordered_again(&mut self, view: &View) {
@@ -194,6 +211,10 @@ impl Checker {
             known.fenced = now;
             known.clone()
         });
+        // Any member of a released view may remove a key that this view condemns.
+        let fenced =
+            |known: &Known| known.view.has_member(issuer.0, issuer.1) && known.view.condemns_key(owner.0, owner.1);
+        let by = by.or_else(|| self.released().filter(|known| fenced(known)).last().cloned());
         let Some(by) = by else {
             let text = format!(
                 "node {} preempted {key} on disk {disk}, whose owner no committed view of the issuer condemns",

@@ -24,6 +24,7 @@ mod outages;
 mod path_jobs;
 mod paths;
 mod patience;
+mod returned_keys;
 mod services;
 mod services_placement;
 mod services_plans;
@@ -46,6 +47,7 @@ use outages::*;
 use path_jobs::*;
 use paths::*;
 use patience::*;
+use returned_keys::*;
 use services::*;
 use services_placement::*;
 use services_plans::*;
@@ -123,6 +125,9 @@ macro_rules! each_directed_scenario {
             i4_joins_and_clean_leaves_wait_for_nothing,
             i4_leaver_with_a_disk_fault_is_waited_for,
             i4_long_drain_is_no_failure_to_fence,
+            i4_key_that_comes_back_is_removed_with_an_alarm,
+            i4_key_that_keeps_coming_back_causes_no_view,
+            i4_earlier_key_that_comes_back_leaves_no_member_without_access,
             i5_evicted_node_resets_when_told,
             q1_promise_not_on_disk_may_be_lost,
             q2_no_command_while_slot_write_is_overdue,

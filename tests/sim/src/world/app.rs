@@ -4,7 +4,7 @@ use quorate::base::{NodeId, ViewId};
 use quorate::cluster::status::Stage;
 
 use super::machine::{Machine, Power};
-use super::{Due, SESSION, World};
+use super::{DataDisk, Due, SESSION, World};
 use crate::check::Write;
 use crate::queue::{MS, Micros, S};
 use crate::unit::Nexus;
@@ -25,7 +25,7 @@ pub(super) struct WriteFlight {
     inside: Option<Nexus>,
     /// When it reaches the medium, once it is inside.
     ends: Micros,
-    /// The write was accepted while the target had lost its reservation: the documented exception of I4.
+    /// The write was accepted while the target had lost its reservation or its fence: the exceptions of I4.
     unguarded: bool,
 }
 
@@ -99,7 +99,8 @@ impl World {
             self.counters.writes_refused += 1;
             return;
         }
-        let unguarded = self.disks[disk].unguarded;
+        let DataDisk { target, returned, unguarded, .. } = &self.disks[disk];
+        let unguarded = *unguarded || target.key_of(nexus).is_some_and(|key| returned.contains(&key));
         // An operator who sets `drain_ms` knows that the disk is faster than that.
         let slowest = self.options.drain_ms.map_or(WORK_MAX, |ms| WORK_MAX.min(u64::from(ms) * MS * 5 / 6));
         let is_slow = self.rng.chance(self.options.slow_writes);

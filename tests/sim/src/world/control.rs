@@ -9,7 +9,7 @@ use quorate::cluster::status::Status;
 use quorate::scsi::PrCommand;
 
 use super::machine::{Input, Power};
-use super::{CLUSTER, Due, World};
+use super::{CLUSTER, Due, SESSION, World};
 use crate::qdisk::SECTOR_BYTES;
 use crate::queue::{MS, Micros};
 use crate::unit::Unit;
@@ -129,6 +129,17 @@ impl World {
     /// An operator announces that this node may stand still.
     pub fn expect_pause(&mut self, node: NodeId, within: Micros) {
         self.give(node.index(), self.machines[node.index()].boot, Input::ExpectPause((within / 1000) as u32));
+    }
+
+    /// An operator dismisses the alarms of this node.
+    pub fn dismiss(&mut self, node: NodeId) {
+        self.give(node.index(), self.machines[node.index()].boot, Input::Dismiss);
+    }
+
+    /// Registers this key for the session that the node had before its last boot.
+    pub fn register_earlier_session(&mut self, node: NodeId, disk: usize, key: PrKey) {
+        let nexus = self.disks[disk].nexuses[node.index()] - SESSION;
+        let _ = self.tool(disk, nexus, PrCommand::Register { key, aptpl: true });
     }
 
     /// Operators admit all nodes that are kept out because of repeated failures.

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use quorate::base::limits::NODES_MAX;
-use quorate::base::{ClusterId, NodeId, NodeSet};
+use quorate::base::{ClusterId, NodeId, NodeSet, PrKey};
 use quorate::cluster::event::QdiskSettings;
 use quorate::cluster::services::spec::ServiceSpec;
 use quorate::cluster::{Actions, Settings};
@@ -123,6 +123,8 @@ struct DataDisk {
     /// The target lost its state, or an operator released the reservation, and there is no new reservation yet: the
     /// documented exception of I4.
     unguarded: bool,
+    /// Keys that came back with an earlier state of the target. Until they are removed again, I4 cannot hold.
+    returned: Vec<PrKey>,
 }
 
 /// The whole simulation. A clone continues exactly as the original would.
@@ -208,6 +210,7 @@ impl World {
                 abort_ends: 0,
                 paths: vec![Path::default(); nodes],
                 unguarded: false,
+                returned: Vec::new(),
             })
             .collect();
         let uuid = u128::from(rng.bits()) << 64 | u128::from(rng.bits()) | 1;

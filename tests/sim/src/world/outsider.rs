@@ -66,6 +66,7 @@ impl World {
                 staged: self.settings.stamp(),
                 spaces: u32::MAX,
                 eviction_request: None,
+                returned_keys: NodeSet::EMPTY,
             }),
             1 => Message::Prepare { term },
             2 => Message::Withdrawn { id: self.status(to).and_then(|status| status.view).map_or(id, |view| view.0.id) },

@@ -220,6 +220,7 @@ impl World {
             self.tell(|| format!("   disk {disk}: key {key} of nexus {} preempted by n{}", nexus + 1, node + 1));
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
+            self.disks[disk].returned.retain(|returned| returned != key);
             // LIO aborts nothing unless the victim held the reservation.
             if effects.aborts && (self.options.personality != Personality::Lio || holder == Some(*key)) {
                 self.disks[disk].abort_ends = self.disks[disk].abort_ends.max(self.await_writes(*nexus, disk));
@@ -334,9 +335,13 @@ impl World {
         }
     }
 
-    /// A target comes back with an earlier state of its reservations.
+    /// A target comes back with an earlier state of its reservations. The keys in it can write again.
     pub fn restore_target(&mut self, disk: usize, state: Unit) {
         self.tell(|| format!("   disk {disk}: goes back to the keys {:?}", state.keys().collect::<Vec<_>>()));
+        let before: Vec<PrKey> = self.disks[disk].target.keys().collect();
+        self.disks[disk].returned.extend(state.keys().filter(|key| !before.contains(key)));
+        self.disks[disk].unguarded = state.held().is_none();
+        self.checker.target_went_back(disk as u8, &before, &state.keys().collect::<Vec<_>>());
         self.disks[disk].target = state;
     }
 
