@@ -103,6 +103,8 @@ pub enum Outcome {
     Found,
     /// Failure. For a probe: the resource could not be started.
     Failed(Fault),
+    /// Only for a stop: the resource is not active, but writes of it have failed, and may still reach the disk.
+    DoneAfterIoError,
 }
 
 /// Why an operation failed, in a form that fits into a frame. The node's own event log has the details.
@@ -130,6 +132,8 @@ pub enum Fault {
     Busy,
     /// No network interface with a carrier is on the address's network. A restart would not help.
     NoLink,
+    /// The disk or the file system has reported an I/O error.
+    Io,
 }
 
 /// A failed operation.

@@ -138,7 +138,7 @@ impl Runner {
         }
         match (job.operation, outcome) {
             (_, Outcome::Failed(_)) => {}
-            (Operation::Probe | Operation::Stop, Outcome::Done) => self.active[job.resource] = false,
+            (Operation::Probe, Outcome::Done) | (Operation::Stop, _) => self.active[job.resource] = false,
             _ => self.active[job.resource] = true,
         }
         self.job = None;
@@ -151,7 +151,7 @@ impl Runner {
         text.split(u8::is_ascii_digit).for_each(|piece| digest.update(piece));
         let digest = digest.finalize();
         let before = std::mem::replace(&mut self.logged[job.resource][job.operation as usize], digest);
-        before != digest || (outcome == Outcome::Done && !job.operation.only_reads())
+        before != digest || (!matches!(outcome, Outcome::Failed(_)) && !job.operation.only_reads())
     }
 
     /// True while a start or a stop is in flight.

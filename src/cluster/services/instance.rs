@@ -315,7 +315,7 @@ impl Instance {
         let InFlight { resource, operation, excused, outcome: Some(outcome), .. } = *in_flight else { return };
         self.in_flight = None;
         let failure = match outcome {
-            Outcome::Done | Outcome::Found => None,
+            Outcome::Done | Outcome::DoneAfterIoError | Outcome::Found => None,
             Outcome::Failed(fault) => Some(Failure { resource, operation, fault }),
         };
         let index = usize::from(resource);

@@ -113,6 +113,7 @@ impl Display for Plain<Fault> {
             Fault::Damaged => "the file system is damaged",
             Fault::Busy => "in use",
             Fault::NoLink => "no link to its network",
+            Fault::Io => "I/O error",
         })
     }
 }
@@ -134,6 +135,7 @@ pub fn remedy(snapshot: &Snapshot<'_>, id: ServiceId, failure: Failure) -> &'sta
         (Fault::Damaged, _) => "stop the service and run fsck by hand",
         (Fault::Busy, _) => "end the process that uses it, see `events` there",
         (Fault::NoLink, _) => "check the address for a typo, then the interface and its cable",
+        (Fault::Io, _) => "see `dmesg` there, and check the disk and the paths to it",
     }
 }
 
