@@ -528,6 +528,7 @@ fn self_fence(why: SelfFence) -> &'static str {
         SelfFence::RegisterUnknown { .. } => "the outcome of its REGISTER is unknown",
         SelfFence::Clone => "another machine runs as this node",
         SelfFence::Overtaken(_) => "a later incarnation is known",
+        SelfFence::DiskFault(_) => "a disk has failed under a service",
         SelfFence::ServiceStuck(_) => "a service cannot be stopped",
         SelfFence::JournalLeft(_) => "its journal has to be replayed",
     }

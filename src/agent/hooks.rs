@@ -345,9 +345,11 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
 /// The events about services whose sentences begin with `ALARM`.
 fn service_alarm(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
     let node = match event {
-        ServiceEvent::State(_, node, State::Stuck) => Some(node),
+        ServiceEvent::State(_, node, State::Stuck) | ServiceEvent::Tainted(_, node) => Some(node),
         ServiceEvent::Failed(_, node, failure) if needs_repair(failure) => Some(node),
-        ServiceEvent::Amended(Amendment { request, .. }) if matches!(request.verb, Verb::Reset | Verb::Conflict) => {
+        ServiceEvent::Amended(Amendment { request, .. })
+            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::Evict) =>
+        {
             request.node
         }
         ServiceEvent::GaveUp(..) | ServiceEvent::LeaseLost => None,

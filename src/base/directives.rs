@@ -31,13 +31,15 @@ pub enum Verb {
     Reset,
     /// By the coordinator only: the service is active on several nodes, and is stopped on all (rule V4).
     Conflict,
+    /// By the coordinator only: the named node has had a disk fault, and resets itself so that it is fenced (rule V7).
+    Evict,
 }
 
 impl Verb {
     /// All verbs, in the order of their numbers.
-    pub const ALL: [Verb; 11] = {
+    pub const ALL: [Verb; 12] = {
         use Verb::*;
-        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict]
+        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict, Evict]
     };
 }
 
@@ -77,6 +79,8 @@ bitflags::bitflags! {
         const FROZEN = 4;
         /// A node was reset because it could not stop the service. No further node is.
         const RESET_USED = 8;
+        /// A node was evicted for a disk fault under the service. No further node is, until it has run well for a while.
+        const EVICTION_USED = 16;
     }
 }
 
@@ -97,7 +101,7 @@ impl Directive {
 
     /// Carries out a request about this service.
     fn amend(&mut self, request: ServiceRequest) {
-        let forgiven = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED;
+        let forgiven = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::EVICTION_USED;
         match request.verb {
             Verb::Start | Verb::Move => (self.flags, self.moved_to) = (self.flags - forgiven, request.node),
             Verb::Restart => self.flags -= forgiven,
@@ -105,6 +109,7 @@ impl Directive {
             Verb::Freeze => self.flags |= Flags::FROZEN,
             Verb::Thaw => self.flags -= Flags::FROZEN,
             Verb::Reset => self.flags |= Flags::RESET_USED,
+            Verb::Evict => self.flags |= Flags::EVICTION_USED,
             Verb::Conflict => self.flags |= Flags::STOPPED | Flags::CONFLICT,
             Verb::Drain | Verb::Undrain | Verb::Ack => {}
         }

@@ -107,6 +107,14 @@ pub enum Outcome {
     DoneAfterIoError,
 }
 
+impl Outcome {
+    /// True if a disk or a file system has reported an I/O error.
+    pub const fn is_io_error(self) -> bool {
+        const EIO: u8 = 5;
+        matches!(self, Outcome::DoneAfterIoError | Outcome::Failed(Fault::Io | Fault::Errno(EIO)))
+    }
+}
+
 /// Why an operation failed, in a form that fits into a frame. The node's own event log has the details.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Fault {
@@ -226,6 +234,8 @@ pub struct ServiceReport {
     pub give_ups: u8,
     /// The permitted response to `State::Stuck`.
     pub on_stuck: OnStuck,
+    /// Writes of the service may have been given up here, and may still reach a disk (rule V7).
+    pub tainted: bool,
     /// The service ran here until a new configuration changed its resources.
     pub was_here: bool,
 }

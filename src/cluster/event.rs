@@ -266,6 +266,8 @@ pub enum SelfFence {
     JournalLeft(SpaceName),
     /// This service cannot be stopped, and a view orders the reset so that another node can run it.
     ServiceStuck(ServiceId),
+    /// This service cannot run here after a disk fault, and a view orders the reset so that another node can run it.
+    DiskFault(ServiceId),
 }
 
 /// Why the target of a data disk is not used.

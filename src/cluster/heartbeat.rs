@@ -105,7 +105,8 @@ impl Node {
         standing.set(Standing::CANNOT_FENCE, cannot_fence);
         standing.set(Standing::QDISK_OK, self.settings.qdisk.is_some() && self.qdisk_usable());
         standing.set(Standing::DATA_OK, self.disks.iter().all(DataDisk::usable));
-        standing.set(Standing::DISK_FAULT, self.disks.iter().any(|disk| disk.has_failed));
+        let disk_fault = self.disks.iter().any(|disk| disk.has_failed) || self.services.has_taint();
+        standing.set(Standing::DISK_FAULT, disk_fault);
         standing.set(Standing::GATE_OPEN, self.gate.is_some());
         standing.set(Standing::SCORE_OK, self.score_ok());
         standing.set(Standing::UNANSWERED, !self.heuristics_passed());

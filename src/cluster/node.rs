@@ -205,6 +205,7 @@ impl Node {
         if paused_ms > 0 {
             self.peers.stood_still(paused_ms);
             self.drain.stood_still(paused_ms);
+            self.services.stood_still(paused_ms);
         }
         // The stall may have begun right after the last step.
         if self.now_ms > self.next_heartbeat_ms + self.settings.timing.jitter_ms() {

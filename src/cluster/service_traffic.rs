@@ -1,7 +1,7 @@
 //! Glue between `services` and the node, and the lease under which a node keeps its services.
 
 use super::data::DataDisk;
-use super::event::{Action, Op, SelfFence};
+use super::event::{Action, Op};
 use super::node::Node;
 use super::requests::DepartureReason;
 use super::services::{Context, Effects, Overview, ServiceRefused, Services};
@@ -37,7 +37,7 @@ impl Node {
             return None;
         }
         let view = self.joined_view().filter(|view| view.config == self.config)?;
-        let stuck = self.service_overview().map_or(NodeSet::EMPTY, |overview| overview.stuck());
+        let candidates = self.service_overview().map_or(NodeSet::EMPTY, |overview| overview.reset_candidates());
         let can_spare = |node: &NodeId| self.votes_without(&view, NodeSet::of(*node)) >= quorum(&self.settings);
         let cx = Context {
             now_ms: self.now_ms,
@@ -49,10 +49,10 @@ impl Node {
             quorate: self.is_quorate(),
             gate_open: self.gate.is_some(),
             disks_ok: self.disks.iter().all(DataDisk::usable),
-            disks_lost: !self.disks.is_empty() && !self.disks.iter().any(DataDisk::usable),
+            disks_read_ms: self.disks.iter().map(|disk| disk.own_key_ms.unwrap_or(0)).min().unwrap_or(u64::MAX),
             leased: self.now_ms < self.service_lease_ms(),
             endpoints_free: self.now_ms >= self.takeover_ms(),
-            resettable: stuck.iter().filter(can_spare).collect(),
+            resettable: candidates.iter().filter(can_spare).collect(),
         };
         Some(act(&mut self.services, &cx))
     }
@@ -64,8 +64,14 @@ impl Node {
         });
         match polled {
             Some(Ok(needs_view)) => step.progressed |= needs_view,
-            Some(Err(service)) => self.self_fence(SelfFence::ServiceStuck(service), step),
+            Some(Err(reason)) => self.self_fence(reason, step),
             None => {}
+        }
+        // The audit would do the same, but a move should not wait for it.
+        if let Some(stopped_ms) = self.services.unconfirmed_stop_ms() {
+            for disk in self.disks.iter_mut().filter(|disk| disk.issued_ms < stopped_ms) {
+                disk.read_keys_after(step.counters.op);
+            }
         }
     }
 

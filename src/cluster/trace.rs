@@ -215,6 +215,8 @@ pub enum ServiceEvent {
     State(ServiceId, NodeId, State),
     /// An operation has failed on this or another member.
     Failed(ServiceId, NodeId, Failure),
+    /// A disk has failed under a service on this or another member, so it leaves that node only by a fence.
+    Tainted(ServiceId, NodeId),
     /// This node gives a service up, and does not try it again for this many milliseconds.
     GaveUp(ServiceId, u32),
     /// A view has carried out a request.

@@ -307,6 +307,12 @@ pub struct TimingFault {
 }
 
 impl Timing {
+    /// For this long a service stays with an owner whose disk has failed, although another node has all disks. Paths
+    /// come back, and the hand-over costs the owner a reset. 30 s by default.
+    pub const fn disk_patience_ms(&self) -> u64 {
+        6 * self.io_timeout_ms as u64
+    }
+
     /// Checks the constraints between the timing values. The range of each is in the list of keys.
     ///
     /// Safety does not depend on these times: a late node is stopped by its promise and by the disk. They decide how soon a failure

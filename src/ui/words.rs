@@ -633,6 +633,11 @@ impl Display for ResetReason<'_> {
                 Some(service) => write!(f, "service {} cannot be stopped", service.name),
                 None => f.write_str("a service of the previous configuration cannot be stopped"),
             },
+            SelfFence::DiskFault(id) => write!(
+                f,
+                "a disk has failed under service {}, and another node may run it only after this one is fenced",
+                self.1.services.get(id).as_ref().map_or("?", |service| service.name.as_str())
+            ),
             SelfFence::JournalLeft(name) => {
                 write!(f, "GFS2 {name} withdrew after an error, and the other nodes must replay its journal")
             }

@@ -28,13 +28,13 @@ pub struct Context<'a> {
     pub gate_open: bool,
     /// All data disks answer.
     pub disks_ok: bool,
-    /// None does, so those of every service are among them.
-    pub disks_lost: bool,
+    /// Each of them has answered a read of its keys that was issued at this time or later.
+    pub disks_read_ms: u64,
     /// No other node can have taken over this node's services (rule V5).
     pub leased: bool,
     /// The leases of all evicted nodes have expired, so they have withdrawn their addresses and ports.
     pub endpoints_free: bool,
-    /// The members that cannot stop a service, and without which the others would keep quorum.
+    /// The members that cannot stop a service or are tainted, and without which the others would keep quorum.
     pub resettable: NodeSet,
 }
 

@@ -1,6 +1,7 @@
 //! Connects the planner with the supervisors: the exchange of reports, plans and requests under the current view.
 
 use super::context::{Context, Effects};
+use super::instance::Instance;
 use super::overview::{Overview, Reports};
 use super::planner::Planner;
 use super::spec::ServiceSpec;
@@ -9,7 +10,7 @@ use crate::base::directives::{Amendment, ServiceRequest, Verb};
 use crate::base::limits::NODES_MAX;
 use crate::base::service::{Outcome, Plan, State};
 use crate::base::{Directives, NodeId, ServiceId, View, ViewId};
-use crate::cluster::event::{Op, System};
+use crate::cluster::event::{Op, SelfFence, System};
 use crate::cluster::trace::ServiceEvent;
 use crate::wire::ServicesReport;
 
@@ -93,6 +94,23 @@ impl Services {
         self.supervisor.holds_any()
     }
 
+    /// May writes that a service has given up still be on their way (rule V7)?
+    pub fn has_taint(&self) -> bool {
+        self.supervisor.outdated_fault_ms.is_some() || self.supervisor.instances.iter().any(Instance::is_tainted)
+    }
+
+    /// When the last stop ended that counts only once all data disks have answered (rule V7).
+    pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
+        self.supervisor.instances.iter().filter_map(Instance::unconfirmed_stop_ms).max()
+    }
+
+    /// A stall does not end a taint, since a clock that has jumped looks the same.
+    pub fn stood_still(&mut self, ms: u64) {
+        let supervisor = &mut self.supervisor;
+        let taints = supervisor.instances.iter_mut().map(|instance| &mut instance.fault_ms);
+        taints.chain([&mut supervisor.outdated_fault_ms]).flatten().for_each(|fault_ms| *fault_ms += ms);
+    }
+
     /// The request of this node's operator that no view has carried out yet.
     pub fn pending(&self) -> Option<ServiceRequest> {
         self.request.map(|(request, _)| request)
@@ -137,6 +155,9 @@ impl Services {
             if let Some(failure) = new.failure.filter(|_| new.failure != old.failure) {
                 effects.log(ServiceEvent::Failed(spec.id, from, failure));
             }
+            if new.tainted && !old.tainted {
+                effects.log(ServiceEvent::Tainted(spec.id, from));
+            }
             if new.state != old.state && (new.state.holds() || old.state.holds()) {
                 effects.log(ServiceEvent::State(spec.id, from, new.state));
             }
@@ -146,8 +167,8 @@ impl Services {
     /// Advances everything as far as it goes without a further message or result.
     ///
     /// # Errors
-    /// The service for which this node has to reset itself.
-    pub fn poll(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), ServiceId> {
+    /// The reason why this node has to reset itself.
+    pub fn poll(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), SelfFence> {
         if self.view.as_ref().is_none_or(|view| view.id != cx.view.id) {
             self.follow_view(cx, effects)?;
         }
@@ -169,7 +190,7 @@ impl Services {
     }
 
     /// Rule V2: the orders of an older view are void.
-    fn follow_view(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), ServiceId> {
+    fn follow_view(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), SelfFence> {
         self.plan = Plan::default();
         self.planner = Planner::default();
         let Some(old) = self.view.replace(*cx.view) else { return Ok(()) };
@@ -191,7 +212,7 @@ impl Services {
         last: Amendment,
         cx: &Context<'_>,
         effects: &mut dyn Effects,
-    ) -> Result<(), ServiceId> {
+    ) -> Result<(), SelfFence> {
         let Amendment { by, request, .. } = last;
         effects.log(ServiceEvent::Amended(last));
         self.request.take_if(|(own, _)| (cx.me, *own) == (by, request));
@@ -201,9 +222,12 @@ impl Services {
         let Some(instance) = self.supervisor.instance(request.service) else { return Ok(()) };
         match request.verb {
             Verb::Reset if request.node == Some(cx.me) && instance.state() == State::Stuck => {
-                return Err(request.service);
+                return Err(SelfFence::ServiceStuck(request.service));
             }
-            Verb::Reset | Verb::Conflict => {}
+            Verb::Evict if request.node == Some(cx.me) && instance.is_tainted() => {
+                return Err(SelfFence::DiskFault(request.service));
+            }
+            Verb::Reset | Verb::Conflict | Verb::Evict => {}
             _ => instance.requested(request, cx, effects),
         }
         Ok(())

@@ -87,6 +87,10 @@ pub(super) struct Instance {
     pub stopped_here: bool,
     /// See `ServiceReport::was_here`.
     pub was_here: bool,
+    /// The last sign of a disk fault under this service, for as long as it taints this node (rule V7).
+    pub fault_ms: Option<u64>,
+    /// When the last stop of a resource has succeeded.
+    stopped_ms: u64,
     duty: Duty,
     /// Never `Unknown`.
     state: State,
@@ -108,11 +112,14 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    pub fn new(spec: &ServiceSpec) -> Instance {
+    /// `fault_ms`: the taint that it inherits.
+    pub fn new(spec: &ServiceSpec, fault_ms: Option<u64>) -> Instance {
         Instance {
             spec: spec.clone(),
             stopped_here: false,
             was_here: false,
+            fault_ms: fault_ms.filter(|_| spec.may_write()),
+            stopped_ms: 0,
             duty: Duty::Keep,
             state: State::Stopped,
             since_ms: 0,
@@ -143,6 +150,7 @@ impl Instance {
             failure: self.history.last,
             give_ups: self.history.give_ups,
             on_stuck: self.on_stuck,
+            tainted: self.is_tainted(),
             was_here: self.was_here,
         }
     }
@@ -176,6 +184,25 @@ impl Instance {
             self.due_ms = [0; RESOURCES_MAX];
             self.enter(State::Stopping, cx, effects);
         }
+    }
+
+    // ---- disk faults -------------------------------------------------------------------------------------------------
+
+    pub fn is_tainted(&self) -> bool {
+        self.fault_ms.is_some()
+    }
+
+    fn taint(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) {
+        if self.spec.may_write() && self.fault_ms.replace(cx.now_ms).is_none() {
+            effects.log(ServiceEvent::Tainted(self.spec.id, cx.me));
+        }
+    }
+
+    /// The end of a stop that is not reported yet. An unmount also succeeds if its writes have failed, and the path
+    /// may have gone only a moment ago. So the disks have to answer first, or to fail.
+    pub fn unconfirmed_stop_ms(&self) -> Option<u64> {
+        let has_stopped = self.state == State::Stopping && self.held == 0 && self.restart_from.is_none();
+        (has_stopped && self.spec.may_write() && !self.is_tainted()).then_some(self.stopped_ms)
     }
 
     // ---- requests and duties -----------------------------------------------------------------------------------------
@@ -212,6 +239,10 @@ impl Instance {
     /// Advances the state by the result of the last operation, and by the duty.
     pub fn poll(&mut self, duty: Duty, node_obstacle: Option<Obstacle>, cx: &Context<'_>, effects: &mut dyn Effects) {
         self.duty = duty;
+        if !cx.disks_ok && (self.state.holds() || self.is_tainted()) {
+            self.taint(cx, effects);
+        }
+        self.fault_ms.take_if(|fault_ms| cx.disks_ok && cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
         self.take_outcome(cx, effects);
         self.complete(cx, effects);
         if matches!(self.state, State::Stopped | State::Found) {
@@ -243,7 +274,7 @@ impl Instance {
             _ if self.is_busy() => {}
             State::Starting if self.started == self.count() => self.enter(State::Running, cx, effects),
             State::Stopping if self.restart_from == Some(self.held) => self.enter(State::Starting, cx, effects),
-            State::Stopping if self.held == 0 => {
+            State::Stopping if self.held == 0 && self.unconfirmed_stop_ms().is_none_or(|ms| ms <= cx.disks_read_ms) => {
                 // The pause begins only now. Otherwise a slow stop would use it up, and the service would never move.
                 let end_ms = cx.now_ms + u64::from(self.history.pause_ms());
                 self.history.pause = self.history.pause.map(|(failure, _)| (failure, end_ms));
@@ -290,9 +321,7 @@ impl Instance {
         let timeout_ms = match operation {
             Operation::Probe | Operation::Check => spec.check_timeout_ms,
             Operation::Start => spec.start_ms,
-            Operation::Stop if !cx.disks_lost => spec.stop_ms,
-            // A daemon that waits for a dead disk will not end, however long it is given.
-            Operation::Stop => spec.stop_ms.min(cx.timing.io_timeout_ms),
+            Operation::Stop => spec.stop_ms,
         };
         if operation == Operation::Start {
             // Even a start that fails may leave the resource active.
@@ -318,6 +347,9 @@ impl Instance {
             Outcome::Done | Outcome::DoneAfterIoError | Outcome::Found => None,
             Outcome::Failed(fault) => Some(Failure { resource, operation, fault }),
         };
+        if operation != Operation::Probe && outcome.is_io_error() {
+            self.taint(cx, effects);
+        }
         let index = usize::from(resource);
         self.due_ms[index] = match self.state {
             State::Starting | State::Running => cx.now_ms + u64::from(self.spec.resources[index].check_ms),
@@ -329,7 +361,7 @@ impl Instance {
             (Operation::Start, None) => self.started = resource + 1,
             (Operation::Check, None) => _ = self.unfit.take_if(|unfit| unfit.resource == resource),
             (Operation::Stop, None) => {
-                (self.held, self.started) = (resource, self.started.min(resource));
+                (self.held, self.started, self.stopped_ms) = (resource, self.started.min(resource), cx.now_ms);
                 if self.state == State::Stuck {
                     self.enter(State::Stopping, cx, effects);
                 }

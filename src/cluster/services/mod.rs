@@ -1,4 +1,4 @@
-//! Services that fail over: each runs on one member at a time. docs/PROTOCOL.md has the rules, V1 to V6.
+//! Services that fail over: each runs on one member at a time. docs/PROTOCOL.md has the rules, V1 to V7.
 //!
 //! ```text
 //! planner (on the coordinator) -- plan --> supervisor (on every member) -> one instance per service -> resources
@@ -12,6 +12,8 @@
 //! - The planner makes the next plan only when every member has reported for the present one. It names a new owner
 //!   only if the present plan names none, and no other member holds the service.
 //! - Both happen only under a released view, so all nodes that do not report are fenced.
+//! - After a disk fault a node is *tainted*: its writes may outlive its stop. Only that node may start the service, until
+//!   it is fenced or its disks have worked for a while.
 //!
 //! A move, step by step: a view records the target. All other members probe the service again, and are `Unknown`
 //! meanwhile, so the owner keeps its order to run. If the target can run the service, the next plan says stop. When the
@@ -27,4 +29,4 @@ mod supervisor;
 
 pub use context::{Context, Effects};
 pub use exchange::Services;
-pub use overview::{Overview, Reports, ServiceRefused, Spared};
+pub use overview::{Kept, Overview, Reports, ServiceRefused, Spared};

@@ -39,6 +39,8 @@ pub enum ServiceRefused {
     Conflict,
     /// The named node cannot run the service.
     Cannot(NodeId, Obstacle),
+    /// The service may leave the named node only by a fence (rule V7).
+    Tainted(NodeId),
     /// No other node can run the service.
     NowhereElse,
     /// No service waits for the named node.
@@ -54,6 +56,17 @@ pub enum Spared {
     ResetUsed,
     /// The node holds a frozen service, which would not be started again.
     HoldsFrozen,
+}
+
+/// Why a tainted node on which a service cannot run is not evicted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kept {
+    /// No other node could run the service.
+    NoHeir,
+    /// A node was evicted for this service before, and it has not run well since.
+    EvictionUsed,
+    /// The node holds this service, which is frozen, or works and could run nowhere else.
+    Holds(ServiceId),
 }
 
 impl Overview<'_> {
@@ -115,6 +128,44 @@ impl Overview<'_> {
         self.view.members.iter().filter(is_stuck).collect()
     }
 
+    /// The members that may have to be reset: they cannot stop some service, or are tainted for one.
+    pub fn reset_candidates(&self) -> NodeSet {
+        (0..self.specs.len()).map(|service| self.tainted(service)).fold(self.stuck(), NodeSet::union)
+    }
+
+    /// Rule V7: the members whose writes for this service may still reach a disk. No other node may start it.
+    pub fn tainted(&self, service: usize) -> NodeSet {
+        self.view.members.iter().filter(|node| self.report(service, *node).tainted).collect()
+    }
+
+    /// Should the service run, and can it neither do so on this node nor leave it without a fence?
+    pub fn is_stranded(&self, service: usize, node: NodeId) -> bool {
+        let ServiceReport { tainted, state, obstacle, give_ups, .. } = self.report(service, node);
+        // The pause after a failure ends for each new attempt.
+        let fails = give_ups > 0 && !matches!(state, State::Running | State::Stuck);
+        let is_wanted = !self.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
+        tainted && is_wanted && (fails || matches!(obstacle, Some(Obstacle::NoDisk | Obstacle::Failed(_))))
+    }
+
+    /// Why the node on which the service is stranded is not evicted.
+    pub fn kept(&self, service: usize, node: NodeId) -> Option<Kept> {
+        let has_heir = |service| {
+            self.best_among(service, self.view.members.without(self.tainted(service).union(NodeSet::of(node))))
+                .is_some()
+        };
+        let would_be_lost = |other: &usize| {
+            let works = self.report(*other, node).state == State::Running && !self.is_stranded(*other, node);
+            self.directive(*other).flags.contains(Flags::FROZEN) || (works && !has_heir(*other))
+        };
+        if !has_heir(service) {
+            Some(Kept::NoHeir)
+        } else if self.directive(service).flags.contains(Flags::EVICTION_USED) {
+            Some(Kept::EvictionUsed)
+        } else {
+            self.others_on(service, node).find(would_be_lost).map(|other| Kept::Holds(self.specs[other].id))
+        }
+    }
+
     /// The evicted owner of a service with `outside`. The service waits until that node rejoins, or for `ack`.
     pub fn awaited(&self, service: usize) -> Option<NodeId> {
         self.directive(service).owner.filter(|owner| self.specs[service].outside && !self.view.members.contains(*owner))
@@ -155,8 +206,13 @@ impl Overview<'_> {
     /// the one that ran it until a change of the configuration, the one with the fewest failures, the earliest in
     /// `nodes`, the one with the fewest services.
     pub fn best(&self, service: usize) -> Option<NodeId> {
+        self.best_among(service, self.view.members)
+    }
+
+    /// The best of these members.
+    pub(super) fn best_among(&self, service: usize, nodes: NodeSet) -> Option<NodeId> {
         let moved_to = self.directive(service).moved_to;
-        let free = self.view.members.without(self.may_hold(service));
+        let free = nodes.without(self.may_hold(service));
         free.iter().filter(|node| self.obstacle(service, *node).is_none()).min_by_key(|&node| {
             let ServiceReport { was_here, give_ups, .. } = self.report(service, node);
             let load = self.others_on(service, node).count();
@@ -177,7 +233,7 @@ impl Overview<'_> {
     /// The reason why it is refused.
     pub fn check(&self, mut request: ServiceRequest) -> Result<ServiceRequest, ServiceRefused> {
         let service = match request.verb {
-            Verb::Reset | Verb::Conflict => return Err(ServiceRefused::Unknown),
+            Verb::Reset | Verb::Conflict | Verb::Evict => return Err(ServiceRefused::Unknown),
             Verb::Drain | Verb::Undrain => return request.node.map(|_| request).ok_or(ServiceRefused::Unknown),
             Verb::Ack => {
                 let mut awaited = (0..self.specs.len()).filter_map(|service| self.awaited(service));
@@ -190,6 +246,10 @@ impl Overview<'_> {
         };
         if self.directive(service).flags.contains(Flags::FROZEN) && !matches!(request.verb, Verb::Freeze | Verb::Thaw) {
             return Err(ServiceRefused::Frozen);
+        }
+        let moves = request.verb == Verb::Move || (request.verb == Verb::Start && request.node.is_some());
+        if let Some(node) = self.tainted(service).iter().find(|node| moves && request.node != Some(*node)) {
+            return Err(ServiceRefused::Tainted(node));
         }
         match (request.verb, request.node) {
             (Verb::Move, None) => request.node = Some(self.best(service).ok_or(ServiceRefused::NowhereElse)?),

@@ -5,7 +5,7 @@ use super::overview::Overview;
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::SERVICES_MAX;
 use crate::base::service::{Obstacle, OnStuck, Order, Plan, State};
-use crate::base::{Directives, NodeId};
+use crate::base::{Directives, NodeId, NodeSet};
 
 /// When a cluster starts, the first node that is up waits this long for the others. It would get all services otherwise.
 const BOOT_WAIT_MS: u64 = 15_000;
@@ -21,6 +21,10 @@ pub(super) struct Planner {
     up_since_ms: Option<u64>,
     /// Since when each service's owner has been in trouble that another node does not share.
     trouble_since_ms: [Option<u64>; SERVICES_MAX],
+    /// Since when each service has been stranded on a node whose eviction would help.
+    stranded_since_ms: [Option<u64>; SERVICES_MAX],
+    /// Since when each service has run on a node that is not tainted.
+    well_since_ms: [Option<u64>; SERVICES_MAX],
 }
 
 /// The decision about one service.
@@ -40,7 +44,7 @@ impl Planner {
     /// Returns the next plan, if there is one. `first_start`: this node has never seen a service run.
     pub fn poll(&mut self, mut overview: Overview<'_>, first_start: bool, cx: &Context<'_>) -> Option<Plan> {
         if !cx.may_start() {
-            self.trouble_since_ms = Default::default();
+            (self.trouble_since_ms, self.stranded_since_ms) = Default::default();
             return None;
         }
         // Rule V1: a member that has not answered for the last plan may still act on the one before.
@@ -55,13 +59,20 @@ impl Planner {
         let before = overview.plan;
         let mut orders = before.orders;
         let waits_for_boots = self.members_are_booting(&overview, cx) && first_start;
+        let eviction = self.due_eviction(&overview, cx);
+        let evicting = eviction.map_or(NodeSet::EMPTY, |(_, node)| NodeSet::of(node));
         let mut request = operators_request(&overview);
+        if let Some((service, node)) = eviction.filter(|(_, node)| !has_movable_services(*node, &overview)) {
+            let evict =
+                ServiceRequest { verb: Verb::Evict, service: cx.specs[service].id, node: Some(node), force: false };
+            request = request.or(Some((cx.me, evict)));
+        }
         for (service, spec) in cx.specs.iter().enumerate() {
             let mut directive = overview.directive(service);
             self.expire(&mut directive, service, &overview, cx);
             // A start now would anticipate the operator's request, which may be to stop the service.
             let waits = waits_for_boots || request.is_some_and(|(_, request)| request.service == spec.id);
-            let decision = if waits { Order::Keep.into() } else { self.decide(service, &overview, cx) };
+            let decision = if waits { Order::Keep.into() } else { self.decide(service, evicting, &overview, cx) };
             let wanted = decision.order;
             let may_run =
                 !withdraws(before.orders[service], wanted) && record_owner(wanted, &mut directive, service, &overview);
@@ -91,29 +102,52 @@ impl Planner {
         cx.view.members.iter().any(boots) && self.up_since_ms.is_none_or(|up_ms| cx.now_ms - up_ms < BOOT_WAIT_MS)
     }
 
+    /// Rule V7: a service that has been stranded for long enough, and the node that has to be evicted for it.
+    fn due_eviction(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> Option<(usize, NodeId)> {
+        let mut due = None;
+        for service in 0..cx.specs.len() {
+            let helps = |node: &NodeId| overview.is_stranded(service, *node) && overview.kept(service, *node).is_none();
+            let node = cx.resettable.iter().find(helps);
+            let has_waited =
+                has_lasted(&mut self.stranded_since_ms[service], node.is_some(), cx.timing.disk_patience_ms(), cx);
+            due = due.or(node.filter(|_| has_waited).map(|node| (service, node)));
+        }
+        due
+    }
+
     /// Drops the parts of a directive that no longer apply.
-    fn expire(&self, directive: &mut Directive, service: usize, overview: &Overview<'_>, cx: &Context<'_>) {
-        directive
-            .moved_to
-            .take_if(|node| !overview.may_hold(service).contains(*node) && overview.obstacle(service, *node).is_some());
+    fn expire(&mut self, directive: &mut Directive, service: usize, overview: &Overview<'_>, cx: &Context<'_>) {
+        let tainted = overview.tainted(service);
+        directive.moved_to.take_if(|node| {
+            let cannot = overview.obstacle(service, *node).is_some() || !tainted.without(NodeSet::of(*node)).is_empty();
+            !overview.may_hold(service).contains(*node) && cannot
+        });
+        let runs = overview.holders(service).iter().any(|node| overview.report(service, node).state == State::Running);
+        let window_ms = cx.specs[service].taint_ms(&cx.timing);
+        if has_lasted(&mut self.well_since_ms[service], runs && tainted.is_empty(), window_ms, cx) {
+            directive.flags -= Flags::EVICTION_USED;
+        }
         if self.up_since_ms.is_some_and(|up_ms| cx.now_ms - up_ms >= RESET_FORGOTTEN_MS) {
             directive.flags -= Flags::RESET_USED;
         }
     }
 
-    fn decide(&mut self, service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
+    /// `evicting`: the node that is about to be evicted for a disk fault.
+    fn decide(&mut self, service: usize, evicting: NodeSet, overview: &Overview<'_>, cx: &Context<'_>) -> Decision {
         let flags = overview.directive(service).flags;
         let holders = overview.holders(service);
         let lasting_trouble = self.has_lasting_trouble(service, overview, cx);
         if flags.contains(Flags::FROZEN) {
             return Order::Keep.into();
         }
-        let Some(holder) = holders.first() else { return place(service, overview).into() };
+        let Some(holder) = holders.first() else { return place(service, evicting, overview).into() };
         let request = holders.iter().find(|node| resets(service, *node, lasting_trouble, overview, cx));
         let request = request.map(|node| (Verb::Reset, node));
         let unwanted = flags.contains(Flags::STOPPED) || overview.barred(service, holder).is_some();
         let found = overview.report(service, holder).state == State::Found;
         let has_old_config = |node| overview.report(service, node).obstacle == Some(Obstacle::OldConfig);
+        let has_better_place = evicting.is_empty() && has_better_place(service, holder, overview);
+        let should_move = unwanted || lasting_trouble || has_better_place || evicting.contains(holder);
         let order = if holders.count() > 1 {
             // Rule V4. The view records the conflict first, or the next coordinator would start the service again.
             if !flags.contains(Flags::CONFLICT) {
@@ -123,9 +157,10 @@ impl Planner {
         } else if found && (unwanted || !overview.unsure(service).is_empty()) {
             // Somebody has started it by hand, perhaps for a repair.
             Order::Keep
-        } else if unwanted || lasting_trouble || has_better_place(service, holder, overview) {
+        } else if flags.contains(Flags::STOPPED) || (should_move && !overview.report(service, holder).tainted) {
+            // Rule V7: on a tainted node a stop would gain nothing, since no other node could start the service.
             Order::Stop
-        } else if cx.view.members.iter().any(has_old_config) {
+        } else if unwanted || cx.view.members.iter().any(has_old_config) {
             // Rule V2: that member may hold these resources under an earlier definition.
             Order::Keep
         } else {
@@ -137,12 +172,24 @@ impl Planner {
     /// Has the owner been unable to run or to stop the service for a while, although another node could run it? An
     /// outage of a disk or a switch begins and ends on each node at a slightly different time, and must move nothing.
     fn has_lasting_trouble(&mut self, service: usize, overview: &Overview<'_>, cx: &Context<'_>) -> bool {
-        let mut reports = overview.holders(service).iter().map(|node| overview.report(service, node));
-        let troubled = reports.any(|report| report.obstacle.is_some() || report.state == State::Stuck);
-        let since_ms = &mut self.trouble_since_ms[service];
-        *since_ms = (troubled && overview.best(service).is_some()).then(|| since_ms.unwrap_or(cx.now_ms));
-        since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= cx.timing.io_timeout_ms.into())
+        let reports = || overview.holders(service).iter().map(|node| overview.report(service, node));
+        let troubled = reports().any(|report| report.obstacle.is_some() || report.state == State::Stuck);
+        let of_disks = reports().any(|report| report.tainted || report.obstacle == Some(Obstacle::NoDisk));
+        let patience_ms = if of_disks { cx.timing.disk_patience_ms() } else { cx.timing.io_timeout_ms.into() };
+        has_lasted(&mut self.trouble_since_ms[service], troubled && overview.best(service).is_some(), patience_ms, cx)
     }
+}
+
+/// Tracks in `since_ms` since when a condition has held without a break. True once that is `length_ms`.
+fn has_lasted(since_ms: &mut Option<u64>, holds: bool, length_ms: u64, cx: &Context<'_>) -> bool {
+    *since_ms = holds.then(|| since_ms.unwrap_or(cx.now_ms));
+    since_ms.is_some_and(|since_ms| cx.now_ms - since_ms >= length_ms)
+}
+
+/// Does the node hold a service that can still be stopped in good order before the node is evicted?
+fn has_movable_services(node: NodeId, overview: &Overview<'_>) -> bool {
+    let mut reports = (0..overview.specs.len()).map(|service| overview.report(service, node));
+    reports.any(|report| !report.tainted && matches!(report.state, State::Starting | State::Running | State::Stopping))
 }
 
 /// The first request in the reports.
@@ -171,10 +218,14 @@ fn resets(service: usize, node: NodeId, lasting_trouble: bool, overview: &Overvi
 }
 
 /// The order for a service that no member holds. This is the fail-over, and also the first start.
-fn place(service: usize, overview: &Overview<'_>) -> Order {
+fn place(service: usize, evicting: NodeSet, overview: &Overview<'_>) -> Order {
     let stopped = overview.directive(service).flags.contains(Flags::STOPPED);
     let free = !stopped && overview.unsure(service).is_empty();
-    overview.best(service).filter(|_| free).map_or(Order::Keep, Order::Run)
+    // Rule V7.
+    let tainted = overview.tainted(service);
+    let allowed = overview.view.members.iter().filter(|node| tainted.is_subset(NodeSet::of(*node)));
+    let candidates = allowed.collect::<NodeSet>().without(evicting);
+    overview.best_among(service, candidates).filter(|_| free).map_or(Order::Keep, Order::Run)
 }
 
 /// Rule V1: does the last order have to be withdrawn first? Its node may begin at any time, until it has answered for

@@ -4,6 +4,7 @@ use heapless::Vec;
 
 use crate::base::limits::RESOURCES_MAX;
 use crate::base::{NodeId, ServiceId, ServiceSet};
+use crate::config::Timing;
 use crate::config::service::{PREFERRED_MAX, Resource, Service};
 
 /// A service. Fields without a comment of their own are described at [`Service`].
@@ -63,6 +64,16 @@ impl ServiceSpec {
     pub(super) fn is_unchanged(&self, other: &ServiceSpec) -> bool {
         let identity = |spec: &ServiceSpec| (spec.id, spec.resources_digest, spec.resources.len());
         identity(self) == identity(other)
+    }
+
+    /// Can it write to a data disk? Nobody knows which disks a program uses, so only addresses and ports cannot.
+    pub(super) fn may_write(&self) -> bool {
+        self.resources.iter().any(|resource| !resource.endpoint)
+    }
+
+    /// For this long after a disk fault, writes that were given up may still arrive.
+    pub(super) fn taint_ms(&self, timing: &Timing) -> u64 {
+        timing.disk_patience_ms().max(self.restart_window_ms.into())
     }
 
     /// The node's position among the preferred ones, 0 being the best. `None` if it may not run the service.

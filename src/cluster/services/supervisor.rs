@@ -21,6 +21,8 @@ pub(super) struct Supervisor {
     pub instances: Vec<Instance, SERVICES_MAX>,
     /// Why this node can run no service at all.
     pub obstacle: Option<Obstacle>,
+    /// The taint of services that a configuration has changed or removed. New ones may have their disks.
+    pub outdated_fault_ms: Option<u64>,
     /// Since when this node has held services without a lease.
     unleased_since_ms: Option<u64>,
 }
@@ -61,6 +63,9 @@ impl Supervisor {
             }
             instance.poll(duty, self.obstacle, cx, effects);
         }
+        let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + cx.timing.disk_patience_ms();
+        let fault_ms = self.outdated_fault_ms.map(|fault_ms| if cx.disks_ok { fault_ms } else { cx.now_ms });
+        self.outdated_fault_ms = fault_ms.filter(|fault_ms| !is_over(*fault_ms));
         self.follow_config(cx);
     }
 
@@ -88,16 +93,19 @@ impl Supervisor {
             return;
         }
         self.config_version = cx.view.config.version;
+        let outdated = self.instances.iter().filter(|instance| is_outdated(instance));
+        let fault_ms = outdated.map(|instance| instance.fault_ms).fold(self.outdated_fault_ms, Option::max);
+        self.outdated_fault_ms = fault_ms;
         self.instances.retain(|instance| cx.specs.iter().any(|spec| spec.id == instance.spec.id));
         for spec in cx.specs {
             match self.instance(spec.id) {
                 Some(instance) if instance.spec.is_unchanged(spec) => instance.spec.clone_from(spec),
                 Some(instance) => {
-                    let old = core::mem::replace(instance, Instance::new(spec));
+                    let old = core::mem::replace(instance, Instance::new(spec, fault_ms));
                     (instance.was_here, instance.stopped_here) = (old.was_here, old.stopped_here);
                 }
                 // Cannot overflow: same capacity.
-                None => _ = self.instances.push(Instance::new(spec)),
+                None => _ = self.instances.push(Instance::new(spec, fault_ms)),
             }
         }
     }

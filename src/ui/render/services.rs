@@ -99,6 +99,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 json.text("state", row.condition().word())?;
                 json.maybe_text("owner", row.owner().map(name))?;
                 json.list("holders", |list| ids(row.holders(), list))?;
+                json.list("tainted", |list| ids(row.tainted(), list))?;
                 json.maybe_text("next", row.next().map(name))?;
                 json.flag("enabled", row.is_enabled())?;
                 json.flag("frozen", row.has(Flags::FROZEN))?;

@@ -7,10 +7,10 @@ use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, OnStuck, State};
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::requests::RequestRefused;
-use crate::cluster::services::Spared;
+use crate::cluster::services::{Kept, Spared};
 use crate::cluster::status::Stage;
 use crate::ui::words::services::{remedy, some_nodes};
-use crate::ui::words::{Plain, WithNames};
+use crate::ui::words::{Age, Plain, WithNames};
 
 /// At most this many different obstacles are shown for a service, so that the answer fits its buffer.
 pub const OBSTACLES_MAX: usize = 6;
@@ -48,7 +48,44 @@ pub fn each(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
         Condition::Waiting | Condition::Failed => waiting(row, tell)?,
         _ => held(row, tell)?,
     }
+    row.tainted().iter().try_for_each(|node| tainted(row, node, tell))?;
     directive(row, tell)
+}
+
+/// Rule V7: what becomes of a service on a node whose disk has failed.
+fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
+    let (snapshot, on) = (row.snapshot, row.snapshot.name(node));
+    let fate = fmt::from_fn(|f| {
+        let why = match row.stranded(node) {
+            None => {
+                let taint = Age(row.taint_ms());
+                return write!(f, "It stays there until the disks have worked for {taint}, or until `fence {on}`.");
+            }
+            Some(Some(Kept::Holds(other))) => {
+                let other = WithNames(snapshot, other);
+                return write!(f, "{on} is not reset, because {other} would be lost. `fence {on}` does it anyway.");
+            }
+            Some(Some(Kept::EvictionUsed)) => {
+                return write!(f, "{on} is not reset, because another node was. `fence {on}` does it anyway.");
+            }
+            Some(Some(Kept::NoHeir)) => "no other node could take over",
+            Some(None) if is_needed_for_quorum(row, node) => "the cluster would lose quorum without it",
+            Some(None) => {
+                let (patience, name) = (Age(snapshot.facts.cluster.timing.disk_patience_ms()), row.name());
+                return write!(
+                    f,
+                    "{on} WILL BE RESET if this lasts {patience}. `service freeze {name}` prevents that."
+                );
+            }
+        };
+        write!(f, "{on} is not reset, because {why}.")
+    });
+    tell(format_args!("a disk has failed on {on}, whose last writes may still arrive. {fate}"))
+}
+
+fn is_needed_for_quorum(row: &Row<'_>, node: NodeId) -> bool {
+    let refused = row.snapshot.status.nodes.iter().find(|other| other.id == node).and_then(|node| node.fence_refused);
+    matches!(refused, Some(RequestRefused::Votes { .. }))
 }
 
 /// Why a service that should run has no owner.
@@ -60,7 +97,7 @@ fn waiting(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
              If that machine is off, confirm it with `ack {0}`.",
             snapshot.name(node)
         ))
-    } else if row.has(Flags::FROZEN) {
+    } else if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
         Ok(())
     } else if snapshot.status.stage != Stage::Released {
         tell(format_args!("waiting for the view to be released; see `status`."))
@@ -167,13 +204,12 @@ pub enum Fate {
 /// Predicts the coordinator's decision about a node on which the service is stuck.
 pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
     let status = row.snapshot.status;
-    let refused = status.nodes.iter().find(|other| other.id == node).and_then(|node| node.fence_refused);
     let report = row.report(node);
     if !status.quorate {
         Fate::Stays("it has no quorum")
     } else if row.has(Flags::FROZEN) {
         Fate::Stays("the service is frozen")
-    } else if matches!(refused, Some(RequestRefused::Votes { .. })) {
+    } else if is_needed_for_quorum(row, node) {
         Fate::Stays("the cluster would lose quorum without it")
     } else if report.on_stuck == OnStuck::Reset {
         Fate::Reset

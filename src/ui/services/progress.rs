@@ -6,9 +6,9 @@ use core::fmt::{self, Write};
 use super::notes::{self, Fate, fate};
 use super::requests::resolve;
 use super::row::{Condition, Row, rows};
-use crate::base::NodeId;
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::service::{Obstacle, Order, State};
+use crate::base::{NodeId, NodeSet};
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::ui::exit::Exit;
@@ -148,6 +148,7 @@ fn stays_stuck(row: &Row<'_>) -> bool {
 fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Exit {
     let is_target = |node: &NodeId| target.is_none_or(|target| target == *node);
     let may_run = |node| match row.obstacle(node) {
+        _ if !row.tainted().is_subset(NodeSet::of(node)) => false,
         None | Some(Obstacle::Booting | Obstacle::OldConfig) => true,
         // The node is probing again.
         Some(Obstacle::Failed(_)) => row.report(node).state == State::Unknown,
@@ -182,6 +183,7 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
             }
         }
         state if state == State::Found || row.has(Flags::FROZEN) || stays_stuck(row) => FAILED,
+        _ if row.tainted().contains(node) => FAILED,
         _ => UNDER_WAY,
     };
     for exit in [FAILED, UNDER_WAY] {

@@ -68,6 +68,10 @@ pub fn refusal(
             let why = WithNames(snapshot, (ServiceId::of(name), NodeSet::of(node), obstacle));
             writeln!(out, "{name} cannot run on {}: {why}.", snapshot.name(node))
         }
+        ServiceRefused::Tainted(node) => {
+            writeln!(out, "{name} cannot leave {} now.", snapshot.name(node))?;
+            row.map_or(Ok(()), |row| notes::write(&row, out))
+        }
         ServiceRefused::NowhereElse => {
             writeln!(out, "no other node can run {name}.")?;
             row.map_or(Ok(()), |row| notes::write(&row, out))
@@ -119,6 +123,7 @@ pub fn evacuation(node: NodeId, frozen: &str, snapshot: &Snapshot<'_>, f: &mut F
         let fate = match row.next() {
             _ if row.has(Flags::FROZEN) => frozen,
             _ if row.has(Flags::STOPPED) || !snapshot.status.quorate => "will be stopped",
+            _ if row.tainted().contains(node) => "has had a disk fault, and moves only after a wait or a fence",
             Some(_) => "will move to another node, which interrupts its clients",
             None => "will be stopped and STAY DOWN: no other node can run it",
         };

@@ -3,7 +3,7 @@
 use crate::base::directives::{Directive, Flags};
 use crate::base::service::{Obstacle, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
-use crate::cluster::services::{Overview, Spared};
+use crate::cluster::services::{Kept, Overview, Spared};
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::service::Service;
 use crate::ui::facts::{Happening, Snapshot};
@@ -171,6 +171,22 @@ impl<'a> Row<'a> {
     /// Why the node is not reset if it cannot stop it.
     pub fn spared(&self, node: NodeId) -> Option<Spared> {
         self.current()?.spared(self.index, node)
+    }
+
+    /// The members that it may leave only by a fence.
+    pub fn tainted(&self) -> NodeSet {
+        self.nodes_with(|report| report.tainted)
+    }
+
+    /// `None` if it can run on this tainted node. Otherwise the reason why that node is not evicted, if there is one.
+    pub fn stranded(&self, node: NodeId) -> Option<Option<Kept>> {
+        let overview = self.current().filter(|overview| overview.is_stranded(self.index, node))?;
+        Some(overview.kept(self.index, node))
+    }
+
+    /// For how long a disk has to work until a taint ends.
+    pub fn taint_ms(&self) -> u64 {
+        self.snapshot.facts.cluster.timing.disk_patience_ms().max(self.service.restart_window_ms.into())
     }
 
     /// Why the node cannot run it.

@@ -223,6 +223,12 @@ impl Display for WithNames<'_, ServiceEvent> {
                 let head = if needs_repair(failure) { "ALARM: service" } else { "Service" };
                 write!(f, "{head} {} on {}: {}.", name(id), on(node), WithNames(snapshot, (id, failure)))
             }
+            ServiceEvent::Tainted(id, node) => write!(
+                f,
+                "ALARM: a disk has failed under service {} on {}. `services` says what happens next.",
+                name(id),
+                on(node)
+            ),
             ServiceEvent::GaveUp(id, pause_ms) => write!(
                 f,
                 "ALARM: this node gives up service {}, and does not try it again for {}. See `services`.",
@@ -233,6 +239,12 @@ impl Display for WithNames<'_, ServiceEvent> {
                 Verb::Reset => write!(
                     f,
                     "ALARM: {} resets itself, because it cannot stop service {}.",
+                    on(request.node.unwrap_or(by)),
+                    name(request.service)
+                ),
+                Verb::Evict => write!(
+                    f,
+                    "ALARM: {} resets itself after a disk fault, so that another node can run service {}.",
                     on(request.node.unwrap_or(by)),
                     name(request.service)
                 ),

@@ -221,7 +221,7 @@ impl World {
             quorate: true,
             gate_open: true,
             disks_ok: true,
-            disks_lost: false,
+            disks_read_ms: u64::MAX,
             leased: true,
             endpoints_free: true,
             resettable: view.members,

@@ -58,7 +58,7 @@ impl Checker {
                 seen >= incarnation && (self.condemned(who, false) || self.has_other_incarnation(who, seen) || twice)
             }
             // Judged by `check_service_reset`, which sees the resources.
-            SelfFence::ServiceStuck(_) => true,
+            SelfFence::ServiceStuck(_) | SelfFence::DiskFault(_) => true,
             // The simulated file systems never withdraw.
             SelfFence::JournalLeft(_) => false,
         };

@@ -69,7 +69,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
             quorate: true,
             gate_open: true,
             disks_ok: true,
-            disks_lost: false,
+            disks_read_ms: u64::MAX,
             leased: true,
             endpoints_free: true,
             resettable: NodeSet::EMPTY,

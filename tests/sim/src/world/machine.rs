@@ -607,6 +607,7 @@ fn reason(why: SelfFence) -> &'static str {
         SelfFence::Clone => "clone",
         SelfFence::JournalLeft(_) => "journal left",
         SelfFence::ServiceStuck(_) => "service stuck",
+        SelfFence::DiskFault(_) => "disk fault",
         SelfFence::Overtaken(_) => "overtaken",
     }
 }
