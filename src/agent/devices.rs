@@ -14,7 +14,6 @@ use crate::drv::block::{BlockError, Doing};
 use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::config_area::{self, AreaError};
 use crate::drv::emu::EmuDisk;
-use crate::drv::narrow::Narrow;
 use crate::drv::nvme::NvmeDisk;
 use crate::drv::scan;
 use crate::drv::sg::SgDisk;
@@ -90,10 +89,6 @@ struct Sg {
 }
 
 impl Target for Sg {
-    fn make_way(&mut self, command: &PrCommand) -> Option<Narrow> {
-        self.disk.make_way(command)
-    }
-
     /// Refuses to register one path of a dm-multipath map. This is reached only if `Multipath` cannot manage the map.
     fn command(&mut self, command: &PrCommand) -> PrOutcome {
         match command {

@@ -11,7 +11,6 @@ use crate::base::{Key, NodeSet};
 use crate::cluster::event::Op;
 use crate::disk::{DiskError, Eviction, Image, Slot};
 use crate::drv::clock;
-use crate::drv::narrow::Narrow;
 use crate::scsi::paths::PathCount;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
@@ -31,10 +30,6 @@ pub trait Qdisk: Send {
 
 /// Operations on a data disk. Each call blocks until the target has answered or the timeout has expired.
 pub trait Target: Send {
-    /// Prepares the disk for a command. Drop the result after the command has completed.
-    fn make_way(&mut self, _command: &PrCommand) -> Option<Narrow> {
-        None
-    }
     /// Sends one command.
     fn command(&mut self, command: &PrCommand) -> PrOutcome;
 }
@@ -173,11 +168,9 @@ fn run_target(
 ) -> PrDone {
     let outcome = match open(device, opener) {
         Err(_) => Err(NOT_THERE),
-        Ok(device) => {
-            let _way = device.make_way(&job.command);
-            // Read the clock after the preparation, which takes time too.
-            if now_ms() > job.not_after_ms { Err(PrError::Stale) } else { device.command(&job.command) }
-        }
+        // The clock is read after the device was opened, which takes time too.
+        Ok(_) if now_ms() > job.not_after_ms => Err(PrError::Stale),
+        Ok(device) => device.command(&job.command),
     };
     if matches!(outcome, Err(PrError::Transport | PrError::NoUnit)) {
         *device = None;
@@ -222,28 +215,16 @@ mod tests {
         assert_eq!(sent.load(std::sync::atomic::Ordering::SeqCst), 1);
     }
 
-    static CLOCK_MS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(100);
-
-    /// Takes so long to prepare a command that its deadline passes.
-    struct Slow(Counting);
-    impl Target for Slow {
-        fn make_way(&mut self, _: &PrCommand) -> Option<Narrow> {
-            CLOCK_MS.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
-            None
-        }
-        fn command(&mut self, command: &PrCommand) -> PrOutcome {
-            self.0.command(command)
-        }
-    }
-
     #[test]
-    fn the_deadline_includes_the_preparation() {
-        let sent = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
-        let theirs = sent.clone();
-        let mut opener: Opener<dyn Target> = Box::new(move || Ok(Box::new(Slow(Counting(theirs.clone())))));
-        let now_ms = || CLOCK_MS.load(std::sync::atomic::Ordering::SeqCst);
+    fn the_deadline_includes_the_time_to_open_the_disk() {
+        use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+        static CLOCK_MS: AtomicU64 = AtomicU64::new(100);
+        let mut opener: Opener<dyn Target> = Box::new(|| {
+            CLOCK_MS.fetch_add(1, SeqCst);
+            Ok(Box::new(Counting(Default::default())))
+        });
+        let now_ms = || CLOCK_MS.load(SeqCst);
         assert_eq!(run_target(job(100), &mut None, &mut opener, now_ms).outcome, Err(PrError::Stale));
-        assert_eq!(sent.load(std::sync::atomic::Ordering::SeqCst), 0);
         assert_eq!(run_target(job(102), &mut None, &mut opener, now_ms).outcome, Ok(PrReply::Good));
     }
 

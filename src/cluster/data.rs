@@ -404,13 +404,6 @@ impl DataDisk {
         self.confirm_ms = now_ms;
     }
 
-    /// The command in flight may have been sent this much later than recorded.
-    pub fn sent_later(&mut self, by_ms: u64) {
-        if let Some((_, _, sent_ms)) = &mut self.in_flight {
-            *sent_ms += by_ms;
-        }
-    }
-
     /// The time after which a command is overdue.
     pub fn timeout_ms(&self, command: PrCommand, io_timeout_ms: u32) -> u64 {
         let behind_abort_ms = self.probe.slow_abort.filter(|_| command.is_out()).map_or(0, |slow| slow.within_ms);

@@ -70,7 +70,7 @@ impl Node {
             return Some(PrCommand::ReadReservation);
         }
         // This node may have just unregistered from another disk, to register there again.
-        let proof = proof.filter(|command| self.registered() && !self.waits_for_qdisk(index, *command));
+        let proof = proof.filter(|_| self.registered());
         proof.or_else(|| self.remove_returned_key(index)).or_else(|| self.audit_command(index))
     }
 

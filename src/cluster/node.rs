@@ -211,7 +211,6 @@ impl Node {
         if self.now_ms > self.next_heartbeat_ms + self.settings.timing.jitter_ms() {
             self.peers.was_deaf(off_cpu_ms);
         }
-        self.extend_wait_for_abort(paused_ms);
         if off_cpu_ms > self.stall_ms() {
             self.stalled(off_cpu_ms, &mut step);
         }
@@ -316,7 +315,7 @@ impl Node {
         let turns = leaderless_ms.into_iter().chain([self.backoff_until_ms, self.drain_end_ms()]);
         deadline = turns.filter(|at_ms| *at_ms > self.now_ms).fold(deadline, u64::min);
         if self.settings.qdisk.is_some() && self.qdisk.in_flight.is_none() {
-            deadline = deadline.min(self.qdisk.next_ms.max(self.abort_in_flight_until_ms()));
+            deadline = deadline.min(self.qdisk.next_ms);
         }
         let retries = [
             self.spaces.retry_ms(self.now_ms),

@@ -28,9 +28,6 @@ impl Node {
             }
             return;
         }
-        if self.now_ms < self.abort_in_flight_until_ms() {
-            return;
-        }
         let cycle_due = self.qdisk.cycle_requested || self.qdisk.cycle_version < step.counters.slot_version;
         if cycle_due || self.now_ms >= self.qdisk.next_ms {
             return self.begin_cycle(step);

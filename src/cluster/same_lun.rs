@@ -12,7 +12,6 @@ use super::proposer_state::Proposer;
 use super::votes::{Ballot, is_quorum};
 use crate::base::{NodeSet, PrKey};
 use crate::disk::{DiskError, Standing};
-use crate::scsi::PrCommand;
 
 /// Index of the data disk whose LUN has the quorum disk.
 pub const SHARED_DISK: usize = 0;
@@ -42,29 +41,6 @@ impl Node {
         let registered = matches!(disk.registration, Registration::Unverified(_) | Registration::Verified);
         let released = disk.reservation_op > self.qdisk.refused_op && disk.reservation.is_none();
         !registered && !released
-    }
-
-    /// Must this command to a data disk wait until no operation on the quorum disk is in flight? A PREEMPT AND ABORT on
-    /// the shared LUN must: a target may abort commands of nodes other than the victim, and LIO hangs forever if the
-    /// sender has a command in flight (docs/targets.md).
-    pub(super) fn waits_for_qdisk(&self, index: usize, command: PrCommand) -> bool {
-        let busy = self.qdisk.in_flight.is_some() && !self.qdisk.hung;
-        self.settings.shares_lun && index == SHARED_DISK && busy && aborts(command)
-    }
-
-    /// Until when the next operation on the quorum disk waits for a PREEMPT AND ABORT in flight on the shared LUN; 0 if
-    /// there is none. It waits for one disk interval at most, since a command that hangs must not cost the quorum
-    /// disk's votes.
-    pub(super) fn abort_in_flight_until_ms(&self) -> u64 {
-        let sent = if self.settings.shares_lun { self.disks[SHARED_DISK].in_flight } else { None };
-        sent.filter(|(_, command, _)| aborts(*command)).map_or(0, |(_, _, sent_ms)| sent_ms + self.disk_interval_ms())
-    }
-
-    /// A stall of this process does not count towards that wait: the PREEMPT AND ABORT may have been sent only after it.
-    pub(super) fn extend_wait_for_abort(&mut self, paused_ms: u64) {
-        if self.abort_in_flight_until_ms() > 0 {
-            self.disks[SHARED_DISK].sent_later(paused_ms);
-        }
     }
 
     /// May this node REGISTER on the shared LUN before a view admits it? Only if it needs the quorum disk's votes for
@@ -123,10 +99,4 @@ impl Node {
         };
         nodes.iter().filter(has_key).collect()
     }
-}
-
-/// Does this command abort commands of another node? The PREEMPT AND ABORT that only probes the target names this
-/// node's own key as the victim, and aborts nothing.
-fn aborts(command: PrCommand) -> bool {
-    matches!(command, PrCommand::PreemptAbort { own, victim } if own != victim)
 }

@@ -15,7 +15,6 @@ pub mod kmsg;
 pub mod misc;
 pub mod mount;
 pub mod multipath;
-pub mod narrow;
 pub mod neighbours;
 pub mod nvme;
 pub mod ping;

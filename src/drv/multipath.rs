@@ -189,7 +189,6 @@ impl PathDevice {
         if !is_ours {
             return Err(PrError::NoUnit);
         }
-        let _way = disk.make_way(&command);
         if clock::boottime_ms() > not_after_ms { Err(PrError::Stale) } else { disk.execute(&command, self.timeout_ms) }
     }
 

@@ -23,7 +23,6 @@ use std::path::Path;
 
 use rustix::fs::OFlags;
 
-use super::narrow::Narrow;
 use super::sys::{self, Transfer};
 use crate::scsi::cdb::{ANSWER_BYTES_MAX, Cdb, Data};
 use crate::scsi::target::Request;
@@ -44,16 +43,6 @@ impl SgDisk {
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
         sys::sg_version(file.as_fd())?;
         Ok(SgDisk { file })
-    }
-
-    /// Prepares the disk for a command. A PREEMPT AND ABORT that fences must be the only outstanding command of this machine, see
-    /// [`Narrow`]. Takes up to 0.3 s.
-    pub fn make_way(&self, command: &PrCommand) -> Option<Narrow> {
-        match command {
-            // The abort probe names its own key and aborts no commands.
-            PrCommand::PreemptAbort { own, victim } if own != victim => Narrow::new(&self.file),
-            _ => None,
-        }
     }
 
     /// Sends one command and waits for the result. This takes at most `timeout_ms` plus the time of the kernel's error handling.

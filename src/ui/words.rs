@@ -392,8 +392,7 @@ impl Display for WithNames<'_, DrainWait> {
 
 /// How to remove another cluster's key from a data disk while this cluster is running.
 ///
-/// The command has no `--abort`: a target may hang on a PREEMPT AND ABORT that overlaps other commands from this machine
-/// (`drv::narrow`).
+/// The command has no `--abort`: LIO may hang on a PREEMPT AND ABORT that overlaps other commands from this machine.
 #[derive(Clone, Copy)]
 pub struct RemoveKey {
     /// Index of the disk.

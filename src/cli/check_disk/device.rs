@@ -99,10 +99,7 @@ impl Device {
         let mut attempts = 0;
         loop {
             let outcome = match &self.backend {
-                Backend::Scsi(disk) => {
-                    let _alone = if let Request::Pr(command) = &request { disk.make_way(command) } else { None };
-                    disk.ask(&request, COMMAND_TIMEOUT_MS)
-                }
+                Backend::Scsi(disk) => disk.ask(&request, COMMAND_TIMEOUT_MS),
                 Backend::Nvme(disk) => disk.ask(request),
                 Backend::Emulated(disk) => disk.execute(request),
                 // INVALID COMMAND OPERATION CODE.

@@ -166,31 +166,6 @@ pub(super) fn u7_node_without_clock_waits_for_its_slot() {
     check_early_keys(&world, 0);
 }
 
-/// Some targets hang forever if a PREEMPT AND ABORT overlaps another command from the same sender, so the sender must
-/// not use the qdisk meanwhile. If the command hangs anyway, the cluster must keep the qdisk's votes.
-pub(super) fn u8_no_slot_write_during_fence() {
-    let mut world = shared(3);
-    let leader = led_by(&world, node(1)).and_then(|view| view.coordinator()).unwrap();
-    let mut rest = set(&[1, 2, 3]);
-    rest.remove(leader);
-    let victim = rest.first().unwrap();
-    world.hold(leader, |command| matches!(command, PrCommand::PreemptAbort { .. }));
-    world.power_off(victim);
-    reach(&mut world, "PREEMPT AND ABORT in flight", |world| world.holds_some(leader));
-    let sequence = |world: &World| world.slot_on_disk(leader).unwrap().sequence;
-    let before = sequence(&world);
-    world.run_to(world.now() + 400 * MS);
-    assert_eq!(sequence(&world), before, "the coordinator wrote its slot meanwhile");
-    world.run_to(world.now() + 4 * S);
-    assert!(sequence(&world) > before, "the coordinator stopped writing its slot");
-    world.release_held(leader);
-    rest.remove(victim);
-    rest.insert(leader);
-    reach(&mut world, "only the others are members", |world| world.all_in(rest));
-    check_early_keys(&world, 0);
-    check_recovery(world);
-}
-
 /// A member's session is renewed between its REGISTER and the join answer: its key is listed for a nexus that is gone.
 /// The refused writes to the quorum disk reveal this before any reply from the data disk does.
 pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
@@ -211,19 +186,5 @@ pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
     world.run_to(world.now() + 100 * MS);
     assert!(!world.gate_open(late));
     world.release_held(late);
-    check_recovery(world);
-}
-
-/// The coordinator is paused for almost a disk interval just before it sends a PREEMPT AND ABORT, which is slow.
-pub(super) fn u11_pause_does_not_shorten_the_wait_for_an_abort() {
-    let mut world = World::new(Options { shares_lun: true, ..Options::calm(2, true) });
-    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
-    world.power_off(node(2));
-    world.pause_before(node(1), preempts);
-    reach(&mut world, "about to preempt", |world| world.is_paused(node(1)));
-    world.jump_clock(node(1), 450 * MS);
-    world.hang_disk(node(1), 0, world.now() + S);
-    world.resume(node(1));
-    reach(&mut world, "node 1 continues", |world| world.all_in(set(&[1])));
     check_recovery(world);
 }

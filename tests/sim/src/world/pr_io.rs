@@ -66,9 +66,6 @@ impl World {
         }
         self.machines[node].pr_busy[usize::from(disk)] = true;
         self.checker.commands(self.now, who);
-        if aborts(&command) && disk == 0 && self.is_at_the_qdisk(node) {
-            self.abort_meets_qdisk(node);
-        }
         if let PrCommand::Register { key, .. } = command {
             self.checker.register_sent(self.now, who, disk, key);
             self.counters.registers += 1;
@@ -112,33 +109,6 @@ impl World {
             let patience = u64::from(patience_ms) * MS;
             self.queue.push(self.now + patience, Due::PrTimeout(ticket));
         }
-    }
-
-    /// Some targets hang forever if a PREEMPT AND ABORT overlaps another command from the same sender on the same LUN.
-    pub(super) fn abort_meets_qdisk(&mut self, node: usize) {
-        if self.settings.shares_lun {
-            let text = format!("n{}: a PREEMPT AND ABORT overlaps its own operation on the qdisk", node + 1);
-            self.checker.fail("contract", self.now, text);
-        }
-    }
-
-    /// Whether this node sent a PREEMPT AND ABORT to the first disk so recently that a command sent now might overtake
-    /// it.
-    pub(super) fn aborts_on_the_first_disk(&self, node: usize) -> bool {
-        let aborts = |flight: &PrFlight| {
-            let sent = flight.node == node
-                && flight.disk == 0
-                && !flight.answered
-                && self.is_young(flight.issued, self.settings.timing.disk_interval_ms);
-            sent && aborts(&flight.command)
-        };
-        self.machines[node].pr_busy[0] && self.pr_flights.values().any(aborts)
-    }
-
-    /// Whether a command was issued less than half of this time ago. By the clock of any node that was not paused this
-    /// is less than the full time.
-    pub(super) fn is_young(&self, issued: Micros, ms: u32) -> bool {
-        self.now - issued < u64::from(ms) * MS / 2
     }
 
     /// Releases the held commands of a node.

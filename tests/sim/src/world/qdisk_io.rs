@@ -130,9 +130,6 @@ impl World {
             self.checker.fail("contract", self.now, format!("n{}: two qdisk commands in flight", node + 1));
         }
         self.machines[node].qdisk_busy = true;
-        if self.aborts_on_the_first_disk(node) {
-            self.abort_meets_qdisk(node);
-        }
         let ticket = self.ticket();
         let slot = matches!(&work, Work::Write(Write { slot: Some(_), .. }));
         let held = slot && self.holds_slot_writes(node);
@@ -143,14 +140,6 @@ impl World {
             false => self.way_to(Device::Qdisk, node),
         };
         self.queue.push(self.now + latency, Due::QdiskBlock(ticket));
-    }
-
-    /// Whether this node has a qdisk command in flight that is not close to its timeout.
-    pub(super) fn is_at_the_qdisk(&self, node: usize) -> bool {
-        let young = |flight: &QdiskFlight| {
-            flight.node == node && self.is_young(flight.issued, self.settings.timing.io_timeout_ms)
-        };
-        self.machines[node].qdisk_busy && self.qdisk_flights.values().any(young)
     }
 
     /// Releases the held slot writes of a node.
