@@ -142,15 +142,35 @@ pub enum Fault {
     ForeignPath,
     /// A well-formed record without a valid signature is written to the qdisk.
     QdiskForgery,
+    /// One path of a multipath disk is cut, hangs, is slow, or delays a REGISTER.
+    PathFails,
+    /// A path device is deleted and created again, as another I_T nexus or the same.
+    PathReplaced,
+    /// A path becomes another I_T nexus, without any sign of that on its machine.
+    PathRenewed,
+    /// A machine cannot take paths out of its map.
+    HoldFails,
+    /// A target restarts with an earlier state of its reservations.
+    TargetRollBack,
+    /// A file system withdraws, and leaves a dirty journal.
+    Withdrawal,
+    /// A mount is killed while it waits for its lockspace.
+    MountKilled,
     /// An operator asks a node to have another one fenced.
     FenceByHand,
     /// An operator makes a node leave.
     Leave,
+    /// An operator announces that a node may stand still. It does so in time, too long, or not at all.
+    AnnouncedPause,
+    /// For a while, an operator confirms that machines are off when a node asks for that.
+    Acknowledge,
+    /// An operator dismisses the alarms of a node.
+    Dismiss,
 }
 
 impl Fault {
     /// All faults.
-    pub const ALL: [Fault; 70] = [
+    pub const ALL: [Fault; 80] = [
         Fault::Crash,
         Fault::Pause,
         Fault::PauseUnnoticed,
@@ -219,8 +239,18 @@ impl Fault {
         Fault::SwitchWithDisksSilent,
         Fault::ForeignPath,
         Fault::QdiskForgery,
+        Fault::PathFails,
+        Fault::PathReplaced,
+        Fault::PathRenewed,
+        Fault::HoldFails,
+        Fault::TargetRollBack,
+        Fault::Withdrawal,
+        Fault::MountKilled,
         Fault::FenceByHand,
         Fault::Leave,
+        Fault::AnnouncedPause,
+        Fault::Acknowledge,
+        Fault::Dismiss,
     ];
 
     /// Whether the fault needs a qdisk.
@@ -266,6 +296,11 @@ impl Fault {
         matches!(self, Fault::SwitchSilent | Fault::SwitchWithDisksSilent | Fault::ForeignPath)
     }
 
+    /// Faults of a disk with several paths.
+    pub(crate) fn of_paths(self) -> bool {
+        (Fault::PathFails..=Fault::HoldFails).contains(&self)
+    }
+
     /// Operator actions, drawn from their own random stream.
     pub(crate) fn of_operators(self) -> bool {
         self >= Fault::FenceByHand
@@ -278,7 +313,8 @@ impl Fault {
         let of_reservations =
             matches!(self, Fault::TargetReset | Fault::ForeignKey | Fault::ReservationReleased | Fault::Attention);
         let excluded = matches!(self, Fault::PauseUnnoticed | Fault::Snapshot | Fault::ClockJump);
-        let elsewhere = self.of_targets() || self.of_arbitration() || self.of_accidents();
+        let elsewhere =
+            self.of_targets() || self.of_arbitration() || self.of_accidents() || self == Fault::TargetRollBack;
         !of_reservations && !excluded && !elsewhere && !self.lies()
     }
 
@@ -289,6 +325,17 @@ impl Fault {
             Fault::QdiskWipe | Fault::QdiskReformat | Fault::QdiskRot | Fault::QdiskReplaced | Fault::QdiskReplacedSide
         ) || self.lies()
     }
+}
+
+/// What the stop of a resource does while the path to its disk is dead.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeadStop {
+    /// It waits, as long as the initiator queues commands.
+    Waits,
+    /// It gives its writes up, and reports an I/O error.
+    Reports,
+    /// It gives its writes up and succeeds, as `umount` does.
+    Succeeds,
 }
 
 /// A fault that meets a healthy cluster alone, and must reset no node.

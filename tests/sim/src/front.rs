@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use argh::FromArgs;
+use quorate::scsi::target::Personality;
 
 use crate::options::{Accident, Fault, Options};
-use crate::overrides::{Nuisance, Overrides, parse_accident, parse_faults, parse_without};
+use crate::overrides::{Nuisance, Overrides, parse_accident, parse_faults, parse_target, parse_without};
 use crate::report::{Counters, Report};
 use crate::run_caught;
 use crate::shrink::Shrink;
@@ -73,9 +74,12 @@ struct Arguments {
     /// put the quorum disk on the LUN of the first data disk
     #[argh(switch)]
     same_lun: bool,
-    /// put the data disks on Linux's NVMe target
-    #[argh(switch)]
-    nvme: bool,
+    /// platform of the data disks: spc4, lio, hyperv, azure, tgt, nvme, nvmet
+    #[argh(option, from_str_fn(parse_target))]
+    target: Option<Personality>,
+    /// number of paths to the first data disk, 1 to 4; only for SCSI, and up to 7 nodes
+    #[argh(option)]
+    paths: Option<u8>,
     /// inject only these faults, e.g. crash,partition; or none
     #[argh(option, from_str_fn(parse_faults))]
     faults: Option<Vec<Fault>>,
@@ -92,8 +96,8 @@ struct Arguments {
     /// configure services in every world (by default in one of three)
     #[argh(switch)]
     services: bool,
-    /// switch these off: services, lockspaces, applies, same-lun, votes, stale-keys, second-network, loss, damage,
-    /// duplicates, replays, delays, slow-disks, spikes, pauses, last-split, drift, manners
+    /// switch these off: services, lockspaces, applies, same-lun, votes, timing, paths, slow-writes, lost-answers,
+    /// stale-keys, second-network, loss, damage, duplicates, replays, delays, slow-disks, spikes, pauses, last-split, drift, manners
     #[argh(option, from_str_fn(parse_without))]
     without: Option<Vec<Nuisance>>,
     /// draw the events of the run from this seed, and the world from --seed
@@ -118,9 +122,10 @@ pub fn command(name: &str, words: &[&str]) -> ExitCode {
     };
     if arguments.nodes.is_some_and(|nodes| !(2..=64).contains(&nodes))
         || arguments.disks.is_some_and(|disks| !(1..=8).contains(&disks))
+        || arguments.paths.is_some_and(|paths| !(1..=4).contains(&paths))
         || arguments.lockspaces.is_some_and(|lockspaces| lockspaces > 32)
     {
-        note(format_args!("sim: out of range: 2 to 64 nodes, 1 to 8 data disks, 0 to 32 lockspaces"));
+        note(format_args!("sim: out of range: 2 to 64 nodes, 1 to 8 data disks, 1 to 4 paths, 0 to 32 lockspaces"));
         return ExitCode::from(2);
     }
     let adds_faults = arguments.faults.is_some() || arguments.seconds.is_some() || arguments.applies;
@@ -150,7 +155,8 @@ impl Arguments {
             applies: self.applies,
             services: self.services,
             same_lun: self.same_lun,
-            nvme: self.nvme,
+            target: self.target,
+            paths: self.paths,
             faults: self.faults.clone(),
             seconds: self.seconds,
             without: self.without.clone().unwrap_or_default(),
@@ -272,7 +278,7 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --accident copy --watchdog --nvme --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+        let given = "--chance 7 --accident copy --watchdog --target lio --paths 2 --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let words: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");

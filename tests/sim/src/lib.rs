@@ -14,6 +14,7 @@
 //! | [`options`] | the parameters of a run, and how a seed draws them |
 //! | [`world`] | machines, network, disks, faults |
 //! | [`check`] | the checkers |
+//! | [`coverage`] | which inputs of the core the random worlds have drawn |
 //! | [`directed`] | scenarios that steer into the known counterexamples |
 //! | [`unit`] | a data disk: the product's target model behind SCSI bytes, with the quirks of real targets |
 //! | [`device_server`] | the SCSI bytes |
@@ -26,6 +27,7 @@
 
 pub mod check;
 pub mod clock;
+pub mod coverage;
 pub mod device_server;
 pub mod directed;
 pub mod explore;
@@ -42,7 +44,7 @@ pub mod unit;
 pub mod world;
 
 pub use check::Violation;
-pub use options::{Accident, Fault, Options};
+pub use options::{Accident, DeadStop, Fault, Options};
 pub use overrides::Overrides;
 pub use report::{Counters, Report};
 pub use world::World;
@@ -61,7 +63,8 @@ pub fn run_caught(options: Options) -> Report {
     std::panic::catch_unwind(|| run(options)).unwrap_or_else(|panic| {
         let text = panic_text(panic.as_ref());
         let violation = Violation { checker: "assert", at: 0, text };
-        Report { options: again, violation: Some(violation), counters: Counters::default(), trace: Vec::new() }
+        let (counters, trace, configs) = Default::default();
+        Report { options: again, violation: Some(violation), counters, trace, configs }
     })
 }
 

@@ -1,7 +1,8 @@
 //! The parameters of a run. Anything not set here is drawn from the run's own random numbers.
 
-pub use crate::fault::{Accident, Fault};
+pub use crate::fault::{Accident, DeadStop, Fault};
 use quorate::config::build::LAB_TIMING;
+use quorate::config::defaults::{ABORT_MS, DRAIN_MS};
 use quorate::config::{TIMING, Timing, Watchdog};
 use quorate::scsi::target::Personality;
 
@@ -24,6 +25,10 @@ const SWITCH_STREAM: u64 = 0x5157_4f52_4d00_005b;
 const SIGNED_STREAM: u64 = 0x5157_4f52_4d00_005c;
 /// Selects the number of services of a seed.
 const SERVICES_STREAM: u64 = 0x5157_4f52_4d00_005d;
+/// Selects the storage of a seed.
+const STORAGE_STREAM: u64 = 0x5157_4f52_4d00_0060;
+/// Selects the timing of a seed.
+const TIMING_STREAM: u64 = 0x5157_4f52_4d00_0061;
 /// Two clocks that are off by this much in opposite directions differ by just under 2 %, which the margins allow for.
 const DRIFT_PPM_MAX: u64 = 9_900;
 
@@ -71,6 +76,12 @@ pub struct Options {
     pub drain_ms: Option<u32>,
     /// Writes per million that take seconds inside the target.
     pub slow_writes: u32,
+    /// Commands per million that change a target, and whose answer is lost. Reads lose a fiftieth as many.
+    pub lost_answers: u32,
+    /// The number of paths from each machine to the first data disk, 1..=4.
+    pub paths: u8,
+    /// What the stop of a resource does on a dead path.
+    pub dead_stop: DeadStop,
     /// The platform whose deviations from SPC-4 the targets show.
     pub personality: Personality,
     /// Initiators of LIO choose a new session name at every boot, as QEMU's does. open-iscsi keeps its name.
@@ -154,6 +165,9 @@ impl Options {
             target_aborts: true,
             drain_ms: None,
             slow_writes: 0,
+            lost_answers: 0,
+            paths: 1,
+            dead_stop: DeadStop::Waits,
             personality: Personality::Spc4,
             new_session_at_boot: true,
             descriptor_sense: false,
@@ -201,10 +215,24 @@ impl Options {
         Options { personality, target_aborts, target_persists, ..self }
     }
 
+    fn node_votes(&self) -> u16 {
+        (0..self.nodes.into()).map(|index| self.votes.get(index).copied().unwrap_or(1)).sum()
+    }
+
     /// Whether the fault can have an effect in this world.
     pub(crate) fn can_have(&self, fault: Fault) -> bool {
         match fault {
             _ if self.watchdog.is_some() && !fault.watchdogs_bear_it() => false,
+            _ if fault.of_paths() => self.paths > 1,
+            // The snapshot of a machine does not include the state of its paths.
+            Fault::Snapshot => self.paths == 1,
+            Fault::Withdrawal | Fault::MountKilled => self.lockspaces > 0,
+            // Running nodes adopt a new qdisk only by a quorum without it.
+            _ if (fault.loses_slots() || fault == Fault::QdiskForgery)
+                && self.qdisk_votes >= Some(self.node_votes()) =>
+            {
+                false
+            }
             Fault::NetworkDown => self.networks > 1,
             Fault::PartialPartition => self.nodes > 2,
             // If a clock may be set back, only the qdisk remembers the previous incarnations.
@@ -216,8 +244,12 @@ impl Options {
     /// Draws the options of a seed. As in swarm testing, each seed enables a random subset of the faults, so that no
     /// fault can mask another in all of them.
     pub fn draw(seed: u64) -> Options {
-        // Options introduced later have random streams of their own, so that existing seeds keep their worlds.
-        let fenced_by_watchdog = Rng::new(seed ^ WATCHDOG_STREAM).below(6) == 0;
+        Options::draw_fenced(seed, Rng::new(seed ^ WATCHDOG_STREAM).below(6) == 0)
+    }
+
+    /// The same with this method of fencing.
+    pub(crate) fn draw_fenced(seed: u64, fenced_by_watchdog: bool) -> Options {
+        // Each group of options has a random stream of its own, so that a change to one leaves the others as they are.
         let draw = if fenced_by_watchdog { Options::draw_with_watchdogs } else { Options::draw_with_reservations };
         let mut options = draw(seed);
         options.lockspaces = Rng::new(seed ^ LOCKS_STREAM).pick(&[0, 1, 1, 2]);
@@ -240,11 +272,72 @@ impl Options {
         options.applies = Rng::new(seed ^ APPLIES_STREAM).below(4) == 0;
         if options.applies {
             options.faults.retain(|fault| *fault != Fault::NewImage);
-        } else if options.watchdog.is_none() && seed.is_multiple_of(4) {
-            let (forgive_ms, forgive_max_ms) = (Some(900), seed.is_multiple_of(8).then_some(4000));
-            options.timing = Timing { forgive_ms, forgive_max_ms, heartbeat_ms: 150, suspect: 12, ..options.timing };
         }
+        options.draw_timing();
+        if options.watchdog.is_none() {
+            options.draw_storage();
+        }
+        let mut rng = Rng::new(!seed ^ LOCKS_STREAM);
+        options.faults.extend([Fault::Withdrawal, Fault::MountKilled].into_iter().filter(|_| rng.below(4) == 0));
+        options.drop_impossible_faults();
         options
+    }
+
+    pub(crate) fn drop_impossible_faults(&mut self) {
+        self.faults = self.faults.iter().copied().filter(|fault| self.can_have(*fault)).collect();
+    }
+
+    /// The short timing of the lab, the shipped one, one that learns pauses, or one with other times for the disks.
+    fn draw_timing(&mut self) {
+        let mut rng = Rng::new(self.seed ^ TIMING_STREAM);
+        let (forgive_ms, forgive_max_ms) = (Some(900), rng.coin().then_some(4000));
+        let (disk_interval_ms, io_timeout_ms) = (rng.pick(&[250, 1000]), rng.pick(&[3000, 8000]));
+        self.timing = match (rng.below(8), self.watchdog) {
+            (0 | 1, watchdog) if watchdog.is_none_or(|watchdog| watchdog.timeout_s >= 10) => TIMING,
+            (2 | 3, None) => Timing { forgive_ms, forgive_max_ms, heartbeat_ms: 150, suspect: 12, ..LAB_TIMING },
+            (4, None) => Timing { disk_interval_ms, io_timeout_ms, fence_timeout_ms: 2 * io_timeout_ms, ..LAB_TIMING },
+            _ => LAB_TIMING,
+        };
+        assert_eq!(self.timing.check(), Ok(()));
+        // Each attempt to form a view takes a few suspect times.
+        self.heal_within += 15 * (self.timing.suspect_ms() - LAB_TIMING.suspect_ms()) * MS;
+        self.heuristics = rng.below(6) != 0;
+    }
+
+    /// The platform, its paths and its speed.
+    fn draw_storage(&mut self) {
+        let mut rng = Rng::new(self.seed ^ STORAGE_STREAM);
+        match rng.below(16) {
+            0 => *self = self.clone().on(Personality::Tgt),
+            1 => *self = self.clone().on(Personality::Nvme),
+            _ => {}
+        }
+        let is_small = self.nodes <= 7;
+        if rng.below(16) == 0 && is_small {
+            self.data_disks = 8;
+        }
+        // NVMe has no dm-multipath.
+        if rng.below(5) == 0 && is_small && !self.personality.is_nvme() {
+            self.paths = rng.pick(&[2, 2, 2, 4]);
+        }
+        self.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_paths() && rng.below(3) != 0));
+        self.faults.extend((rng.below(8) == 0).then_some(Fault::TargetRollBack));
+        self.qdisk_votes = rng.pick(&[None, None, None, None, None, None, Some(1), Some(2)]);
+        self.drain_ms = rng.pick(&[None, None, None, None, Some(1_000), Some(3_000)]);
+        self.slow_writes = rng.pick(&[0, 0, 2_000, 50_000, 500_000]);
+        self.lost_answers = rng.pick(&[0, 0, 50_000, 300_000]);
+        self.new_session_at_boot = rng.coin();
+        self.dead_stop = rng.pick(&[DeadStop::Waits, DeadStop::Reports, DeadStop::Succeeds]);
+        self.heal_within += 3 * self.longest_drain();
+    }
+
+    /// The longest time that a fence waits for queued writes if no command fails.
+    pub(crate) fn longest_drain(&self) -> Micros {
+        let is_timed = self.personality == Personality::Lio || !self.target_aborts;
+        // An abort that waits for a slow write may time out, and then a timer decides.
+        let abort_ms = if self.slow_writes > 0 { self.timing.io_timeout_ms + ABORT_MS } else { 0 };
+        let drain_ms = self.drain_ms.unwrap_or(if is_timed { DRAIN_MS } else { 0 });
+        u64::from(if is_timed { drain_ms } else { drain_ms.max(abort_ms) }) * MS
     }
 
     /// The number of services of this seed, if it has any.
@@ -268,6 +361,7 @@ impl Options {
             data_disks: drawn.data_disks,
             shares_lun: drawn.shares_lun,
             target_aborts: drawn.target_aborts,
+            target_persists: drawn.target_persists,
             personality: drawn.personality,
             networks: drawn.networks,
             loss: drawn.loss.min(10_000),
@@ -281,7 +375,7 @@ impl Options {
     }
 
     /// The world of this seed, adapted to fencing by watchdog.
-    pub fn draw_with_watchdogs(seed: u64) -> Options {
+    fn draw_with_watchdogs(seed: u64) -> Options {
         let mut rng = Rng::new(seed ^ WATCHDOG_STREAM ^ 1);
         let mut options = Options::draw_with_reservations(seed);
         options.qdisk = true;
@@ -305,8 +399,6 @@ impl Options {
                 options.faults.push(fault);
             }
         }
-        let possible: Vec<Fault> = options.faults.iter().copied().filter(|fault| options.can_have(*fault)).collect();
-        options.faults = possible;
         options
     }
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use quorate::config::build::LAB_TIMING;
 use quorate::scsi::target::Personality;
 
 use crate::options::{Accident, Fault, Options};
@@ -28,12 +29,16 @@ impl fmt::Debug for Nuisance {
 }
 
 /// The features that `--without` removes.
-pub const NUISANCES: [Nuisance; 18] = [
+pub const NUISANCES: [Nuisance; 22] = [
     Nuisance { name: "services", remove: |options| options.services = 0 },
     Nuisance { name: "lockspaces", remove: |options| options.lockspaces = 0 },
     Nuisance { name: "applies", remove: |options| options.applies = false },
     Nuisance { name: "same-lun", remove: |options| options.shares_lun = false },
-    Nuisance { name: "votes", remove: |options| options.votes.clear() },
+    Nuisance { name: "votes", remove: |options| (options.votes, options.qdisk_votes) = (Vec::new(), None) },
+    Nuisance { name: "timing", remove: |options| options.timing = LAB_TIMING },
+    Nuisance { name: "paths", remove: |options| options.paths = 1 },
+    Nuisance { name: "slow-writes", remove: |options| options.slow_writes = 0 },
+    Nuisance { name: "lost-answers", remove: |options| options.lost_answers = 0 },
     Nuisance { name: "stale-keys", remove: |options| options.stale_keys = false },
     Nuisance { name: "second-network", remove: |options| options.networks = 1 },
     Nuisance { name: "loss", remove: |options| options.loss = 0 },
@@ -71,8 +76,10 @@ pub struct Overrides {
     pub same_lun: bool,
     /// Change the configuration during the run.
     pub applies: bool,
-    /// Put the data disks on Linux's NVMe target.
-    pub nvme: bool,
+    /// The platform of the data disks.
+    pub target: Option<Personality>,
+    /// The number of paths to the first data disk.
+    pub paths: Option<u8>,
     /// Configure services.
     pub services: bool,
     /// The number of lockspaces.
@@ -88,7 +95,7 @@ impl Overrides {
     pub fn options(&self, seed: u64) -> Options {
         let mut options = match self.accident {
             Some(accident) => Options::draw_for_accident(seed, accident),
-            None if self.watchdog => Options::draw_with_watchdogs(seed),
+            None if self.watchdog => Options::draw_fenced(seed, true),
             None => Options::draw(seed),
         };
         options.seed = self.chance.unwrap_or(seed);
@@ -99,8 +106,17 @@ impl Overrides {
         if self.same_lun && options.qdisk {
             (options.shares_lun, options.no_wall_clock) = (true, false);
         }
-        if self.nvme {
-            (options.personality, options.target_aborts) = (Personality::Nvmet, true);
+        if let Some(target) = self.target {
+            options = options.on(target);
+            options.heal_within += 3 * options.longest_drain();
+        }
+        if let Some(paths) = self.paths {
+            options.paths = paths;
+            options.faults.retain(|fault| !fault.of_paths());
+            options.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_paths()));
+        }
+        if options.personality.is_nvme() || options.watchdog.is_some() || options.nodes > 7 {
+            options.paths = 1;
         }
         options.applies |= self.applies;
         if self.services {
@@ -116,13 +132,12 @@ impl Overrides {
         if options.votes.iter().take(usize::from(options.nodes)).all(|votes| *votes == 0) {
             options.votes.clear();
         }
-        let possible: Vec<Fault> = options.faults.iter().copied().filter(|fault| options.can_have(*fault)).collect();
+        options.drop_impossible_faults();
         // Only a signed disk withstands forged records, and only a clock remembers an incarnation whose slot they
         // destroy.
-        if options.qdisk && possible.contains(&Fault::QdiskForgery) {
+        if options.qdisk && options.faults.contains(&Fault::QdiskForgery) {
             (options.signed, options.no_wall_clock) = (true, false);
         }
-        options.faults = possible;
         options
     }
 }
@@ -138,8 +153,11 @@ impl fmt::Display for Overrides {
         if self.watchdog {
             write!(f, " --watchdog")?;
         }
-        if self.nvme {
-            write!(f, " --nvme")?;
+        if let Some(target) = self.target {
+            write!(f, " --target {}", target.name())?;
+        }
+        if let Some(paths) = self.paths {
+            write!(f, " --paths {paths}")?;
         }
         if self.applies {
             write!(f, " --applies")?;
@@ -204,6 +222,12 @@ fn names() -> String {
 pub fn parse_accident(word: &str) -> Result<Accident, String> {
     let known = Accident::ALL.into_iter().find(|accident| fault_name(accident) == word);
     known.ok_or_else(|| format!("`{word}` is not one of {}", Accident::ALL.map(fault_name).join(", ")))
+}
+
+/// Parses the name of a platform.
+pub fn parse_target(word: &str) -> Result<Personality, String> {
+    let known = Personality::ALL.into_iter().find(|target| target.name() == word);
+    known.ok_or_else(|| format!("`{word}` is not one of {}", Personality::ALL.map(Personality::name).join(", ")))
 }
 
 /// Parses a list of features to remove.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use quorate::cluster::Settings;
 use quorate::wire::Refusal;
 
 use crate::check::Violation;
@@ -135,6 +136,10 @@ pub struct Counters {
     pub split_us: Micros,
     /// Operations on resources, incidents, and the requests that views have carried out.
     pub services: BTreeMap<String, u64>,
+    /// The events that cores were given, by `coverage::event_kind`.
+    pub inputs: BTreeMap<&'static str, u64>,
+    /// Commands that a target executed without an answer, by `coverage::command_kind`.
+    pub lost_answers: BTreeMap<&'static str, u64>,
     /// Self-fences by reason.
     pub self_fences: BTreeMap<&'static str, u64>,
 }
@@ -183,19 +188,21 @@ impl Counters {
         }
         self.refusals.iter_mut().zip(other.refusals).for_each(|(sum, part)| *sum += part);
         self.mishaps.iter_mut().zip(other.mishaps).for_each(|(sum, part)| *sum += part);
-        for (fault, times) in &other.faults {
-            *self.faults.entry(*fault).or_default() += times;
-        }
-        for (what, times) in &other.splits {
-            *self.splits.entry(what.clone()).or_default() += times;
-        }
-        for (what, times) in &other.services {
-            *self.services.entry(what.clone()).or_default() += times;
-        }
-        for (reason, times) in &other.self_fences {
-            *self.self_fences.entry(reason).or_default() += times;
-        }
+        add_all(&mut self.faults, &other.faults);
+        add_all(&mut self.splits, &other.splits);
+        add_all(&mut self.services, &other.services);
+        add_all(&mut self.inputs, &other.inputs);
+        add_all(&mut self.lost_answers, &other.lost_answers);
+        add_all(&mut self.self_fences, &other.self_fences);
     }
+}
+
+fn add_all<K: Ord + Clone>(sums: &mut BTreeMap<K, u64>, parts: &BTreeMap<K, u64>) {
+    parts.iter().for_each(|(what, times)| *sums.entry(what.clone()).or_default() += times);
+}
+
+fn named(counts: &BTreeMap<impl ToString, u64>) -> Vec<(String, u64)> {
+    counts.iter().map(|(what, times)| (what.to_string(), *times)).collect()
 }
 
 /// The maximum line length of the report.
@@ -227,7 +234,6 @@ fn pairs(items: &[(&str, u64)]) -> Vec<(String, u64)> {
 impl Counters {
     /// All counters, grouped under the headings of the report.
     fn groups(&self) -> Vec<(&'static str, Vec<(String, u64)>)> {
-        let resets = self.self_fences.iter().map(|(why, times)| (why.to_string(), *times)).collect();
         let mut faults: Vec<(String, u64)> =
             self.faults.iter().map(|(fault, times)| (format!("{fault:?}"), *times)).collect();
         faults.push(("accidents".to_string(), self.accidents));
@@ -262,10 +268,12 @@ impl Counters {
             ("writes", pairs(&[("taken", self.writes_taken), ("refused", self.writes_refused)])),
             ("lockspaces", pairs(&[("started", self.lockspace_starts)])),
             ("configurations", pairs(&[("agreed", self.configs_agreed), ("taken", self.configs_taken)])),
-            ("services", self.services.iter().map(|(what, times)| (what.clone(), *times)).collect()),
-            ("resets", resets),
+            ("services", named(&self.services)),
+            ("resets", named(&self.self_fences)),
+            ("inputs", named(&self.inputs)),
+            ("lost answers", named(&self.lost_answers)),
             ("faults", faults),
-            ("splits", self.splits.iter().map(|(what, times)| (what.clone(), *times)).collect()),
+            ("splits", named(&self.splits)),
             ("qdisk", mishaps),
             ("frames", [pairs(&[("sent", self.frames)]), refusals].concat()),
         ]
@@ -309,6 +317,8 @@ pub struct Report {
     pub counters: Counters,
     /// The trace, if it was requested.
     pub trace: Vec<String>,
+    /// The first configuration, and those that were applied.
+    pub configs: Vec<Settings>,
 }
 
 impl fmt::Display for Report {

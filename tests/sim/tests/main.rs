@@ -2,6 +2,7 @@
 //! itself.
 
 mod calm;
+mod coverage;
 mod directed;
 mod hosts;
 mod incarnations;

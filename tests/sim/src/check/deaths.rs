@@ -57,10 +57,9 @@ impl Checker {
                 let twice = entry.reused || entry.second_writer;
                 seen >= incarnation && (self.condemned(who, false) || self.has_other_incarnation(who, seen) || twice)
             }
-            // Judged by `check_service_reset`, which sees the resources.
+            // Judged by `world::services`, which sees the resources.
             SelfFence::ServiceStuck(_) | SelfFence::DiskFault(_) => true,
-            // The simulated file systems never withdraw.
-            SelfFence::JournalLeft(_) => false,
+            SelfFence::JournalLeft(_) => entry.withdrawn,
         };
         if !just {
             self.fail(
@@ -69,6 +68,11 @@ impl Checker {
                 format!("node {node} (incarnation {incarnation}) fences itself unnecessarily: {why:?}"),
             );
         }
+    }
+
+    /// The agent learns that a file system has left a dirty journal.
+    pub fn journal_left(&mut self, who: IncarnationId) {
+        self.incarnations.entry(who).or_default().withdrawn = true;
     }
 
     /// A heartbeat of this incarnation asks for the eviction of `wanted`; a node that leaves names itself.

@@ -247,10 +247,11 @@ impl Checker {
 
     /// An incarnation continues after the events shown to it so far.
     pub fn continues(&mut self, now: Micros, who: IncarnationId) {
-        let fenced =
-            self.incarnations.get(&who).is_some_and(|entry| entry.registers.iter().any(|state| state.seen_fenced));
-        if fenced {
+        let Some(entry) = self.incarnations.get(&who) else { return };
+        if entry.registers.iter().any(|state| state.seen_fenced) {
             self.fail("I5", now, format!("node {} has seen that its key was preempted, and continues", who.0));
+        } else if entry.withdrawn {
+            self.fail("LOCKS", now, format!("node {} continues with a dirty journal that nobody replays", who.0));
         }
     }
 

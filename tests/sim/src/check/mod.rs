@@ -71,6 +71,8 @@ pub struct IncarnationRecord {
     pub ended: bool,
     /// The node announced that it leaves.
     pub leaves: bool,
+    /// A file system has withdrawn, and the agent knows it.
+    pub withdrawn: bool,
     /// A reservation refused a write to the node's slot.
     pub slot_refused: bool,
     /// When the node last saw evidence of a quorate node: a heartbeat, or a slot that had changed since the previous

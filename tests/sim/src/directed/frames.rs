@@ -80,7 +80,9 @@ pub(super) fn t1_replayed_dead_coordinator_delays_no_start() {
         rest.iter().for_each(|id| world.power_on(node(*id), 2 * S));
         world.play_recording(&recording);
         assert!(
-            world.run_until(12 * S, |world| world.all_in(set(&rest))),
+            world.run_until(12 * S, |world| world
+                .view_of(node(rest[0]))
+                .is_some_and(|(view, _)| view.members == set(&rest))),
             "the nodes are still waiting: {:?}",
             world.checker.violation
         );

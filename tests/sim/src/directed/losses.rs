@@ -229,6 +229,9 @@ pub(super) fn f26_report_is_answered_once() {
     check_recovery(world);
 }
 
+/// The wait for queued writes on LIO.
+const DRAIN: u64 = quorate::config::defaults::DRAIN_MS as u64 * MS;
+
 /// A power cut of all machines on LIO, whose initiators return with new session names. The removal of the earlier
 /// incarnations' keys used to revoke write access from all nodes but the reservation holder, and then no node could
 /// fence the holder.
@@ -243,12 +246,16 @@ pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
         let begun = world.now();
         world.run_to(begun + S);
         reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-        assert!(world.now() - begun < 5 * S, "all nodes took {} ms to become members", (world.now() - begun) / MS);
+        assert!(
+            world.now() - begun < 5 * S + DRAIN,
+            "all nodes took {} ms to become members",
+            (world.now() - begun) / MS
+        );
         let holder = all.iter().find(|node| world.holder(0) == Some(world.key_of(*node))).unwrap();
         world.power_off(holder);
         let begun = world.now();
         reach(&mut world, "released without the holder", |world| world.all_in(all.without(NodeSet::of(holder))));
-        assert!(world.now() - begun < 3 * S, "released after {} ms", (world.now() - begun) / MS);
+        assert!(world.now() - begun < 3 * S + DRAIN, "released after {} ms", (world.now() - begun) / MS);
         world.power_on(holder, 0);
         reach(&mut world, "the holder is a member again", |world| world.all_in(all));
     }
@@ -278,7 +285,11 @@ pub(super) fn f50_earlier_keys_are_removed_in_any_order() {
         let begun = world.now();
         world.run_to(begun + S);
         reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-        assert!(world.now() - begun < 8 * S, "all nodes took {} ms to become members", (world.now() - begun) / MS);
+        assert!(
+            world.now() - begun < 8 * S + DRAIN,
+            "all nodes took {} ms to become members",
+            (world.now() - begun) / MS
+        );
         check_recovery(world);
     }
 }
@@ -317,13 +328,13 @@ pub(super) fn f51_registration_without_access_is_renewed() {
     let holder = all.iter().find(|node| world.holder(0) == Some(world.key_of(*node))).unwrap();
     all.iter().for_each(|node| world.power_off(node));
     let first = all.without(NodeSet::of(holder)).first().unwrap();
-    world.hold(first, |command| matches!(command, PrCommand::PreemptAbort { own, victim } if own != victim));
+    world.hold(first, fences);
     all.iter().for_each(|node| world.power_on(node, 0));
     reach(&mut world, "the first coordinator has begun to fence", |world| world.holds_some(first));
     reach(&mut world, "its earlier key is gone", |world| world.keys(0).len() <= 3);
     world.release_held(first);
     reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-    assert_eq!(world.counters.registrations_renewed, 1);
+    assert_eq!(world.counters.registrations_renewed, 2, "one for each coordinator");
     assert_eq!(world.counters.self_fences.values().sum::<u64>(), 0, "a node had to reset");
     check_recovery(world);
 }

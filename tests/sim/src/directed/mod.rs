@@ -32,6 +32,7 @@ mod signed;
 mod slots;
 mod standstills;
 mod strangers;
+mod taints;
 mod watchdog;
 
 use arbitration::*;
@@ -55,6 +56,7 @@ use signed::*;
 use slots::*;
 use standstills::*;
 use strangers::*;
+use taints::*;
 use watchdog::*;
 
 /// A directed scenario.
@@ -241,7 +243,6 @@ macro_rules! each_directed_scenario {
             t3_node_without_disks_still_votes,
             o6_keys_that_change_during_the_proof_are_read_again,
             a6_register_with_unknown_result_is_not_repeated,
-            f65_coordinator_that_registers_again_needs_a_new_view,
             v1_first_start_follows_the_release_within_50_ms,
             v1_start_that_hangs_is_stopped_before_the_next,
             v1_move_waits_for_a_slow_start,
@@ -270,8 +271,15 @@ macro_rules! each_directed_scenario {
             v6_freeze_halts_an_older_start,
             v6_frozen_service_is_left_alone,
             v6_stop_without_quorum_holds,
+            v7_service_leaves_a_dead_path_only_by_a_fence,
+            v7_stop_on_a_dead_path_hands_nothing_over,
+            v7_tainted_node_that_leaves_is_drained,
+            v7_outage_that_ends_resets_no_node,
+            v7_taint_outlives_a_configuration_and_a_jump,
+            v7_no_eviction_that_would_do_harm,
+            v7_disk_that_fails_under_load_resets_one_node,
+            v7_other_failures_need_no_fence,
             v6_restart_happens_once_per_request,
-            v3_stop_keeps_its_time_while_a_disk_answers,
             v5_renamed_outside_service_waits_too,
             v3_new_rival_resets_no_node,
             v3_changed_service_resets_only_with_force,

@@ -8,13 +8,12 @@ const FAULTS: [Link; 3] = [Link::Cut, Link::Hangs, Link::Slow];
 
 fn options(seed: u64) -> Options {
     let trace = std::env::var_os("SIM_TRACE").is_some();
-    Options { seed, trace, app_every: 20 * MS, ..Options::calm(3, true) }
+    Options { seed, trace, paths: 2, app_every: 20 * MS, ..Options::calm(3, true) }
 }
 
 /// Three members with two paths each, the coordinator, and another member.
 fn start(options: Options) -> (World, NodeId, NodeId) {
     let mut world = World::new(options);
-    world.use_paths(2);
     reach_all_paths(&mut world);
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
     (world, leader, if leader == node(3) { node(2) } else { node(3) })
@@ -195,7 +194,7 @@ pub(super) fn m7_all_paths_write_after_a_power_cut() {
         let (mut world, ..) = start(Options { personality, ..options(1) });
         for id in (1..=3).map(node) {
             world.power_off(id);
-            world.renew_sessions_of_paths(id);
+            world.renew_session(0, id.index());
             world.power_on(id, S);
         }
         reach_all_paths(&mut world);

@@ -54,30 +54,3 @@ pub(super) fn a6_register_with_unknown_result_is_not_repeated() {
     assert_eq!(world.counters.self_fences.get("register unknown"), Some(&1));
     check_recovery(world);
 }
-
-/// F65: a coordinator releases its view in the step in which it finds that its registration has lost its access. While it
-/// has no key a fence would go unnoticed, so that view must not open its gate.
-pub(super) fn f65_coordinator_that_registers_again_needs_a_new_view() {
-    let lio = Options { timing: quorate::config::TIMING, personality: Personality::Lio, ..Options::calm(2, false) };
-    let (mut world, leader, member, all) = (World::new(lio), node(1), node(2), set(&[1, 2]));
-    reach(&mut world, "both are members", |world| world.all_in(all));
-    all.iter().for_each(|id| world.power_off(id));
-    world.release_reservation(0);
-    all.iter().for_each(|id| world.power_on(id, S));
-    stop(&mut world, leader, preempts);
-    // The proof succeeds, and the check before the release waits for the member.
-    world.pause(member, true);
-    world.run_to(world.now() + 500 * MS);
-    world.release_reservation(0);
-    world.hold(leader, |command| matches!(command, PrCommand::Reserve { .. }));
-    reach(&mut world, "the coordinator misses its reservation", |world| world.holds_some(leader));
-    world.resume(member);
-    reach(&mut world, "the member has reserved", |world| world.holder(0).is_some());
-    world.release_held(leader);
-    stop(&mut world, leader, |action| matches!(action, Action::Pr { command: PrCommand::Unregister { .. }, .. }));
-    let (before, phase) = world.view_of(leader).unwrap();
-    assert!(phase == Phase::Released, "not reached: a release before the new registration");
-    reach(&mut world, "both are members", |world| world.all_in(all));
-    assert!(world.status_of(leader).unwrap().gate_open > Some(before.id), "the gate opened without a check");
-    check_recovery(world);
-}

@@ -32,6 +32,7 @@ pub(super) fn i4_key_that_comes_back_is_removed_with_an_alarm() {
         assert!(members.iter().all(|id| alarm_on(&world, id) == NodeSet::of(victim)), "a member shows no alarm");
         members.iter().for_each(|id| world.dismiss(id));
         world.run_to(world.now() + S);
+        holds(&world);
         assert!(members.iter().all(|id| alarm_on(&world, id).is_empty()), "the alarm cannot be dismissed");
         check_recovery(world);
     }

@@ -35,7 +35,7 @@ pub(super) fn booting(options: Options, specs: &[ServiceSpec]) -> World {
 }
 
 /// A cluster in which the first service runs on node 2.
-fn running_in(options: Options, specs: &[ServiceSpec]) -> World {
+pub(super) fn running_in(options: Options, specs: &[ServiceSpec]) -> World {
     let mut world = booting(options, specs);
     arrives(&mut world, 2);
     wait(&mut world, S);
@@ -77,13 +77,13 @@ pub(super) fn stays(world: &mut World, length: Micros) {
     assert_eq!(world.calls()[before..].iter().find(|call| !call.operation.only_reads()), None);
 }
 
-fn request(verb: Verb, named: u8) -> ServiceRequest {
+pub(super) fn request(verb: Verb, named: u8) -> ServiceRequest {
     let service = if matches!(verb, Verb::Drain | Verb::Undrain | Verb::Ack) { ServiceId::NONE } else { WEB };
     ServiceRequest { verb, service, node: NodeId::new(named), force: false }
 }
 
 #[track_caller]
-fn carry_out(world: &mut World, request: ServiceRequest) {
+pub(super) fn carry_out(world: &mut World, request: ServiceRequest) {
     let before = led_by(world, node(1)).unwrap().directives.last;
     assert!(world.request_service(node(1), request), "{request:?} is refused");
     reach(world, "a view has carried out the request", |world| {
@@ -479,15 +479,4 @@ pub(super) fn v5_renamed_outside_service_waits_too() {
     assert_eq!(led_by(&world, node(1)).unwrap().config.version, 2);
     command(&mut world, Verb::Ack, 2);
     arrives(&mut world, 3);
-}
-
-/// V3: the disk that is lost may not be the service's, so a slow stop is not cut short.
-pub(super) fn v3_stop_keeps_its_time_while_a_disk_answers() {
-    let mut spec = web(&[2, 3]);
-    spec.resources[DAEMON as usize].stop_ms = 60_000;
-    let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[spec]);
-    world.add_defect(Defect::Hangs(Stop), set(&[2]), DAEMON, FOREVER);
-    world.unplug_disk(node(2), 1, true);
-    expect_resets(&mut world, 0);
-    assert_eq!(times(&world, Stop, DAEMON).len(), 1);
 }

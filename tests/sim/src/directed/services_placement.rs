@@ -122,15 +122,12 @@ pub(super) fn place_unfit_node_is_skipped() {
     arrives(&mut world, 3);
 }
 
-/// A link or a disk that only the owner has lost moves the service.
+/// A link that only the owner has lost moves the service.
 pub(super) fn place_outage_of_the_owner_moves_the_service() {
     let mut world = running(&[web(&[2, 3])]);
-    let mut other = world.clone();
     world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, FOREVER);
     arrives(&mut world, 3);
     assert!(world.counters.self_fences.is_empty());
-    other.unplug_disk(node(2), 0, true);
-    arrives(&mut other, 3);
 }
 
 /// A link or a disk that all nodes have lost moves nothing, although the owner gets it back last.

@@ -15,8 +15,8 @@ use crate::fault::Accident;
 use crate::queue::{MS, Micros, S};
 use crate::report::Report;
 
-/// The bound for a start, and for the eviction of a node that was switched off.
-const NEW_VIEW_WITHIN: Micros = 45 * S;
+/// The bound for a start, and for the eviction of a node that was switched off. It includes the wait for queued writes.
+const NEW_VIEW_WITHIN: Micros = 55 * S;
 /// The bound for quorum after an outage: an ARP retry, and a few heartbeats of which some are lost.
 const QUORUM_WITHIN: Micros = 3 * S;
 /// A reset that an accident causes has happened this long after its end.

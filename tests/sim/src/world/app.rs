@@ -4,7 +4,7 @@ use quorate::base::{NodeId, ViewId};
 use quorate::cluster::status::Stage;
 
 use super::machine::{Machine, Power};
-use super::{DataDisk, Due, SESSION, World};
+use super::{DataDisk, Due, Resource, SESSION, World};
 use crate::check::Write;
 use crate::queue::{MS, Micros, S};
 use crate::unit::Nexus;
@@ -27,9 +27,17 @@ pub(super) struct WriteFlight {
     ends: Micros,
     /// The write was accepted while the target had lost its reservation or its fence: the exceptions of I4.
     unguarded: bool,
+    /// The resource of a service that has issued it.
+    resource: Option<Resource>,
+    /// That resource has been stopped, and nothing on its machine waits for the write.
+    abandoned: bool,
 }
 
 impl WriteFlight {
+    pub(super) fn is_awaited_by(&self, node: usize) -> bool {
+        self.node == node && !self.abandoned
+    }
+
     pub(super) fn is_of(&self, node: usize) -> bool {
         self.node == node
     }
@@ -58,16 +66,52 @@ impl World {
             // The write has the rights of the incarnation that is registered for the I_T nexus.
             true => (None, self.checker.newest_incarnation(self.machines[node].incarnation_id())),
         };
-        let boot = self.machines[node].boot;
         for under in [under, None] {
             let disk = self.rng.below(self.disks.len() as u64) as usize;
-            let write = Write { who, issued: self.now, under };
-            let ticket = self.ticket();
-            self.writes
-                .insert(ticket, WriteFlight { node, boot, disk, write, inside: None, ends: 0, unguarded: false });
-            let arrives = self.now + self.disk_latency();
-            self.queue.push(arrives, Due::WriteLand(ticket));
+            self.issue_write(node, disk, Write { who, issued: self.now, under }, None);
         }
+        for resource in self.writing_resources(node) {
+            self.issue_write(
+                node,
+                self.disk_of(resource),
+                Write { who, issued: self.now, under: None },
+                Some(resource),
+            );
+        }
+    }
+
+    fn issue_write(&mut self, node: usize, disk: usize, write: Write, resource: Option<Resource>) {
+        let (ticket, flight) = (self.ticket(), WriteFlight { resource, ..self.write_flight(node, disk, write) });
+        self.writes.insert(ticket, flight);
+        let arrives = self.now + self.disk_latency();
+        self.queue.push(arrives, Due::WriteLand(ticket));
+    }
+
+    fn write_flight(&self, node: usize, disk: usize, write: Write) -> WriteFlight {
+        let boot = self.machines[node].boot;
+        WriteFlight {
+            node,
+            boot,
+            disk,
+            write,
+            inside: None,
+            ends: 0,
+            unguarded: false,
+            resource: None,
+            abandoned: false,
+        }
+    }
+
+    /// Whether a stop of this resource has writes to wait for.
+    pub(super) fn has_writes_of(&self, node: usize, resource: Resource) -> bool {
+        self.writes.values().any(|flight| flight.is_awaited_by(node) && flight.resource == Some(resource))
+    }
+
+    /// The resource has been stopped. Its writes go on without it.
+    pub(super) fn abandon_writes(&mut self, node: usize, resource: Resource) {
+        let flights =
+            self.writes.values_mut().filter(|flight| (flight.node, flight.resource) == (node, Some(resource)));
+        flights.for_each(|flight| flight.abandoned = true);
     }
 
     /// The view whose locks are granted on this node. Only a released view grants locks.
@@ -125,6 +169,9 @@ impl World {
         if !flight.unguarded {
             self.checker.write_accepted(self.now, flight.disk as u8, &flight.write);
         }
+        if let Some(resource) = flight.resource.filter(|_| flight.abandoned && !flight.unguarded) {
+            self.check_late_write(flight.node, resource, flight.write.issued);
+        }
     }
 
     /// Drops the writes of an initiator that are inside the unit, whichever of its sessions has sent them.
@@ -135,13 +182,13 @@ impl World {
 
     /// An abort cannot take back a write that the medium is working on, and waits for it. On NVMe a frozen machine has
     /// one there whose data arrive just before the target would give up. Returns the time at which all have ended.
-    pub(super) fn await_writes(&mut self, nexus: Nexus, disk: usize) -> Micros {
+    pub(super) fn await_writes(&mut self, nexus: Nexus, disk: usize, unguarded: bool) -> Micros {
         let node = (nexus % SESSION) as usize;
         let frozen = |machine: &&Machine| machine.gate_open && !matches!(machine.power, Power::On | Power::Off);
         if let Some(machine) = self.machines.get(node).filter(frozen).filter(|_| self.options.personality.is_nvme()) {
-            let (boot, write) = (machine.boot, Write { who: machine.incarnation_id(), issued: self.now, under: None });
+            let write = Write { who: machine.incarnation_id(), issued: self.now, under: None };
             let (ticket, inside, ends) = (self.ticket(), Some(nexus), self.now + KEEP_ALIVE_ENDS - MS);
-            self.writes.insert(ticket, WriteFlight { node, boot, disk, write, inside, ends, unguarded: false });
+            self.writes.insert(ticket, WriteFlight { inside, ends, unguarded, ..self.write_flight(node, disk, write) });
             self.queue.push(ends, Due::WriteDone(ticket));
         }
         let of_it = |flight: &&WriteFlight| flight.inside.is_some_and(|inside| inside % SESSION == nexus % SESSION);

@@ -2,9 +2,8 @@
 //! failing heuristics. Also the final split of a run, in an otherwise healthy world: a side that can have quorum must
 //! get it within a bounded time.
 
-use quorate::base::NodeSet;
+use quorate::base::{NodeId, NodeSet};
 use quorate::cluster::ISOLATION_MS;
-use quorate::cluster::status::Waiting;
 
 use super::{Device, Mend, World, node_id};
 use crate::options::Fault;
@@ -15,7 +14,7 @@ const CRAWL: (Micros, Micros) = (S, 7 * S);
 
 /// How a path to a disk fails.
 #[derive(Debug, Clone, Copy)]
-enum Outage {
+pub(super) enum Outage {
     Hangs,
     Fails,
     Unplugged,
@@ -158,7 +157,7 @@ impl World {
     fn present_coordinator(&self) -> usize {
         let views = (0..self.machines.len()).filter_map(|node| self.status(node)?.view).map(|(view, _)| view);
         let newest = views.max_by_key(|view| view.id).and_then(|view| view.coordinator());
-        newest.map_or(0, quorate::base::NodeId::index)
+        newest.map_or(0, NodeId::index)
     }
 
     fn all_hold_qdisk(&self) -> bool {
@@ -199,7 +198,7 @@ impl World {
         (0..nodes.len()).filter(|&node| nodes[node]).for_each(|node| self.outage(Device::Qdisk, node, outage, end));
     }
 
-    fn outage(&mut self, device: Device, node: usize, outage: Outage, end: Micros) {
+    pub(super) fn outage(&mut self, device: Device, node: usize, outage: Outage, end: Micros) {
         let mend = match outage {
             Outage::Hangs => return self.hang(device, node, end),
             Outage::Fails => {
@@ -266,11 +265,7 @@ impl World {
         while self.checker.violation.is_none() && !settled(self) && self.now < bound {
             self.run_to((self.now + 100 * MS).min(bound));
         }
-        // On LIO, a node whose earlier key holds the reservation waits for another node, and reports that.
-        let waits =
-            |node| self.status_of(node).is_some_and(|status| matches!(status.waiting_for, Waiting::EarlierKey { .. }));
-        let excused = able.iter().any(|side| side.iter().any(waits));
-        if !able.is_empty() && !settled(self) && !excused && self.checker.violation.is_none() {
+        if !able.is_empty() && !settled(self) && self.checker.violation.is_none() {
             let text = self.describe_divergence();
             let sides: Vec<String> = able.iter().map(NodeSet::to_string).collect();
             let text = format!(
@@ -281,7 +276,6 @@ impl World {
         }
         let whole = able.iter().any(|side| self.all_in(*side));
         let outcome = match able.is_empty() {
-            _ if excused => "a side waited for another node to remove its key",
             true => "no side could survive",
             false if whole => "one side survived",
             false => "part of a side survived",
@@ -311,7 +305,8 @@ impl World {
     /// claim it.
     fn can_survive(&self, split: &Split, side: NodeSet) -> bool {
         let votes = |nodes: NodeSet| nodes.iter().map(|node| u32::from(self.settings.votes[node.index()])).sum::<u32>();
-        let claims = side.iter().any(|node| !split.shut_off[node.index()] && !split.low[node.index()]);
+        let is_low = |node: NodeId| self.options.heuristics && split.low[node.index()];
+        let claims = side.iter().any(|node| !split.shut_off[node.index()] && !is_low(node));
         let qdisk = self.settings.qdisk.map_or(0, |qdisk| u32::from(qdisk.votes));
         let expected = votes(self.settings.nodes) + qdisk;
         2 * (votes(side) + if claims { qdisk } else { 0 }) > expected
@@ -328,6 +323,7 @@ impl World {
         // long again until the next.
         let candidates = self.machines.len() as u64;
         // A side that can be outvoted by all others together may be the isolated one, and first waits to find out.
-        ISOLATION_MS * MS + 2 * suspect + 4 * interval + (candidates + 1) * suspect + 2 * 4 * suspect + 2 * S
+        let agreement = 2 * suspect + 4 * interval + (candidates + 1) * suspect + 2 * 4 * suspect + 2 * S;
+        ISOLATION_MS * MS + agreement + self.options.longest_drain()
     }
 }

@@ -75,12 +75,15 @@ impl World {
             random: self.rng.bits(),
         };
         let (settings, keys) = self.image_of(node);
+        let had_clock = first.clock_s != 0;
         let wire = Wire::new(keys, first.node, first.nonce, settings.nodes);
         let now_ms = machine.clock.ms(self.now);
         let core = Box::new(Node::new(settings, first, now_ms));
         let machine = &mut self.machines[node];
         machine.wire = Some(wire);
         machine.node = Some(core);
+        machine.had_clock = had_clock;
+        self.start_paths(node);
         let score = self.score_of(node);
         self.machines[node].inbox.push_back(Input::Score(score));
         self.pump(node);
@@ -231,6 +234,7 @@ impl World {
     fn waits_for_disks(&self, node: usize) -> bool {
         self.qdisk_flights.values().any(|flight| flight.is_of(node))
             || self.pr_flights.values().any(|flight| flight.is_awaited_by(node))
+            || self.multipath.has_jobs_of(node)
     }
 
     /// A restored machine does not receive the commands that its kernel was given before.

@@ -8,6 +8,7 @@ use super::multipath::PathDue;
 use super::net::Datagram;
 use super::{Device, World, deviate};
 use crate::queue::Micros;
+use crate::unit::Unit;
 
 /// A scheduled event.
 #[derive(Debug, Clone)]
@@ -56,6 +57,12 @@ pub(super) enum Due {
     Restore(Box<(Micros, Machine)>),
     /// Check whether a node that leaves has finished, or has waited too long.
     Leave { node: usize, boot: u32, since: Micros },
+    /// A node stands still for this long, as announced.
+    Standstill { node: usize, length: Micros },
+    /// An operator looks for nodes that wait for an `ack`.
+    Acknowledge { until: Micros },
+    /// A target restarts with this state.
+    RollBack(usize, Box<Unit>),
     /// The heuristics of a node change their result.
     Flap { node: usize, until: Micros },
     /// Heuristics that were run ahead of schedule return their results.
@@ -101,6 +108,7 @@ pub(super) enum Mend {
     ForeignKey(usize),
     Score(usize),
     Disks(usize),
+    Link(usize, usize),
     Switch(Micros),
 }
 
@@ -135,6 +143,10 @@ impl World {
             Due::Restore(snapshot) if self.faults_on => self.restore_snapshot(snapshot.0, snapshot.1),
             Due::Snapshot { .. } | Due::Restore(_) => {}
             Due::Leave { node, boot, since } => self.poll_departure(node, boot, since),
+            Due::Standstill { node, length } if self.faults_on => self.stand_still(node, length),
+            Due::RollBack(disk, state) if self.faults_on => self.roll_back_target(disk, *state),
+            Due::Standstill { .. } | Due::RollBack(..) => {}
+            Due::Acknowledge { until } => self.acknowledge_all(until),
             Due::Flap { node, until } => self.flap(node, until),
             Due::Answer { node, boot } => self.heuristics_answer(node, boot),
             Due::NoRouter(silence) => self.no_router(silence),

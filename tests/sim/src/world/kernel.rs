@@ -96,6 +96,27 @@ impl World {
         }
     }
 
+    /// A mounted file system withdraws.
+    pub(super) fn withdraw(&mut self, node: usize) {
+        let machine = &self.machines[node];
+        if let Some((name, _)) = machine.kernel.spaces.iter().find(|(_, space)| space.entered && !space.leaving) {
+            self.give(node, machine.boot, Input::SpaceWithdrawn(*name));
+        }
+    }
+
+    /// Kills all mounts whose lockspace has never been started.
+    pub(super) fn kill_mounts(&mut self) {
+        for node in 0..self.machines.len() {
+            let Machine { kernel, boot, power: Power::On, .. } = &mut self.machines[node] else { continue };
+            let (boot, killed) = (*boot, kernel.spaces.extract_if(.., |_, space| space.roster.is_none()));
+            for (name, space) in killed.collect::<Vec<_>>() {
+                self.tell(|| format!("n{}: the mount of {name} is killed", node + 1));
+                self.checker.left(name, space.instance);
+                self.give(node, boot, Input::SpaceGone(name));
+            }
+        }
+    }
+
     /// Reports again which lockspaces the kernel waits for, in case a uevent was lost.
     pub(super) fn rescan(&mut self, node: usize, boot: u32) {
         if self.machines[node].boot != boot || self.machines[node].power == Power::Off {
@@ -238,11 +259,6 @@ impl World {
             Some((machine.incarnation_id(), space, self.can_write(machine.index)))
         });
         with_space.collect()
-    }
-
-    fn can_write(&self, node: usize) -> bool {
-        self.options.watchdog.is_some()
-            || self.disks.iter().any(|disk| disk.target.key_of(disk.nexuses[node]).is_some())
     }
 
     /// Whether all nodes run every lockspace together, without waiting for a node that is gone.

@@ -21,8 +21,9 @@ use super::kernel::Kernel;
 use super::net::{Datagram, Wire};
 use super::services::Host;
 use super::watchdog::Wdt;
-use super::{CLUSTER, DataDisk, Due, World, node_id};
+use super::{CLUSTER, Due, World, node_id};
 use crate::clock::Clock;
+use crate::coverage::event_kind;
 use crate::queue::{MS, Micros, S};
 
 /// An input that waits for the core.
@@ -43,6 +44,8 @@ pub(super) enum Input {
     Config(Box<Settings>),
     SpaceOnline(SpaceName),
     SpaceOffline(SpaceName),
+    SpaceWithdrawn(SpaceName),
+    SpaceGone(SpaceName),
     SpaceDone(Op, Result<(), SpaceError>),
     System(System),
     ServiceRequest(ServiceRequest),
@@ -110,6 +113,8 @@ pub(super) struct Machine {
     pub boot_id: u128,
     /// The error of the wall clock in seconds.
     pub wall_off_s: i64,
+    /// The wall clock was valid when the agent started.
+    pub had_clock: bool,
     /// How often a peer received a frame of this machine, or the qdisk accepted its slot. Keeps counting across boots
     /// and snapshots.
     pub heard: u64,
@@ -172,6 +177,7 @@ impl Machine {
             stays_off: false,
             boot_id: 0,
             wall_off_s: 0,
+            had_clock: false,
             heard: 0,
             said: 0,
             word: None,
@@ -381,12 +387,18 @@ impl World {
             Input::Config(settings) => Event::Config(settings),
             Input::SpaceOnline(name) => Event::SpaceOnline(*name),
             Input::SpaceOffline(name) => Event::SpaceOffline { name: *name, failed: false },
+            Input::SpaceWithdrawn(name) => Event::SpaceOffline { name: *name, failed: true },
+            Input::SpaceGone(name) => Event::SpaceGone(*name),
             Input::SpaceDone(op, result) => Event::SpaceDone { op: *op, result: *result },
             Input::System(system) => Event::System(*system),
             Input::ServiceRequest(request) => Event::ServiceRequest(*request),
             Input::ResourceDone(op, outcome) => Event::ResourceDone { op: *op, outcome: *outcome },
         };
+        *self.counters.inputs.entry(event_kind(&event)).or_default() += 1;
         let who = (node_id(node), machine.incarnation);
+        if let Input::SpaceWithdrawn(_) = input {
+            self.checker.journal_left(who);
+        }
         if let Input::PrDone(disk, _, outcome) = &input
             && let Ok(PrReply::Keys { keys, .. }) = &**outcome
         {
@@ -544,12 +556,13 @@ impl World {
     fn check_can_write_everywhere(&mut self, node: usize) {
         let (id, incarnation) = self.machines[node].incarnation_id();
         let key = PrKey::new(CLUSTER, id, incarnation);
-        let refused = |disk: &DataDisk| {
-            let (target, nexus) = (&disk.target, disk.nexuses[node]);
+        let refused = |disk: &usize| {
+            let target = &self.disks[*disk].target;
             let guarded = target.held().is_some_and(|held| held.kind == TYPE_WERO);
-            guarded && target.key_of(nexus) == Some(key) && !target.lets_write(nexus)
+            let refuses = |nexus| target.key_of(nexus) == Some(key) && !target.lets_write(nexus);
+            guarded && self.nexuses_of(node, *disk).into_iter().any(refuses)
         };
-        if let Some(disk) = self.disks.iter().position(refused) {
+        if let Some(disk) = (0..self.disks.len()).find(refused) {
             let text = format!("the gate of node {id} opens, but disk {disk} refuses its writes");
             self.checker.fail("I6", self.now, text);
         }
@@ -572,15 +585,21 @@ impl World {
         self.tell(|| format!("n{}: fences itself: {why:?}", node + 1));
         let who = self.machines[node].incarnation_id();
         let key = quorate::base::PrKey::new(super::CLUSTER, who.0, who.1);
-        let there: Vec<bool> = self.disks.iter().map(|disk| disk.target.keys().any(|other| other == key)).collect();
-        let ours = |disk: &DataDisk| {
-            let nexus = disk.nexuses[node];
-            disk.target.key_of(nexus) == Some(key) && disk.target.lets_write(nexus)
+        // Several paths hide the key from the core when those in the map are gone, or one of them has lost it.
+        let is_there = |disk: usize| {
+            let has_key = |nexus| self.disks[disk].target.key_of(nexus) == Some(key);
+            let mapped = self.nexuses_of(node, disk);
+            let is_hidden =
+                disk == 0 && self.options.paths > 1 && (mapped.is_empty() || !mapped.into_iter().all(has_key));
+            self.keys(disk).contains(&key) && !is_hidden
         };
-        let ours: Vec<bool> = self.disks.iter().map(ours).collect();
+        let there: Vec<bool> = (0..self.disks.len()).map(is_there).collect();
+        let ours: Vec<bool> = (0..self.disks.len()).map(|disk| self.works_on_all_paths(node, disk)).collect();
         self.checker.self_fenced(self.now, who, why, |disk| there[usize::from(disk)], |disk| ours[usize::from(disk)]);
-        if let SelfFence::ServiceStuck(service) = why {
-            self.check_service_reset(node, service);
+        match why {
+            SelfFence::ServiceStuck(service) => self.check_service_reset(node, service),
+            SelfFence::DiskFault(service) => self.check_eviction_for_a_disk(node, service),
+            _ => {}
         }
         *self.counters.self_fences.entry(reason(why)).or_default() += 1;
         self.kill(node, "self-fence");

@@ -103,13 +103,15 @@ struct Path {
     crawls: bool,
     /// Commands fail immediately.
     unplugged: bool,
+    /// The initiator has given up its session, so the next command fails as well.
+    gave_up: bool,
 }
 
 /// A data disk.
 #[derive(Debug, Clone)]
 struct DataDisk {
     target: Unit,
-    /// The I_T nexus of each node. A new session may create another one.
+    /// The I_T nexus of each node, unless the disk has several paths. A new session may create another one.
     nexuses: Vec<Nexus>,
     /// The target answers BUSY or TASK SET FULL until this time.
     busy_until: Micros,
@@ -233,7 +235,7 @@ impl World {
             qdisk_flights: BTreeMap::new(),
             disks,
             pr_flights: BTreeMap::new(),
-            multipath: multipath::Multipath::default(),
+            multipath: multipath::Multipath::new(&options),
             writes: BTreeMap::new(),
             ticket: 0,
             faults_on: options.faults_for > 0,
@@ -313,11 +315,12 @@ impl World {
     }
 
     /// Runs until all nodes have recovered. Meanwhile operators admit nodes that are kept out because of repeated
-    /// failures.
+    /// failures, and renew the paths that the agent has given up.
     fn run_until_converged(&mut self, bound: Micros) {
         while self.checker.violation.is_none() && !self.converged() && self.now < bound {
             self.run_to(self.now + 250 * MS);
             self.admit_all();
+            self.rescan_lost_paths();
         }
     }
 
@@ -353,7 +356,9 @@ impl World {
         };
         self.counters.configs_agreed = self.checker.views.values().filter(goes_over).count() as u64;
         self.counters.views_released = self.checker.released.len() as u64;
-        Report { options: self.options, violation: self.checker.violation, counters: self.counters, trace: self.log }
+        let configs = self.checker.configs.into_values().chain([self.settings]).collect();
+        let (options, violation) = (self.options, self.checker.violation);
+        Report { options, violation, counters: self.counters, trace: self.log, configs }
     }
 
     /// A node steps for frames, disks and deadlines. Far more steps than these can cause indicate a deadline in the
@@ -361,7 +366,8 @@ impl World {
     fn check_budget(&mut self) {
         let nodes = self.machines.len() as u64;
         let services = self.settings.services.len() as u64;
-        let allowed = (100 + 20 * nodes + 20 * services) * nodes * (self.now / S + 1);
+        let disks = u64::from(self.settings.data_disks);
+        let allowed = (80 + 20 * (nodes + services + disks)) * nodes * (self.now / S + 1);
         if self.counters.steps > allowed {
             let text = format!("{} core steps in {} s, {allowed} allowed", self.counters.steps, self.now / S);
             self.checker.fail("busy", self.now, text);

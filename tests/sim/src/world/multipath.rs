@@ -4,13 +4,15 @@
 use std::collections::BTreeMap;
 
 use quorate::base::{NodeId, PrKey};
-use quorate::scsi::paths::{Job, Output, POLL_MS, Paths};
+use quorate::scsi::paths::{Job, Output, POLL_MS, Path, Paths};
 use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
 
 use super::machine::Power;
-use super::{CLUSTER, Due, SESSION, World, node_id};
+use super::{CLUSTER, Device, Due, Mend, SESSION, World, node_id};
+use crate::check::IncarnationId;
+use crate::options::{Fault, Options};
 use crate::queue::{MS, Micros};
-use crate::unit::{Effects, Nexus};
+use crate::unit::Nexus;
 
 /// The distance between two initiator ports of a machine.
 const PORT: Nexus = 128;
@@ -35,12 +37,12 @@ pub enum Link {
 pub(super) enum PathDue {
     /// The disk's thread polls for the core's command with this ticket.
     Poll(usize, u64),
-    /// A job takes effect.
+    /// A job takes effect, or its answer arrives.
     Land(u64),
 }
 
 #[derive(Debug, Clone)]
-struct Device {
+struct PathDevice {
     nexus: Nexus,
     link: Link,
     mapped: bool,
@@ -52,24 +54,30 @@ struct Device {
 struct Host {
     boot: u32,
     paths: Paths,
-    devices: Vec<Device>,
+    devices: Vec<PathDevice>,
     /// The ticket of the core's command, and whether the node had been fenced before it.
     pending: Option<(u64, bool)>,
     /// The key was preempted while the gate was open.
     fenced: bool,
+    /// No path can be taken out of the map until this time.
+    holds_fail_until: Micros,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Flight {
     node: usize,
+    boot: u32,
+    who: IncarnationId,
     index: usize,
     job: Job,
+    /// The answer on its way back, and when it arrives.
+    answer: Option<(PrOutcome, Micros)>,
     /// When the initiator gives up; `None` once it has.
     timeout: Option<Micros>,
 }
 
 /// The paths of all machines. There are no hosts in a world with single paths.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Multipath {
     hosts: Vec<Host>,
     flights: BTreeMap<u64, Flight>,
@@ -77,16 +85,100 @@ pub(super) struct Multipath {
     refused: u64,
 }
 
-impl World {
-    /// Gives every machine this many paths. Call it before they boot.
-    pub fn use_paths(&mut self, count: Nexus) {
+impl Multipath {
+    pub fn new(options: &Options) -> Multipath {
+        let ports = Nexus::from(options.paths);
         let host = |node| {
-            let device = |port| Device { nexus: node + port * PORT, link: Link::Good, mapped: true, delayed: None };
-            let devices = (0..count).map(device).collect();
-            Host { boot: u32::MAX, paths: Paths::new(0, None), devices, pending: None, fenced: false }
+            let device = |port| PathDevice { nexus: node + port * PORT, link: Link::Good, mapped: true, delayed: None };
+            let (devices, paths) = ((0..ports).map(device).collect(), Paths::new(0, None));
+            Host { boot: u32::MAX, paths, devices, pending: None, fenced: false, holds_fail_until: 0 }
         };
-        self.multipath.hosts = (0..self.machines.len() as Nexus).map(host).collect();
-        self.multipath.ports = count;
+        let hosts = (0..options.nodes.into()).filter(|_| ports > 1).map(host).collect();
+        Multipath { hosts, flights: BTreeMap::new(), ports, refused: 0 }
+    }
+
+    pub fn has_jobs_of(&self, node: usize) -> bool {
+        self.flights.values().any(|flight| flight.node == node)
+    }
+
+    pub fn drop_jobs_of(&mut self, node: usize) {
+        self.flights.retain(|_, flight| flight.node != node);
+    }
+
+    fn host(&self, node: usize, disk: usize) -> Option<&Host> {
+        self.hosts.get(node).filter(|_| disk == 0)
+    }
+}
+
+impl World {
+    /// The I_T nexuses through which the machine may write to this disk.
+    pub(super) fn nexuses_of(&self, node: usize, disk: usize) -> Vec<Nexus> {
+        match self.multipath.host(node, disk) {
+            Some(host) => host.devices.iter().filter(|device| device.mapped).map(|device| device.nexus).collect(),
+            None => vec![self.disks[disk].nexuses[node]],
+        }
+    }
+
+    /// One of them, which works if any does.
+    pub(super) fn nexus_of(&self, node: usize, disk: usize) -> Nexus {
+        let devices = self.multipath.host(node, disk).into_iter().flat_map(|host| &host.devices);
+        let best = devices.min_by_key(|device| (!device.mapped, device.link != Link::Good));
+        best.map_or(self.disks[disk].nexuses[node], |device| device.nexus)
+    }
+
+    pub(super) fn is_out_of_the_map(&self, node: usize, disk: usize, nexus: Nexus) -> bool {
+        let devices = self.multipath.host(node, disk).map_or(&[][..], |host| &host.devices);
+        devices.iter().any(|device| device.nexus == nexus && !device.mapped)
+    }
+
+    /// An agent starts, and finds all paths in the map.
+    pub(super) fn start_paths(&mut self, node: usize) {
+        let Some(host) = self.multipath.hosts.get_mut(node) else { return };
+        let paths = Paths::new(self.settings.timing.io_timeout_ms, None);
+        (host.boot, host.paths, host.fenced, host.pending) = (self.machines[node].boot, paths, false, None);
+        for (index, device) in host.devices.iter_mut().enumerate() {
+            device.mapped = true;
+            host.paths.add(index);
+        }
+    }
+
+    pub(super) fn inject_path_fault(&mut self, fault: Fault, node: usize, end: Micros) {
+        let (id, index) = (node_id(node), self.rng.below(self.options.paths.into()) as usize);
+        // A target has room for few registrations, and those of old sessions stay until their node is fenced.
+        let may_renew = self.keys(0).len() < 60 && self.multipath.ports < SESSION / PORT;
+        match fault {
+            Fault::PathFails => {
+                let link = self.rng.pick(&[Link::Cut, Link::Hangs, Link::Slow, Link::DelaysRegister]);
+                self.set_link(id, index, link);
+                self.queue.push(end, Due::Mend(Mend::Link(node, index)));
+            }
+            Fault::PathReplaced => {
+                if self.rng.coin() && may_renew {
+                    self.renew_path(id, index);
+                }
+                self.rescan_path(id, index);
+            }
+            Fault::PathRenewed if may_renew => self.renew_path(id, index),
+            Fault::HoldFails => self.multipath.hosts[node].holds_fail_until = end,
+            _ => {}
+        }
+    }
+
+    pub(super) fn heal_paths(&mut self) {
+        for node in 0..self.multipath.hosts.len() {
+            (0..self.options.paths.into()).for_each(|index| self.set_link(node_id(node), index, Link::Good));
+        }
+    }
+
+    /// Operators follow the advice for a path whose REGISTER has ended without a result.
+    pub(super) fn rescan_lost_paths(&mut self) {
+        for node in 0..self.multipath.hosts.len() {
+            for index in 0..self.options.paths.into() {
+                if self.multipath.hosts[node].paths.path(index).is_some_and(Path::register_is_lost) {
+                    self.rescan_path(node_id(node), index);
+                }
+            }
+        }
     }
 
     /// Changes the condition of a path.
@@ -107,8 +199,9 @@ impl World {
     }
 
     /// Gives each path of a machine a new session under its present initiator name.
-    pub fn renew_sessions_of_paths(&mut self, node: NodeId) {
-        self.multipath.hosts[node.index()].devices.iter_mut().for_each(|device| device.nexus += SESSION);
+    pub(super) fn renew_sessions_of_paths(&mut self, node: usize) {
+        let devices = self.multipath.hosts.get_mut(node).into_iter().flat_map(|host| &mut host.devices);
+        devices.for_each(|device| device.nexus += SESSION);
     }
 
     /// Deletes a path device, which ends its commands, and creates it again. udev keeps the new one out of the map.
@@ -141,10 +234,10 @@ impl World {
 
     /// The I_T nexus that a write takes; `None` if the map has no working path.
     pub(super) fn nexus_of_write(&mut self, node: usize, disk: usize) -> Option<Nexus> {
-        let Some(host) = self.multipath.hosts.get(node).filter(|_| disk == 0) else {
+        let Some(host) = self.multipath.host(node, disk) else {
             return Some(self.disks[disk].nexuses[node]);
         };
-        let works = |device: &&Device| device.mapped && !matches!(device.link, Link::Cut | Link::Hangs);
+        let works = |device: &&PathDevice| device.mapped && !matches!(device.link, Link::Cut | Link::Hangs);
         let nexuses: Vec<Nexus> = host.devices.iter().filter(works).map(|device| device.nexus).collect();
         let nexus = (!nexuses.is_empty()).then(|| self.rng.pick(&nexuses))?;
         let member = self.machines[node].gate_open && !host.fenced;
@@ -156,14 +249,6 @@ impl World {
     pub(super) fn submit_to_paths(&mut self, node: usize, disk: usize, ticket: u64, command: PrCommand) -> bool {
         let Some(host) = self.multipath.hosts.get_mut(node).filter(|_| disk == 0) else { return false };
         let (machine, timing) = (&self.machines[node], self.settings.timing);
-        if host.boot != machine.boot {
-            (host.boot, host.paths, host.fenced) = (machine.boot, Paths::new(timing.io_timeout_ms, None), false);
-            for (index, device) in host.devices.iter_mut().enumerate() {
-                device.mapped = true;
-                host.paths.add(index);
-            }
-            self.multipath.flights.retain(|_, flight| flight.node != node);
-        }
         let now_ms = machine.clock.ms(self.now);
         host.paths.submit(command, now_ms + u64::from(timing.disk_interval_ms), now_ms);
         host.pending = Some((ticket, host.fenced));
@@ -175,9 +260,12 @@ impl World {
         match due {
             PathDue::Land(ticket) => self.land_job(ticket),
             PathDue::Poll(node, ticket) => {
-                if self.multipath.hosts[node].pending.is_some_and(|(pending, _)| pending == ticket) {
+                let is_pending = self.multipath.hosts[node].pending.is_some_and(|(pending, _)| pending == ticket);
+                if is_pending && self.machines[node].node.is_some() {
                     self.queue.push(self.now + POLL_MS * MS, Due::Path(due));
                     self.poll_paths(node);
+                } else {
+                    self.pr_flights.remove(&ticket);
                 }
             }
         }
@@ -200,14 +288,15 @@ impl World {
     fn answer_core(&mut self, node: usize, outcome: PrOutcome) {
         let (ticket, fenced) = self.multipath.hosts[node].pending.take().expect("an answer has its command");
         let own = self.key_of(node_id(node));
-        if fenced && matches!(&outcome, Ok(PrReply::Keys { keys, .. }) if keys.contains(&own)) {
+        let came_back = self.disks[0].returned.contains(&own);
+        if fenced && !came_back && matches!(&outcome, Ok(PrReply::Keys { keys, .. }) if keys.contains(&own)) {
             self.checker.fail("I5", self.now, format!("the preempted key {own} is shown to its owner as valid"));
         }
         self.pr_finish(ticket, outcome);
     }
 
     fn start_job(&mut self, node: usize, index: usize, job: Job, now_ms: u64) {
-        let (ticket, usual) = (self.ticket(), self.disk_latency());
+        let (ticket, usual) = (self.ticket(), self.way_to(Device::Data(0), node));
         let host = &mut self.multipath.hosts[node];
         let device = &mut host.devices[index];
         let latency = match job {
@@ -223,60 +312,65 @@ impl World {
             Job::Send { .. } => usual,
         };
         let timeout = Some(self.now + u64::from(self.settings.timing.io_timeout_ms) * MS);
-        self.multipath.flights.insert(ticket, Flight { node, index, job, timeout });
+        let (boot, who) = (self.machines[node].boot, self.machines[node].incarnation_id());
+        self.multipath.flights.insert(ticket, Flight { node, boot, who, index, job, answer: None, timeout });
         self.queue.push(self.now + latency, Due::Path(PathDue::Land(ticket)));
     }
 
+    /// A command takes effect even if its issuer has given up or died.
     fn land_job(&mut self, ticket: u64) {
-        let Some(flight) = self.multipath.flights.remove(&ticket) else { return };
-        let Flight { node, index, job, timeout } = flight;
-        let host = &mut self.multipath.hosts[node];
-        if host.boot != self.machines[node].boot || self.machines[node].power == Power::Off {
-            return;
+        let Some(mut flight) = self.multipath.flights.remove(&ticket) else { return };
+        let Flight { node, boot, index, job, timeout, .. } = flight;
+        if flight.answer.is_none() {
+            flight.answer = self.carry_out_job(ticket, &flight).map(|(outcome, takes)| (outcome, self.now + takes));
         }
-        let device = &mut host.devices[index];
-        let outcome = match job {
-            Job::Hold | Job::Offer => {
-                device.mapped = job == Job::Offer;
-                Ok(PrReply::Good)
-            }
-            Job::Send { .. } if device.link == Link::Cut => Err(PrError::Transport),
-            Job::Send { .. } if device.link == Link::Hangs || device.delayed == Some(ticket) => {
-                let timeout = timeout.filter(|at| self.now < *at);
-                self.multipath.flights.insert(ticket, Flight { timeout, ..flight });
+        let outcome = match flight.answer.take_if(|(_, at)| *at <= self.now) {
+            Some((outcome, _)) => outcome,
+            None => {
+                flight.timeout.take_if(|at| *at <= self.now);
+                let waits = flight.timeout.is_some();
+                self.multipath.flights.insert(ticket, flight);
                 self.queue.push(self.now + 20 * MS, Due::Path(PathDue::Land(ticket)));
-                if timeout.is_some() {
+                if waits {
                     return;
                 }
                 Err(PrError::Transport)
             }
-            Job::Send { command, .. } => {
-                let nexus = device.nexus;
-                self.execute_on_path(node, nexus, command)
-            }
         };
-        if timeout.is_some() {
+        if timeout.is_some() && self.machines[node].boot == boot && self.machines[node].power != Power::Off {
             self.tell(|| format!("n{}: path {index}: {job:?} -> {:?}", node + 1, outcome.as_ref().err()));
             self.multipath.hosts[node].paths.done(index, outcome, self.machines[node].clock.ms(self.now));
             self.poll_paths(node);
         }
     }
 
-    fn execute_on_path(&mut self, node: usize, nexus: Nexus, command: PrCommand) -> PrOutcome {
-        let mut effects = Effects::default();
-        let outcome = self.disks[0].target.execute(nexus, &command, &mut effects);
-        for (nexus, key) in effects.removed {
-            self.record_preempt(node, key);
-            self.abort_writes(nexus, 0);
-        }
-        self.disks[0].unguarded &= self.disks[0].target.held().is_none();
-        outcome
+    /// The result of a job, and the time until it is known. `None` while the job hangs.
+    fn carry_out_job(&mut self, ticket: u64, flight: &Flight) -> Option<(PrOutcome, Micros)> {
+        let hangs = self.disks[0].paths[flight.node].hung_until > self.now;
+        let host = &mut self.multipath.hosts[flight.node];
+        let device = &mut host.devices[flight.index];
+        let outcome = match flight.job {
+            Job::Hold if host.holds_fail_until > self.now => Err(PrError::Transport),
+            Job::Hold | Job::Offer => {
+                device.mapped = flight.job == Job::Offer;
+                Ok(PrReply::Good)
+            }
+            Job::Send { .. } if device.link == Link::Cut => Err(PrError::Transport),
+            Job::Send { .. } if hangs || device.link == Link::Hangs || device.delayed == Some(ticket) => return None,
+            Job::Send { command, .. } => {
+                let nexus = device.nexus;
+                return Some(self.reach_target(nexus, flight.node, 0, flight.who, &command));
+            }
+        };
+        Some((outcome, 0))
     }
 
-    fn record_preempt(&mut self, by: usize, key: PrKey) {
-        self.checker.preempted(self.now, self.machines[by].incarnation_id(), 0, key);
-        if let Some((owner, _)) = key.owner(CLUSTER).filter(|(owner, _)| self.key_of(*owner) == key) {
-            self.multipath.hosts[owner.index()].fenced |= self.machines[owner.index()].gate_open;
+    pub(super) fn note_preempt_of_paths(&mut self, disk: usize, key: PrKey) {
+        let owner = key.owner(CLUSTER).filter(|(owner, _)| disk == 0 && self.key_of(*owner) == key);
+        if let Some((owner, _)) = owner
+            && let Some(host) = self.multipath.hosts.get_mut(owner.index())
+        {
+            host.fenced |= self.machines[owner.index()].gate_open;
         }
     }
 }

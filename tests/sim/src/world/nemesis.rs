@@ -1,11 +1,12 @@
 //! Fault injection: the choice of faults, their victims and durations, and the healing of all faults.
 
 use quorate::base::{NodeSet, PrKey};
+use quorate::cluster::status::Waiting;
 use quorate::disk::SlotRead;
 use quorate::scsi::target::{Attention, Personality};
 
 use super::machine::{Input, Power};
-use super::{CLUSTER, Device, Due, Mend, World, node_id};
+use super::{CLUSTER, Device, Due, Link, Mend, World, node_id};
 use crate::options::Fault;
 use crate::queue::{MS, Micros, S};
 
@@ -129,7 +130,7 @@ impl World {
             Fault::ForeignPath => {
                 // Registering the path of a node that has been fenced would undo the fence, which no agent can prevent.
                 // On LIO such a registration never regains the right to write, so the node would reset once more.
-                let (who, nexus) = (self.machines[node].incarnation_id(), self.disks[disk].nexuses[node]);
+                let (who, nexus) = (self.machines[node].incarnation_id(), self.nexus_of(node, disk));
                 let is_own = self.disks[disk].target.key_of(nexus) == Some(PrKey::new(CLUSTER, who.0, who.1));
                 if is_own && self.options.personality != Personality::Lio {
                     self.register_over(node, disk);
@@ -149,6 +150,13 @@ impl World {
                     self.forge_record(owner, record, bits);
                 }
             }
+            _ if fault.of_paths() => self.inject_path_fault(fault, node, end),
+            Fault::TargetRollBack => self.queue.push(end, Due::RollBack(disk, Box::new(self.target_state(disk)))),
+            Fault::Withdrawal => self.withdraw(node),
+            Fault::MountKilled => self.kill_mounts(),
+            Fault::AnnouncedPause => self.announce_pause(node, length),
+            Fault::Acknowledge => self.acknowledge_all(end),
+            Fault::Dismiss => self.dismiss(node_id(node)),
             Fault::FenceByHand => self.request_fence(node),
             Fault::Leave => self.begin_departure(node),
             _ => self.inject_combined_fault(fault, node, disk, end),
@@ -274,6 +282,7 @@ impl World {
             Mend::ForeignKey(disk) => self.foreign_key(disk, false),
             Mend::Score(node) => self.set_score(node, 1),
             Mend::Disks(node) => self.unplug_all(node, false),
+            Mend::Link(node, index) => self.set_link(node_id(node), index, Link::Good),
             Mend::Switch(apart) => self.end_silence(apart),
         }
     }
@@ -287,6 +296,7 @@ impl World {
         self.options.replay = 0;
         self.options.duplicate = 0;
         self.options.disk_spike = 0;
+        self.options.lost_answers = 0;
         self.options.delay_max = self.options.delay_max.min(10 * MS);
         self.options.disk_latency_max = self.options.disk_latency_max.min(20 * MS);
         self.net.heal();
@@ -309,6 +319,7 @@ impl World {
                 disk.paths[node] = Default::default();
             }
         }
+        self.heal_paths();
         self.restore_config();
         self.repair_resources();
         for node in 0..self.machines.len() {
@@ -360,11 +371,10 @@ impl World {
             && self.all_locked()
     }
 
-    /// Whether a node reports that it needs its operator.
+    /// Whether a node that really has no clock reports that it needs its operator.
     pub(super) fn waits_for_operator(&self) -> bool {
-        (0..self.machines.len())
-            .filter_map(|node| self.status(node))
-            .any(|status| status.waiting_for == quorate::cluster::status::Waiting::Clock)
+        let waits = |node| self.status(node).is_some_and(|status| status.waiting_for == Waiting::Clock);
+        self.machines.iter().any(|machine| !machine.had_clock && waits(machine.index))
     }
 
     /// The status of every node, for the report.

@@ -1,4 +1,4 @@
-//! Operator actions: fencing a node, and letting a node leave.
+//! Operator actions: fencing a node, announcing a pause, confirming that a machine is off, and letting a node leave.
 
 use quorate::base::ViewId;
 
@@ -18,6 +18,47 @@ impl World {
             let boot = self.machines[by].boot;
             self.give(by, boot, Input::Fence(node_id(victim)));
         }
+    }
+
+    /// No announcement outlasts the faults.
+    pub(super) fn announce_pause(&mut self, node: usize, length: Micros) {
+        let within = self.rng.pick(&[0, length / 2, 2 * length, 2 * length]).min(self.options.faults_for - self.now);
+        self.expect_pause(node_id(node), within);
+        if self.rng.below(4) != 0 {
+            let at = self.now + self.rng.between(0, length / 2);
+            self.queue.push(at, Due::Standstill { node, length });
+        }
+    }
+
+    pub(super) fn stand_still(&mut self, node: usize, length: Micros) {
+        let clock_runs = self.rng.coin() || self.options.watchdog.is_some();
+        self.pause_for(node, Some(length), clock_runs);
+    }
+
+    /// Operators confirm only the truth: the machine is off, and none of its commands is on its way.
+    pub(super) fn acknowledge_all(&mut self, until: Micros) {
+        if self.now >= until {
+            return;
+        }
+        self.queue.push(self.now + 500 * MS, Due::Acknowledge { until });
+        let nodes = self.machines.len();
+        for (by, victim) in (0..nodes).flat_map(|by| (0..nodes).map(move |victim| (by, victim))) {
+            let core = self.machines[by].node.as_ref().filter(|_| self.machines[by].power == Power::On);
+            if self.machines[victim].power == Power::Off
+                && core.is_some_and(|core| core.may_acknowledge(node_id(victim)).is_ok())
+                && !self.has_commands_in_flight(victim)
+            {
+                self.tell(|| format!("n{}: operator confirms that n{} is off", by + 1, victim + 1));
+                self.acknowledge(node_id(by), node_id(victim));
+            }
+        }
+    }
+
+    fn has_commands_in_flight(&self, node: usize) -> bool {
+        self.writes.values().any(|flight| flight.is_of(node))
+            || self.pr_flights.values().any(|flight| flight.is_of(node))
+            || self.qdisk_flights.values().any(|flight| flight.is_of(node))
+            || self.multipath.has_jobs_of(node)
     }
 
     /// The agent first stops the workload.
@@ -50,7 +91,8 @@ impl World {
             return;
         }
         self.unmount_all(node);
-        let writes = self.writes.values().any(|flight| flight.is_of(node)) || !self.services_are_stopped(node_id(node));
+        let writes =
+            self.writes.values().any(|flight| flight.is_awaited_by(node)) || !self.services_are_stopped(node_id(node));
         let machine = &mut self.machines[node];
         if !writes && machine.kernel.spaces.is_empty() {
             machine.asked_to_leave = true;

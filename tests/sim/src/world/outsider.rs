@@ -43,9 +43,9 @@ impl World {
         (0..length).map(|_| self.rng.bits() as u8).collect()
     }
 
-    /// The most harmful message impersonating another node, with all the knowledge of an eavesdropper.
+    /// The most harmful message impersonating a node, with all the knowledge of an eavesdropper.
     fn forged(&mut self, to: usize) -> (NodeId, Incarnation, Nonce, Message) {
-        let from = (to + 1 + self.rng.below(self.machines.len() as u64 - 1) as usize) % self.machines.len();
+        let from = self.rng.below(self.machines.len() as u64) as usize;
         let (from, incarnation) = (node_id(from), self.machines[from].incarnation);
         let later = Incarnation(incarnation.0.saturating_add(self.rng.below(3) as u32));
         let term = Term { counter: u64::MAX / 2, node: Some(from), incarnation };

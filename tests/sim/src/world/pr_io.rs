@@ -8,6 +8,7 @@ use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply, SlowAbort};
 use super::machine::Input;
 use super::{CLUSTER, Device, Due, World, node_id};
 use crate::check::IncarnationId;
+use crate::coverage::command_kind;
 use crate::queue::{MS, Micros, S};
 use crate::unit::{Effects, Nexus, Unit};
 
@@ -34,6 +35,10 @@ pub(super) struct PrFlight {
 }
 
 impl PrFlight {
+    pub(super) fn is_of(&self, node: usize) -> bool {
+        self.node == node
+    }
+
     pub(super) fn is_awaited_by(&self, node: usize) -> bool {
         self.node == node && !self.answered
     }
@@ -54,7 +59,7 @@ impl World {
         if self.options.personality.is_nvme() && matches!(command, PrCommand::Identify | PrCommand::ReportCapabilities)
         {
             // The driver knows them from the time when it opened the disk.
-            let outcome = self.carry_out(node, disk.into(), who, &command);
+            let outcome = self.carry_out(self.nexus_of(node, disk.into()), node, disk.into(), who, &command);
             return self.enqueue(node, boot, Input::PrDone(disk, op, Box::new(outcome)));
         }
         if !in_time {
@@ -142,25 +147,10 @@ impl World {
         if in_order && abort_ends > self.now && command.is_out() && !matches!(command, PrCommand::Confirm { .. }) {
             return self.queue.push(abort_ends, Due::PrLand(ticket));
         }
-        let (errors, unplugged) = (path.errors, path.unplugged);
-        let failed = self.rng.chance(errors) || unplugged;
-        let reaches = !failed || self.rng.coin() && !unplugged;
-        let busy = self.disks[disk].busy_until > self.now;
-        let mut outcome = if self.disks[disk].unmapped_until > self.now {
-            self.disks[disk].target.unmapped(&command)
-        } else if busy {
-            self.disks[disk].target.too_busy(&command, self.rng.coin())
-        } else if reaches {
-            self.carry_out(node, disk, who, &command)
-        } else {
-            Err(PrError::Transport)
-        };
-        if failed || self.loses_answer(node, &command) {
-            outcome = Err(PrError::Transport);
-        }
+        let (outcome, takes) = self.reach_target(self.nexus_of(node, disk), node, disk, who, &command);
+        let outcome = if self.loses_answer(node, &command) { Err(PrError::Transport) } else { outcome };
         let (held, stranger) = (self.holds_answer(node, &command), self.foreign_key_to_keep(disk, node));
         let flight = self.pr_flights.get_mut(&ticket).expect("just seen");
-        let ends = if aborts(&command) && outcome.is_ok() { self.disks[disk].abort_ends } else { 0 };
         flight.outcome = Some(outcome);
         flight.landed = self.now;
         flight.stranger = stranger;
@@ -168,34 +158,79 @@ impl World {
         if held {
             return;
         }
-        let mut back = self.now.max(ends) + self.disk_latency();
-        if matches!(command, PrCommand::PreemptAbort { .. }) && self.disks[disk].abort_hangs_until > self.now {
-            back += u64::from(self.settings.timing.io_timeout_ms) * MS + self.rng.between(0, 3 * S);
-        }
+        let back = self.now + takes + self.disk_latency();
         self.queue.push(back, Due::PrReturn(ticket));
     }
 
+    /// A command meets the faults of its path and its target. Returns the answer, and the time until it is sent.
+    pub(super) fn reach_target(
+        &mut self,
+        nexus: Nexus,
+        node: usize,
+        disk: usize,
+        who: IncarnationId,
+        command: &PrCommand,
+    ) -> (PrOutcome, Micros) {
+        let path = &mut self.disks[disk].paths[node];
+        let (errors, is_dead) = (path.errors, std::mem::take(&mut path.gave_up) || path.unplugged);
+        let failed = self.rng.chance(errors) || is_dead;
+        let reaches = !failed || self.rng.coin() && !is_dead;
+        let outcome = if self.disks[disk].unmapped_until > self.now {
+            self.disks[disk].target.unmapped(command)
+        } else if self.disks[disk].busy_until > self.now {
+            self.disks[disk].target.too_busy(command, self.rng.coin())
+        } else if reaches {
+            self.carry_out(nexus, node, disk, who, command)
+        } else {
+            Err(PrError::Transport)
+        };
+        let rate = if command.is_out() { self.options.lost_answers } else { self.options.lost_answers / 50 };
+        let is_lost = rate > 0 && self.faults_on && self.rng.chance(rate);
+        if reaches && (failed || is_lost) {
+            *self.counters.lost_answers.entry(command_kind(command)).or_default() += 1;
+        }
+        let hangs = matches!(command, PrCommand::PreemptAbort { .. }) && self.disks[disk].abort_hangs_until > self.now;
+        let is_silent = hangs || (is_lost && self.rng.below(4) == 0);
+        let timeout = u64::from(self.settings.timing.io_timeout_ms) * MS;
+        let silence = if is_silent { timeout + self.rng.between(0, 3 * S) } else { 0 };
+        let outcome = if failed || is_lost { Err(PrError::Transport) } else { outcome };
+        let ends = if aborts(command) && outcome.is_ok() { self.disks[disk].abort_ends } else { 0 };
+        (outcome, ends.saturating_sub(self.now) + silence)
+    }
+
     /// The target executes a command, and the checkers observe its effects.
-    fn carry_out(&mut self, node: usize, disk: usize, who: IncarnationId, command: &PrCommand) -> PrOutcome {
+    fn carry_out(
+        &mut self,
+        nexus: Nexus,
+        node: usize,
+        disk: usize,
+        who: IncarnationId,
+        command: &PrCommand,
+    ) -> PrOutcome {
         let mut effects = Effects::default();
-        let nexus = self.disks[disk].nexuses[node];
         let holder = self.disks[disk].target.held().map(|held| held.key);
         let outcome = self.disks[disk].target.execute(nexus, command, &mut effects);
         let index = disk as u8;
         if let Some((_, key)) = effects.registered {
             self.tell(|| format!("   disk {disk}: key {key} registered"));
-            self.checker.register_landed(self.now, index, key);
+            // A further path may register after a fence. It carries no write then, which I4 verifies.
+            if !self.is_out_of_the_map(node, disk, nexus) {
+                self.checker.register_landed(self.now, index, key);
+            }
         }
         for (nexus, key) in &effects.removed {
             self.tell(|| format!("   disk {disk}: key {key} of nexus {} preempted by n{}", nexus + 1, node + 1));
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
-            self.disks[disk].returned.retain(|returned| returned != key);
+            self.note_preempt_of_paths(disk, *key);
+            let had_returned = self.disks[disk].returned.contains(key);
             // LIO aborts nothing unless the victim held the reservation.
             if effects.aborts && (self.options.personality != Personality::Lio || holder == Some(*key)) {
-                self.disks[disk].abort_ends = self.disks[disk].abort_ends.max(self.await_writes(*nexus, disk));
+                self.disks[disk].abort_ends =
+                    self.disks[disk].abort_ends.max(self.await_writes(*nexus, disk, had_returned));
             }
         }
+        self.disks[disk].returned.retain(|key| effects.removed.iter().all(|(_, removed)| removed != key));
         if self.disks[disk].target.held().is_some() {
             self.disks[disk].unguarded = false;
         }
@@ -236,7 +271,8 @@ impl World {
     /// Answers a command that went through several paths. It was executed no earlier than it was issued.
     pub(super) fn pr_finish(&mut self, ticket: u64, outcome: PrOutcome) {
         if let Some(flight) = self.pr_flights.remove(&ticket) {
-            self.pr_answer(&PrFlight { landed: flight.issued, ..flight }, outcome);
+            let stranger = self.foreign_key_to_keep(flight.disk, flight.node);
+            self.pr_answer(&PrFlight { landed: flight.issued, stranger, ..flight }, outcome);
         }
     }
 
@@ -282,6 +318,7 @@ impl World {
         self.pr_flights.retain(|_, flight| flight.node != node);
         self.drop_qdisk_flights(node);
         self.drop_writes(node);
+        self.multipath.drop_jobs_of(node);
         for disk in 0..self.disks.len() {
             self.attention(disk, node, Attention::NexusLoss);
         }
@@ -289,8 +326,7 @@ impl World {
 
     /// Raises a unit attention, which the node receives with its next command.
     pub(super) fn attention(&mut self, disk: usize, node: usize, attention: Attention) {
-        let nexus = self.disks[disk].nexuses[node];
-        self.disks[disk].target.raise(nexus, attention);
+        self.nexuses_of(node, disk).into_iter().for_each(|nexus| self.disks[disk].target.raise(nexus, attention));
     }
 
     /// A target loses power.

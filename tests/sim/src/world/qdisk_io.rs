@@ -209,7 +209,7 @@ impl World {
     /// Whether the reservation on the shared LUN refuses this node's writes to the qdisk.
     fn reservation_refuses(&self, node: usize) -> bool {
         let shared = self.options.shares_lun && !self.qdisk.paths[node].elsewhere;
-        shared && !self.disks[0].target.lets_write(self.disks[0].nexuses[node])
+        shared && !self.disks[0].target.lets_write(self.nexus_of(node, 0))
     }
 
     fn slot_write_refused(&mut self, node: usize, boot: u32, slot: bool) {

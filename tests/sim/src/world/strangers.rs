@@ -4,9 +4,9 @@ use quorate::base::{Incarnation, NodeId, PrKey};
 use quorate::scsi::target::{Attention, Request};
 use quorate::scsi::{PrCommand, PrOutcome, TYPE_WERO};
 
-use super::{CLUSTER, DataDisk, Due, FOREIGN, Mend, SESSION, World, node_id};
+use super::{CLUSTER, Due, FOREIGN, Mend, SESSION, World, node_id};
 use crate::queue::Micros;
-use crate::unit::Nexus;
+use crate::unit::{Nexus, Unit};
 
 /// The key of the outside initiator, which belongs to no known cluster.
 const FOREIGN_KEY: PrKey = PrKey(0x0000_0009_1234_0001);
@@ -66,20 +66,22 @@ impl World {
     /// A key of another cluster that may remain on the disk after this node has fenced its victims, because only members
     /// of its view use it to write.
     pub(super) fn foreign_key_to_keep(&self, disk: usize, reader: usize) -> Option<PrKey> {
-        let DataDisk { target, nexuses, .. } = &self.disks[disk];
+        let target = &self.disks[disk].target;
         let (_, key) = target.registrations().find(|(_, key)| key.owner(CLUSTER).is_none())?;
         let view = self.view_of(node_id(reader)).map(|(view, _)| view);
         let is_member = |who: (NodeId, Incarnation)| view.is_some_and(|view| view.has_member(who.0, who.1));
         let writes = |node: usize| {
             let machine = &self.machines[node];
-            machine.gate_open && target.key_of(nexuses[node]) == Some(key) && !is_member(machine.incarnation_id())
+            machine.gate_open
+                && target.key_of(self.nexus_of(node, disk)) == Some(key)
+                && !is_member(machine.incarnation_id())
         };
         (!(0..self.machines.len()).any(writes)).then_some(key)
     }
 
     /// `sg_persist` on this machine with another cluster's key, which replaces the node's own registration.
     pub(super) fn register_over(&mut self, node: usize, disk: usize) {
-        let nexus = self.disks[disk].nexuses[node];
+        let nexus = self.nexus_of(node, disk);
         let _ = self.tool(disk, nexus, PrCommand::Register { key: FOREIGN_KEY, aptpl: self.options.target_persists });
         self.tell(|| format!("   disk {disk}: the path of n{} is registered under a foreign key", node + 1));
     }
@@ -130,12 +132,13 @@ impl World {
         self.foreign_guest(disk, end);
         let victim = self.rng.pick(&ours);
         let kind = if self.rng.coin() { TYPE_WERO } else { self.rng.pick(&TYPES) };
-        let nexus = self.disks[disk].target.registrations().find(|(_, key)| *key == victim).map(|(nexus, _)| nexus);
+        let registrations = self.disks[disk].target.registrations();
+        let nexuses: Vec<Nexus> = registrations.filter(|(_, key)| *key == victim).map(|(nexus, _)| nexus).collect();
         let outcome = self.tool(disk, FOREIGN, Request::Preempt { own: FOREIGN_KEY, victim, kind, abort: false });
         self.tell(|| format!("   disk {disk}: foreign PREEMPT of {victim}, type {kind}: {outcome:?}"));
         if outcome.is_ok() {
             self.checker.preempted_from_outside(disk as u8, victim);
-            nexus.into_iter().for_each(|nexus| self.abort_writes(nexus, disk));
+            nexuses.into_iter().for_each(|nexus| self.abort_writes(nexus, disk));
         }
     }
 
@@ -176,6 +179,9 @@ impl World {
     pub fn renew_session(&mut self, disk: usize, node: usize) {
         // An NVMe host stays the same registrant when it reconnects.
         self.disks[disk].nexuses[node] += if self.options.personality.is_nvme() { 0 } else { SESSION };
+        if disk == 0 {
+            self.renew_sessions_of_paths(node);
+        }
         self.attention(disk, node, Attention::PowerOn);
     }
 
@@ -189,17 +195,42 @@ impl World {
         }
     }
 
-    /// Whether every data disk has our reservation, and each node's key is registered for its current I_T nexus,
-    /// which may write.
+    /// A target restarts, and has lost the latest changes to its reservations.
+    pub(super) fn roll_back_target(&mut self, disk: usize, state: Unit) {
+        self.lose_queue(disk);
+        self.restore_target(disk, state);
+        (0..self.machines.len()).for_each(|node| self.attention(disk, node, Attention::PowerOn));
+    }
+
+    /// Whether the machine is not fenced from some disk. A key that came back does not count: nothing can prevent that.
+    pub(super) fn can_write(&self, node: usize) -> bool {
+        self.options.watchdog.is_some()
+            || (0..self.disks.len()).any(|disk| self.keys_in_use(node, disk).next().is_some())
+    }
+
+    /// The keys with which the machine writes to this disk, except those that came back after a fence.
+    pub(super) fn keys_in_use(&self, node: usize, disk: usize) -> impl Iterator<Item = PrKey> {
+        let keys =
+            self.nexuses_of(node, disk).into_iter().filter_map(move |nexus| self.disks[disk].target.key_of(nexus));
+        keys.filter(move |key| !self.disks[disk].returned.contains(key))
+    }
+
+    /// Whether each path of the machine has the node's key and may write.
+    pub(super) fn works_on_all_paths(&self, node: usize, disk: usize) -> bool {
+        let (target, key, nexuses) =
+            (&self.disks[disk].target, self.key_of(node_id(node)), self.nexuses_of(node, disk));
+        nexuses.len() == if disk == 0 { self.options.paths.into() } else { 1 }
+            && nexuses.into_iter().all(|nexus| target.key_of(nexus) == Some(key) && target.lets_write(nexus))
+    }
+
+    /// Whether every data disk has our reservation, accepts the writes of all nodes, and has no key of an incarnation
+    /// that has ended.
     pub(super) fn targets_guard_all(&self) -> bool {
-        self.disks.iter().all(|disk| {
-            let held = disk.target.held().is_some_and(|held| held.kind == TYPE_WERO);
-            let registered = |machine: &super::machine::Machine| {
-                let key = PrKey::new(CLUSTER, node_id(machine.index), machine.incarnation);
-                let nexus = disk.nexuses[machine.index];
-                disk.target.key_of(nexus) == Some(key) && disk.target.lets_write(nexus)
-            };
-            held && self.machines.iter().all(registered)
+        let is_present = |key: PrKey| key.owner(CLUSTER).is_none_or(|(node, _)| self.key_of(node) == key);
+        self.disks.iter().enumerate().all(|(index, disk)| {
+            disk.target.held().is_some_and(|held| held.kind == TYPE_WERO)
+                && disk.target.keys().all(is_present)
+                && (0..self.machines.len()).all(|node| self.works_on_all_paths(node, index))
         })
     }
 }

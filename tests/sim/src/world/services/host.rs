@@ -8,8 +8,9 @@ use quorate::cluster::event::{Op, System};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::progress::Reasons;
-use super::specs::{is_endpoint, resources_of};
+use super::specs::{is_endpoint, is_mount, resources_of};
 use super::{Call, Defect, Resource};
+use crate::fault::DeadStop;
 use crate::queue::{MS, Micros, S};
 use crate::world::machine::{Input, Power};
 use crate::world::{Due, World, node_id};
@@ -23,6 +24,7 @@ pub(super) struct Held {
     pub works: bool,
     /// The service and the view under which the agent started it; `None` if it was started by hand.
     pub origin: Option<(ServiceId, ViewId)>,
+    pub since: Micros,
 }
 
 /// An operation in flight.
@@ -147,7 +149,7 @@ impl World {
         });
         if operation == Operation::Start {
             host.stuck.remove(&resource);
-            host.held.insert(resource, Held { works: false, origin: Some((service, view)) });
+            host.held.insert(resource, Held { works: false, origin: Some((service, view)), since: self.now });
             self.check_holders();
         }
     }
@@ -187,9 +189,21 @@ impl World {
         host.jobs.retain(|job| job.op != op);
         match (operation, outcome) {
             (Operation::Start, Outcome::Done) => _ = host.held.entry(resource).and_modify(|held| held.works = true),
-            (Operation::Stop, Outcome::Done) => _ = (host.held.remove(&resource), host.stuck.remove(&resource)),
+            (Operation::Stop, Outcome::Done | Outcome::DoneAfterIoError) => {
+                _ = (host.held.remove(&resource), host.stuck.remove(&resource));
+                if self.has_writes_of(node, resource) {
+                    self.count_service("stops that give writes up");
+                    self.abandon_writes(node, resource);
+                    let disk = self.disk_of(resource);
+                    self.disks[disk].paths[node].gave_up = outcome == Outcome::Done;
+                }
+            }
             (Operation::Stop, _) => _ = host.stuck.insert(resource),
             _ => {}
+        }
+        let host = &mut self.machines[node].host;
+        if outcome.is_io_error() {
+            host.reasons.disk_fault = Some(self.now);
         }
         if let Outcome::Failed(fault) = outcome
             && operation != Operation::Probe
@@ -206,21 +220,39 @@ impl World {
         let has = |defect| self.has_defect(node, job.resource, defect);
         let held = self.machines[node].host.held.get(&job.resource);
         let endpoint = is_endpoint(job.resource);
-        let disk = &self.disks[0];
+        let index = self.disk_of(job.resource);
+        let (disk, dead_stop) = (&self.disks[index], self.options.dead_stop);
         let path = &disk.paths[node];
+        let is_dead = !endpoint && (path.unplugged || path.hung_until > self.now);
         let fault = match job.operation {
             operation if has(Defect::Hangs(operation)) => return None,
             operation if has(Defect::Fails(operation)) => Fault::Exit(1),
+            _ if has(Defect::Broken) => Fault::Exit(127),
             Probe if held.is_some() => return Some(Outcome::Found),
             Probe | Start | Check if endpoint && has(Defect::NoLink) => Fault::NoLink,
+            Stop if is_dead && dead_stop == DeadStop::Reports => return Some(Outcome::DoneAfterIoError),
+            Stop if is_dead && dead_stop == DeadStop::Succeeds => return Some(Outcome::Done),
             // The initiator queues commands while it has no session.
-            Start | Check | Stop if !endpoint && (path.unplugged || path.hung_until > self.now) => return None,
+            Start | Check | Stop if is_dead => return None,
+            Stop if self.has_writes_of(node, job.resource) => return None,
             Start | Check if !endpoint && (disk.unmapped_until > self.now || path.errors == 1_000_000) => EIO,
-            Start if !endpoint && !disk.target.lets_write(disk.nexuses[node]) => EIO,
+            Start if !endpoint && !disk.target.lets_write(self.nexus_of(node, index)) => EIO,
             Check if !held.is_some_and(|held| held.works) || (endpoint && !self.has_lease(node)) => Fault::NotRunning,
             _ => return Some(Outcome::Done),
         };
         Some(Outcome::Failed(fault))
+    }
+
+    /// The mounts that work and that the agent has started. One that is being stopped writes no more.
+    pub(in crate::world) fn writing_resources(&self, node: usize) -> Vec<Resource> {
+        let Host { held, jobs, .. } = &self.machines[node].host;
+        let is_stopping =
+            |resource| jobs.iter().any(|job| (job.resource, job.operation) == (resource, Operation::Stop));
+        let started = held.iter().filter(|(_, held)| held.works && held.origin.is_some());
+        started
+            .map(|(resource, _)| *resource)
+            .filter(|resource| is_mount(*resource) && !is_stopping(*resource))
+            .collect()
     }
 
     /// The agent withdraws its addresses while this is false.

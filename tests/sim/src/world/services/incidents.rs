@@ -9,8 +9,9 @@ use super::host::Held;
 use super::specs::resources_of;
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
+use crate::world::arbitration::Outage;
 use crate::world::machine::{Input, Power};
-use crate::world::{Due, World, node_id};
+use crate::world::{Device, Due, World, node_id};
 
 /// A shutdown waits this long for the services.
 const SHUTDOWN: Micros = 15 * S;
@@ -24,6 +25,8 @@ pub enum Defect {
     Fails(Operation),
     /// This operation does not end.
     Hangs(Operation),
+    /// The script is missing or damaged: every operation fails, and what it has started goes on.
+    Broken,
     /// The network of an address has no carrier.
     NoLink,
 }
@@ -43,6 +46,10 @@ pub(super) enum Incident {
     Death,
     /// A resource ends by itself, and cannot be cleaned up.
     Wedge,
+    /// The owner's path to the service's disk hangs, or is unplugged.
+    DeadPath,
+    /// The same, and the resource ends, so that it is stopped on the dead path.
+    DeathOnDeadPath,
     StartByHand,
     Shutdown,
     Request(Verb),
@@ -51,8 +58,8 @@ pub(super) enum Incident {
 /// Each seed has a random subset of the incidents.
 pub(super) fn draw_incidents(rng: &mut Rng) -> Vec<Incident> {
     use Verb::{Ack, Drain, Freeze, Move, Restart, Start, Stop, Thaw, Undrain};
-    let mut all = vec![Incident::Wedge, Incident::Shutdown];
-    all.extend([Defect::Slow, Defect::NoLink].map(Incident::Defect));
+    let mut all = vec![Incident::Wedge, Incident::Shutdown, Incident::DeadPath, Incident::DeathOnDeadPath];
+    all.extend([Defect::Slow, Defect::Broken, Defect::NoLink].map(Incident::Defect));
     for operation in [Operation::Probe, Operation::Start, Operation::Check, Operation::Stop] {
         all.extend([Defect::Fails(operation), Defect::Hangs(operation)].map(Incident::Defect));
     }
@@ -95,6 +102,11 @@ impl World {
                 self.add_defect(Defect::Fails(Operation::Stop), nodes, resource, length);
                 self.end_resource(resource);
             }
+            Incident::DeadPath => self.fail_paths(holders, resource, 2 * length),
+            Incident::DeathOnDeadPath => {
+                self.fail_paths(holders, resource, length);
+                self.end_resource(resource);
+            }
             Incident::StartByHand => self.start_by_hand(node, resource),
             Incident::Shutdown if self.now + SHUTDOWN + S < self.options.faults_for => {
                 self.count_service("shutdowns");
@@ -104,6 +116,12 @@ impl World {
             Incident::Shutdown => {}
             Incident::Request(verb) => self.type_request(node, verb, service, other),
         }
+    }
+
+    fn fail_paths(&mut self, nodes: NodeSet, resource: Resource, length: Micros) {
+        let (disk, end) = (Device::Data(self.disk_of(resource)), (self.now + length).min(self.options.faults_for));
+        let outage = self.services.rng.pick(&[Outage::Hangs, Outage::Unplugged]);
+        nodes.iter().for_each(|node| self.outage(disk, node.index(), outage, end));
     }
 
     fn type_request(&mut self, by: NodeId, verb: Verb, service: ServiceId, other: NodeId) {
@@ -158,7 +176,11 @@ impl World {
     pub fn start_by_hand(&mut self, node: NodeId, resource: Resource) {
         self.count_service("starts by hand");
         self.services.meddled = true;
-        self.machines[node.index()].host.held.entry(resource).or_insert(Held { works: true, origin: None });
+        self.machines[node.index()].host.held.entry(resource).or_insert(Held {
+            works: true,
+            origin: None,
+            since: self.now,
+        });
     }
 
     /// Ends all defects, and stops the resources that were started by hand.

@@ -5,7 +5,7 @@
 //! | `specs` | the services of a seed, and their changes |
 //! | `host` | the resources on one machine, and the agent's operations on them |
 //! | `incidents` | faults of resources, shutdowns, and operators |
-//! | `safety` | V1 to V6, judged by the resources that are really active |
+//! | `safety` | V1 to V7, judged by the resources that are really active |
 //! | `progress` | MOVE: nothing is stopped without a reason; L2: every service that can run does run |
 
 use quorate::base::NodeId;

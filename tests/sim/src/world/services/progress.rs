@@ -21,6 +21,9 @@ const RUNS_WITHIN: Micros = 120 * S;
 /// The longest pause after a node has given a service up. It extends the bound.
 const PAUSE_MAX: Micros = 320 * S;
 
+/// The longest taint of a simulated service, and a pause that extends it.
+const TAINT_MAX: Micros = 200 * S;
+
 /// The reasons that one machine has had to stop services.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Reasons {
@@ -29,6 +32,8 @@ pub(super) struct Reasons {
     by_service: BTreeMap<u16, Option<ViewId>>,
     view: Option<ViewId>,
     link_was_down: bool,
+    /// When a data disk has last failed or been silent, or a resource has reported an I/O error.
+    pub disk_fault: Option<Micros>,
     /// When each data disk last answered; `None` after an error.
     answered_ms: [Option<u64>; DATA_DISKS_MAX],
 }
@@ -56,7 +61,11 @@ impl World {
             let patience_ms = u64::from(self.settings.timing.io_timeout_ms) / 2;
             let silent = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| machine.stepped_ms - at_ms > patience_ms);
             let no_disk = reasons.answered_ms[..self.settings.data_disks.into()].iter().any(silent);
-            let for_all = no_disk || !self.has_lease(node) || view.directives.drained.contains(core.id());
+            reasons.disk_fault = if no_disk { Some(self.now) } else { reasons.disk_fault };
+            // Healthy services leave a node before it is evicted for a disk fault under another one.
+            let may_be_evicted = machine.host.specs.len() > 1 && self.may_be_tainted(&reasons);
+            let for_all =
+                no_disk || may_be_evicted || !self.has_lease(node) || view.directives.drained.contains(core.id());
             reasons.view = Some(view.id);
             let unwanted = machine.host.specs.iter().filter(|spec| for_all || self.is_unwanted(core, view, spec));
             unwanted.for_each(|spec| reasons.note(spec.id));
@@ -65,6 +74,10 @@ impl World {
             reasons.answered_ms[usize::from(*disk)] = outcome.is_ok().then_some(machine.stepped_ms);
         }
         self.machines[node].host.reasons = reasons;
+    }
+
+    pub(super) fn may_be_tainted(&self, reasons: &Reasons) -> bool {
+        reasons.disk_fault.is_some_and(|at| self.now < at + TAINT_MAX)
     }
 
     /// Whether an operator or the configuration wants the service stopped on this node.

@@ -1,4 +1,4 @@
-//! V1 to V6, judged by the resources that are really active, the keys on the targets, and the requests that operators
+//! V1 to V7, judged by the resources that are really active, the keys on the targets, and the requests that operators
 //! have typed. No report or plan of the core is consulted.
 
 use quorate::base::directives::{Amendment, Verb};
@@ -9,7 +9,8 @@ use quorate::cluster::services::spec::ServiceSpec;
 use super::specs::{is_endpoint, resources_of};
 use super::{Call, Resource};
 use crate::fault::Fault;
-use crate::queue::MS;
+use crate::queue::{MS, Micros};
+use crate::world::machine::Machine;
 use crate::world::{World, node_id};
 
 /// A resource that an agent has started.
@@ -64,7 +65,8 @@ impl World {
 
     fn judge_overlap(&self, one: Claim, other: Claim) -> Option<(&'static str, &'static str)> {
         let nodes = [one.node, other.node];
-        let has_both = |disk| nodes.iter().all(|node| self.keys(disk).contains(&self.key_of(*node)));
+        let has_key = |node: NodeId, disk| self.keys_in_use(node.index(), disk).any(|key| key == self.key_of(node));
+        let has_both = |disk| nodes.iter().all(|node| has_key(*node, disk));
         if self.options.watchdog.is_some() || (0..self.disks.len()).any(has_both) {
             return Some(("V1", "neither is fenced"));
         }
@@ -146,11 +148,37 @@ impl World {
         let done = amendments.filter(|done| (done.by, done.request.verb, done.request.service) == key).count();
         match request.verb {
             Verb::Conflict if !self.services.meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
-            Verb::Conflict | Verb::Reset => {}
+            Verb::Conflict | Verb::Reset | Verb::Evict => {}
             _ if done > typed => {
                 self.fail_service("V6", format!("{request:?}: typed {typed} times, done {done} times"))
             }
             _ => {}
+        }
+    }
+
+    /// V7: a write reaches the disk after the stop of its resource.
+    pub(in crate::world) fn check_late_write(&mut self, node: usize, resource: Resource, issued: Micros) {
+        let has_started = |machine: &&Machine| {
+            let held = machine.host.held.get(&resource);
+            machine.index != node && held.is_some_and(|held| held.origin.is_some() && held.since > issued)
+        };
+        if let Some(owner) = self.machines.iter().find(has_started) {
+            let text = format!("a write of n{} to resource {resource} lands under n{}", node + 1, owner.index + 1);
+            self.fail_service("V7", text);
+        }
+    }
+
+    /// V7: a node resets itself because of a disk fault under this service.
+    pub(in crate::world) fn check_eviction_for_a_disk(&mut self, node: usize, service: ServiceId) {
+        let Some((view, _)) = self.view_of(node_id(node)) else { return };
+        let wishes = self.checker.wishes(view.id, service, node_id(node));
+        let rules = [
+            (!self.may_be_tainted(&self.machines[node].host.reasons), "no disk has failed"),
+            (wishes.frozen, "it is frozen"),
+            (wishes.stopped, "it was stopped"),
+        ];
+        if let Some((_, text)) = rules.into_iter().find(|(broken, _)| *broken) {
+            self.fail_service("V7", format!("n{} is evicted for {service:?}, although {text}", node + 1));
         }
     }
 

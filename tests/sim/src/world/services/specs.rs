@@ -22,6 +22,10 @@ pub(super) fn is_endpoint(resource: Resource) -> bool {
     resource % 4 == 3
 }
 
+pub(super) fn is_mount(resource: Resource) -> bool {
+    resource % 4 == 1
+}
+
 /// The resources of a service. The number of the first one serves as their digest.
 pub(super) fn resources_of(spec: &ServiceSpec) -> Range<Resource> {
     spec.resources_digest..spec.resources_digest + spec.resources.len() as u32
@@ -61,6 +65,18 @@ fn draw_spec(rng: &mut Rng, id: ServiceId, block: u32, nodes: u8) -> ServiceSpec
     }
     (spec.failback, spec.outside) = (rng.coin(), rng.below(4) == 0);
     (spec.restarts, spec.restart_window_ms) = (rng.pick(&[0, 1, 3]), rng.pick(&[5_000, 60_000]));
+    if rng.below(4) == 0 {
+        let times = ResourceSpec {
+            endpoint: false,
+            start_ms: 6_000,
+            stop_ms: 12_000,
+            check_ms: 5_000,
+            check_timeout_ms: 5_000,
+        };
+        spec.resources
+            .iter_mut()
+            .for_each(|resource| *resource = ResourceSpec { endpoint: resource.endpoint, ..times });
+    }
     spec
 }
 
@@ -82,6 +98,11 @@ pub fn draw_specs(options: &Options) -> Vec<ServiceSpec> {
 }
 
 impl World {
+    /// The data disk that a resource uses.
+    pub(in crate::world) fn disk_of(&self, resource: Resource) -> usize {
+        (resource / BLOCK) as usize % self.disks.len()
+    }
+
     /// Adds, removes, renames, reorders or changes services. Names and resources that have become free are used again.
     pub(in crate::world) fn change_services(&mut self, settings: &mut Settings) {
         if !self.has_services() {

@@ -1,0 +1,151 @@
+//! Rule V7: a service leaves an owner with a disk fault only after that node is fenced.
+
+use quorate::base::directives::{ServiceRequest, Verb};
+use quorate::base::service::Operation::Start;
+use quorate::cluster::services::spec::ServiceSpec;
+
+use super::services::*;
+use super::*;
+use crate::DeadStop;
+use crate::world::{Defect, service_spec};
+
+/// The first service runs on node 2, and always has writes inside the target.
+fn writing(dead_stop: DeadStop, specs: &[ServiceSpec]) -> World {
+    let options = Options { dead_stop, slow_writes: 1_000_000, app_every: 50 * MS, ..Options::calm(3, true) };
+    let mut world = running_in(options, specs);
+    wait(&mut world, 2 * S);
+    world
+}
+
+fn resets(world: &World) -> u64 {
+    world.counters.self_fences.values().sum()
+}
+
+/// Runs until the first service answers on node 3, which may take the disk patience and a fence.
+#[track_caller]
+fn fails_over(world: &mut World) {
+    wait(world, 30 * S);
+    arrives(world, 3);
+    wait(world, 10 * S);
+}
+
+/// The owner's path hangs with writes in it, and comes back long after the takeover.
+pub(super) fn v7_service_leaves_a_dead_path_only_by_a_fence() {
+    for dead_stop in [DeadStop::Waits, DeadStop::Reports, DeadStop::Succeeds] {
+        let mut world = writing(dead_stop, &[web(&[2, 3])]);
+        world.keep_off(node(2));
+        world.hang_disk(node(2), 0, world.now() + 100 * S);
+        fails_over(&mut world);
+        assert_eq!(world.counters.self_fences.get("disk fault"), Some(&1));
+        wait(&mut world, 60 * S);
+    }
+}
+
+/// The path fails just before a stop, which succeeds at once. It comes back before the agent would call it dead.
+pub(super) fn v7_stop_on_a_dead_path_hands_nothing_over() {
+    for dead_stop in [DeadStop::Reports, DeadStop::Succeeds] {
+        let mut world = writing(dead_stop, &[web(&[2, 3])]);
+        world.hang_disk(node(2), 0, world.now() + 2 * S);
+        world.run_to(world.now() + 200 * MS);
+        assert!(world.request_service(node(1), request(Verb::Drain, 2)));
+        wait(&mut world, 50 * S);
+        assert_eq!(world.holders_of(MOUNT), set(&[]), "the taint has ended early");
+        arrives(&mut world, 3);
+        assert_eq!(resets(&world), 0);
+    }
+}
+
+/// A node that leaves is fenced without a wait for its queue, unless it has given writes up.
+pub(super) fn v7_tainted_node_that_leaves_is_drained() {
+    let options = Options { dead_stop: DeadStop::Reports, slow_writes: 1_000_000, ..Options::calm(3, true) };
+    let mut world = running_in(Options { app_every: 50 * MS, ..options }.on(Personality::Lio), &[web(&[2, 3])]);
+    wait(&mut world, 2 * S);
+    world.hang_disk(node(2), 0, world.now() + S);
+    world.shut_down(node(2));
+    reach(&mut world, "stopped", |world| world.services_are_stopped(node(2)));
+    wait(&mut world, S);
+    world.leave(node(2));
+    arrives(&mut world, 3);
+    wait(&mut world, 10 * S);
+}
+
+/// 18 s without a path, or any time on all nodes: no reset, and no restart.
+pub(super) fn v7_outage_that_ends_resets_no_node() {
+    for (nodes, seconds) in [(set(&[2]), 18), (set(&[1, 2, 3]), 300)] {
+        let mut world = running(&[web(&[2, 3])]);
+        nodes.iter().for_each(|id| world.hang_disk(id, 0, world.now() + seconds * S));
+        stays(&mut world, (seconds + 10) * S);
+        assert!(!world.request_service(node(1), request(Verb::Move, 3)), "a move is accepted");
+        stays(&mut world, 60 * S);
+        command(&mut world, Verb::Move, 3);
+        arrives(&mut world, 3);
+        assert_eq!(resets(&world), 0);
+    }
+}
+
+/// A taint outlives a new name of the service, and a jump of the clock.
+pub(super) fn v7_taint_outlives_a_configuration_and_a_jump() {
+    let mut world = writing(DeadStop::Reports, &[web(&[2, 3])]);
+    world.hang_disk(node(2), 0, world.now() + 3 * S);
+    let renamed = ServiceSpec { id: quorate::base::ServiceId(9), ..web(&[3]) };
+    let mut later = world.clone();
+    reconfigure(&mut world, |settings| settings.services[0] = renamed.clone());
+    wait(&mut world, 3100 * MS);
+    world.jump_clock(node(2), 100 * S);
+    reconfigure(&mut later, |settings| settings.services.clear());
+    wait(&mut later, 3100 * MS);
+    reconfigure(&mut later, |settings| settings.services.extend([renamed]));
+    for world in [&mut world, &mut later] {
+        wait(world, 25 * S);
+        assert_eq!(world.holders_of(MOUNT), set(&[]), "the taint has ended early");
+        wait(world, 30 * S);
+        arrives(world, 3);
+    }
+}
+
+/// No reset if no other node could take over, if a frozen service or quorum would be lost, or for a service that is
+/// stopped or frozen.
+pub(super) fn v7_no_eviction_that_would_do_harm() {
+    let with = |verb, service| {
+        let mut world = running(&[web(&[2, 3]), db(&[2, 3])]);
+        carry_out(&mut world, ServiceRequest { service, ..request(verb, 0) });
+        world
+    };
+    let mut frozen = running(&[web(&[2, 3])]);
+    command(&mut frozen, Verb::Freeze, 0);
+    let without_quorum = running_in(Options::calm(2, false), &[web(&[2, 1])]);
+    for mut world in [running(&[web(&[2])]), without_quorum, with(Verb::Freeze, DB), frozen] {
+        world.unplug_disk(node(2), 0, true);
+        wait(&mut world, 120 * S);
+        assert_eq!(resets(&world), 0);
+    }
+}
+
+/// A disk that fails under every owner resets one node, and not all in turn.
+pub(super) fn v7_disk_that_fails_under_load_resets_one_node() {
+    let mut world = running(&[web(&[2, 3, 1])]);
+    world.keep_off(node(2));
+    world.unplug_disk(node(2), 0, true);
+    wait(&mut world, 30 * S);
+    arrives(&mut world, 3);
+    let mut later = world.clone();
+    world.unplug_disk(node(3), 0, true);
+    wait(&mut world, 120 * S);
+    assert_eq!(resets(&world), 1);
+    wait(&mut later, 70 * S);
+    later.unplug_disk(node(3), 0, true);
+    wait(&mut later, 30 * S);
+    arrives(&mut later, 1);
+}
+
+/// A failed script is no disk fault, and a service without a disk has none: both move without a fence.
+pub(super) fn v7_other_failures_need_no_fence() {
+    let mut world = running(&[ServiceSpec { restarts: 0, ..web(&[2, 3]) }]);
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, FOREVER);
+    world.end_resource(DAEMON);
+    arrives(&mut world, 3);
+    let mut address = running(&[ServiceSpec { nodes: web(&[2, 3]).nodes, ..service_spec(WEB, ADDRESS..ADDRESS + 1) }]);
+    address.unplug_disk(node(2), 0, true);
+    fails_over(&mut address);
+    assert_eq!(resets(&world) + resets(&address), 0);
+}
