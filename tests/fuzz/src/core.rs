@@ -8,7 +8,7 @@ use quorate::base::view::Incarnations;
 use quorate::base::{Change, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
 use quorate::cluster::event::{Score, System};
 use quorate::cluster::{Boot, Event, Node, Settings};
-use quorate::config::{Cluster, Demand, check, defaults};
+use quorate::config::{Cluster, Demand, check};
 use quorate::disk::{DiskError, HeaderFacts, HeaderFault, SlotRead, Standing};
 use quorate::scsi::{Capabilities, Target};
 use quorate::ui::render::render;
@@ -149,6 +149,7 @@ fn event(input: &mut Input<'_>, driver: &mut Driver) {
         _ => match input.u16() {
             0xa000..=0xdfff => lockspaces(input, driver, peer),
             0x9f00..=0x9fff => driver.step(Event::Fence(values::node(input))),
+            0x9eb0..=0x9ebf => driver.step(Event::Dismiss),
             0x9ec0..=0x9eef => driver.step(Event::ExpectPause(input.u32())),
             0x9ef0..=0x9eff => driver.step(Event::Leave),
             sum => driver.step(Event::Score(Score { sum, passed_ms: (sum % 2 == 0).then_some(u64::from(sum)) })),
@@ -238,6 +239,7 @@ fn beat(input: &mut Input<'_>, driver: &Driver) -> Heartbeat {
         config: driver.node.settings().stamp(),
         staged: quorate::base::ConfigStamp::NONE,
         spaces: (input.peek() & 3).into(),
+        returned_keys: quorate::base::NodeSet((input.peek() >> 4).into()),
         eviction_request: input
             .flag()
             .then(|| EvictionRequest { node: values::node(input), incarnation: values::incarnation(input) }),

@@ -23,6 +23,8 @@ type Read = fn(&[u8]) -> PrOutcome;
 
 fn all(data: &[u8]) {
     let be32 = |at: usize| data.get(at..).and_then(|rest| rest.first_chunk()).map(|word| u32::from_be_bytes(*word));
+    let identity = quorate::scsi::identity::reply(&data.to_vec().into_boxed_slice());
+    assert!(matches!(identity, Ok(PrReply::Identity { .. }) | Err(PrError::Malformed)), "{identity:?}");
     for read in [reply::keys as Read, reply::reservation, reply::capabilities, reply::registrants] {
         // Copied to the heap with its exact size, so that the sanitizer detects a read beyond the end.
         let told = read(&data.to_vec().into_boxed_slice());
@@ -50,7 +52,7 @@ fn all(data: &[u8]) {
                 assert_eq!((told.ptpl_capable, told.ptpl_active), (data[2] & 1 == 1, data[3] & 1 == 1));
                 8
             }
-            Ok(PrReply::Good) => unreachable!("an answer with data"),
+            Ok(PrReply::Good | PrReply::Identity { .. }) => unreachable!("the answer to another command"),
             Err(PrError::Overflow) => {
                 assert!(be32(4).is_some_and(|length| length as usize > KEYS_MAX * 8));
                 continue;

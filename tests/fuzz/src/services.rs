@@ -65,7 +65,8 @@ fn fault(input: &mut Input<'_>) -> Fault {
 
 pub fn outcome(input: &mut Input<'_>) -> Outcome {
     match input.u8() {
-        ..0xb0 => Outcome::Done,
+        ..0xa8 => Outcome::Done,
+        0xa8..0xb0 => Outcome::DoneAfterIoError,
         0xb0..0xc0 => Outcome::Found,
         _ => Outcome::Failed(fault(input)),
     }
@@ -87,6 +88,7 @@ fn service_report(input: &mut Input<'_>) -> ServiceReport {
         failure: input.flag().then_some(failure),
         give_ups: input.u8(),
         on_stuck: input.pick(&[OnStuck::ResetOnce, OnStuck::Ask, OnStuck::Reset]),
+        tainted: input.peek() & 0x80 != 0,
         was_here: input.flag(),
     }
 }

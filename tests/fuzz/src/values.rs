@@ -284,6 +284,7 @@ pub fn pr_reply(input: &mut Input<'_>) -> PrReply {
         return PrReply::Registrants((0..input.below(8)).map(|_| one(input)).collect());
     }
     match draw % 4 {
+        0 if input.peek() & 0x80 != 0 => PrReply::Identity { lio: input.flag() },
         0 => PrReply::Good,
         1 => {
             let keys = (0..input.below(8)).map(|_| key(input)).collect();
