@@ -13,6 +13,7 @@ use quorate::base::{
 use quorate::cluster::plocks::Plocks;
 use quorate::cluster::requests::RequestRefused;
 use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
+use quorate::cluster::trace::DrainWait;
 use quorate::config::schema::text;
 use quorate::config::{Cluster, Demand, Mount};
 use quorate::disk::{DiskError, HeaderFault, Standing};
@@ -99,6 +100,8 @@ fn status_of_a_starting_node() {
         reservation: None,
         read_ms_ago: None,
         abort: None,
+        lio: false,
+        drain_ms: 0,
         persist: None,
         refused: Some(TargetRefusal::NoPersistence),
         error: None,
@@ -495,6 +498,8 @@ fn every_reason_to_wait_is_shown() {
         },
         Waiting::ForeignKey { disk: 0, key: PrKey(0xdead_beef) },
         Waiting::Fencing(set(&[4, 5])),
+        Waiting::Drain(DrainWait { left_ms: 6_500, disk: 0, unanswered: false }),
+        Waiting::Drain(DrainWait { left_ms: 9_000, disk: 0, unanswered: true }),
         Waiting::EarlierKey { disk: 0 },
         Waiting::Acks(set(&[2])),
         Waiting::Proof,

@@ -125,6 +125,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
 fn services() -> Message {
     let failure = Failure { resource: 7, operation: Operation::Stop, fault: Fault::Exit(200) };
     let service = ServiceReport {
+        tainted: true,
         state: State::Stuck,
         busy: true,
         obstacle: Some(Obstacle::Failed(failure)),

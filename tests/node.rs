@@ -152,9 +152,17 @@ impl World {
             ["copy", id] => self.copied = Some(node(id)),
             // Drops the log so far. Every start is the same, and the first case shows it.
             ["formed"] => {
-                (0..4_000).for_each(|_| self.millisecond());
-                let mut running = self.machines.iter().flatten();
-                assert!(running.all(|machine| machine.node.status(self.now_ms).gate_open.is_some()), "{}", self.story);
+                let is_open = |world: &World| {
+                    world.machines.iter().flatten().all(|machine| machine.node.status(world.now_ms).gate_open.is_some())
+                };
+                // Some targets begin with a wait for queued writes.
+                for _ in 0..3 {
+                    (0..4_000).for_each(|_| self.millisecond());
+                    if is_open(self) {
+                        break;
+                    }
+                }
+                assert!(is_open(self), "{}", self.story);
                 self.story.clear();
             }
             // From now on the log shows what these nodes wait for, in the words of `quorate status`.
@@ -427,6 +435,7 @@ impl Names {
             Trace::Announced { victims, .. } => format!("announced the eviction of {}", all(victims)),
             Trace::Preempted { key, .. } => format!("preempted the key of {}", self.key(key)),
             Trace::Proven(id) => format!("proved {}", self.view(id)),
+            Trace::Draining(wait) => format!("waits {} ms for queued writes", wait.left_ms),
             Trace::CannotFence => "cannot prove the fence in time".into(),
             Trace::Registered => "is registered".into(),
             Trace::Reserved { .. } => "reserved the data disk".into(),
@@ -480,6 +489,7 @@ impl Names {
             Waiting::TargetRefused { why, .. } => format!("another data disk: {}", refusal(why)),
             Waiting::ForeignKey { .. } => "the removal of another cluster's key".into(),
             Waiting::Fencing(victims) => format!("the fence of {}", all(victims)),
+            Waiting::Drain(wait) => format!("queued writes, {} ms more", wait.left_ms),
             Waiting::Abort(victims) => format!("the last writes of {}", all(victims)),
             Waiting::Watchdogs { victims, left_ms: None } => {
                 format!("the announcement of the eviction of {}", all(victims))

@@ -258,8 +258,8 @@ fn impossible_values_are_refused_with_their_field() {
         (48, &[2], "promised"),
         (60, &[65], "term"),
         (61, &[1], "reserved"),
-        (796, &[12], "directives"),
-        (900, &[16], "directives"),
+        (796, &[13], "directives"),
+        (900, &[32], "directives"),
         (901, &[65], "directives"),
         (980, &[1], "reserved"),
     ] {

@@ -85,6 +85,7 @@ impl Path {
         match ask {
             Ask::Pr(Request::Pr(command)) => match command {
                 PrCommand::TestUnitReady => self.send(&[0; 6], Transfer::None, &test),
+                PrCommand::Identify => unreachable!("not drawn: each target has a name of its own"),
                 PrCommand::ReadKeys => read(0, &command),
                 PrCommand::ReadReservation => read(1, &command),
                 PrCommand::ReportCapabilities => read(2, &command),

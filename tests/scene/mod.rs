@@ -171,7 +171,7 @@ pub fn blocked() -> Status {
     qdisk.fault = Some(HeaderFault::OtherCluster(quorate::base::ClusterId(4711)));
     let disk = &mut status.disks[0];
     disk.keys.push(PrKey(0x1234)).unwrap();
-    disk.abort = Some(false);
+    (disk.abort, disk.drain_ms) = (Some(false), 7000);
     disk.persist = Some(false);
     disk.error = Some(PrError::Transport);
     disk.registered = false;
