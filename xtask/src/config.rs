@@ -143,6 +143,12 @@ impl Config {
         self
     }
 
+    /// Sets the wait for the queued writes of a fenced node; `None` leaves it to the agent.
+    pub fn with_drain_ms(mut self, drain_ms: Option<u32>) -> Self {
+        self.cluster.fencing.drain_ms = drain_ms;
+        self
+    }
+
     /// Changes the cluster id.
     pub fn with_cluster_id(mut self, id: u16) -> Self {
         self.cluster.id = ClusterId(id);

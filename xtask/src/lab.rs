@@ -21,7 +21,7 @@ use crate::paths::RunDir;
 use crate::qemu::{Accelerator, Vm};
 use crate::relay::{self, Relay};
 use crate::switch::Switch;
-use crate::target::{DATA_BYTES, DiskFile, Kind, Layout, Place, Target, nvmet};
+use crate::target::{DATA_BYTES, DiskFile, Kind, Layout, Lio, Place, Target, nvmet};
 use crate::{debian, toolbox};
 
 /// The timeout for booting five VMs at once on two busy cores.
@@ -340,6 +340,15 @@ impl Lab {
         Ok(self.wire(node, which)?.relay.sessions())
     }
 
+    /// The first PREEMPT that any node has sent to the data disk since then, with its sender.
+    pub fn first_preempt(&self, since: Instant) -> Result<Option<(u8, relay::Preempt)>> {
+        let mut sent = Vec::new();
+        for (id, _) in self.nodes() {
+            sent.extend(self.wire(id, Which::Data)?.relay.preempts().into_iter().map(|preempt| (id, preempt)));
+        }
+        Ok(sent.into_iter().filter(|(_, preempt)| preempt.sent >= since).min_by_key(|(_, preempt)| preempt.sent))
+    }
+
     /// The nodes whose writes the data disk has accepted since then, in their order. Consecutive writes of a node count
     /// once.
     pub fn writers(&self, since: Instant) -> Result<Vec<u8>> {
@@ -436,6 +445,11 @@ impl Lab {
     /// How long an abort may wait for a frozen node: on NVMe twice the default keep-alive time.
     pub fn abort_within(&self) -> Duration {
         Duration::from_secs(if self.target.kind == Kind::Nvmet { 10 } else { 0 })
+    }
+
+    /// The machine of the target, which must be LIO.
+    pub fn lio(&self) -> Result<Lio<'_>> {
+        self.target.lio()
     }
 
     /// Fails if the target has died.

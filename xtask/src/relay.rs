@@ -2,7 +2,7 @@
 //! cut, and made to fail.
 //!
 //! It understands only the necessary parts of iSCSI (RFC 7143): the length of a PDU, the LUN and block in a SCSI
-//! command, and the status of a write. The relay does not fabricate errors. It changes the command to name a
+//! command, and the status of a write or a PREEMPT. The relay does not fabricate errors. It changes the command to name a
 //! nonexistent block or LUN, and the target itself refuses it.
 
 use std::collections::HashMap;
@@ -24,6 +24,10 @@ const SCSI_RESPONSE: u8 = 0x21;
 /// The offsets of LUN and CDB in a SCSI command (11.3).
 const LUN_AT: usize = 8;
 const CDB_AT: usize = 32;
+/// The opcode of PERSISTENT RESERVE OUT, and two of its service actions (SPC-4, 6.16.2).
+const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
+const PREEMPT: u8 = 0x04;
+const PREEMPT_AND_ABORT: u8 = 0x05;
 /// A LUN that does not exist on any target of the lab.
 const NO_LUN: [u8; 8] = [0, 99, 0, 0, 0, 0, 0, 0];
 
@@ -60,6 +64,19 @@ impl fmt::Display for Path {
     }
 }
 
+/// A PREEMPT that has passed a path.
+#[derive(Clone, Copy, Debug)]
+pub struct Preempt {
+    /// Whether it was a PREEMPT AND ABORT.
+    pub abort: bool,
+    /// When it was passed to the target.
+    pub sent: Instant,
+    /// When the target answered, with any status.
+    pub answered: Option<Instant>,
+    /// The number of its session, and its task tag there.
+    task: (u32, [u8; 4]),
+}
+
 /// A path. Dropping it closes its connections.
 pub struct Relay {
     shared: Arc<Shared>,
@@ -86,6 +103,7 @@ struct State {
     accepted_writes: Vec<Instant>,
     /// Writes to other LUNs are not recorded.
     counted_lun: Option<u8>,
+    preempts: Vec<Preempt>,
 }
 
 impl Relay {
@@ -101,6 +119,7 @@ impl Relay {
             open_writes: HashMap::new(),
             accepted_writes: Vec::new(),
             counted_lun: None,
+            preempts: Vec::new(),
         };
         let shared = Arc::new(Shared { target: target.into(), state: Mutex::new(state), changed: Condvar::new() });
         let theirs = Arc::clone(&shared);
@@ -122,6 +141,11 @@ impl Relay {
     /// When the target received each of the writes that it accepted.
     pub fn accepted_writes(&self) -> Vec<Instant> {
         self.shared.state().accepted_writes.clone()
+    }
+
+    /// All PREEMPTs so far, in their order.
+    pub fn preempts(&self) -> Vec<Preempt> {
+        self.shared.state().preempts.clone()
     }
 
     /// Records only the writes to this LUN.
@@ -158,14 +182,21 @@ impl Drop for Relay {
 }
 
 impl State {
-    /// Matches writes with their responses.
+    /// Matches writes and PREEMPTs with their responses.
     fn track(&mut self, pdu: &[u8]) {
         let tag = [pdu[16], pdu[17], pdu[18], pdu[19]];
         let counts = self.counted_lun.is_none_or(|lun| lun == pdu[LUN_AT + 1]);
         // SBC-4: WRITE (6), (10), (12) and (16).
         if is_command(pdu) && counts && matches!(pdu[CDB_AT], 0x0a | 0x2a | 0xaa | 0x8a) {
             self.open_writes.insert(tag, Instant::now());
+        } else if is_command(pdu) && matches!(pdu[CDB_AT..], [PERSISTENT_RESERVE_OUT, PREEMPT | PREEMPT_AND_ABORT, ..])
+        {
+            let abort = pdu[CDB_AT + 1] == PREEMPT_AND_ABORT;
+            self.preempts.push(Preempt { abort, sent: Instant::now(), answered: None, task: (self.sessions, tag) });
         } else if pdu[0] == SCSI_RESPONSE {
+            if let Some(preempt) = self.preempts.iter_mut().rfind(|preempt| preempt.task == (self.sessions, tag)) {
+                preempt.answered.get_or_insert_with(Instant::now);
+            }
             let completed_with_good_status = pdu[2..4] == [0, 0];
             self.accepted_writes.extend(self.open_writes.remove(&tag).filter(|_| completed_with_good_status));
         }
@@ -364,6 +395,24 @@ mod tests {
             initiator.read_exact(&mut pdu).unwrap();
             assert_eq!(relay.accepted_writes().len(), accepted);
         }
+    }
+
+    #[test]
+    fn a_preempt_is_open_until_its_own_answer_arrives() {
+        let (relay, mut initiator, mut target) = open();
+        // A REGISTER, and the two kinds of PREEMPT.
+        for action in [0, PREEMPT, PREEMPT_AND_ABORT] {
+            let mut pdu = command(PERSISTENT_RESERVE_OUT);
+            (pdu[16], pdu[CDB_AT + 1]) = (action, action);
+            initiator.write_all(&pdu).unwrap();
+            target.read_exact(&mut pdu).unwrap();
+        }
+        let mut answer = [0; HEADER_BYTES];
+        (answer[0], answer[16]) = (SCSI_RESPONSE, PREEMPT);
+        target.write_all(&answer).unwrap();
+        initiator.read_exact(&mut answer).unwrap();
+        let seen: Vec<_> = relay.preempts().iter().map(|preempt| (preempt.abort, preempt.answered.is_some())).collect();
+        assert_eq!(seen, [(false, true), (true, false)]);
     }
 
     #[test]

@@ -74,6 +74,7 @@ struct Up {
 /// and heuristics. split: one split, many times. outage: a restarting switch and a copy of a machine, which must not
 /// reset any node. watchdog: fencing by the board's watchdog. same-lun: data and quorum disk as partitions of one LUN.
 /// late-write: large writes of a frozen node must not land after its fence.
+/// lio-queued: neither must the writes that a dead node has queued in LIO, on a disk of one write a second.
 /// multipath, multipath-same-lun: two nodes with two paths each, which are cut, slowed down and replaced;
 /// multipath-debian: docs/multipath.md on two nodes with Debian.
 /// gfs2: the file system on five nodes with many faults, without the loss of an acknowledged record; gfs2-short: a
@@ -107,10 +108,10 @@ struct Scenario {
     /// leave the VMs running afterwards, and accept commands
     #[argh(switch)]
     keep: bool,
-    /// qdisk, gfs2, operations, services and services-pacemaker only: run only this trial; can be repeated
+    /// qdisk, gfs2, lio-queued, operations, services and services-pacemaker only: run only this trial; can be repeated
     #[argh(option)]
     only: Vec<String>,
-    /// split, late-write, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
+    /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
     #[argh(option, default = "10")]
     rounds: u32,
     /// gfs2 only: number of nodes, 3 to 5 (default: 5)
@@ -131,6 +132,12 @@ struct Scenario {
     /// debian only: make the initramfs with dracut instead of initramfs-tools
     #[argh(switch)]
     dracut: bool,
+    /// lio-queued only: number of writes that the victim keeps queued, 1 to 32 (default: 6)
+    #[argh(option, default = "6")]
+    writes: u8,
+    /// lio-queued only: fencing.drain_ms (default: not set in the configuration)
+    #[argh(option)]
+    drain_ms: Option<u32>,
 }
 
 /// Send a command to the running cluster, e.g. `ctl pause 5`. `ctl help` lists all of them.
@@ -186,6 +193,8 @@ impl Vm {
                 minutes,
                 lock,
                 dracut,
+                writes,
+                drain_ms,
             }) => Run {
                 which,
                 target,
@@ -201,6 +210,8 @@ impl Vm {
                 minutes,
                 lock,
                 dracut,
+                writes,
+                drain_ms,
             }
             .run(),
             Command::Ctl(ctl) => ctl.run(),

@@ -8,6 +8,7 @@ mod input;
 mod last_man;
 mod late_write;
 mod leash;
+mod lio;
 mod multipath;
 mod outage;
 mod pr;
@@ -26,7 +27,7 @@ mod volumes;
 mod watch;
 mod writes;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_guest::line::Lock;
 
 use crate::board::Board;
@@ -51,6 +52,8 @@ pub enum Which {
     Outage,
     /// Large writes of a frozen node, with three nodes.
     LateWrite,
+    /// A dead node whose writes are queued in LIO, with three nodes.
+    LioQueued,
     /// Fencing by watchdog, with three nodes.
     Watchdog,
     /// Data and quorum disk on one LUN, with three nodes.
@@ -100,6 +103,7 @@ const NAMES: &[(&str, Which)] = &[
     ("split", Which::Split),
     ("outage", Which::Outage),
     ("late-write", Which::LateWrite),
+    ("lio-queued", Which::LioQueued),
     ("watchdog", Which::Watchdog),
     ("same-lun", Which::SameLun),
     ("multipath", Which::Multipath),
@@ -159,6 +163,10 @@ pub struct Run {
     pub lock: Lock,
     /// `Debian` uses dracut for its initramfs.
     pub dracut: bool,
+    /// The number of writes that the victim of `LioQueued` keeps queued.
+    pub writes: u8,
+    /// The value of `fencing.drain_ms` in the scenarios on LIO; its default if `None`.
+    pub drain_ms: Option<u32>,
 }
 
 impl Run {
@@ -166,9 +174,10 @@ impl Run {
     pub fn run(self) -> Result<()> {
         match self.which {
             Which::Gfs2 => gfs2::check_names(&self.only)?,
-            Which::Services => services::web::check_names(&self.only)?,
+            Which::LioQueued => self.check_trials(&lio::queued::TRIALS)?,
+            Which::Services => self.check_trials(&services::web::TRIALS)?,
             Which::ServicesPacemaker => services::pacemaker::check_names(&self.only)?,
-            Which::Operations | Which::SetupMistakes => setup::operations::check_names(&self.only)?,
+            Which::Operations | Which::SetupMistakes => self.check_trials(&setup::operations::TRIALS)?,
             _ => qdisk::check_names(&self.only)?,
         }
         ensure!(self.rounds > 0, "--rounds must be at least 1");
@@ -181,6 +190,7 @@ impl Run {
             Which::Split => self.cluster(&mut story, 5, |story, watch| rounds::run(story, watch, self.rounds)),
             Which::Outage => self.copied(&mut story),
             Which::LateWrite => late_write::run(&self, &mut story),
+            Which::LioQueued => lio::queued::run(&self, &mut story),
             Which::Watchdog => self.leashed(&mut story),
             Which::SameLun => Config::for_lab("same-lun").and_then(|config| self.on(config, &mut story, same_lun::run)),
             Which::Multipath => multipath::run(&self, &mut story, Layout::TwoLuns),
@@ -212,6 +222,18 @@ impl Run {
             Err(_) => println!("{}: some checks FAILED", self.target),
         }
         done
+    }
+
+    /// Fails with the names of these trials if `--only` has another one.
+    fn check_trials<T>(&self, trials: &[(&str, T)]) -> Result<()> {
+        let names: Vec<&str> = trials.iter().map(|(name, _)| *name).collect();
+        let Some(odd) = self.only.iter().find(|name| !names.contains(&name.as_str())) else { return Ok(()) };
+        bail!("there is no trial `{odd}`; the trials are {}", names.join(", "))
+    }
+
+    /// Whether the trial with this name is to be run.
+    fn wants(&self, trial: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == trial)
     }
 
     fn cluster(

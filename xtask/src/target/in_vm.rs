@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::{Lun, Place};
+use crate::node::{Guest, Node};
 use crate::qemu::Vm;
 use crate::toolbox;
 
@@ -21,7 +22,7 @@ done; }
 "#;
 
 /// Boots the VM, and waits until `script` has configured a target on the guest's port 3260.
-pub fn start(name: &str, place: &Place<'_>, port: u16, luns: &[Lun], modules: &[&str], script: &str) -> Result<Vm> {
+pub fn start(name: &str, place: &Place<'_>, port: u16, luns: &[Lun], modules: &[&str], script: &str) -> Result<Node> {
     let initrd = place.run.file(&format!("{name}.cpio"));
     toolbox::initramfs(
         place.board,
@@ -44,5 +45,5 @@ pub fn start(name: &str, place: &Place<'_>, port: u16, luns: &[Lun], modules: &[
     place.board.network.device.iter().for_each(|device| vm.add(&["-device", &format!("{device},netdev=wire")]));
     vm.boot()?;
     vm.wait_console(toolbox::READY, READY_WITHIN).with_context(|| format!("the target {name} did not start"))?;
-    Ok(vm)
+    Ok(Node::new(vm, Guest::Toolbox))
 }

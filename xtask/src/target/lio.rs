@@ -1,16 +1,39 @@
 //! LIO, the target of the Linux kernel.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use serde_json::json;
 
 use super::{Lun, Place, in_vm, iqn};
-use crate::qemu::Vm;
+use crate::lab::ANSWER_WITHIN;
+use crate::node::Node;
 
 /// Without crc32c_generic every login fails: iscsi_target_mod requests it from the crypto layer, and there is no
 /// modprobe to load it.
 const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "iscsi_target_mod"];
 
+/// The machine in which LIO runs.
+pub struct Lio<'a>(pub(super) &'a Node);
+
+impl Lio<'_> {
+    /// Limits the backing disk of the data LUN to this many writes a second; 0 lifts the limit.
+    pub fn limit_writes(&self, per_second: u32) -> Result<()> {
+        let limits = json!({
+            "device": "data", "bps": 0, "bps_rd": 0, "bps_wr": 0, "iops": 0, "iops_rd": 0, "iops_wr": per_second
+        });
+        self.0.qmp("block_set_io_throttle", limits).map(drop)
+    }
+
+    /// The number of writes that LIO has passed to the backing disk of the data LUN, and that are not complete.
+    pub fn queued_writes(&self) -> Result<usize> {
+        let said = self.0.command("cat /sys/block/$(basename $(disk_with data))/inflight", ANSWER_WITHIN)?;
+        // Reads come first, then writes. The kernel may have written to the console before.
+        let writes = said.split_whitespace().last().and_then(|writes| writes.parse().ok());
+        writes.with_context(|| format!("no number of writes in `{said}`"))
+    }
+}
+
 /// Boots the VM, and waits until its target is configured.
-pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Vm> {
+pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Node> {
     in_vm::start("lio", place, port, luns, MODULES, &setup(luns))
 }
 

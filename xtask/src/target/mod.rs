@@ -13,14 +13,16 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 use crate::board::Board;
 use crate::kernel::Kernel;
+use crate::node::Node;
 use crate::paths::RunDir;
 use crate::process::Process;
-use crate::qemu::{Accelerator, Vm};
+use crate::qemu::Accelerator;
 pub use disk_file::DiskFile;
+pub use lio::Lio;
 
 const IQN_BASE: &str = "iqn.2016-01.test.quorate";
 const IQN_NAME: &str = "shared";
@@ -137,7 +139,7 @@ pub struct Target {
 }
 
 enum Server {
-    Vm(Box<Vm>),
+    Vm(Box<Node>),
     Process(Process),
 }
 
@@ -174,6 +176,14 @@ impl Target {
             Kind::Tgt => Server::Process(tgt::start(place.run, port, &luns)?),
         };
         Ok(Self { kind, portal: format!("127.0.0.1:{port}"), iqn: iqn(), luns, data, qdisk, server })
+    }
+
+    /// The machine of the target, which must be LIO.
+    pub fn lio(&self) -> Result<Lio<'_>> {
+        match &self.server {
+            Server::Vm(machine) if self.kind == Kind::Lio => Ok(Lio(machine)),
+            _ => bail!("only LIO can be controlled in this way, not {}", self.kind),
+        }
     }
 
     /// Fails if the target has exited.

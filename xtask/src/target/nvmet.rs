@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::{Lun, Place, Target, in_vm};
 use crate::extras::Extras;
 use crate::kernel::Kernel;
+use crate::node::Node;
 use crate::qemu::Vm;
 
 /// Reservations came with Linux 6.13.
@@ -38,7 +39,7 @@ exec /init
 "#;
 
 /// Boots the VM, and waits until its target is configured.
-pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Vm> {
+pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Node> {
     let kernel = Kernel::fetch(&place.board.kernel.package, Some(SUITE))?;
     let mut script = String::from(
         "subsystem=/sys/kernel/config/nvmet/subsystems/nqn.2016-01.test.quorate

@@ -58,7 +58,7 @@ pub fn check_names(names: &[String]) -> Result<()> {
 
 /// Measures the gaps under each of the two.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let [theirs, ours] = MANAGERS.map(|name| run.only.is_empty() || run.only.iter().any(|only| only == name));
+    let [theirs, ours] = MANAGERS.map(|name| run.wants(name));
     if theirs {
         let config = Config::load_with_services(CONFIG, "")?;
         on_debian(

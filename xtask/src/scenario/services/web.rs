@@ -21,13 +21,13 @@ const IDLE_S: u64 = 60;
 const YARDSTICK: &str = r#"LC_ALL=C bash -c 'TIMEFORMAT="%3U %3S"; time for i in {1..200}; do /bin/true; done' 2>&1"#;
 
 #[derive(Clone, Copy)]
-enum Trial {
+pub enum Trial {
     ByHand,
     Idle,
     Fault(Fault),
 }
 
-const TRIALS: [(&str, Trial); 14] = [
+pub const TRIALS: [(&str, Trial); 14] = [
     ("by-hand", Trial::ByHand),
     ("move", Trial::Fault(Fault::Move)),
     ("daemon", Trial::Fault(Fault::Daemon)),
@@ -44,21 +44,10 @@ const TRIALS: [(&str, Trial); 14] = [
     ("idle", Trial::Idle),
 ];
 
-/// Fails if one of these is not the name of a trial.
-pub fn check_names(names: &[String]) -> Result<()> {
-    let known = TRIALS.map(|(name, _)| name);
-    for name in names {
-        ensure!(known.contains(&name.as_str()), "there is no trial `{name}`; the trials are {}", known.join(", "));
-    }
-    Ok(())
-}
-
 /// Runs the selected trials.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     serve(run, story, |story, stage| {
-        for (_, trial) in
-            TRIALS.iter().filter(|(name, _)| run.only.is_empty() || run.only.iter().any(|only| only == name))
-        {
+        for (_, trial) in TRIALS.iter().filter(|(name, _)| run.wants(name)) {
             match trial {
                 Trial::ByHand => story.step("the other node refuses a start by hand", |story| by_hand(story, stage)),
                 Trial::Idle => story.step("the cost of an idle service", |story| idle(story, stage)),

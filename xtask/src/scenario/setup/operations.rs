@@ -1,7 +1,7 @@
 //! The procedures of docs/gfs2.md and docs/operations.md. The commands come from the pages. This file does the part
 //! of the hypervisor, causes the faults, and checks after each procedure that the cluster works and has its data.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 
 use super::admin::Admin;
 use super::{MACHINES, THREE};
@@ -23,14 +23,8 @@ const ERASE: &str = "sg_turs $data; sg_persist -n -o -I -S 1 $data && sg_persist
 type Trial = fn(&mut Story, &mut Admin<'_>) -> Result<()>;
 
 /// Each can run on a new cluster. The last one leaves a single node.
-const TRIALS: [(&str, Trial); 4] = [("gfs2", file_system), ("nodes", nodes), ("replace", replace), ("disks", disks)];
-
-/// Fails if a name is not that of a trial.
-pub fn check_names(only: &[String]) -> Result<()> {
-    let names = TRIALS.map(|(name, _)| name);
-    let Some(odd) = only.iter().find(|name| !names.contains(&name.as_str())) else { return Ok(()) };
-    bail!("there is no trial `{odd}`; the trials are {}", names.join(", "))
-}
+pub const TRIALS: [(&str, Trial); 4] =
+    [("gfs2", file_system), ("nodes", nodes), ("replace", replace), ("disks", disks)];
 
 /// Makes the first cluster, and runs all trials or the named ones.
 pub fn run(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
