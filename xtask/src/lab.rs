@@ -340,6 +340,11 @@ impl Lab {
         Ok(self.wire(node, which)?.relay.sessions())
     }
 
+    /// Lets every node keep its I_T nexus with the data disk when it logs in again: see [`Relay::keep_isid`].
+    pub fn keep_isids(&self) -> Result<()> {
+        self.nodes().try_for_each(|(id, _)| self.wire(id, Which::Data).map(|wire| wire.relay.keep_isid()))
+    }
+
     /// The first PREEMPT that any node has sent to the data disk since then, with its sender.
     pub fn first_preempt(&self, since: Instant) -> Result<Option<(u8, relay::Preempt)>> {
         let mut sent = Vec::new();

@@ -9,6 +9,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::ops::Range;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -21,6 +22,9 @@ const HEADER_BYTES: usize = 48;
 const SCSI_COMMAND: u8 = 0x01;
 /// The opcode of a SCSI response (11.4).
 const SCSI_RESPONSE: u8 = 0x21;
+/// The opcode of a login request, and the place of the ISID in it (11.12).
+const LOGIN_REQUEST: u8 = 0x03;
+const ISID: Range<usize> = 8..14;
 /// The offsets of LUN and CDB in a SCSI command (11.3).
 const LUN_AT: usize = 8;
 const CDB_AT: usize = 32;
@@ -104,6 +108,9 @@ struct State {
     /// Writes to other LUNs are not recorded.
     counted_lun: Option<u8>,
     preempts: Vec<Preempt>,
+    /// The ISID of the last login.
+    isid: Option<Vec<u8>>,
+    keeps_isid: bool,
 }
 
 impl Relay {
@@ -120,6 +127,8 @@ impl Relay {
             accepted_writes: Vec::new(),
             counted_lun: None,
             preempts: Vec::new(),
+            isid: None,
+            keeps_isid: false,
         };
         let shared = Arc::new(Shared { target: target.into(), state: Mutex::new(state), changed: Condvar::new() });
         let theirs = Arc::clone(&shared);
@@ -146,6 +155,12 @@ impl Relay {
     /// All PREEMPTs so far, in their order.
     pub fn preempts(&self) -> Vec<Preempt> {
         self.shared.state().preempts.clone()
+    }
+
+    /// Gives all further sessions the ISID of the last one, so that they are the same I_T nexus. This fakes an initiator
+    /// that keeps its ISID, as open-iscsi does.
+    pub fn keep_isid(&self) {
+        self.shared.state().keeps_isid = true;
     }
 
     /// Records only the writes to this LUN.
@@ -202,6 +217,17 @@ impl State {
         }
     }
 
+    /// Records the ISID of a login, or replaces it with the one that is kept.
+    fn name_session(&mut self, pdu: &mut [u8]) {
+        if pdu[0] & 0x3f != LOGIN_REQUEST {
+            return;
+        }
+        match &self.isid {
+            Some(kept) if self.keeps_isid => pdu[ISID].copy_from_slice(kept),
+            _ => self.isid = Some(pdu[ISID].to_vec()),
+        }
+    }
+
     fn close(&mut self) {
         for end in self.connections.drain(..).flatten() {
             // Fails if the other end has closed the connection already.
@@ -236,6 +262,10 @@ impl Shared {
         }
         let ends = [initiator.try_clone()?, target.try_clone()?];
         let mut state = self.state();
+        if state.path == Path::Cut {
+            // The path was cut while the target was slow to accept.
+            return Ok(());
+        }
         state.connections.push(ends);
         state.sessions += 1;
         drop(state);
@@ -259,6 +289,7 @@ impl Shared {
             read_pdu(from, &mut pdu)?;
             let path = self.passed(is_command(&pdu))?;
             spoil(&mut pdu, path);
+            self.state().name_session(&mut pdu);
             self.state().track(&pdu);
             to.write_all(&pdu)?;
         }
@@ -413,6 +444,22 @@ mod tests {
         initiator.read_exact(&mut answer).unwrap();
         let seen: Vec<_> = relay.preempts().iter().map(|preempt| (preempt.abort, preempt.answered.is_some())).collect();
         assert_eq!(seen, [(false, true), (true, false)]);
+    }
+
+    #[test]
+    fn an_isid_is_replaced_only_on_request() {
+        let (relay, mut initiator, mut target) = open();
+        let mut log_in = |isid| {
+            let mut pdu = [0; HEADER_BYTES];
+            pdu[0] = 0x40 | LOGIN_REQUEST;
+            pdu[ISID].fill(isid);
+            initiator.write_all(&pdu).unwrap();
+            target.read_exact(&mut pdu).unwrap();
+            pdu[ISID].to_vec()
+        };
+        assert_eq!([log_in(1), log_in(2)], [[1; 6], [2; 6]]);
+        relay.keep_isid();
+        assert_eq!(log_in(3), [2; 6]);
     }
 
     #[test]

@@ -75,6 +75,7 @@ struct Up {
 /// reset any node. watchdog: fencing by the board's watchdog. same-lun: data and quorum disk as partitions of one LUN.
 /// late-write: large writes of a frozen node must not land after its fence.
 /// lio-queued: neither must the writes that a dead node has queued in LIO, on a disk of one write a second.
+/// lio-restart: power cuts of the target after a fence, which it remembers or forgets.
 /// multipath, multipath-same-lun: two nodes with two paths each, which are cut, slowed down and replaced;
 /// multipath-debian: docs/multipath.md on two nodes with Debian.
 /// gfs2: the file system on five nodes with many faults, without the loss of an acknowledged record; gfs2-short: a
@@ -108,7 +109,7 @@ struct Scenario {
     /// leave the VMs running afterwards, and accept commands
     #[argh(switch)]
     keep: bool,
-    /// qdisk, gfs2, lio-queued, operations, services and services-pacemaker only: run only this trial; can be repeated
+    /// qdisk, gfs2, lio-queued, lio-restart, operations, services and services-pacemaker only: run only this trial; can be repeated
     #[argh(option)]
     only: Vec<String>,
     /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
@@ -135,7 +136,7 @@ struct Scenario {
     /// lio-queued only: number of writes that the victim keeps queued, 1 to 32 (default: 6)
     #[argh(option, default = "6")]
     writes: u8,
-    /// lio-queued only: fencing.drain_ms (default: not set in the configuration)
+    /// lio-queued and lio-restart only: fencing.drain_ms (default: not set in the configuration)
     #[argh(option)]
     drain_ms: Option<u32>,
 }

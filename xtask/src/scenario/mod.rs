@@ -54,6 +54,8 @@ pub enum Which {
     LateWrite,
     /// A dead node whose writes are queued in LIO, with three nodes.
     LioQueued,
+    /// Power cuts of LIO's machine, with three nodes.
+    LioRestart,
     /// Fencing by watchdog, with three nodes.
     Watchdog,
     /// Data and quorum disk on one LUN, with three nodes.
@@ -104,6 +106,7 @@ const NAMES: &[(&str, Which)] = &[
     ("outage", Which::Outage),
     ("late-write", Which::LateWrite),
     ("lio-queued", Which::LioQueued),
+    ("lio-restart", Which::LioRestart),
     ("watchdog", Which::Watchdog),
     ("same-lun", Which::SameLun),
     ("multipath", Which::Multipath),
@@ -175,6 +178,7 @@ impl Run {
         match self.which {
             Which::Gfs2 => gfs2::check_names(&self.only)?,
             Which::LioQueued => self.check_trials(&lio::queued::TRIALS)?,
+            Which::LioRestart => self.check_trials(&lio::restart::TRIALS)?,
             Which::Services => self.check_trials(&services::web::TRIALS)?,
             Which::ServicesPacemaker => services::pacemaker::check_names(&self.only)?,
             Which::Operations | Which::SetupMistakes => self.check_trials(&setup::operations::TRIALS)?,
@@ -191,6 +195,7 @@ impl Run {
             Which::Outage => self.copied(&mut story),
             Which::LateWrite => late_write::run(&self, &mut story),
             Which::LioQueued => lio::queued::run(&self, &mut story),
+            Which::LioRestart => lio::restart::run(&self, &mut story),
             Which::Watchdog => self.leashed(&mut story),
             Which::SameLun => Config::for_lab("same-lun").and_then(|config| self.on(config, &mut story, same_lun::run)),
             Which::Multipath => multipath::run(&self, &mut story, Layout::TwoLuns),

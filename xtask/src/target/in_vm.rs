@@ -1,15 +1,16 @@
 //! A VM for a target of the Linux kernel, so that no modules are loaded into the host's kernel.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::{Lun, Place};
+use super::Place;
 use crate::node::{Guest, Node};
 use crate::qemu::Vm;
 use crate::toolbox;
 
-const READY_WITHIN: Duration = Duration::from_secs(90);
+pub const READY_WITHIN: Duration = Duration::from_secs(90);
 
 const PREPARE: &str = r#"set -e
 ip link set lo up
@@ -21,8 +22,16 @@ disk_with() { for disk in /sys/block/vd*; do
 done; }
 "#;
 
-/// Boots the VM, and waits until `script` has configured a target on the guest's port 3260.
-pub fn start(name: &str, place: &Place<'_>, port: u16, luns: &[Lun], modules: &[&str], script: &str) -> Result<Node> {
+/// Boots the VM, and waits until `script` has configured a target on the guest's port 3260. The script finds
+/// each of the `disks`, a name and a file, with `disk_with NAME`.
+pub fn start(
+    name: &str,
+    place: &Place<'_>,
+    port: u16,
+    disks: &[(&str, &Path)],
+    modules: &[&str],
+    script: &str,
+) -> Result<Node> {
     let initrd = place.run.file(&format!("{name}.cpio"));
     toolbox::initramfs(
         place.board,
@@ -32,12 +41,12 @@ pub fn start(name: &str, place: &Place<'_>, port: u16, luns: &[Lun], modules: &[
         &initrd,
     )?;
     let mut vm = Vm::describe(name, place.board, place.kernel, &initrd, &[], place.accelerator, place.run);
-    for lun in luns {
+    for (disk, file) in disks {
         // cache=writeback: a completed write of the guest is in the host's page cache, where readers of the file see
         // it.
-        let drive = format!("if=none,id={},format=raw,cache=writeback,file={}", lun.name, lun.file.display());
+        let drive = format!("if=none,id={disk},format=raw,cache=writeback,file={}", file.display());
         vm.add(&["-drive", &drive]);
-        vm.add(&["-device", &format!("virtio-blk-pci,drive={0},serial={0}", lun.name)]);
+        vm.add(&["-device", &format!("virtio-blk-pci,drive={disk},serial={disk}")]);
     }
     // restrict=on: only the forwarded port reaches the guest, and the guest reaches nothing.
     let network = format!("user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:3260");

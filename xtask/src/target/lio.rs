@@ -1,15 +1,20 @@
 //! LIO, the target of the Linux kernel.
 
+use std::process::Command;
+
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use super::{Lun, Place, in_vm, iqn};
+use super::{DiskFile, Lun, Place, in_vm, iqn};
 use crate::lab::ANSWER_WITHIN;
 use crate::node::Node;
+use crate::process;
 
 /// Without crc32c_generic every login fails: iscsi_target_mod requests it from the crypto layer, and there is no
 /// modprobe to load it.
-const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "iscsi_target_mod"];
+const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "iscsi_target_mod", "ext4"];
+/// The size of the disk on which the machine keeps its APTPL files.
+const SYSTEM_BYTES: u64 = 16 << 20;
 
 /// The machine in which LIO runs.
 pub struct Lio<'a>(pub(super) &'a Node);
@@ -30,11 +35,45 @@ impl Lio<'_> {
         let writes = said.split_whitespace().last().and_then(|writes| writes.parse().ok());
         writes.with_context(|| format!("no number of writes in `{said}`"))
     }
+
+    /// From the next boot on, each initiator that is logged in now has an ACL, as administrators make them. Otherwise
+    /// LIO makes one at each first login, which targetcli calls demo mode.
+    pub fn save_acls(&self) -> Result<()> {
+        self.shell("tr -d '\\0' < $group/dynamic_sessions | sort -u > /etc/target/acls; sync")
+    }
+
+    /// Writes the APTPL files to the disk. Nothing else does.
+    pub fn sync(&self) -> Result<()> {
+        self.shell("sync")
+    }
+
+    /// Leaves empty APTPL files on the disk, until the next reservation command.
+    pub fn empty_aptpl_files(&self) -> Result<()> {
+        self.shell("truncate -s 0 /etc/target/pr/aptpl_*; sync")
+    }
+
+    /// Cuts the power. The disks keep all writes that they have completed.
+    pub fn kill(&self) {
+        self.0.kill();
+    }
+
+    /// Switches the machine on again, and waits until its target is configured.
+    pub fn boot(&self) -> Result<()> {
+        self.0.boot()?;
+        self.0.wait_ready(in_vm::READY_WITHIN)
+    }
+
+    fn shell(&self, line: &str) -> Result<()> {
+        self.0.command(line, ANSWER_WITHIN).map(drop)
+    }
 }
 
 /// Boots the VM, and waits until its target is configured.
 pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Node> {
-    in_vm::start("lio", place, port, luns, MODULES, &setup(luns))
+    let system = DiskFile::create(place.run.file("lio-system.disk"), SYSTEM_BYTES)?.path;
+    process::run(Command::new("/sbin/mke2fs").args(["-q", "-t", "ext4"]).arg(&system))?;
+    let disks: Vec<_> = luns.iter().map(Lun::disk).chain([("system", system.as_path())]).collect();
+    in_vm::start("lio", place, port, &disks, MODULES, &setup(luns))
 }
 
 /// The shell script that configures the target through configfs.
@@ -42,9 +81,13 @@ fn setup(luns: &[Lun]) -> String {
     let iqn = iqn();
     let mut script = format!(
         r#"
-# Where LIO keeps reservations that shall survive a loss of power.
-mkdir -p /var/target/pr /etc/target/pr
+# LIO keeps its APTPL files here, and never syncs them. By default ext4 would do that within 5 s. The long interval
+# lets a scenario decide whether a power cut comes before or after it.
+mkdir -p /etc/target
+mount -t ext4 -o commit=3600 $(disk_with system) /etc/target
+mkdir -p /etc/target/pr
 target=/sys/kernel/config/target
+echo /etc/target > $target/dbroot
 group=$target/iscsi/{iqn}/tpgt_1
 mkdir -p $target/iscsi/{iqn}
 mkdir -p $group
@@ -60,8 +103,18 @@ store=$target/core/iblock_{number}/{name}
 echo udev_path=$(disk_with {name}) > $store/control
 echo 1 > $store/enable
 echo {serial} > $store/wwn/vpd_unit_serial
+# As rtslib does for targetcli: each registration of the file is one write, its lines joined by commas.
+cat /etc/target/pr/aptpl_{serial} 2>/dev/null | while read -r line; do case $line in
+    PR_REG_START:*) fields=;;
+    PR_REG_END:*) echo -n "${{fields#,}}" > $store/pr/res_aptpl_metadata;;
+    *) fields=$fields,$line;;
+esac; done
 mkdir -p $group/lun/lun_{number}
 ln -s $store $group/lun/lun_{number}/store
+for initiator in $(cat /etc/target/acls 2>/dev/null); do
+    mkdir -p $group/acls/$initiator/lun_{number}
+    ln -s $group/lun/lun_{number} $group/acls/$initiator/lun_{number}/lun
+done
 "#
         );
     }

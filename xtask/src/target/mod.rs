@@ -10,7 +10,7 @@ mod tgt;
 
 use std::fmt;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::{Result, bail};
@@ -196,6 +196,11 @@ impl Target {
 }
 
 impl Lun {
+    /// Its name and its file, as a disk of the target's VM.
+    fn disk(&self) -> (&str, &Path) {
+        (self.name, &self.file)
+    }
+
     /// The serial number in the disk's vital product data, the same on every target.
     fn serial(&self) -> String {
         format!("QUORATE-{}", self.name.to_uppercase())

@@ -60,7 +60,8 @@ echo $(disk_with {name}) > device_path; echo {1} > device_uuid; echo 1 > resv_en
 echo tcp > addr_trtype; echo ipv4 > addr_adrfam; echo 0.0.0.0 > addr_traddr; echo 3260 > addr_trsvcid
 ln -s $subsystem subsystems/
 ";
-    in_vm::start("nvmet", &Place { kernel: &kernel, ..*place }, port, luns, &["nvmet_tcp"], &script)
+    let disks: Vec<_> = luns.iter().map(Lun::disk).collect();
+    in_vm::start("nvmet", &Place { kernel: &kernel, ..*place }, port, &disks, &["nvmet_tcp"], &script)
 }
 
 fn uuid(lun: u8) -> String {

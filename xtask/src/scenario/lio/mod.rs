@@ -1,6 +1,7 @@
 //! Faults that are particular to LIO, each with three nodes.
 
 pub mod queued;
+pub mod restart;
 
 use anyhow::{Result, ensure};
 use quorate::config::{TIMING, Timing};
