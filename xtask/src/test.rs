@@ -49,7 +49,7 @@ const PARTS: [Part; 14] = [
     Part { name: "play", what: "cargo xtask demo --play, from a pipe", run: demo::script::test },
     Part {
         name: "vm",
-        what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short)",
+        what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short, lio-queued, lio-restart)",
         run: vm,
     },
 ];
@@ -168,7 +168,10 @@ fn page() -> Result<()> {
 fn vm() -> Result<()> {
     this(&["vm", "run", "smoke"])?;
     this(&["vm", "run", "gfs2-short", "--lock", "posix"])?;
-    this(&["vm", "run", "services-short"])
+    this(&["vm", "run", "services-short"])?;
+    // Four writes leave the default drain a margin on a busy machine, and land late without it.
+    this(&["vm", "run", "lio-queued", "--only", "cut-holder", "--rounds", "1", "--writes", "4"])?;
+    this(&["vm", "run", "lio-restart", "--only", "old-keys"])
 }
 
 fn cargo(words: &[&str]) -> Result<()> {
