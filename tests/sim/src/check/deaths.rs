@@ -38,7 +38,9 @@ impl Checker {
             SelfFence::KeyGone { disk } => {
                 let state = entry.registers[usize::from(disk)];
                 // A target that lost every registration is not a fence: no node may reset for that alone.
-                state.preempted || state.came_back || (!key_there(disk) && state.empty_since != Some(now))
+                // It may give up later, and cannot know of a key that has come back since its last read.
+                let is_gone = state.empty_since.map_or(!key_there(disk), |since| since < now);
+                state.preempted || state.came_back || is_gone
             }
             SelfFence::NexusLost { disk } => !key_ours(disk),
             SelfFence::RegisterUnknown { disk } => {

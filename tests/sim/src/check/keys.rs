@@ -155,6 +155,12 @@ impl Checker {
         }
     }
 
+    /// No path can vouch for the only key on the disk, so its owner sees a target that has lost its registrations.
+    pub fn only_key_hidden(&mut self, who: IncarnationId, disk: u8) {
+        let state = self.register_state(who, disk);
+        state.lost = state.lost.max(state.sent);
+    }
+
     /// A target has gone back from the keys `before` to the keys `now`. No node can tell that its own key had been
     /// preempted, or that a missing one was not.
     pub fn target_went_back(&mut self, disk: u8, before: &[PrKey], now: &[PrKey]) {

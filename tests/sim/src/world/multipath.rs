@@ -126,9 +126,10 @@ impl World {
         best.map_or(self.disks[disk].nexuses[node], |device| device.nexus)
     }
 
-    pub(super) fn is_out_of_the_map(&self, node: usize, disk: usize, nexus: Nexus) -> bool {
+    /// Whether this is one of several paths, and outside the map or behind a gate that is shut.
+    pub(super) fn is_idle_path(&self, node: usize, disk: usize, nexus: Nexus) -> bool {
         let devices = self.multipath.host(node, disk).map_or(&[][..], |host| &host.devices);
-        devices.iter().any(|device| device.nexus == nexus && !device.mapped)
+        devices.iter().any(|device| device.nexus == nexus && !(device.mapped && self.machines[node].gate_open))
     }
 
     /// An agent starts, and finds all paths in the map.
@@ -291,6 +292,9 @@ impl World {
         let came_back = self.disks[0].returned.contains(&own);
         if fenced && !came_back && matches!(&outcome, Ok(PrReply::Keys { keys, .. }) if keys.contains(&own)) {
             self.checker.fail("I5", self.now, format!("the preempted key {own} is shown to its owner as valid"));
+        }
+        if matches!(&outcome, Ok(PrReply::Keys { keys, .. }) if keys.is_empty()) && self.keys(0).contains(&own) {
+            self.checker.only_key_hidden(self.machines[node].incarnation_id(), 0);
         }
         self.pr_finish(ticket, outcome);
     }

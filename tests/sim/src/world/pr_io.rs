@@ -214,7 +214,7 @@ impl World {
         if let Some((_, key)) = effects.registered {
             self.tell(|| format!("   disk {disk}: key {key} registered"));
             // A further path may register after a fence. It carries no write then, which I4 verifies.
-            if !self.is_out_of_the_map(node, disk, nexus) {
+            if !self.is_idle_path(node, disk, nexus) {
                 self.checker.register_landed(self.now, index, key);
             }
         }
