@@ -24,6 +24,7 @@ pub mod services;
 pub mod state;
 pub mod target;
 pub mod tell;
+pub mod verdict;
 mod world;
 
 pub use search::{Limits, Outcome, search};

@@ -1,11 +1,15 @@
-//! `quorate-model [--models] [--regressions] [--traces] [NAME]` explores the models, reproduces the known
-//! counterexamples, and prints a table of each. It fails if a result is not the expected one.
+//! `quorate-model [--models] [--regressions] [--large] [--traces] [NAME]` explores the models, reproduces the known
+//! counterexamples, and prints a table of each.
+//!
+//! The exit code is 0 if every search was complete and had the expected result, 1 if one had another result or none has
+//! this name, and otherwise 2: a search has stopped at its cap of states.
 
 use std::process::ExitCode;
 use std::time::Instant;
 
 use quorate_model::lore::Lore;
 use quorate_model::orderings::{self, Model, Scenario};
+use quorate_model::verdict::Verdict;
 use quorate_model::{lockspaces, regressions, scenarios, search, services, tell};
 
 fn main() -> ExitCode {
@@ -14,57 +18,73 @@ fn main() -> ExitCode {
     let only = arguments.iter().find(|argument| !argument.starts_with("--"));
     let wanted = |name: &str| only.is_none_or(|only| name.contains(only.as_str()));
     let begun = Instant::now();
-    let models = has("--regressions")
-        || (explore(&wanted)
-            & explore_orderings("lockspaces", lockspaces::scenarios(), &wanted)
-            & explore_orderings("services", services::scenarios(), &wanted));
-    let regressions = has("--models") || recall(&wanted, has("--traces"));
-    let well = models && regressions;
-    println!("{:.0} s", begun.elapsed().as_secs_f64());
-    if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let mut verdicts = Vec::new();
+    if !has("--regressions") {
+        verdicts.extend(explore(&wanted, has("--large")));
+        verdicts.extend(explore_orderings("lockspaces", lockspaces::scenarios(), &wanted));
+        verdicts.extend(explore_orderings("services", services::scenarios(), &wanted));
+    }
+    if !has("--models") {
+        verdicts.extend(recall(&wanted, has("--large"), has("--traces")));
+    }
+    let Some(worst) = verdicts.iter().max() else {
+        eprintln!("no search has this name; models that stop at their caps need --large");
+        return ExitCode::FAILURE;
+    };
+    let count = |verdict| verdicts.iter().filter(|other| **other == verdict).count();
+    println!(
+        "{} complete, {} stopped at the cap and prove nothing, {} failed ({:.0} s)",
+        count(Verdict::Complete),
+        count(Verdict::Capped),
+        count(Verdict::Failed),
+        begun.elapsed().as_secs_f64()
+    );
+    ExitCode::from(worst.exit_code())
 }
 
-fn explore(wanted: &dyn Fn(&str) -> bool) -> bool {
-    println!("{}", tell::head());
-    let mut well = true;
-    for scenario in scenarios::all().into_iter().filter(|scenario| wanted(scenario.name)) {
+/// Prints a table with a row for each item, or nothing if there is none.
+fn table<T>(head: String, items: impl Iterator<Item = T>, row: impl FnMut(T) -> Verdict) -> Vec<Verdict> {
+    let mut items = items.peekable();
+    if items.peek().is_some() {
+        println!("{head}");
+    }
+    items.map(row).collect()
+}
+
+fn explore(wanted: &dyn Fn(&str) -> bool, large: bool) -> Vec<Verdict> {
+    let all = scenarios::all().into_iter().filter(|scenario| wanted(scenario.name) && (large || !scenario.is_large));
+    table(tell::head(), all, |scenario| {
         let mut lore = Lore::default();
         let first = scenario.begin.state(&scenario.model, &mut lore);
         let outcome = search(&scenario.model, &lore, first, scenario.limits);
         println!("{}", tell::row(scenario.name, &outcome));
         if let Some(violation) = &outcome.violation {
             print!("{}", tell::trace(&mut lore, violation));
-            well = false;
         }
-    }
-    well
+        outcome.verdict
+    })
 }
 
-fn explore_orderings<M: Model>(title: &str, all: Vec<Scenario<M>>, wanted: &dyn Fn(&str) -> bool) -> bool {
-    println!("{}", orderings::head(title));
-    let mut well = true;
-    for scenario in all.into_iter().filter(|scenario| wanted(scenario.name)) {
+fn explore_orderings<M: Model>(title: &str, all: Vec<Scenario<M>>, wanted: &dyn Fn(&str) -> bool) -> Vec<Verdict> {
+    table(orderings::head(title), all.into_iter().filter(|scenario| wanted(scenario.name)), |scenario| {
         let outcome = orderings::search(&scenario);
         println!("{}", orderings::row(&scenario, &outcome));
-        well &= outcome.broken.is_none() && outcome.traps.is_none_or(|traps| traps == 0);
-    }
-    well
+        outcome.verdict
+    })
 }
 
-fn recall(wanted: &dyn Fn(&str) -> bool, traces: bool) -> bool {
-    println!("{}", tell::regression_head());
-    let mut well = true;
-    for regression in regressions::all().into_iter().filter(|regression| wanted(regression.name)) {
-        let mut verdict = regression.run(2);
-        println!("{}", tell::regression(&regression, &verdict));
-        if let Some(violation) = verdict.without.violation.as_ref().filter(|_| traces) {
-            print!("{}", tell::trace(&mut verdict.lores[0], violation));
+fn recall(wanted: &dyn Fn(&str) -> bool, large: bool, traces: bool) -> Vec<Verdict> {
+    let all = regressions::all().into_iter().filter(|regression| wanted(regression.name));
+    table(tell::regression_head(), all, |regression| {
+        let mut result = regression.run(2, large || !regression.is_large);
+        println!("{}", tell::regression(&regression, &result));
+        if let Some(violation) = result.without.violation.as_ref().filter(|_| traces) {
+            print!("{}", tell::trace(&mut result.lores[0], violation));
         }
-        if let Some(violation) = &verdict.with.violation {
+        if let Some(violation) = result.with.as_ref().and_then(|with| with.violation.as_ref()) {
             println!("  and with the rule:");
-            print!("{}", tell::trace(&mut verdict.lores[1], violation));
+            print!("{}", tell::trace(&mut result.lores[1], violation));
         }
-        well &= verdict.holds(regression.property);
-    }
-    well
+        result.verdict(regression.property)
+    })
 }

@@ -8,6 +8,8 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::time::{Duration, Instant};
 
+use crate::verdict::Verdict;
+
 /// A state of such a world.
 pub trait Model: Clone + Hash {
     /// Upper limits for its events.
@@ -46,8 +48,8 @@ pub struct Outcome<Step> {
     pub transitions: u64,
     /// The length of the longest path without a repeated state.
     pub depth: usize,
-    /// All reachable states were visited.
-    pub complete: bool,
+    /// How the search has ended.
+    pub verdict: Verdict,
     /// States from which no good state can be reached; `None` if the search is incomplete.
     pub traps: Option<usize>,
     /// The duration of the search.
@@ -130,11 +132,12 @@ pub fn search<M: Model>(scenario: &Scenario<M>) -> Outcome<M::Step> {
         states: 0,
         transitions: 0,
         depth: 0,
-        complete: true,
+        verdict: Verdict::Complete,
         traps: None,
         took: Duration::ZERO,
         broken: None,
     };
+    let mut is_capped = false;
     let first = Box::new(scenario.first.clone());
     seen.insert(fingerprint(&first), 0);
     good.push(first.is_good());
@@ -161,7 +164,7 @@ pub fn search<M: Model>(scenario: &Scenario<M>) -> Outcome<M::Step> {
         good.push(world.is_good());
         found.push((from, step));
         if seen.len() >= scenario.states {
-            outcome.complete = false;
+            is_capped = true;
             break;
         }
         let steps = world.steps(&scenario.bounds);
@@ -169,11 +172,12 @@ pub fn search<M: Model>(scenario: &Scenario<M>) -> Outcome<M::Step> {
         outcome.depth = outcome.depth.max(path.len());
     }
     outcome.states = seen.len();
-    if outcome.complete && outcome.broken.is_none() {
+    if !is_capped && outcome.broken.is_none() {
         let traps = traps(&edges, good);
         outcome.traps = Some(traps.len());
         outcome.broken = traps.first().map(|trap| ("no good state can be reached".to_string(), path_to(*trap, &found)));
     }
+    outcome.verdict = Verdict::of(outcome.broken.is_some(), is_capped);
     outcome.took = begun.elapsed();
     outcome
 }
@@ -212,7 +216,7 @@ pub fn head(title: &str) -> String {
 
 /// One row of the table, with the steps to a violation.
 pub fn row<M: Model>(scenario: &Scenario<M>, outcome: &Outcome<M::Step>) -> String {
-    let end = if outcome.complete { "complete" } else { "capped" };
+    let nothing = if outcome.verdict == Verdict::Capped { "unknown" } else { "none" };
     let traps = outcome.traps.map_or(String::new(), |traps| format!(", {traps} traps"));
     let mut row = format!(
         "{:<34} {:>9} {:>11} {:>6} {:<9} {}{traps} ({:.1} s)",
@@ -220,8 +224,8 @@ pub fn row<M: Model>(scenario: &Scenario<M>, outcome: &Outcome<M::Step>) -> Stri
         outcome.states,
         outcome.transitions,
         outcome.depth,
-        end,
-        outcome.broken.as_ref().map_or("none", |(what, _)| what),
+        outcome.verdict,
+        outcome.broken.as_ref().map_or(nothing, |(what, _)| what),
         outcome.took.as_secs_f64()
     );
     for step in outcome.broken.iter().flat_map(|(_, steps)| steps) {

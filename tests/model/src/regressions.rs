@@ -6,6 +6,7 @@ use crate::model::{Faults, Model};
 use crate::rules::{Properties, Property, Rule, Rules};
 use crate::scenarios::Begin;
 use crate::search::{Limits, Outcome, search};
+use crate::verdict::Verdict;
 
 /// The change that reproduces a counterexample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,14 +39,16 @@ pub struct Regression {
     pub states: u32,
     /// The counterexample is found within a few thousand states.
     pub quick: bool,
+    /// The search with the rule is known to stop at its cap.
+    pub is_large: bool,
 }
 
 /// The result of a regression.
 pub struct Consequence {
     /// The search without the rule.
     pub without: Outcome,
-    /// The search with the rule.
-    pub with: Outcome,
+    /// The search with the rule, if it was asked for.
+    pub with: Option<Outcome>,
     /// The proposals of both searches, for their traces.
     pub lores: [Lore; 2],
 }
@@ -56,9 +59,12 @@ const STATES: u32 = 3_000_000;
 /// Counterexamples that are found within a few thousand states.
 const QUICK: [&str; 14] = ["A3", "A4", "A5", "A6", "B8", "B9", "C1", "C2", "C4", "D1", "D2", "D3", "D4", "D5"];
 
+/// Counterexamples whose models have too many states for a complete search with the rule.
+const LARGE: [&str; 5] = ["B2", "B4", "B6", "B8", "E1"];
+
 impl Regression {
-    /// Runs both searches.
-    pub fn run(&self, threads: usize) -> Consequence {
+    /// Searches without the rule, and if `both` is set with it too.
+    pub fn run(&self, threads: usize, both: bool) -> Consequence {
         let asked = Properties::only(self.property);
         let (broken, mended) = match self.change {
             Change::Without(rule) => (
@@ -83,17 +89,16 @@ impl Regression {
             (search(model, &lore, first, limits), lore)
         };
         let (without, lore) = explore(&broken);
-        let (with, other) = explore(&mended);
-        Consequence { without, with, lores: [lore, other] }
+        let (with, other) = both.then(|| explore(&mended)).unzip();
+        Consequence { without, with, lores: [lore, other.unwrap_or_default()] }
     }
 }
 
 impl Consequence {
-    /// Whether the counterexample appears without the rule, and only then.
-    pub fn holds(&self, property: Property) -> bool {
-        self.without.violation.as_ref().is_some_and(|violation| violation.property == property)
-            && self.with.violation.is_none()
-            && (property != Property::Trap || self.with.complete)
+    /// The counterexample must appear without the rule. A search with the rule must be complete.
+    pub fn verdict(&self, property: Property) -> Verdict {
+        let appears = self.without.violation.as_ref().is_some_and(|violation| violation.property == property);
+        if appears { self.with.as_ref().map_or(Verdict::Complete, |with| with.verdict) } else { Verdict::Failed }
     }
 }
 
@@ -114,6 +119,7 @@ pub fn all() -> Vec<Regression> {
         begin,
         states: STATES,
         quick: QUICK.contains(&name),
+        is_large: LARGE.contains(&name),
     };
     use Change::{PriceOf, Reworded, UnlessWith, Without};
     use Property as Is;
@@ -187,7 +193,7 @@ pub fn all() -> Vec<Regression> {
             "a new incarnation starts with an empty slot",
             Without(Rule::CarryOn),
             Is::OneHistory,
-            two(mortal),
+            two(Faults { views: 2, ..mortal }),
             Begin::Cold,
         ),
         entry(
@@ -219,7 +225,7 @@ pub fn all() -> Vec<Regression> {
             "a torn slot write loses a promise",
             Without(Rule::TwoCopies),
             Is::OneHistory,
-            two(Faults { torn_writes: true, ..mortal }),
+            two(Faults { torn_writes: true, views: 2, ..mortal }),
             Begin::Cold,
         ),
         entry(

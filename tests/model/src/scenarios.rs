@@ -18,6 +18,8 @@ pub struct Scenario {
     pub begin: Begin,
     /// The limits of the search.
     pub limits: Limits,
+    /// The search is known to stop at its cap, and runs only on request.
+    pub is_large: bool,
 }
 
 /// The initial state of a model.
@@ -161,7 +163,8 @@ pub fn all() -> Vec<Scenario> {
                 three_q(Faults { damage: true, late_writes: true, others: 1, tries: 1, ..mortal }),
             ),
             Begin::Running(7),
-        ),
+        )
+        .large(),
         scenario(
             "2 + q, two data disks",
             Model::new(&[1, 1], 1, 2, Faults { incarnations: 2, views: 4, ..ill }),
@@ -186,12 +189,12 @@ pub fn all() -> Vec<Scenario> {
         scenario("2, 1 crash", Model::new(&[1, 1], 0, 1, mortal), Begin::Running(3)),
         scenario("2, 2 crashes", Model::new(&[1, 1], 0, 1, Faults { crashes: 2, ..mortal }), Begin::Running(3)),
         scenario("3", three(Faults { lost_answers: true, ..ill }), Begin::Running(7)),
-        scenario("3, 1 crash", three(Faults { tries: 1, ..mortal }), Begin::Running(7)),
+        scenario("3, 1 crash", three(Faults { tries: 1, ..mortal }), Begin::Running(7)).large(),
         scenario("3, joining", three(Faults { tries: 1, ..ill }), Begin::Joining),
         scenario("3 of votes 2 1 1", Model::new(&[2, 1, 1], 0, 1, Faults { tries: 1, ..ill }), Begin::Running(7)),
         scenario("3 + q", three_q(ill), Begin::Running(7)),
         scenario("3 + q, slots read one by one", three_q(Faults { split_reads: true, ..ill }), Begin::Running(7)),
-        scenario("3 + q, 1 crash", three_q(mortal), Begin::Running(7)),
+        scenario("3 + q, 1 crash", three_q(mortal), Begin::Running(7)).large(),
         scenario("3 + q, joining", three_q(ill), Begin::Joining),
         scenario("3 + q, two data disks", Model::new(&[1, 1, 1], 2, 2, ill), Begin::Running(7)),
         scenario("3 + q of votes 2 1 1", Model::new(&[2, 1, 1], 3, 1, ill), Begin::Running(7)),
@@ -204,7 +207,7 @@ fn but(property: Property, model: Model) -> Model {
 }
 
 fn scenario(name: &'static str, model: Model, begin: Begin) -> Scenario {
-    Scenario { name, model, begin, limits: Limits::default() }
+    Scenario { name, model, begin, limits: Limits::default(), is_large: false }
 }
 
 impl Scenario {
@@ -212,6 +215,10 @@ impl Scenario {
     fn live(mut self) -> Scenario {
         self.limits.liveness = true;
         self
+    }
+
+    fn large(self) -> Scenario {
+        Scenario { is_large: true, ..self }
     }
 }
 

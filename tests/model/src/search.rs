@@ -12,6 +12,7 @@ use crate::lore::Lore;
 use crate::model::{Act, Model, Next};
 use crate::rules::Property;
 use crate::state::State;
+use crate::verdict::Verdict;
 use crate::world::is_good;
 
 const SHARDS: usize = 256;
@@ -26,8 +27,8 @@ pub struct Outcome {
     pub transitions: u64,
     /// Levels of the search.
     pub depth: u32,
-    /// All reachable states were visited.
-    pub complete: bool,
+    /// How the search has ended.
+    pub verdict: Verdict,
     /// The duration of the search.
     pub took: Duration,
     /// The first violation.
@@ -193,11 +194,11 @@ pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outco
     let mut frontier = vec![(root, first)];
     let mut all = Share::default();
     let mut depth = 0;
-    let mut complete = true;
+    let mut is_capped = false;
     let mut lores: Vec<Lore> = (0..limits.threads).map(|_| lore.clone()).collect();
     while !frontier.is_empty() && all.broken.is_none() {
         if table.next.load(Ordering::Relaxed) >= limits.states {
-            complete = false;
+            is_capped = true;
             break;
         }
         depth += 1;
@@ -221,13 +222,12 @@ pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outco
             all.broken = all.broken.or(share.broken);
         }
     }
-    complete &= all.broken.is_none();
     let states = table.next.load(Ordering::Relaxed);
     let violation = all.broken.map(|(from, to, property)| {
         let trace = trace(model, &mut lore, first, &table, &all.parents, &[to, from], true);
         Violation { property, trace }
     });
-    let liveness = (limits.liveness && complete).then(|| backwards(states, &all));
+    let liveness = (limits.liveness && !is_capped && all.broken.is_none()).then(|| backwards(states, &all));
     let violation = violation.or_else(|| {
         let trap = liveness.and_then(|live| live.first_trap)?;
         let trace = trace(model, &mut lore, first, &table, &all.parents, &[trap], false);
@@ -237,7 +237,7 @@ pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outco
         states,
         transitions: all.transitions,
         depth,
-        complete,
+        verdict: Verdict::of(violation.is_some(), is_capped),
         took: begun.elapsed(),
         violation,
         liveness,

@@ -7,6 +7,7 @@ use crate::model::{Act, NOBODY};
 use crate::regressions::{Consequence, Regression};
 use crate::search::{Outcome, Violation};
 use crate::state::{NODES, P, State};
+use crate::verdict::Verdict;
 
 /// The members of a view with their incarnations, as in `{1.1 3.2}`.
 fn members(lore: &mut Lore, p: P) -> String {
@@ -62,6 +63,7 @@ pub fn row(name: &str, outcome: &Outcome) -> String {
         (Some(_), Some(live)) => format!("TRAPS: {}", live.traps),
         (Some(violation), None) => format!("BROKEN: {}", violation.property),
         (None, Some(live)) => format!("none; {} reach good, {} the bounds, 0 traps", live.reach, live.unknown),
+        (None, None) if outcome.verdict == Verdict::Capped => "unknown".to_string(),
         (None, None) => "none".to_string(),
     };
     format!(
@@ -69,7 +71,7 @@ pub fn row(name: &str, outcome: &Outcome) -> String {
         outcome.states,
         outcome.transitions,
         outcome.depth,
-        if outcome.complete { "complete" } else { "capped" },
+        outcome.verdict,
         outcome.took.as_secs_f64(),
         outcome.collision_odds,
     )
@@ -94,13 +96,10 @@ pub fn regression_head() -> String {
 /// One row of the table of regressions.
 pub fn regression(regression: &Regression, verdict: &Consequence) -> String {
     let steps = verdict.without.violation.as_ref().map_or("-".to_string(), |found| (found.trace.len() - 1).to_string());
-    let with = match &verdict.with.violation {
-        Some(violation) => format!("STILL BROKEN: {}", violation.property),
-        None => format!(
-            "gone: {} states, {}",
-            verdict.with.states,
-            if verdict.with.complete { "complete" } else { "capped" }
-        ),
+    let with = match &verdict.with {
+        None => "not searched: too large".to_string(),
+        Some(Outcome { violation: Some(violation), .. }) => format!("STILL BROKEN: {}", violation.property),
+        Some(with) => format!("{}, {} states", with.verdict, with.states),
     };
     let found = if verdict.without.violation.is_none() { "  NOT FOUND" } else { "" };
     format!(

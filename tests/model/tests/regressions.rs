@@ -2,6 +2,7 @@
 //! reproduces all of them.
 
 use quorate_model::regressions;
+use quorate_model::verdict::Verdict;
 
 const NAMES: [&str; 24] = [
     "A1", "A2", "A3", "A4", "A5", "A6", "B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "C1", "C2", "C3", "C4",
@@ -19,10 +20,9 @@ fn every_counterexample_has_a_regression() {
 #[test]
 fn counterexamples_appear_without_their_rules() {
     let mut tried = 0;
-    for mut regression in regressions::all().into_iter().filter(|regression| regression.quick) {
-        regression.states = 150_000;
-        let verdict = regression.run(2);
-        assert!(verdict.holds(regression.property), "{}: {:?}", regression.name, verdict.without.violation);
+    for regression in regressions::all().into_iter().filter(|regression| regression.quick) {
+        let result = regression.run(2, false);
+        assert_eq!(result.verdict(regression.property), Verdict::Complete, "{}: {:?}", regression.name, result.without);
         tried += 1;
     }
     assert!(tried >= 12);
