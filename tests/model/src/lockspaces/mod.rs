@@ -13,7 +13,7 @@ pub struct Bounds {
     pub mounts: u8,
     /// Unmounts.
     pub unmounts: u8,
-    /// Views after the first.
+    /// Views that no crash or boot calls for.
     pub views: u8,
     /// Crashes.
     pub crashes: u8,
@@ -27,15 +27,20 @@ pub struct Bounds {
 
 /// All searches.
 pub fn scenarios() -> Vec<Scenario<World>> {
-    let quiet = Bounds { mounts: 2, unmounts: 1, views: 1, crashes: 0, boots: 0, losses: 0, failures: 0 };
-    let scenario = |name, nodes, bounds| Scenario { name, first: World::new(nodes), bounds, states: 400_000 };
+    let none = Bounds::default();
+    let view = Bounds { views: 1, ..none };
+    let scenario = |name, first, bounds| Scenario { name, first, bounds, states: 400_000 };
+    let mounted = |nodes, mounted| World::new(nodes, 2).mounted_on(mounted);
     vec![
-        scenario("2, mount, leave, a new view", 2, quiet),
-        scenario("2, leave and come back", 2, Bounds { mounts: 3, views: 0, ..quiet }),
-        scenario("2, a crash and a reboot", 2, Bounds { unmounts: 0, views: 2, crashes: 1, boots: 1, ..quiet }),
-        scenario("2, a kernel that fails", 2, Bounds { unmounts: 0, failures: 1, ..quiet }),
-        scenario("2, quorum lost", 2, Bounds { unmounts: 0, losses: 1, ..quiet }),
-        scenario("3, one evicted", 3, Bounds { mounts: 2, unmounts: 0, ..quiet }),
+        scenario("locks: 2, leave and come back", World::new(2, usize::MAX), Bounds { mounts: 3, unmounts: 1, ..none }),
+        scenario("locks: 2, a mount, a new view", mounted(2, 1), Bounds { mounts: 1, ..view }),
+        scenario("locks: 2, an unmount, a new view", mounted(2, 2), Bounds { unmounts: 1, ..view }),
+        scenario("locks: 2, a crash and a reboot", mounted(2, 2), Bounds { mounts: 1, crashes: 1, boots: 1, ..none }),
+        scenario("locks: 2, a mount that fails", mounted(2, 0), Bounds { mounts: 2, failures: 1, ..none }),
+        scenario("locks: 2, a recovery that fails", mounted(2, 2), Bounds { failures: 1, ..view }),
+        scenario("locks: 2, quorum lost", mounted(2, 2), Bounds { losses: 1, ..view }),
+        scenario("locks: 3, a crash", mounted(3, 3), Bounds { crashes: 1, ..none }),
+        scenario("locks: 3, a new view", mounted(3, 2), view),
     ]
 }
 

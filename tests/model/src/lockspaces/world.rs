@@ -1,5 +1,6 @@
-//! A few nodes with one lockspace: the core's own `Spaces` and `SpaceCoordinator`, kernels that execute their commands, messages
-//! that arrive in any order and any number of times, and views that change as docs/PROTOCOL.md permits.
+//! A few nodes with one lockspace: the core's own `Spaces` and `SpaceCoordinator`, kernels that execute their
+//! commands, and views that change as docs/PROTOCOL.md permits. The last few messages from one node to another may
+//! arrive, in any order and any number of times.
 //!
 //! A node follows views in their order. A view is released once all members follow it and all other nodes are fenced;
 //! later actions of a fenced node are harmless and ignored. A node may pause between any two of its steps, so each is a
@@ -19,6 +20,9 @@ use quorate::wire::{SpaceOrder, SpacesPage};
 
 use super::Bounds;
 
+/// The number of every kernel command. A node has one at a time, and counting them would tell equal states apart.
+const OP: u64 = 1;
+
 /// Messages between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)] // two indices of nodes and one of the book
@@ -27,6 +31,14 @@ pub enum Said {
     Report { from: usize, to: usize, report: usize },
     /// An order, by its number in the book.
     Order { from: usize, to: usize, order: usize },
+}
+
+impl Said {
+    /// The sender and the receiver.
+    fn link(&self) -> (usize, usize) {
+        let (Said::Report { from, to, .. } | Said::Order { from, to, .. }) = *self;
+        (from, to)
+    }
 }
 
 /// A report, as sent.
@@ -80,9 +92,9 @@ struct Kernel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Command {
     /// The command is in flight.
-    Sent(u64, SpaceCommand),
+    Sent(SpaceCommand),
     /// The command was executed; the reply is in flight.
-    Done(u64, Result<(), SpaceError>),
+    Done(Result<(), SpaceError>),
 }
 
 /// One incarnation of a node.
@@ -99,7 +111,6 @@ struct Node {
     space_coordinator: SpaceCoordinator,
     kernel: Option<Kernel>,
     command: Option<Command>,
-    op: u64,
 }
 
 /// A committed view.
@@ -114,7 +125,10 @@ struct Committed {
 pub struct World {
     nodes: Vec<Node>,
     views: Vec<Committed>,
-    said: BTreeSet<Said>,
+    /// The messages that may arrive, by link and then from oldest to latest.
+    said: Vec<Said>,
+    /// The maximum number of them for each link.
+    window: usize,
     book: Book,
     now_ms: u64,
     /// Stays that ended with a clean leave, and the numbers by which the core knows each stay: (node, incarnation,
@@ -179,8 +193,9 @@ fn name() -> SpaceName {
 }
 
 impl World {
-    /// All nodes are members of a released view led by node 1, and nothing is mounted.
-    pub fn new(nodes: usize) -> World {
+    /// All nodes are members of a released view led by node 1, and nothing is mounted. `window`: how many messages
+    /// of each link may still arrive.
+    pub fn new(nodes: usize, window: usize) -> World {
         let node = || Node {
             up: true,
             incarnation: 1,
@@ -192,12 +207,12 @@ impl World {
             space_coordinator: SpaceCoordinator::new(),
             kernel: None,
             command: None,
-            op: 0,
         };
         let mut world = World {
             nodes: (0..nodes).map(|_| node()).collect(),
             views: Vec::new(),
-            said: BTreeSet::new(),
+            said: Vec::new(),
+            window,
             book: Book::default(),
             now_ms: 0,
             left: BTreeSet::new(),
@@ -210,6 +225,23 @@ impl World {
         world.views.push(Committed { view, released: true });
         world.settle();
         world
+    }
+
+    /// The first `count` nodes have mounted the file system, and all is quiet.
+    #[must_use]
+    pub fn mounted_on(mut self, count: usize) -> World {
+        for node in 0..count {
+            self.take(Step::Mount(node)).expect("a mount without faults");
+            let mut before = None;
+            while before.as_ref() != Some(&self) {
+                before = Some(self.clone());
+                for step in self.steps(&Bounds::default()) {
+                    self.take(step).expect("a mount without faults");
+                }
+            }
+        }
+        assert!(self.is_good(), "the mounts have not ended");
+        World { spent: Bounds::default(), ..self }
     }
 
     fn view_of(&self, members: &[usize], leader: usize) -> View {
@@ -251,6 +283,12 @@ impl World {
                 }
                 continue;
             }
+            if self.spent.crashes < bounds.crashes {
+                steps.push(Step::Crash(index));
+            }
+            if node.fenced {
+                continue;
+            }
             let member = self.is_member(index, node.follows);
             match &node.kernel {
                 None if member && node.knows_released && self.spent.mounts < bounds.mounts => {
@@ -261,11 +299,7 @@ impl World {
                 }
                 None | Some(_) => {}
             }
-            if self.spent.crashes < bounds.crashes {
-                steps.push(Step::Crash(index));
-            }
-            if let Some(next) = (node.follows + 1..=newest).find(|view| self.is_member(index, *view)) {
-                let _ = next;
+            if (node.follows + 1..=newest).any(|view| self.is_member(index, view)) {
                 steps.push(Step::Follow(index));
             }
             if !node.knows_released && self.views[node.follows].released {
@@ -291,9 +325,7 @@ impl World {
         if self.retry_ms().is_some() {
             steps.push(Step::Wait);
         }
-        if self.spent.views < bounds.views {
-            self.next_views(&mut steps);
-        }
+        self.next_views(self.spent.views < bounds.views, &mut steps);
         if !self.views[newest].released && self.may_release(newest) {
             steps.push(Step::Release);
         }
@@ -308,13 +340,14 @@ impl World {
             .min()
     }
 
-    fn next_views(&self, steps: &mut Vec<Step>) {
+    /// The views that a crash or a boot calls for, and with `at_will` all others.
+    fn next_views(&self, at_will: bool, steps: &mut Vec<Step>) {
         let newest = self.views.len() - 1;
         for leader in (0..self.nodes.len()).filter(|leader| self.nodes[*leader].up && self.is_member(*leader, newest)) {
             for out in (0..self.nodes.len()).filter(|out| *out != leader) {
                 let in_now = self.views[newest].view.members.contains(id(out));
                 let new_life = self.nodes[out].up && !self.is_member(out, newest) && !self.nodes[out].fenced;
-                if in_now && !new_life {
+                if in_now && !new_life && (at_will || !self.nodes[out].up) {
                     steps.push(Step::Commit { without: Some(out), with: None, leader });
                 }
                 if new_life {
@@ -322,7 +355,7 @@ impl World {
                 }
             }
             // Another node becomes the coordinator, without any other change.
-            if self.views[newest].view.coordinator() != Some(id(leader)) {
+            if at_will && self.views[newest].view.coordinator() != Some(id(leader)) {
                 steps.push(Step::Commit { without: None, with: None, leader });
             }
         }
@@ -336,8 +369,19 @@ impl World {
     }
 
     fn can_hear(&self, said: &Said) -> bool {
-        match *said {
-            Said::Report { to, .. } | Said::Order { to, .. } => self.nodes[to].up,
+        self.nodes[said.link().1].up
+    }
+
+    /// Sends a message. A repetition changes nothing, since the first one may arrive again.
+    fn say(&mut self, said: Said) {
+        if self.said.contains(&said) {
+            return;
+        }
+        let oldest = self.said.partition_point(|other| other.link() < said.link());
+        let end = self.said.partition_point(|other| other.link() <= said.link());
+        self.said.insert(end, said);
+        if end - oldest == self.window {
+            self.said.remove(oldest);
         }
     }
 
@@ -378,7 +422,6 @@ impl World {
                     space_coordinator: SpaceCoordinator::new(),
                     kernel: None,
                     command: None,
-                    op: 0,
                 };
             }
             Step::Commit { without, with, leader } => self.commit(without, with, leader),
@@ -386,8 +429,8 @@ impl World {
             Step::Release => {
                 let newest = self.views.len() - 1;
                 for node in 0..self.nodes.len() {
-                    if !self.is_member(node, newest) {
-                        self.nodes[node].fenced = true;
+                    if self.views[newest].view.condemns(id(node), Incarnation(self.nodes[node].incarnation)) {
+                        self.fence(node);
                     }
                 }
                 self.views[newest].released = true;
@@ -408,8 +451,8 @@ impl World {
                 self.land(node, Err(SpaceError::Errno(-5)), done)?;
             }
             Step::Answer(node) => {
-                if let Some(Command::Done(op, result)) = self.nodes[node].command.take() {
-                    self.nodes[node].spaces.done(op, result, self.now_ms);
+                if let Some(Command::Done(result)) = self.nodes[node].command.take() {
+                    self.nodes[node].spaces.done(OP, result, self.now_ms);
                     self.tell_of_kernel(node);
                 }
             }
@@ -426,6 +469,14 @@ impl World {
         }
     }
 
+    /// A fenced node takes no more steps, so states that differ only in its memory are the same.
+    fn fence(&mut self, node: usize) {
+        let fenced = &mut self.nodes[node];
+        (fenced.fenced, fenced.command) = (true, None);
+        (fenced.spaces, fenced.space_coordinator) = (Spaces::new(), SpaceCoordinator::new());
+        self.said.retain(|said| said.link().0 != node && said.link().1 != node);
+    }
+
     fn dies(&mut self, node: usize) {
         let dead = &mut self.nodes[node];
         dead.up = false;
@@ -434,13 +485,11 @@ impl World {
             self.left.insert(kernel.stay);
         }
         dead.command = None;
-        self.said.retain(|said| match *said {
-            Said::Report { to, .. } | Said::Order { to, .. } => to != node,
-        });
+        self.said.retain(|said| said.link().1 != node);
     }
 
     fn commit(&mut self, without: Option<usize>, with: Option<usize>, leader: usize) {
-        self.spent.views += 1;
+        self.spent.views += u8::from(with.is_none() && without.is_none_or(|node| self.nodes[node].up));
         let newest = self.views.len() - 1;
         let members: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {
@@ -510,7 +559,7 @@ impl World {
     fn settle(&mut self) {
         for node in 0..self.nodes.len() {
             let follows = self.nodes[node].follows;
-            if self.nodes[node].up && self.is_member(node, follows) {
+            if self.nodes[node].up && !self.nodes[node].fenced && self.is_member(node, follows) {
                 self.settle_one(node, self.views[follows].view);
             }
         }
@@ -535,13 +584,12 @@ impl World {
         }
         let of = &mut self.nodes[node];
         while of.command.is_none()
-            && let Some(tell) = of.spaces.next_command(&state, of.op + 1)
+            && let Some(tell) = of.spaces.next_command(&state, OP)
         {
-            of.op += 1;
             match tell {
-                KernelCommand::Space(_, command) => of.command = Some(Command::Sent(of.op, command)),
+                KernelCommand::Space(_, command) => of.command = Some(Command::Sent(command)),
                 // Irrelevant here: the modelled kernel does not wait for dead peers.
-                KernelCommand::Disconnect(..) => _ = of.spaces.done(of.op, Ok(()), self.now_ms),
+                KernelCommand::Disconnect(..) => _ = of.spaces.done(OP, Ok(()), self.now_ms),
             }
         }
         let report = of.spaces.report(&state).next().expect("one lockspace takes one page");
@@ -551,7 +599,7 @@ impl World {
         } else {
             let report = self.book.report(report);
             // The last report of a node under a view includes all earlier ones, which may still be in flight.
-            self.said.insert(Said::Report { from: node, to: leader, report });
+            self.say(Said::Report { from: node, to: leader, report });
         }
     }
 
@@ -562,14 +610,14 @@ impl World {
                     self.nodes[node].spaces.take_order(state, *change, name(), order);
                 } else {
                     let order = self.book.order((*change, *order));
-                    self.said.insert(Said::Order { from: node, to: receiver.index(), order });
+                    self.say(Said::Order { from: node, to: receiver.index(), order });
                 }
             }
         }
     }
 
     fn land(&mut self, node: usize, result: Result<(), SpaceError>, done: bool) -> Result<(), Broken> {
-        let Some(Command::Sent(op, command)) = self.nodes[node].command else { return Ok(()) };
+        let Some(Command::Sent(command)) = self.nodes[node].command else { return Ok(()) };
         let mut answer = result;
         if done {
             if self.nodes[node].kernel.is_none() {
@@ -578,7 +626,7 @@ impl World {
                 self.obey(node, &command, result.is_ok())?;
             }
         }
-        self.nodes[node].command = Some(Command::Done(op, answer));
+        self.nodes[node].command = Some(Command::Done(answer));
         Ok(())
     }
 
@@ -607,9 +655,7 @@ impl World {
                 kernel.roster = Some(*roster);
                 kernel.running = true;
                 kernel.entered |= whole;
-                if !self.nodes[node].fenced {
-                    self.started(node, incarnation, &kernel, before, *cluster, incarnations)?;
-                }
+                self.started(node, incarnation, &kernel, before, *cluster, incarnations)?;
             }
         }
         self.nodes[node].kernel = Some(kernel);
@@ -676,8 +722,12 @@ impl World {
     }
 
     /// All nodes with the lockspace grant locks with the same member list, and each node that wants to leave has left.
+    /// A cluster whose last member has crashed has nothing to do either.
     pub fn is_good(&self) -> bool {
         let newest = self.views.len() - 1;
+        if !(0..self.nodes.len()).any(|node| self.nodes[node].up && self.is_member(node, newest)) {
+            return true;
+        }
         let mut first = None;
         self.views[newest].released
             && (0..self.nodes.len()).filter(|node| self.is_member(*node, newest)).all(|node| {
