@@ -2,7 +2,8 @@
 //!
 //! Views are given, with the guarantees of I1 to I4: a view is released when all its members follow it, and all other
 //! nodes are fenced then. An evicted node keeps running, and believes that it has quorum. Of each node's reports the
-//! last two may arrive, at any time and in any order. Time stands still, so no pause ends and no periodic check runs.
+//! last two may arrive, at any time and in any order. Time stands still, so no pause ends and no periodic check runs,
+//! and a taint ends only with a fence.
 
 use std::rc::Rc;
 
@@ -29,6 +30,8 @@ struct Budget {
     boots: u8,
     /// Starts and stops that fail.
     failures: u8,
+    /// Paths to the data disk that fail.
+    disk_faults: u8,
     /// Configurations that give the service another name.
     renames: u8,
     /// The operator's requests, in their order.
@@ -54,6 +57,20 @@ pub enum Step {
     Boot(usize),
     /// The operator makes the next request on this node.
     Request(usize),
+    /// The node's path to the data disk changes to this state.
+    Path(usize, Path),
+}
+
+/// The state of a node's path to the data disk. A fault goes through them in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum Path {
+    /// The disk answers.
+    #[default]
+    Works,
+    /// It answers no more, and no command of the agent has failed yet.
+    Silent,
+    /// The agent knows of the fault.
+    Failed,
 }
 
 #[derive(Clone, Hash, Default)]
@@ -63,6 +80,9 @@ struct Machine {
     view: Option<(View, bool)>,
     resource: Resource,
     reports: [Option<ServicesReport>; 2],
+    path: Path,
+    /// The resource was active during a fault of the path, so writes that were given up may reach the disk at any time.
+    has_stray_writes: bool,
     fenced: bool,
     off: bool,
 }
@@ -117,6 +137,13 @@ pub fn scenarios() -> Vec<Scenario<World>> {
         scenario("service: 2, freeze", 2, false, Budget { requests: &[Verb::Freeze], ..view }),
         scenario("service: 2, renamed", 2, false, Budget { renames: 1, ..view }),
         scenario("service: 2, failed starts, stops", 2, false, Budget { failures: 4, boots: 1, ..none }),
+        scenario("service: 2, a disk fault", 2, false, Budget { disk_faults: 1, boots: 1, ..view }),
+        scenario(
+            "service: 2, a disk fault, a move",
+            2,
+            false,
+            Budget { disk_faults: 1, requests: &[Verb::Move], ..none },
+        ),
         scenario("service: 3, a new view", 3, false, view),
     ]
 }
@@ -210,7 +237,7 @@ impl World {
     /// A step of one node's core.
     fn step(&mut self, node: usize, event: impl FnOnce(&mut Machine, &[ServiceSpec])) {
         let Some((view, released)) = self.machines[node].view else { return };
-        let specs = self.specs(&view);
+        let (specs, path) = (self.specs(&view), self.machines[node].path);
         let cx = Context {
             now_ms: 1,
             me: id(node),
@@ -220,8 +247,8 @@ impl World {
             released,
             quorate: true,
             gate_open: true,
-            disks_ok: true,
-            disks_read_ms: u64::MAX,
+            disks_ok: path != Path::Failed,
+            disks_read_ms: if path == Path::Works { u64::MAX } else { 0 },
             leased: true,
             endpoints_free: true,
             resettable: view.members,
@@ -229,13 +256,14 @@ impl World {
         let machine = Rc::make_mut(&mut self.machines[node]);
         event(machine, &specs);
         if machine.services.poll(&cx, &mut machine.resource).is_err() {
-            *machine = Machine { off: true, ..Machine::default() };
+            *machine = Machine { off: true, has_stray_writes: machine.has_stray_writes, ..Machine::default() };
             self.resets += 1;
             return;
         }
         if let Some(report) = machine.services.drive(&cx, &mut machine.resource) {
             machine.reports = [Some(report), machine.reports[0].filter(|old| old.view == report.view)];
         }
+        machine.has_stray_writes |= machine.resource.active && path != Path::Works;
         if let Some((_, _, done)) = self.asked.as_mut().filter(|(_, by, _)| *by == node) {
             let overview = machine.services.overview(&specs).expect("it follows a view");
             let idle = view.members.iter().all(|node| !overview.report(0, node).busy);
@@ -267,8 +295,10 @@ impl World {
     fn check(&self) -> Result<(), String> {
         let counting = || self.machines.iter().filter(|machine| self.outside || !machine.fenced);
         let doing = |operation| counting().any(|machine| machine.resource.operation == Some(operation));
+        let writers = counting().filter(|machine| machine.resource.active || machine.has_stray_writes);
         let broken = match self.asked {
             _ if counting().filter(|machine| machine.resource.active).count() > 1 => "V1: two nodes hold the service",
+            _ if writers.count() > 1 => "V7: a start beside writes that were given up",
             _ if self.resets > 1 => "V3: a second node was reset",
             Some((Verb::Stop | Verb::Freeze, _, true)) if doing(Operation::Start) => "V6: a start after done",
             Some((Verb::Freeze, _, true)) if doing(Operation::Stop) => "V6: a stop while frozen",
@@ -301,6 +331,9 @@ impl Model for World {
             if !member || machine.off {
                 continue;
             }
+            offer(machine.path == Path::Works && budget.disk_faults > 0, Step::Path(node, Path::Silent));
+            offer(machine.path == Path::Silent, Step::Path(node, Path::Failed));
+            offer(machine.path == Path::Failed, Step::Path(node, Path::Works));
             let knows_release = machine.view.as_ref().is_some_and(|(_, released)| *released);
             offer(!self.follows(node) || (self.is_released() && !knows_release), Step::Learn(node));
             offer(self.request(node).is_some(), Step::Request(node));
@@ -326,6 +359,11 @@ impl Model for World {
                     resource.active &= !(resource.operation.take() == Some(Operation::Stop) && good);
                     services.done(1, if good { Outcome::Done } else { Outcome::Failed(Fault::TimedOut) });
                 });
+            }
+            Step::Path(node, path) => {
+                self.budget.disk_faults -= u8::from(path == Path::Silent);
+                Rc::make_mut(&mut self.machines[node]).path = path;
+                self.step(node, |_, _| {});
             }
             Step::Learn(node) => self.learn(node),
             Step::Amend => self.commit(self.leader()),
@@ -359,6 +397,10 @@ impl Model for World {
 
     /// The service runs, or is down for a reason that only time or an operator can end.
     fn is_good(&self) -> bool {
+        if self.members().all(|node| self.machines[node].off) {
+            // The last member has carried out an order to reset that it got while there were others.
+            return true;
+        }
         let specs = self.specs(&self.view);
         let Some(overview) = self.machines[self.leader()].services.overview(&specs) else { return false };
         let reports = || self.view.members.iter().map(|node| overview.report(0, node));
