@@ -68,6 +68,10 @@ pub fn broken_by_commit(model: &Model, lore: &mut Lore, s: &State, p: P) -> Opti
 /// The property that is violated if this view preempts this key now.
 pub fn broken_by_preempt(model: &Model, lore: &mut Lore, s: &State, p: P, victim: usize, key: u8) -> Option<Property> {
     let entry = lore.get(p);
+    let is_early = s.nodes[victim].incarnation == key && s.nodes[victim].warm == 0;
+    if is_early && model.properties.has(Property::EarlyKeyPreempted) {
+        return Some(Property::EarlyKeyPreempted);
+    }
     for other in s.with_fate(fate::COMMITTED) {
         let theirs = lore.get(other);
         if theirs.name <= entry.name {

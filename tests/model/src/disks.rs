@@ -3,6 +3,7 @@
 use crate::lore::{id, mask};
 use crate::model::{NOBODY, Steps};
 use crate::rules::{Property, Rule};
+use crate::same_lun::is_refused;
 use crate::state::{P, State, cycle, fate, lead, phase, plan, reg};
 
 impl Steps<'_> {
@@ -61,6 +62,10 @@ impl Steps<'_> {
             return self.emit("asks all nodes again about", node, NOBODY, me_committed(&s, node), s);
         }
         self.touch(&mut s, node);
+        if is_refused(&s, node) {
+            // The check has not begun. `same_lun_steps` has this refusal as a step of its own.
+            return;
+        }
         self.emit("writes its slot", node, NOBODY, 0, s);
     }
 
@@ -132,7 +137,8 @@ impl Steps<'_> {
             && self.model.has(Rule::SameDisk)
             && self.lore.get(checked).view.qdisk_uuid != u128::from(self.s.qdisk);
         // A cycle counts only if the read shows the node's own write.
-        if self.s.slots[node] != Self::slot_of(&n) || other_disk || strange {
+        let is_missing = self.s.slots[node] != Self::slot_of(&n) && self.model.has(Rule::RefusedIsFailed);
+        if is_missing || other_disk || strange {
             s.nodes[node].cycle = cycle::NEEDED;
             s.nodes[node].seen = 0;
             return;
@@ -318,7 +324,7 @@ impl Steps<'_> {
     /// `member::poll_membership`).
     pub fn shut_out(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        if !self.qdisk_usable(node) {
+        if !self.reads_qdisk(node) {
             return;
         }
         for peer in (0..self.model.nodes).filter(|peer| *peer != node) {

@@ -15,7 +15,7 @@ impl Steps<'_> {
                 seen[peer] = (p.committed, p.committed_phase);
             }
             let slot = self.s.slots[peer];
-            if self.qdisk_usable(node) && slot.phase >= phase::COMMITTED {
+            if self.reads_qdisk(node) && slot.phase >= phase::COMMITTED {
                 seen[NODES + peer] = (slot.accepted, slot.phase);
             }
         }

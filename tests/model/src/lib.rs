@@ -18,6 +18,7 @@ mod register;
 pub mod regressions;
 mod reregister;
 pub mod rules;
+mod same_lun;
 pub mod scenarios;
 pub mod search;
 pub mod services;

@@ -11,6 +11,7 @@ use quorate::config;
 
 use crate::lore::{Lore, counter, id, set};
 use crate::rules::{Properties, Property, Rule, Rules};
+use crate::same_lun::{SHARED_DISK, is_refused};
 use crate::state::{HISTORY, Node, P, Slot, State, cycle, fate, lead, phase, reg};
 
 /// The possible faults of a model, and the bounds of the exploration.
@@ -118,6 +119,13 @@ impl Model {
         model
     }
 
+    /// Puts the qdisk on the LUN of the first data disk.
+    #[must_use]
+    pub fn on_one_lun(mut self) -> Model {
+        self.settings.shares_lun = true;
+        self
+    }
+
     /// Replaces the rules.
     #[must_use]
     pub fn under(mut self, rules: Rules) -> Model {
@@ -186,6 +194,7 @@ impl Model {
             }
             steps.register_steps(node);
             steps.qdisk_steps(node);
+            steps.same_lun_steps(node);
             steps.disk_steps(node);
             steps.fencing_steps(node);
         }
@@ -345,9 +354,14 @@ impl Steps<'_> {
         uuid == 1 || shown.into_iter().any(|p| self.lore.get(p).view.qdisk_uuid == uuid)
     }
 
-    /// Whether the node has access to the qdisk.
-    pub fn qdisk_usable(&self, node: usize) -> bool {
+    /// Whether the node can read the qdisk.
+    pub fn reads_qdisk(&self, node: usize) -> bool {
         self.model.has_qdisk() && self.s.nodes[node].qdisk_down == 0 && self.s.nodes[node].unread == 0
+    }
+
+    /// Whether the node has access to the qdisk, as far as it knows.
+    pub fn qdisk_usable(&self, node: usize) -> bool {
+        self.reads_qdisk(node) && !is_refused(self.s, node)
     }
 
     /// `quorum::may_claim_qdisk`.
@@ -382,7 +396,7 @@ impl Steps<'_> {
 
     /// Writes the node's own slot if the qdisk is accessible.
     pub fn touch(&self, s: &mut State, node: usize) {
-        if self.qdisk_usable(node) {
+        if self.qdisk_usable(node) && self.slot_write_passes(s, node) {
             let slot = Self::slot_of(&s.nodes[node]);
             if self.model.faults.late_writes && s.slots[node] != slot {
                 s.before[node] = s.slots[node];
@@ -393,6 +407,7 @@ impl Steps<'_> {
 
     /// Switches the machine off. Only the facts known to other nodes and disks remain.
     pub fn down(&self, s: &mut State, node: usize) {
+        s.disks[SHARED_DISK].refused &= !(1 << node);
         s.nodes[node] = Node { last: s.nodes[node].last, qdisk_down: s.nodes[node].qdisk_down, ..Node::default() };
     }
 

@@ -73,7 +73,7 @@ impl Steps<'_> {
     }
 
     /// `quorum::could_be_quorate`.
-    fn could_be_quorate(&self, node: usize, claims: bool) -> bool {
+    pub fn could_be_quorate(&self, node: usize, claims: bool) -> bool {
         let (mut warm, mut cold) = (0, 0);
         for peer in (0..self.model.nodes).filter(|peer| *peer == node || self.reaches(node, *peer)) {
             if self.s.nodes[peer].warm != 0 { warm |= 1 << peer } else { cold |= 1 << peer }

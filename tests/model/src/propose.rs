@@ -142,7 +142,7 @@ impl Steps<'_> {
                     }
                 }
             }
-            if !possible || (joiners != 0 && !released && lost == 0) {
+            if !possible || (joiners & !self.with_early_key() != 0 && !released && lost == 0) {
                 continue;
             }
             let foreign = self.s.disks[..self.model.disks].iter().any(|disk| {

@@ -57,7 +57,8 @@ pub struct Consequence {
 const STATES: u32 = 3_000_000;
 
 /// Counterexamples that are found within a few thousand states.
-const QUICK: [&str; 14] = ["A3", "A4", "A5", "A6", "B8", "B9", "C1", "C2", "C4", "D1", "D2", "D3", "D4", "D5"];
+const QUICK: [&str; 17] =
+    ["A3", "A4", "A5", "A6", "B8", "B9", "C1", "C2", "C4", "D1", "D2", "D3", "D4", "D5", "U1", "U2", "U3"];
 
 /// Counterexamples whose models have too many states for a complete search with the rule.
 const LARGE: [&str; 5] = ["B2", "B4", "B6", "B8", "E1"];
@@ -170,6 +171,14 @@ pub fn all() -> Vec<Regression> {
             Without(Rule::OneRegister),
             Is::NoWayBack,
             two(ill),
+            Begin::Joining,
+        ),
+        entry(
+            "A7",
+            "a REGISTER outlasts a reboot, a join and a fence",
+            UnlessWith(Rule::RegistersInOrder),
+            Is::NoWriteAfterEviction,
+            two(Faults { tries: 1, ..mortal }),
             Begin::Joining,
         ),
         entry(
@@ -331,6 +340,30 @@ pub fn all() -> Vec<Regression> {
             Is::Trap,
             Model::new(&[2, 2, 2], 1, 1, live),
             Begin::Majority,
+        ),
+        entry(
+            "U1",
+            "a node whose slot writes are refused claims the qdisk",
+            Without(Rule::RefusedIsFailed),
+            Is::OneHistory,
+            two(Faults { tries: 1, ..ill }).on_one_lun(),
+            Begin::Running(1),
+        ),
+        entry(
+            "U2",
+            "on one LUN no node can start after the survivor's end",
+            Without(Rule::EarlyRegister),
+            Is::Trap,
+            two(live).on_one_lun(),
+            Begin::SurvivorDown,
+        ),
+        entry(
+            "U3",
+            "a node registers early beside a running cluster",
+            Without(Rule::EarlyOnlyAlone),
+            Is::EarlyKeyPreempted,
+            two(live).on_one_lun(),
+            Begin::Apart,
         ),
     ]
 }

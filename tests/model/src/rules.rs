@@ -62,6 +62,14 @@ pub enum Rule {
     SameDisk,
     /// Without the configured qdisk, cold votes count only if all nodes agree (`votes::is_quorum`).
     ColdVotes,
+    /// A slot write that a reservation refuses has failed, so its node cannot claim the qdisk (`qdisk::usable`).
+    RefusedIsFailed,
+    /// On one LUN a node that needs the qdisk's votes registers before it is admitted (`same_lun::may_register_early`).
+    EarlyRegister,
+    /// It does so only while no cluster runs (`same_lun::no_cluster_runs`).
+    EarlyOnlyAlone,
+    /// Not in the core, which cannot enforce it: a REGISTER is not executed after one of a later incarnation.
+    RegistersInOrder,
 }
 
 /// A set of rules.
@@ -70,7 +78,7 @@ pub struct Rules(u32);
 
 impl Rules {
     /// The rules of the core.
-    pub const AS_CODED: Rules = Rules(!(1 << Rule::QdiskInEveryView as u32));
+    pub const AS_CODED: Rules = Rules(!(1 << Rule::QdiskInEveryView as u32 | 1 << Rule::RegistersInOrder as u32));
 
     /// Whether the rule is in force.
     pub const fn has(self, rule: Rule) -> bool {
@@ -120,6 +128,8 @@ pub enum Property {
     ResetByWithdrawn,
     /// C3: the key of a member of a newer committed view is preempted although the preempting view does not condemn it.
     ForeignPreempted,
+    /// The key of a node that has registered before its admission is preempted, so that node resets.
+    EarlyKeyPreempted,
     /// L1: no good state can be reached from some state.
     Trap,
 }
@@ -132,7 +142,10 @@ impl Properties {
     /// The properties that hold with the rules of the core under all faults, as long as targets keep their
     /// reservations.
     pub const ALWAYS: Properties = Properties(
-        !(1 << Property::OneHistory as u32 | 1 << Property::NamesGrow as u32 | 1 << Property::NobodyActsLate as u32),
+        !(1 << Property::OneHistory as u32
+            | 1 << Property::NamesGrow as u32
+            | 1 << Property::NobodyActsLate as u32
+            | 1 << Property::EarlyKeyPreempted as u32),
     );
 
     /// The set with this property.
@@ -174,6 +187,7 @@ impl fmt::Display for Property {
             Property::NeedlessReset => "I8 needless reset",
             Property::ResetByWithdrawn => "I8 reset by withdrawn",
             Property::ForeignPreempted => "I8 foreign preempted",
+            Property::EarlyKeyPreempted => "early key preempted",
             Property::Trap => "L1 trap",
         })
     }

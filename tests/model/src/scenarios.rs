@@ -39,6 +39,10 @@ pub enum Begin {
     Pathless,
     /// Like `Running` with only the first node, whose score is too low for the qdisk; no two nodes hear each other.
     LowScore,
+    /// Like `Running` with only the first node; no two nodes hear each other.
+    Apart,
+    /// The last node has fenced all others, and has gone down. The others have just booted.
+    SurvivorDown,
 }
 
 impl Begin {
@@ -68,10 +72,15 @@ impl Begin {
                 s.nodes[last] = Node { last: model.faults.incarnations, qdisk_down: 1, ..Node::default() };
             }
             Begin::Pathless => s.pathless = 1,
-            Begin::LowScore => {
+            Begin::LowScore | Begin::Apart => {
                 run(model, lore, &mut s, 1);
-                s.low_score = 1;
+                s.low_score = u8::from(self == Begin::LowScore);
                 s.cut = 7;
+            }
+            Begin::SurvivorDown => {
+                let last = model.nodes - 1;
+                run(model, lore, &mut s, 1 << last);
+                s.nodes[last] = Node { last: 1, ..Node::default() };
             }
             Begin::Joining => {
                 run(model, lore, &mut s, model.all());
@@ -198,6 +207,16 @@ pub fn all() -> Vec<Scenario> {
         scenario("3 + q, joining", three_q(ill), Begin::Joining),
         scenario("3 + q, two data disks", Model::new(&[1, 1, 1], 2, 2, ill), Begin::Running(7)),
         scenario("3 + q of votes 2 1 1", Model::new(&[2, 1, 1], 3, 1, ill), Begin::Running(7)),
+        scenario("one LUN: 2, 1 crash", two(Faults { tries: 1, ..mortal }).on_one_lun(), Begin::Running(3)),
+        scenario("one LUN: 2, a joiner", one_history(two(Faults { tries: 1, ..ill }).on_one_lun()), Begin::Running(1)),
+        scenario("one LUN: 2, survivor down", two(live).on_one_lun(), Begin::SurvivorDown).live(),
+        scenario(
+            "one LUN: 2, survivor back",
+            in_order(two(Faults { incarnations: 2, tries: 1, ..ill }).on_one_lun()),
+            Begin::SurvivorDown,
+        ),
+        scenario("one LUN: 3", three_q(Faults { tries: 1, ..ill }).on_one_lun(), Begin::Running(7)),
+        scenario("one LUN: 3, survivor down", three_q(Faults { tries: 1, ..ill }).on_one_lun(), Begin::SurvivorDown),
     ]
 }
 
@@ -226,6 +245,12 @@ impl Scenario {
 fn one_history(model: Model) -> Model {
     let properties = model.properties.and(Property::OneHistory);
     model.asking(properties)
+}
+
+/// Without the gap A7: no REGISTER is overtaken by that of the next incarnation.
+fn in_order(model: Model) -> Model {
+    let rules = model.rules.with(Rule::RegistersInOrder);
+    model.under(rules)
 }
 
 /// Permits a target without persistence: I4 is violated until there is a new reservation.

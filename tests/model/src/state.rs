@@ -181,8 +181,8 @@ pub struct Disk {
     pub holder: u8,
     /// For each node, incarnations with a REGISTER in flight: bit `incarnation`, and bit `4 + incarnation` for a repeated one.
     pub flying: [u8; NODES],
-    /// Padding.
-    pub pad: u8,
+    /// If the qdisk is on this LUN: the nodes whose last slot write the reservation has refused.
+    pub refused: u8,
 }
 
 /// The state of the whole cluster.

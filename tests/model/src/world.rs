@@ -177,6 +177,9 @@ impl Steps<'_> {
                 let incarnation = bit & 3;
                 let mut s = *self.s;
                 s.disks[disk].flying[node] &= !(1 << bit);
+                if self.model.has(Rule::RegistersInOrder) {
+                    s.disks[disk].flying[node] &= !((1 << incarnation) - 1);
+                }
                 target::register(&mut s.disks[disk], node, incarnation);
                 self.emit("has its REGISTER executed on disk", node, disk, 0, s);
             }

@@ -4,9 +4,9 @@
 use quorate_model::regressions;
 use quorate_model::verdict::Verdict;
 
-const NAMES: [&str; 24] = [
-    "A1", "A2", "A3", "A4", "A5", "A6", "B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "C1", "C2", "C3", "C4",
-    "D1", "D2", "D3", "D4", "D5",
+const NAMES: [&str; 28] = [
+    "A1", "A2", "A3", "A4", "A5", "A6", "A7", "B1", "B2", "B3", "B4", "B5", "B6", "B7", "B8", "B9", "C1", "C2", "C3",
+    "C4", "D1", "D2", "D3", "D4", "D5", "U1", "U2", "U3",
 ];
 
 #[test]
