@@ -151,6 +151,9 @@ impl Node {
             if self.disks[index].keys_op == op {
                 self.notice_returned_keys(index, step);
             }
+            if self.disks[index].reservation_op == op {
+                self.note_keyless_writes(index);
+            }
             self.act_on(index, op, verdict, step);
         }
     }

@@ -47,16 +47,27 @@ impl Node {
     /// A node with an open gate has missed none: a view is released only when that node has acknowledged it or was
     /// fenced. Any other node knows all writers only of a base that was released, or that it has led itself.
     pub(super) fn note_missed_writers(&mut self, base: Option<&View>, view: &View) {
+        if base.is_some_and(|base| base.id.term == view.id.term) {
+            return;
+        }
+        // Only a coordinator watches the disks for its timers. Since this node last did, a key may have come and gone.
+        self.drain.since_ms.fill(None);
         let is_released = |base: &View| {
             self.committed_phase == Phase::Released && self.committed.is_some_and(|known| known.id == base.id)
         };
-        if self.gate.is_some() || base.is_some_and(|base| base.id.term == view.id.term || is_released(base)) {
+        if self.gate.is_some() || base.is_some_and(is_released) {
             return;
         }
         // A fence leaves the key of the node that fenced. So with neither a view nor a key, no abort is running.
         let has_keys = self.disks.iter().any(|disk| disk.owners(self.settings.cluster).next().is_some());
         self.drain.unnamed |= base.is_some() || has_keys;
         self.drain.restart();
+    }
+
+    /// Notes a disk that was just read to have no reservation. It accepts the writes of nodes without a key, and no
+    /// abort finds those.
+    pub(super) fn note_keyless_writes(&mut self, index: usize) {
+        self.drain.unnamed |= self.drain.due && self.registered() && self.disks[index].reservation.is_none();
     }
 
     /// Starts the wait of a disk anew whenever its latest reads show that a node outside the view can write there.

@@ -128,6 +128,42 @@ pub(super) fn i4_key_that_is_listed_again_restarts_the_wait() {
     assert!(check_release(&mut world, &[leader, other]) > 6 * S, "the wait did not begin anew");
 }
 
+/// The coordinator hands over in the middle of the wait, and later takes over again. Meanwhile the victim's key was
+/// back, which only the other node has read.
+pub(super) fn i4_timer_of_an_earlier_term_is_void() {
+    const DRAIN: u64 = 25 * S;
+    let options = Options { drain_ms: Some((DRAIN / MS) as u32), ..Options::calm(3, true) };
+    let (mut world, leader, others) = all_in(options.on(Personality::Lio));
+    let (victim, other, before) = (others[0], others[1], world.target_state(0));
+    world.pause(victim, false);
+    reach(&mut world, "the wait has begun", |world| drains(world, leader));
+    world.unplug_disk(leader, 0, true);
+    reach(&mut world, "the other node waits", |world| drains(world, other));
+    world.run_to(world.now() + 15 * S);
+    world.restore_target(0, before);
+    let key = world.key_of(victim);
+    reach(&mut world, "the key is gone again", |world| !world.keys(0).contains(&key));
+    let removed = world.now();
+    world.unplug_disk(leader, 0, false);
+    world.unplug_disk(other, 0, true);
+    let leads_again = |world: &World| led_by(world, leader).is_some_and(|view| view.coordinator() == Some(leader));
+    reach(&mut world, "the first node leads again", leads_again);
+    let is_released = |world: &World| world.view_of(leader).is_some_and(|(_, phase)| phase == Phase::Released);
+    assert!(world.run_until(2 * DRAIN, is_released), "not reached: the release");
+    assert!(world.now() - removed > DRAIN, "released by a timer that began before the key came back");
+}
+
+/// The reservation is released by hand just after the abort, so the victim can write without a key.
+pub(super) fn i4_no_abort_ends_writes_without_a_reservation() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true));
+    world.hold_answer(leader, fences);
+    world.pause(others[0], false);
+    reach(&mut world, "the abort has ended", |world| world.holds_some(leader));
+    world.release_reservation(0);
+    world.release_held(leader);
+    assert!(check_release(&mut world, &[leader]) > 9 * S, "released without a wait");
+}
+
 pub(super) fn i4_clock_that_jumps_drains_nothing() {
     let (mut world, leader, victim, other) = on_slow_disk(Personality::Lio, 1);
     isolate(&mut world, victim);

@@ -123,6 +123,8 @@ macro_rules! each_directed_scenario {
             i4_coordinator_that_has_just_booted_waits_for_an_older_abort,
             i4_rebooted_member_has_queued_writes_too,
             i4_key_that_is_listed_again_restarts_the_wait,
+            i4_timer_of_an_earlier_term_is_void,
+            i4_no_abort_ends_writes_without_a_reservation,
             i4_clock_that_jumps_drains_nothing,
             i4_joins_and_clean_leaves_wait_for_nothing,
             i4_leaver_with_a_disk_fault_is_waited_for,
