@@ -5,6 +5,7 @@
 //! vote counting. docs/PROTOCOL.md, "The model", says what is left out and why.
 
 mod check;
+pub mod data_disk;
 mod disks;
 mod fencing;
 mod learn;

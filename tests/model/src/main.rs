@@ -10,7 +10,7 @@ use std::time::Instant;
 use quorate_model::lore::Lore;
 use quorate_model::orderings::{self, Model, Scenario};
 use quorate_model::verdict::Verdict;
-use quorate_model::{lockspaces, regressions, scenarios, search, services, tell};
+use quorate_model::{data_disk, lockspaces, regressions, scenarios, search, services, tell};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -21,11 +21,13 @@ fn main() -> ExitCode {
     let mut verdicts = Vec::new();
     if !has("--regressions") {
         verdicts.extend(explore(&wanted, has("--large")));
+        verdicts.extend(explore_orderings("one data disk", data_disk::scenarios(), &wanted));
         verdicts.extend(explore_orderings("lockspaces", lockspaces::scenarios(), &wanted));
         verdicts.extend(explore_orderings("services", services::scenarios(), &wanted));
     }
     if !has("--models") {
         verdicts.extend(recall(&wanted, has("--large"), has("--traces")));
+        verdicts.extend(recall_data_disk(&wanted, has("--traces")));
     }
     let Some(worst) = verdicts.iter().max() else {
         eprintln!("no search has this name; models that stop at their caps need --large");
@@ -86,5 +88,25 @@ fn recall(wanted: &dyn Fn(&str) -> bool, large: bool, traces: bool) -> Vec<Verdi
             print!("{}", tell::trace(&mut result.lores[1], violation));
         }
         result.verdict(regression.property)
+    })
+}
+
+fn recall_data_disk(wanted: &dyn Fn(&str) -> bool, traces: bool) -> Vec<Verdict> {
+    let cases = data_disk::cases();
+    let all = cases.iter().flat_map(|case| case.needs.iter().map(move |(rule, property)| (case, *rule, *property)));
+    let all = all.filter(|(case, rule, _)| wanted(case.name) || wanted(&format!("{rule:?}")));
+    let head = format!("{:<22} {:<34} {:<30} steps", "without the rule", "model", "breaks");
+    table(head, all, |(case, rule, property)| {
+        print!("{:<22} {:<34} {property:<30} ", format!("{rule:?}"), case.name);
+        match case.counterexample(rule, property) {
+            Ok(steps) => {
+                println!("{}{}", steps.len(), if traces { orderings::trace(&steps) } else { String::new() });
+                Verdict::Complete
+            }
+            Err(outcome) => {
+                println!("NOT FOUND\n{}", orderings::row(&case.scenario(Some(rule)), &outcome));
+                Verdict::Failed
+            }
+        }
     })
 }

@@ -1,14 +1,17 @@
-//! Tries every ordering of events in a world that runs the core's own code.
+//! Tries every ordering of events in a world, unless it has more states than its cap.
 //!
-//! The search is depth first, because a state is as large as the real one: only the states on the current path are
-//! kept, and a 128-bit fingerprint of all others. Steps that do not change the state are not counted.
+//! Where a world runs the core's own code, a state is as large as the real one. Then the search is depth first: only
+//! the states on the current path are kept, and a 128-bit fingerprint of all others.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::time::{Duration, Instant};
 
 use crate::verdict::Verdict;
+
+/// The violation of a state from which no good one can be reached.
+pub const TRAP: &str = "no good state can be reached";
 
 /// A state of such a world.
 pub trait Model: Clone + Hash {
@@ -17,11 +20,19 @@ pub trait Model: Clone + Hash {
     /// An event.
     type Step: Copy + Debug;
 
+    /// States are small enough for a search that is breadth first, and finds the shortest counterexample.
+    const IS_SMALL: bool = false;
+
     /// The events that can happen now.
     fn steps(&self, bounds: &Self::Bounds) -> Vec<Self::Step>;
 
     /// Lets one happen. The error names the property that it violates.
     fn take(&mut self, step: Self::Step) -> Result<(), String>;
+
+    /// Is this event a fault, which does not count as a way out of a trap?
+    fn is_fault(&self, _: Self::Step) -> bool {
+        false
+    }
 
     /// Is all work done? Such a state must be reachable from every other one.
     fn is_good(&self) -> bool;
@@ -46,7 +57,7 @@ pub struct Outcome<Step> {
     pub states: usize,
     /// Steps taken.
     pub transitions: u64,
-    /// The length of the longest path without a repeated state.
+    /// The length of the longest path by which a state was first reached.
     pub depth: usize,
     /// How the search has ended.
     pub verdict: Verdict,
@@ -117,7 +128,7 @@ struct Frame<M: Model> {
     world: Box<M>,
     number: u32,
     steps: Vec<M::Step>,
-    taken: Option<M::Step>,
+    depth: usize,
 }
 
 /// Follows every step of every state.
@@ -142,22 +153,24 @@ pub fn search<M: Model>(scenario: &Scenario<M>) -> Outcome<M::Step> {
     seen.insert(fingerprint(&first), 0);
     good.push(first.is_good());
     let steps = first.steps(&scenario.bounds);
-    let mut path = vec![Frame { world: first, number: 0, steps, taken: None }];
-    while let Some(frame) = path.last_mut() {
+    let mut open = VecDeque::from([Frame { world: first, number: 0, steps, depth: 1 }]);
+    while let Some(frame) = open.front_mut() {
         let Some(step) = frame.steps.pop() else {
-            path.pop();
+            open.pop_front();
             continue;
         };
-        frame.taken = Some(step);
-        let (mut world, from) = (frame.world.clone(), frame.number);
+        let (mut world, from, depth) = (frame.world.clone(), frame.number, frame.depth + 1);
+        let is_fault = world.is_fault(step);
         outcome.transitions += 1;
         if let Err(broken) = world.take(step) {
-            outcome.broken = Some((broken, path.iter().filter_map(|frame| frame.taken).collect()));
+            outcome.broken = Some((broken, [path_to(from, &found), vec![step]].concat()));
             break;
         }
         let next = seen.len() as u32;
         let number = *seen.entry(fingerprint(&world)).or_insert(next);
-        edges.push((from, number));
+        if number != from && !is_fault {
+            edges.push((from, number));
+        }
         if number != next {
             continue;
         }
@@ -168,14 +181,19 @@ pub fn search<M: Model>(scenario: &Scenario<M>) -> Outcome<M::Step> {
             break;
         }
         let steps = world.steps(&scenario.bounds);
-        path.push(Frame { world, number, steps, taken: None });
-        outcome.depth = outcome.depth.max(path.len());
+        let frame = Frame { world, number, steps, depth };
+        if M::IS_SMALL {
+            open.push_back(frame);
+        } else {
+            open.push_front(frame);
+        }
+        outcome.depth = outcome.depth.max(depth);
     }
     outcome.states = seen.len();
     if !is_capped && outcome.broken.is_none() {
         let traps = traps(&edges, good);
         outcome.traps = Some(traps.len());
-        outcome.broken = traps.first().map(|trap| ("no good state can be reached".to_string(), path_to(*trap, &found)));
+        outcome.broken = traps.first().map(|trap| (TRAP.to_string(), path_to(*trap, &found)));
     }
     outcome.verdict = Verdict::of(outcome.broken.is_some(), is_capped);
     outcome.took = begun.elapsed();
@@ -228,8 +246,13 @@ pub fn row<M: Model>(scenario: &Scenario<M>, outcome: &Outcome<M::Step>) -> Stri
         outcome.broken.as_ref().map_or(nothing, |(what, _)| what),
         outcome.took.as_secs_f64()
     );
-    for step in outcome.broken.iter().flat_map(|(_, steps)| steps) {
-        row += &format!("\n    {step:?}");
+    if let Some((_, steps)) = &outcome.broken {
+        row += &trace(steps);
     }
     row
+}
+
+/// The steps to a violation, each on a new line.
+pub fn trace(steps: &[impl Debug]) -> String {
+    steps.iter().map(|step| format!("\n    {step:?}")).collect()
 }

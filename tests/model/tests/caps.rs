@@ -5,7 +5,7 @@ use std::process::Command;
 use quorate_model::lore::Lore;
 use quorate_model::orderings::{self, Model, Scenario};
 use quorate_model::verdict::Verdict;
-use quorate_model::{Limits, lockspaces, regressions, scenarios, search, services, tell};
+use quorate_model::{Limits, data_disk, lockspaces, regressions, scenarios, search, services, tell};
 
 fn assert_capped(verdict: Verdict, row: &str) {
     assert_eq!(verdict.exit_code(), 2, "{row}");
@@ -30,6 +30,7 @@ fn a_capped_search_of_orderings_is_no_pass() {
     }
     check(lockspaces::scenarios());
     check(services::scenarios());
+    check(data_disk::scenarios());
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The model's tests, as one program.
 
 mod caps;
+mod data_disk;
 mod regressions;
 mod target;

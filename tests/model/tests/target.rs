@@ -11,7 +11,7 @@ fn key(node: usize, incarnation: u8) -> PrKey {
 }
 
 /// Executes a command. Repeats it after a unit attention, as the core does.
-fn execute(full: &mut Target, node: usize, command: PrCommand) -> bool {
+pub fn execute(full: &mut Target, node: usize, command: PrCommand) -> bool {
     while let Err(error) = full.execute(node as u32, command) {
         if matches!(error, quorate::scsi::PrError::UnitAttention { .. }) {
             continue;

@@ -1,0 +1,73 @@
+//! The rules about queued writes and earlier keys, each of which can be disabled, and the properties that then fail.
+
+/// A rule of the core, or an assumption about its surroundings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Rule {
+    /// The wait follows from views and reads, not from the answer to a PREEMPT (`drain::begin_drain`).
+    WaitWithoutReply,
+    /// An abort without an answer is waited for (`drain::has_all_answers`).
+    AnswerOrWait,
+    /// LIO's abort is not believed (`data::aborts`).
+    DistrustLio,
+    /// Every node notes the members that a view evicts (`drain::note_evicted_writers`).
+    NoteEvicted,
+    /// A member is noted although its next incarnation is a member too (`drain::note_evicted_writers`).
+    NoteRebooted,
+    /// A node notes its own earlier incarnation, whose key its REGISTER may replace (`drain::note_evicted_writers`).
+    NoteOwn,
+    /// A node that leaves after a disk fault is noted (`drain::note_evicted_writers`).
+    NoteFaultyLeaver,
+    /// A coordinator with a shut gate waits if its base was not released (`drain::note_missed_writers`).
+    NoteMissed,
+    /// It also waits if it finds keys and no view (`drain::note_missed_writers`).
+    NoteForgotten,
+    /// The timer of an earlier term is void (`drain::note_missed_writers`).
+    TimerPerTerm,
+    /// The abort of one incarnation proves nothing about another one of that node (`data::Drain::add_writer`).
+    SecondIncarnation,
+    /// A key that is listed again starts the timer anew (`drain::note_open_disks`).
+    ListedAgain,
+    /// A key that is listed again needs another abort (`data_answers::take_keys`).
+    AbortAgain,
+    /// A missing reservation starts the timer anew (`drain::note_open_disks`).
+    Unreserved,
+    /// No abort finds the writes that a disk without a reservation has accepted (`drain::note_keyless_writes`).
+    Keyless,
+    /// A member registers only when its earlier keys are gone (`member::may_register`).
+    MemberWaits,
+    /// No gate opens on a registration beside an earlier key (`earlier_key::can_write_everywhere`).
+    GateNeedsAccess,
+    /// Earlier keys are counted by the read before the REGISTER too (`data_answers::succeeded`).
+    CountBeforeRegister,
+    /// A registration that has lost its access is made anew (`earlier_key::must_register_again`).
+    RegisterAgain,
+    /// The coordinator removes its own earlier key before any other (`fencing::disk_proof`).
+    OwnKeyFirst,
+    /// A node that will register again does not reserve (`data_answers::judge_reservation`,
+    /// `data_traffic::audit_command`).
+    NoReserveBeside,
+    /// A holder whose REGISTER has replaced its earlier key has lost nothing (`data_answers::judge_reservation`).
+    KeptNexus,
+    /// A member is evicted before an earlier key beside it is removed (`earlier_key::members_beside_earlier_key`).
+    EvictBeside,
+    /// A node with an open gate resets if it has lost its access (`data_answers::judge_reservation`).
+    ResetWithoutAccess,
+    /// An assumption: on a target that aborts, a coordinator's reboot outlasts the writes under the key that its
+    /// REGISTER replaces.
+    RebootOutlastsWrites,
+    /// An assumption: no earlier key comes back while its node joins, or while a PREEMPT of it is on its way.
+    NoReturnDuringJoin,
+}
+
+impl Rule {
+    /// The number of rules.
+    pub const COUNT: usize = Rule::NoReturnDuringJoin as usize + 1;
+}
+
+/// I4: a write of an evicted incarnation is in the target after the release.
+pub const LATE_WRITE: &str = "I4 write after the release";
+/// A member with an open gate and a key cannot write. Only an earlier key that has come back, and that it has read,
+/// excuses that until it resets.
+pub const NO_ACCESS: &str = "open gate without access";
+/// I8: a node resets for the loss of an access that it has.
+pub const NEEDLESS_RESET: &str = "I8 needless reset";
