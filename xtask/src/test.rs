@@ -16,7 +16,19 @@ const SEEDS: &str = "500";
 /// Splits of five agents, one of each form; a hundred are a matter of ten minutes.
 const SPLITS: &str = "3";
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
-const MODELS: [&str; 4] = ["2 + q, 1 crash", "3 of votes 2 1 1", "2 + q, two data disks", "service:"];
+const MODELS: [&str; 11] = [
+    "2 + q, 1 crash",
+    "3 of votes 2 1 1",
+    "2 + q, two data disks",
+    "one LUN: 2, a joiner",
+    "survivor down",
+    "queue: 2,",
+    "queue: 3, LIO, a key returns",
+    "earlier key: 2, blackout",
+    "earlier key: 2, it returns",
+    "locks:",
+    "service:",
+];
 
 /// Run all tests in order, go on after a failure, close with a table. Installs the Debian packages that the VMs need.
 #[derive(FromArgs)]
