@@ -133,6 +133,8 @@ pub struct DataDisk {
     /// The command that found this node's key not registered to this nexus. The next READ KEYS shows whether the key is
     /// gone or belongs to another nexus.
     pub unconfirmed_op: Option<Op>,
+    /// The last such command was followed by a list with this node's key.
+    pub refused_once: bool,
     /// The target has lost all registrations. A view has to order new ones.
     pub lost_state: bool,
     /// Since when this node's key has been missing for that reason.
@@ -287,6 +289,7 @@ impl DataDisk {
             keyless_writes_until_ms: 0,
             confirm_ms: now_ms,
             unconfirmed_op: None,
+            refused_once: false,
             lost_state: false,
             lost_since_ms: None,
             foreign: ForeignKeys {

@@ -107,14 +107,16 @@ impl DataDisk {
                     self.keyless_writes_until_ms = step.now_ms + u64::from(slow.within_ms);
                 }
                 self.registration = Registration::Unverified(op);
-                self.was_registered = true;
+                (self.was_registered, self.refused_once) = (true, false);
                 // Counted now, because an earlier key may be removed before the keys are read again.
                 self.earlier_keys = self.count_earlier_keys(facts.own);
                 (self.lost_state, self.lost_since_ms) = (false, None);
                 self.confirm_ms = step.now_ms + facts.interval_ms * CONFIRM_INTERVALS;
                 return Consequence::MayWrite;
             }
-            (PrCommand::Confirm { .. }, _) => self.confirm_ms = step.now_ms + facts.interval_ms * CONFIRM_INTERVALS,
+            (PrCommand::Confirm { .. }, _) => {
+                (self.confirm_ms, self.refused_once) = (step.now_ms + facts.interval_ms * CONFIRM_INTERVALS, false);
+            }
             (PrCommand::Unregister { .. }, _) => {
                 (self.registration, self.was_registered) = (Registration::Absent, false);
                 return Consequence::Unregistered;
@@ -180,10 +182,14 @@ impl DataDisk {
         }
         if self.unconfirmed_op.is_some_and(|refused| refused < op) {
             self.unconfirmed_op = None;
-            // The key is registered to another I_T nexus, and the target refuses the writes of this one.
-            if listed && matches!(self.registration, Registration::Verified | Registration::Unverified(_)) {
+            // The key is registered to another I_T nexus, and the target refuses the writes of this one. Or the target
+            // has restarted, and restored the key between the two commands. A second refusal decides.
+            let is_refused =
+                listed && matches!(self.registration, Registration::Verified | Registration::Unverified(_));
+            if core::mem::replace(&mut self.refused_once, is_refused) && is_refused {
                 return Consequence::SelfFence(SelfFence::NexusLost { disk: self.index });
             }
+            self.confirm_ms = if is_refused { step.now_ms } else { self.confirm_ms };
         }
         if listed {
             self.earlier_keys = self.earlier_keys.max(self.count_earlier_keys(own));

@@ -368,6 +368,26 @@ pub(super) fn f53_release_by_hand_costs_no_node_its_access() {
     }
 }
 
+/// A target that has restarted refuses a member's Confirm, and restores all keys before the member reads them.
+pub(super) fn f3_key_that_is_restored_after_a_refusal_resets_no_node() {
+    let (mut world, leader, others) = all_in(Options { target_persists: false, ..Options::calm(2, true) });
+    let (state, member) = (world.target_state(0), others[0]);
+    world.hold(member, |command| matches!(command, PrCommand::Confirm { .. }));
+    reach(&mut world, "a Confirm is on its way", |world| world.holds_some(member));
+    world.hold(leader, |_| true);
+    world.reset_target(0);
+    world.clear_attentions(member, 0);
+    world.pause_before(member, |action| matches!(action, Action::Pr { command: PrCommand::ReadKeys, .. }));
+    world.release_held(member);
+    reach(&mut world, "the member is about to read the keys", |world| world.is_paused(member));
+    world.restore_target(0, state);
+    world.resume(member);
+    world.release_held(leader);
+    world.run_to(world.now() + 30 * S);
+    assert!(world.counters.self_fences.is_empty(), "nodes were reset: {:?}", world.counters.self_fences);
+    check_recovery(world);
+}
+
 /// A target lists no key for a moment, and then all of them again. Only a plain member has seen that.
 pub(super) fn f3_keys_that_are_restored_reset_no_node() {
     let (mut world, leader, others) = all_in(Options { target_persists: false, ..Options::calm(2, true) });

@@ -89,6 +89,7 @@ macro_rules! each_directed_scenario {
             f2_registrations_lost_during_proof_are_read_again,
             f3_lost_key_is_not_checked_endlessly,
             f3_keys_that_are_restored_reset_no_node,
+            f3_key_that_is_restored_after_a_refusal_resets_no_node,
             f4_reserve_refused_as_not_ready_reads_keys,
             f5_qdisk_replaced_before_release_is_dropped,
             f52_new_qdisk_with_bad_slot_is_dropped,

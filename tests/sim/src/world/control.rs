@@ -361,6 +361,11 @@ impl World {
         self.reserve_from_outside(disk, kind);
     }
 
+    /// Another program on the machine takes its unit attentions.
+    pub fn clear_attentions(&mut self, node: NodeId, disk: usize) {
+        let _ = self.tool(disk, self.nexus_of(node.index(), disk), PrCommand::TestUnitReady);
+    }
+
     /// The keys and the reservation of a data disk, for `restore_target`.
     pub fn target_state(&self, disk: usize) -> Unit {
         self.disks[disk].target.clone()
