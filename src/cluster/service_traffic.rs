@@ -52,7 +52,7 @@ impl Node {
             disks_read_ms: self.disks.iter().map(|disk| disk.own_key_ms.unwrap_or(0)).min().unwrap_or(u64::MAX),
             leased: self.now_ms < self.service_lease_ms(),
             endpoints_free: self.now_ms >= self.takeover_ms(),
-            resettable: candidates.iter().filter(can_spare).collect(),
+            resettable: candidates.union(NodeSet::of(self.me())).iter().filter(can_spare).collect(),
         };
         Some(act(&mut self.services, &cx))
     }

@@ -34,7 +34,7 @@ pub struct Context<'a> {
     pub leased: bool,
     /// The leases of all evicted nodes have expired, so they have withdrawn their addresses and ports.
     pub endpoints_free: bool,
-    /// The members that cannot stop a service or are tainted, and without which the others would keep quorum.
+    /// Of this node and the members that are stuck or tainted, those without which the others would keep quorum.
     pub resettable: NodeSet,
 }
 

@@ -220,11 +220,13 @@ impl Services {
             self.supervisor.instances.iter_mut().for_each(|instance| instance.leave_to_operator(request.force));
         }
         let Some(instance) = self.supervisor.instance(request.service) else { return Ok(()) };
+        // This node may learn of the order late, when those that were to take over are gone.
+        let resets = request.node == Some(cx.me) && cx.resettable.contains(cx.me);
         match request.verb {
-            Verb::Reset if request.node == Some(cx.me) && instance.state() == State::Stuck => {
+            Verb::Reset if resets && instance.state() == State::Stuck => {
                 return Err(SelfFence::ServiceStuck(request.service));
             }
-            Verb::Evict if request.node == Some(cx.me) && instance.is_tainted() => {
+            Verb::Evict if resets && instance.is_tainted() => {
                 return Err(SelfFence::DiskFault(request.service));
             }
             Verb::Reset | Verb::Conflict | Verb::Evict => {}

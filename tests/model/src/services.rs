@@ -251,7 +251,7 @@ impl World {
             disks_read_ms: if path == Path::Works { u64::MAX } else { 0 },
             leased: true,
             endpoints_free: true,
-            resettable: view.members,
+            resettable: if view.members.count() > 1 { view.members } else { NodeSet::EMPTY },
         };
         let machine = Rc::make_mut(&mut self.machines[node]);
         event(machine, &specs);
@@ -397,10 +397,6 @@ impl Model for World {
 
     /// The service runs, or is down for a reason that only time or an operator can end.
     fn is_good(&self) -> bool {
-        if self.members().all(|node| self.machines[node].off) {
-            // The last member has carried out an order to reset that it got while there were others.
-            return true;
-        }
         let specs = self.specs(&self.view);
         let Some(overview) = self.machines[self.leader()].services.overview(&specs) else { return false };
         let reports = || self.view.members.iter().map(|node| overview.report(0, node));
