@@ -21,7 +21,7 @@ pub struct RegisterState {
     pub done: bool,
     /// A PREEMPT removed the key.
     pub preempted: bool,
-    /// The key was removed, and came back with an earlier state of the target.
+    /// The key was gone, and came back with an earlier state of the target.
     pub came_back: bool,
     /// The node has read the keys since and can tell that it was fenced.
     pub seen_fenced: bool,
@@ -170,9 +170,11 @@ impl Checker {
         for key in before.iter().filter(|key| !now.contains(key)) {
             self.preempted_from_outside(disk, *key);
         }
-        for owner in now.iter().filter_map(|key| key.owner(self.settings.cluster)).collect::<Vec<_>>() {
+        for key in now {
+            let Some(owner) = self.owner(*key) else { continue };
             let state = self.register_state(owner, disk);
-            (state.came_back, state.preempted, state.from_outside) = (state.came_back || state.preempted, false, false);
+            state.came_back |= state.preempted || !before.contains(key);
+            (state.preempted, state.from_outside) = (false, false);
         }
     }
 

@@ -238,7 +238,7 @@ impl World {
     }
 
     /// A restored machine does not receive the commands that its kernel was given before.
-    fn waits_for_kernel(&self, node: usize) -> bool {
+    pub(super) fn waits_for_kernel(&self, node: usize) -> bool {
         let boot = self.machines[node].boot;
         self.queue.has(|due| match due {
             Due::SpaceLand(land) => (land.0, land.1) == (node, boot),

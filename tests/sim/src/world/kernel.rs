@@ -104,9 +104,12 @@ impl World {
         }
     }
 
-    /// Kills all mounts whose lockspace has never been started.
+    /// Kills all mounts whose lockspace has never been started. An agent reports nothing while it sends a command.
     pub(super) fn kill_mounts(&mut self) {
         for node in 0..self.machines.len() {
+            if self.waits_for_kernel(node) || !self.machines[node].todo.is_empty() {
+                continue;
+            }
             let Machine { kernel, boot, power: Power::On, .. } = &mut self.machines[node] else { continue };
             let (boot, killed) = (*boot, kernel.spaces.extract_if(.., |_, space| space.roster.is_none()));
             for (name, space) in killed.collect::<Vec<_>>() {

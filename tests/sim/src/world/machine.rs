@@ -22,6 +22,7 @@ use super::net::{Datagram, Wire};
 use super::services::Host;
 use super::watchdog::Wdt;
 use super::{CLUSTER, Due, World, node_id};
+use crate::check::Known;
 use crate::clock::Clock;
 use crate::coverage::event_kind;
 use crate::queue::{MS, Micros, S};
@@ -503,7 +504,11 @@ impl World {
             // A removed node that runs alone from an old image is evicted when the configured nodes return.
             let wanted = self.checker.settings_of(view.config).nodes.contains(who.0)
                 && !self.checker.requested_evictions.contains(&who);
-            if well && registered && wanted && view.condemns(who.0, who.1) {
+            // A view that was accepted before may have been committed, so its successor has to carry it out.
+            let was_decided =
+                |known: &Known| known.seen < calm_since && !known.withdrawn && known.view.condemns(who.0, who.1);
+            let is_new = || !self.checker.views.values().any(was_decided);
+            if well && registered && wanted && view.condemns(who.0, who.1) && is_new() {
                 let text = format!("view {} evicts {}, which has been healthy for at least 5 s", view.id, who.0);
                 self.checker.fail("I8", self.now, text);
             }
