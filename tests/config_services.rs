@@ -17,7 +17,7 @@ const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']
     { kind = 'mount', device = '/dev/g/w', directory = '/w', type = 'xfs', options = 'ro', remove = ['a/b', 'c'] },\
     { kind = 'address', address = 'fd00::50/64', interface = 'eth1' }, { kind = 'unit', unit = 'a@b.service' },\
     { kind = 'agent', agent = 'p:t', parameters = ['a=\"b c\"', 'd='] }, { kind = 'port', port = 80, stop_ms = 700 }]\n\
-    [[service]]\nname = 'db'\nresource = [{ kind = 'program', program = '/bin/db', arguments = ['-v'] }]\n";
+    [[service]]\nname = 'db'\nresource = [{ kind = 'program', program = '/bin/db', arguments = ['-v'], trust_stop = true }]\n";
 
 fn file(nodes: usize, services: &str) -> String {
     let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));

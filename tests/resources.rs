@@ -6,3 +6,4 @@ mod endpoints;
 mod mounts;
 mod rig;
 mod scripts;
+mod stops;

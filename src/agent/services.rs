@@ -51,14 +51,19 @@ impl Resources {
             guard_units(&self.services, &cluster.services);
         }
         self.version = cluster.version;
-        self.services.clone_from(&cluster.services);
         self.runners.retain_mut(|runner| {
-            let stays = cluster.services.get(runner.service).is_some();
-            if !stays {
+            let digest = |services: &Services| services.get(runner.service).map(|service| service.resources_digest());
+            let (before, now) = (digest(&self.services), digest(&cluster.services));
+            if now != before {
+                // The old resources are stopped, and others take their places.
+                runner.memories = Default::default();
+            }
+            if now.is_none() {
                 runner.abandon();
             }
-            stays
+            now.is_some()
         });
+        self.services.clone_from(&cluster.services);
         for service in cluster.services.iter() {
             if self.runner(service.id()).is_none() {
                 // Cannot overflow: same capacity.
@@ -109,7 +114,8 @@ impl Resources {
                 resource: job.resource as u8,
                 dependent: service.resources[..job.resource].iter().any(|earlier| !earlier.kind.is_endpoint()),
                 mounts: mounts.collect(),
-                active: runner.active[job.resource],
+                memory: runner.memories[job.resource],
+                trust_stop: resource.trust_stop,
                 outside: service.outside,
                 check_ms: resource.check_ms,
                 deadline_ms: job.deadline_ms,

@@ -170,6 +170,8 @@ table! {
         check_ms: u32 = defaults::check_ms(&kind) => "by kind", 50..=3600000;
         /// A check that takes longer has failed. Keep it above `timing.io_timeout_ms` if the check touches a disk.
         check_timeout_ms: u32 = 20000, 100..=3600000;
+        /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the owner, so no start by hand is noticed on another node.
+        trust_stop: bool = false;
     }
 }
 

@@ -16,9 +16,10 @@ pub const MODULES: &str = "/lib/quorate/modules";
 const COMPRESSED: i32 = 4;
 
 /// File systems that every image needs, in mount order.
-const MOUNTS: [(&str, &str, MountFlags); 4] = [
+const MOUNTS: [(&str, &str, MountFlags); 5] = [
     ("proc", "/proc", MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC)),
     ("sysfs", "/sys", MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC)),
+    ("cgroup2", "/sys/fs/cgroup", MountFlags::NOSUID.union(MountFlags::NODEV).union(MountFlags::NOEXEC)),
     ("devtmpfs", "/dev", MountFlags::NOSUID),
     ("tmpfs", "/run", MountFlags::NOSUID.union(MountFlags::NODEV)),
 ];

@@ -1,6 +1,6 @@
 //! The surroundings of an operation: its task, its lines for the event log, and the programs that it runs.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Arguments;
 use std::io::{self, PipeReader};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -13,9 +13,9 @@ use rustix::io::{Errno, ioctl_fionread, read};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::stdio::{stdin, stdout};
 
-use super::task::{self, Report, TEXT_BYTES_MAX, Task};
+use super::task::{self, Memory, Report, TEXT_BYTES_MAX, Task};
 use crate::base::limits::{OUTPUT_LINES_MAX, REMARK_BYTES_MAX};
-use crate::base::service::{Fault, Outcome};
+use crate::base::service::{Fault, Operation, Outcome};
 use crate::drv::{clock, program};
 
 /// Bytes kept from the end of a program's output.
@@ -24,6 +24,10 @@ const OUTPUT_BYTES_MAX: usize = 8192;
 const NOTES_MAX: usize = 8;
 /// Interval between attempts at something that no event announces.
 const RETRY: Duration = Duration::from_millis(50);
+/// The share of an operation's time in which it repeats an attempt. The rest is for harder means, or to find the reason.
+pub const RETRY_PERCENT: u64 = 75;
+/// The share in which it waits for the effect of its last means.
+pub const WAIT_PERCENT: u64 = 90;
 
 const _: () = assert!((NOTES_MAX + OUTPUT_LINES_MAX) * (REMARK_BYTES_MAX + 1) <= TEXT_BYTES_MAX);
 
@@ -39,6 +43,7 @@ pub trait Resource {
 pub struct Context<'a> {
     pub task: &'a Task,
     begun_ms: u64,
+    memory: Cell<Memory>,
     /// Logged whatever the outcome.
     notes: RefCell<Vec<String>>,
     /// Output of the programs. Its last lines are logged if the operation fails.
@@ -50,7 +55,7 @@ pub struct Context<'a> {
 impl<'a> Context<'a> {
     pub fn new(task: &'a Task) -> Context<'a> {
         let (notes, output, pipe) = Default::default();
-        Context { task, begun_ms: clock::boottime_ms(), notes, output, pipe }
+        Context { task, begun_ms: clock::boottime_ms(), memory: Cell::new(task.memory), notes, output, pipe }
     }
 
     /// The time that the operation has in all.
@@ -63,10 +68,34 @@ impl<'a> Context<'a> {
         clock::boottime_ms() - self.begun_ms
     }
 
-    /// Pauses before another attempt. False in the last quarter of the time, which is left for finding the reason.
+    /// Pauses before another attempt. False in the last quarter of the time.
     pub fn may_retry(&self) -> bool {
+        self.may_retry_until(RETRY_PERCENT)
+    }
+
+    /// Pauses before another attempt. False once this share of the time is used.
+    pub fn may_retry_until(&self, percent: u64) -> bool {
         std::thread::sleep(RETRY);
-        self.elapsed_ms() < self.limit_ms() / 4 * 3
+        self.elapsed_ms() * 100 < self.limit_ms() * percent
+    }
+
+    /// The findings of this operation and of earlier ones.
+    pub fn memory(&self) -> Memory {
+        self.memory.get()
+    }
+
+    /// Changes the memory. The agent is told at once, because this process may be killed before its result.
+    pub fn remember(&self, change: impl FnOnce(&mut Memory)) {
+        let mut memory = self.memory();
+        change(&mut memory);
+        if self.memory.replace(memory) != memory {
+            let _ = task::send(stdin(), &Report { op: self.task.op, outcome: None, memory });
+        }
+    }
+
+    /// Records whether the resource, which is running, has processes in its cgroup.
+    pub fn remember_contained(&self, is_contained: bool) {
+        self.remember(|memory| memory.contained_ms = is_contained.then(clock::boottime_ms));
     }
 
     /// Adds a line to the event log, once.
@@ -123,7 +152,16 @@ impl<'a> Context<'a> {
             self.output.take();
         }
         self.publish();
-        let _ = task::send(stdin(), &Report { op, outcome: result.unwrap_or_else(Outcome::Failed) });
+        let (outcome, before) = (result.unwrap_or_else(Outcome::Failed), self.memory());
+        let memory = match (self.task.operation, outcome) {
+            (_, Outcome::Failed(_)) => before,
+            // A script that has kept its daemon in the cgroup will do so in a later start, even in one that fails.
+            (Operation::Probe, Outcome::Done) | (Operation::Stop, _) => {
+                Memory { contained_ms: before.contained_ms, ..Memory::default() }
+            }
+            _ => Memory { active: true, ..before },
+        };
+        let _ = task::send(stdin(), &Report { op, outcome: Some(outcome), memory });
     }
 
     /// A command with an environment that does not depend on the agent's.

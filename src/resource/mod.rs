@@ -4,6 +4,7 @@
 //! process and enforces its deadline. [`task`] defines what the two exchange.
 
 mod address;
+mod cgroup;
 mod context;
 mod device;
 mod endpoint;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::{env, fs};
 
 use super::context::Context;
-use super::script::Script;
+use super::script::{Script, Status};
 use crate::base::service::{Fault, Operation};
 
 const ROOT: &str = "/usr/lib/ocf";
@@ -53,7 +53,7 @@ impl Script for Agent<'_> {
             ("OCF_ROOT", root().as_str()),
             ("OCF_RA_VERSION_MAJOR", "1"),
             ("OCF_RA_VERSION_MINOR", "1"),
-            ("OCF_RESOURCE_INSTANCE", &format!("{}-{}", task.service, task.resource + 1)),
+            ("OCF_RESOURCE_INSTANCE", &task.instance()),
             ("OCF_RESOURCE_PROVIDER", provider),
             ("OCF_RESOURCE_TYPE", name),
             ("OCF_RESKEY_CRM_meta_interval", &interval_ms.to_string()),
@@ -72,15 +72,17 @@ impl Script for Agent<'_> {
         }
     }
 
-    fn status(&self, cx: &Context<'_>) -> Result<(), Fault> {
+    fn status(&self, cx: &Context<'_>) -> Status {
         match self.act("monitor", cx) {
-            Err(Fault::Exit(RUNNING_PROMOTED | DEGRADED | DEGRADED_PROMOTED)) => Ok(()),
-            result => result,
+            Ok(()) | Err(Fault::Exit(RUNNING_PROMOTED | DEGRADED | DEGRADED_PROMOTED)) => Status::Running,
+            Err(Fault::NotRunning) => Status::Stopped,
+            Err(fault @ Fault::Exit(ERR_GENERIC)) => Status::Dead(fault),
+            Err(fault) => Status::Unknown(fault),
         }
     }
 
-    fn crashed(&self) -> Option<Fault> {
-        Some(Fault::Exit(ERR_GENERIC))
+    fn cleans_up(&self) -> bool {
+        true
     }
 
     fn is_missing(&self) -> bool {

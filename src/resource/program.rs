@@ -1,7 +1,7 @@
 //! A program with the actions and exit codes of an init script (LSB Core 5.0, 22.2).
 
 use super::context::Context;
-use super::script::Script;
+use super::script::{Script, Status};
 use crate::base::service::Fault;
 
 /// Path and arguments, separated by NULs.
@@ -18,11 +18,13 @@ impl Script for Program<'_> {
         }
     }
 
-    fn status(&self, cx: &Context<'_>) -> Result<(), Fault> {
+    fn status(&self, cx: &Context<'_>) -> Status {
         match self.act("status", cx) {
-            // With 1 and 2 the daemon is dead, and has left a pid file or a lock file.
-            Err(Fault::Exit(1..=3)) => Err(Fault::NotRunning),
-            result => result,
+            Ok(()) => Status::Running,
+            // The daemon is dead, and has left a pid file or a lock file.
+            Err(fault @ Fault::Exit(1 | 2)) => Status::Dead(fault),
+            Err(Fault::Exit(3)) => Status::Stopped,
+            Err(fault) => Status::Unknown(fault),
         }
     }
 }

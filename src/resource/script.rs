@@ -1,18 +1,43 @@
 //! The logic that OCF agents and init scripts share.
+//!
+//! A script can be broken or wrong, so its word alone proves no stop. Its `start` runs in a cgroup, which must be empty
+//! afterwards. The script speaks for the rest: a daemon that it has handed to systemd or docker, or state in the kernel.
 
-use super::context::{Context, Resource};
+use super::cgroup::Cgroup;
+use super::context::{Context, Resource, WAIT_PERCENT};
 use super::mount;
+use super::task::Memory;
 use crate::base::service::{Fault, Outcome};
+use crate::drv::clock;
+
+/// The share of a stop's time in which a daemon may follow a successful `stop` without a further signal.
+const PATIENCE_PERCENT: u64 = 50;
+/// The agent reaps a daemon that has died within this time. Until then `kill -0` finds it.
+const REAPED_WITHIN_MS: u64 = 1_500;
+/// If a check is this late, as after `service freeze`, an empty cgroup no longer shows that the daemon has died.
+const UNWATCHED_MS: u64 = 30_000;
+
+/// The answer of `status` or `monitor`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Status {
+    Running,
+    /// It is not running. No shell or interpreter uses this exit code for errors of its own.
+    Stopped,
+    /// It has crashed, or the script is broken: both have this exit code.
+    Dead(Fault),
+    /// There is no answer.
+    Unknown(Fault),
+}
 
 /// A program that manages a resource.
 pub trait Script {
     /// Runs `start` or `stop`.
     fn act(&self, action: &str, cx: &Context<'_>) -> Result<(), Fault>;
-    /// `Ok` if the resource is running, and `NotRunning` if it is known to be stopped.
-    fn status(&self, cx: &Context<'_>) -> Result<(), Fault>;
-    /// The result of `status` after a crash, if the script then needs a `stop` before the next `start`.
-    fn crashed(&self) -> Option<Fault> {
-        None
+    /// Asks whether the resource is running.
+    fn status(&self, cx: &Context<'_>) -> Status;
+    /// True if `stop` cleans up after a crash. It must then succeed, and has to run before the next `start`.
+    fn cleans_up(&self) -> bool {
+        false
     }
     /// True if the script does not exist, and no earlier resource will provide it.
     fn is_missing(&self) -> bool {
@@ -23,58 +48,154 @@ pub trait Script {
 /// The resource that a script manages.
 pub struct Scripted<'a>(pub &'a dyn Script);
 
+impl Scripted<'_> {
+    /// The status after a `stop` with this result.
+    fn status_after(&self, stopped: Result<(), Fault>, cx: &Context<'_>) -> Status {
+        match cx.task.trust_stop {
+            true => stopped.map_or_else(Status::Unknown, |()| Status::Stopped),
+            false => self.0.status(cx),
+        }
+    }
+
+    /// Runs `stop`, and empties the cgroup. Returns the result of `stop`, and whether processes had to be signalled.
+    fn stop_processes(&self, cx: &Context<'_>) -> Result<(Result<(), Fault>, bool), Fault> {
+        let cgroup = Cgroup::of_resource(cx);
+        if let Some(cgroup) = cgroup.as_ref().filter(|_| cx.memory().stop_interrupted) {
+            // The daemon has had its time, and `stop` would wait for it again.
+            cgroup.kill(cx)?;
+        }
+        cx.remember(|memory| memory.stop_interrupted = true);
+        let stopped = self.0.act("stop", cx);
+        let mut signalled = false;
+        if let Some(cgroup) = cgroup {
+            // Many scripts return before their daemon ends, and many daemons take a second signal for an order to abort.
+            while stopped.is_ok()
+                && cgroup.is_populated(cx)?
+                && self.status_after(stopped, cx) == Status::Running
+                && cx.may_retry_until(PATIENCE_PERCENT)
+            {}
+            signalled = cgroup.end_processes(cx)?;
+            cgroup.remove();
+        }
+        cx.remember(|memory| memory.stop_interrupted = false);
+        Ok((stopped, signalled))
+    }
+
+    /// True if `Status::Dead` can be believed after a `stop` with this result. The cgroup is empty.
+    fn is_dead(&self, stopped: Result<(), Fault>, cx: &Context<'_>) -> bool {
+        let Memory { active, untracked, contained_ms, .. } = cx.memory();
+        if active && (untracked || Cgroup::of_resource(cx).is_none()) {
+            return false;
+        }
+        // Many init scripts fail to stop what has crashed, and then answer just like broken ones.
+        stopped.is_ok() || (!self.0.cleans_up() && (!active || contained_ms.is_some()))
+    }
+}
+
 impl Resource for Scripted<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        match self.0.status(cx) {
-            Ok(()) => Ok(Outcome::Found),
-            Err(Fault::NotRunning) => Ok(Outcome::Done),
-            Err(fault) if self.0.is_missing() => Err(fault),
-            Err(fault) if cx.task.active && !is_left_to_mount(cx) => Err(fault),
-            Err(fault) if self.0.crashed() == Some(fault) => Ok(Outcome::Done),
+        let has_processes = has_processes(cx)?;
+        let status = if cx.task.trust_stop { Status::Stopped } else { self.0.status(cx) };
+        if has_processes || status == Status::Running {
+            cx.remember_contained(has_processes);
+            return Ok(Outcome::Found);
+        }
+        let (Status::Dead(fault) | Status::Unknown(fault)) = status else { return Ok(Outcome::Done) };
+        match (status, fault) {
+            _ if self.0.is_missing() => Err(fault),
+            _ if cx.memory().active && !is_left_to_mount(cx) => Err(fault),
+            (Status::Dead(_), _) => Ok(Outcome::Done),
             // The program or its configuration may be on a file system that only the owner has mounted.
-            Err(Fault::NotInstalled | Fault::Misconfigured | Fault::Exit(..128)) if cx.task.dependent => {
+            (_, Fault::NotInstalled | Fault::Misconfigured | Fault::Exit(..128)) if cx.task.dependent => {
                 Ok(Outcome::Done)
             }
-            Err(fault) => Err(fault),
+            _ => Err(fault),
         }
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if self.0.crashed().is_some_and(|crashed| self.0.status(cx) == Err(crashed)) {
+        if self.0.cleans_up() && matches!(self.0.status(cx), Status::Dead(_)) {
             // The start shows whether this has helped.
             let _ = self.0.act("stop", cx);
         }
         cx.forget();
-        self.0.act("start", cx)
+        let was_active = cx.memory().active;
+        // A start that is killed may have started anything.
+        cx.remember(|memory| (memory.active, memory.stop_interrupted) = (true, false));
+        let visit = Cgroup::enter(cx);
+        cx.remember(|memory| memory.untracked = visit.is_err());
+        if let Err(error) = &visit {
+            cx.note(format_args!("no cgroup: {error}; only the status \"stopped\" (3, with OCF 7) will prove a stop"));
+        }
+        let started = self.0.act("start", cx);
+        drop(visit);
+        match started {
+            Ok(()) => cx.remember_contained(has_processes(cx)?),
+            // From 128 on, it was killed by a signal.
+            Err(Fault::Exit(code)) if code >= 128 || cx.task.outside => {}
+            // The script says that it has started nothing. The stop still has to empty the cgroup.
+            Err(_) => cx.remember(|memory| memory.active = was_active),
+        }
+        started
     }
 
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        self.0.status(cx)
+        let contained = has_processes(cx)?;
+        let mut status = self.0.status(cx);
+        // A daemon that has left the cgroup has died, or somebody has restarted it by hand.
+        match cx.memory().contained_ms.filter(|_| !contained) {
+            Some(seen_ms) if clock::boottime_ms() > seen_ms + u64::from(cx.task.check_ms) + UNWATCHED_MS => {
+                cx.remember_contained(false);
+            }
+            Some(_) if status == Status::Running => {
+                while cx.elapsed_ms() < REAPED_WITHIN_MS && cx.may_retry_until(PATIENCE_PERCENT) {}
+                status = self.0.status(cx);
+            }
+            _ => {}
+        }
+        match status {
+            Status::Running => cx.remember_contained(contained),
+            Status::Stopped => return Err(Fault::NotRunning),
+            Status::Dead(fault) | Status::Unknown(fault) => return Err(fault),
+        }
+        Ok(())
     }
 
-    /// The status has the last word: many scripts fail to stop what does not run, or return before their daemon ends.
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        let stopped = self.0.act("stop", cx);
-        loop {
-            match self.0.status(cx) {
-                Err(Fault::NotRunning) => return Ok(()),
-                Err(_) if is_left_to_mount(cx) => return Ok(()),
-                // A script in this state has started nothing, but it may have been in order when it did.
-                Err(fault @ (Fault::NotInstalled | Fault::Misconfigured)) => {
-                    return if cx.task.active { Err(fault) } else { Ok(()) };
-                }
-                Err(_) => return stopped,
-                Ok(()) => stopped?,
-            }
-            if !cx.may_retry() {
+        let (stopped, signalled) = self.stop_processes(cx)?;
+        let mut status = self.status_after(stopped, cx);
+        while status == Status::Running && (stopped.is_ok() || signalled) && cx.may_retry_until(WAIT_PERCENT) {
+            status = self.0.status(cx);
+        }
+        let active = cx.memory().active;
+        let (is_proven, fault) = match status {
+            Status::Stopped => return Ok(()),
+            Status::Running => {
+                // The cgroup is empty, so whatever runs is outside it.
+                cx.remember_contained(false);
+                stopped?;
                 return Err(cx.fault(Fault::Busy, format_args!("`stop` has succeeded, but it is still running")));
             }
+            Status::Dead(fault) => (self.is_dead(stopped, cx), fault),
+            // A script in this state has started nothing, but it may have been in order when it did.
+            Status::Unknown(fault @ (Fault::NotInstalled | Fault::Misconfigured)) => (!active, fault),
+            Status::Unknown(fault) => (!active && stopped.is_ok(), fault),
+        };
+        if is_proven || is_left_to_mount(cx) {
+            return Ok(());
         }
+        let why = format_args!("the script gives no proof of the stop; repair it, and the next attempt will succeed");
+        Err(cx.fault(stopped.err().unwrap_or(fault), why))
     }
+}
+
+/// True if processes that `start` has created are alive.
+fn has_processes(cx: &Context<'_>) -> Result<bool, Fault> {
+    Cgroup::of_resource(cx).map_or(Ok(false), |cgroup| cgroup.is_populated(cx))
 }
 
 /// True if a script that cannot tell its status counts as stopped, because its file system is missing. The stop of that
 /// mount still proves that nothing uses the disk. It proves nothing about a daemon that writes elsewhere.
 fn is_left_to_mount(cx: &Context<'_>) -> bool {
-    !(cx.task.active && cx.task.outside) && mount::is_earlier_missing(cx)
+    !(cx.memory().active && cx.task.outside) && mount::is_earlier_missing(cx)
 }

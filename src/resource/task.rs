@@ -1,8 +1,8 @@
 //! The messages between the agent and the process that carries out an operation.
 //!
 //! Standard input of that process is a socket that keeps message boundaries. The agent sends a [`Task`], and the process
-//! answers with a [`Report`]. Its standard output is a file in memory with the lines for the event log, which the agent
-//! can read even if it has to kill the process.
+//! answers with [`Report`]s, the last of which has the outcome. Its standard output is a file in memory with the lines
+//! for the event log, which the agent can read even if it has to kill the process.
 
 use std::os::fd::BorrowedFd;
 
@@ -38,8 +38,10 @@ pub struct Task {
     pub dependent: bool,
     /// Device and directory of the earlier mounts of the service.
     pub mounts: Vec<[String<PATH_BYTES_MAX>; 2], RESOURCES_MAX>,
-    /// It was started or found on this node, and has not been shown to be stopped since.
-    pub active: bool,
+    /// The findings of earlier operations.
+    pub memory: Memory,
+    /// See `Resource::trust_stop`.
+    pub trust_stop: bool,
     /// See `Service::outside`.
     pub outside: bool,
     /// Time between two checks.
@@ -58,6 +60,26 @@ pub struct Task {
     pub shutting_down: bool,
 }
 
+impl Task {
+    /// The service's name and the resource's position in it, as in `web-3`.
+    pub fn instance(&self) -> std::string::String {
+        format!("{}-{}", self.service, self.resource + 1)
+    }
+}
+
+/// The facts about a resource that outlast an operation. The agent only keeps them for the next one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Memory {
+    /// It was started or found on this node, and has not been shown to be stopped since.
+    pub active: bool,
+    /// When it was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then.
+    pub contained_ms: Option<u64>,
+    /// Its start has had no cgroup.
+    pub untracked: bool,
+    /// The last stop of a script has not ended its processes in time.
+    pub stop_interrupted: bool,
+}
+
 /// A message to the lessee of an address or a port: the process that has started it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub enum ToLessee {
@@ -67,13 +89,15 @@ pub enum ToLessee {
     Check(u64),
 }
 
-/// The result of an operation.
+/// The result of an operation, or its findings so far.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Report {
     /// Number of the operation.
     pub op: u64,
-    /// Its outcome.
-    pub outcome: Outcome,
+    /// Its outcome; `None` while it goes on.
+    pub outcome: Option<Outcome>,
+    /// Replaces the agent's copy.
+    pub memory: Memory,
 }
 
 /// Sends a message without blocking.

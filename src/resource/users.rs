@@ -25,7 +25,7 @@ impl Process {
     }
 
     fn name(&self) -> String {
-        format!("{} ({})", self.0.as_raw_nonzero(), read(&self.1.join("comm")).trim_end())
+        name(self.0)
     }
 
     fn shares_namespace(&self) -> bool {
@@ -67,6 +67,11 @@ impl Process {
 
 fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
+}
+
+/// Number and name of a process, as in `812 (bash)`.
+pub fn name(pid: Pid) -> String {
+    format!("{pid} ({})", read(Path::new(&format!("/proc/{pid}/comm"))).trim_end())
 }
 
 /// Signals the processes that use the device with this number on this directory, and names them in the log.

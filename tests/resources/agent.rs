@@ -7,8 +7,8 @@ use std::process::Command;
 use quorate::config::Cluster;
 use quorate::config::service::{Kind, Resource, Service, Services};
 
-use super::rig::{Background, LONG_MS, exists, isolated, read, script, sh, text};
-use crate::lab::Lab;
+use super::rig::{Background, LONG_MS, count_processes, exists, isolated, read, script, sh, text};
+use crate::lab::{Lab, tolerate_stalls};
 use crate::process::{wait_for, wait_until};
 
 /// An init script that logs its starts and stops. Each action first reads the commands in /run/on-ACTION.
@@ -21,8 +21,8 @@ stop) rm -f /run/$QUORATE_SELF;;
 status) [ -e /run/$QUORATE_SELF ] || exit 3;;
 esac";
 
-fn resource(kind: Kind) -> Resource {
-    Resource { kind, start_ms: LONG_MS, stop_ms: LONG_MS, check_ms: 200, check_timeout_ms: LONG_MS }
+pub fn resource(kind: Kind) -> Resource {
+    Resource { kind, start_ms: LONG_MS, stop_ms: LONG_MS, check_ms: 200, check_timeout_ms: LONG_MS, trust_stop: false }
 }
 
 fn program() -> Resource {
@@ -30,8 +30,8 @@ fn program() -> Resource {
     resource(Kind::Program(text("/run/init")))
 }
 
-fn configure(cluster: &mut Cluster, resources: &[Resource]) {
-    let service = Service {
+pub fn service(resources: &[Resource]) -> Service {
+    Service {
         name: text("web"),
         nodes: Default::default(),
         failback: false,
@@ -40,13 +40,16 @@ fn configure(cluster: &mut Cluster, resources: &[Resource]) {
         restarts: 9,
         restart_window_ms: LONG_MS,
         resources: resources.iter().cloned().collect(),
-    };
+    }
+}
+
+pub fn configure(cluster: &mut Cluster, service: &Service) {
     cluster.services = Services::NONE;
-    assert!(cluster.services.push(&service));
+    assert!(cluster.services.push(service));
 }
 
 fn lab(resources: &[Resource]) -> Lab {
-    Lab::new("resources", 1, |cluster| configure(cluster, resources))
+    Lab::new("resources", 1, |cluster| configure(cluster, &service(resources)))
 }
 
 #[track_caller]
@@ -181,7 +184,7 @@ fn a_service_is_stopped_by_the_configuration_that_started_it() {
         agent.wait_line("Service web is running");
         let mut next = lab.cluster.clone();
         next.version += 1;
-        configure(&mut next, &[resource(Kind::Port(81))]);
+        configure(&mut next, &service(&[resource(Kind::Port(81))]));
         command(&lab, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
         agent.wait_line("Service web is running");
         assert!(!is_open(80) && !exists("/run/my-vm1"));
@@ -193,5 +196,94 @@ fn a_service_is_stopped_by_the_configuration_that_started_it() {
         sh(&format!("kill -KILL {lessee}"));
         agent.wait_line("Service web is running");
         wait_until("the port is open again", || is_open(81));
+    });
+}
+
+/// An init script that reads a file of its node. That file has the name of the daemon.
+const FRAGILE: &str = r#"
+. /run/defaults.$QUORATE_SELF
+case $1 in
+start) setsid bash -c "exec -a $DAEMON sleep 600" >/dev/null 2>&1 & echo $! >/run/$QUORATE_SELF.pid;;
+stop) [ ! -e /run/$QUORATE_SELF.pid ] || { kill $(cat /run/$QUORATE_SELF.pid); rm /run/$QUORATE_SELF.pid; };;
+status) [ -e /run/$QUORATE_SELF.pid ] || exit 3;;
+esac"#;
+
+fn a_script_breaks_on_the_owner(outside: bool) {
+    script("/run/init", FRAGILE);
+    let daemons = [1, 2].map(|node| format!("daemon-{}-{node}", std::process::id()));
+    for (node, daemon) in (1..).zip(&daemons) {
+        script(&format!("/run/defaults.my-vm{node}"), &format!("DAEMON={daemon}"));
+    }
+    let lab = Lab::new("resources", 2, |cluster| {
+        tolerate_stalls(cluster);
+        let nodes = cluster.nodes.iter().map(|node| node.id).collect();
+        configure(cluster, &Service { nodes, outside, ..service(&[resource(Kind::Program(text("/run/init")))]) });
+    });
+    let mut agents = lab.start_all();
+    let counts = || daemons.each_ref().map(|daemon| count_processes(daemon));
+    wait_until("the first node runs the daemon", || counts() == [1, 0]);
+    sh("rm /run/defaults.my-vm1");
+    wait_until("the second node runs the daemon", || counts()[1] == 1);
+    assert_eq!(counts(), [0, 1]);
+    agents[0].wait_line("which the stop has left behind");
+    assert!(agents.iter_mut().all(|agent| agent.child.try_wait().unwrap().is_none()), "no node is reset");
+}
+
+#[test]
+fn a_service_whose_script_breaks_moves_without_its_daemon() {
+    isolated(|| a_script_breaks_on_the_owner(false));
+}
+
+#[test]
+fn so_does_one_with_effects_outside() {
+    isolated(|| a_script_breaks_on_the_owner(true));
+}
+
+#[test]
+fn a_stop_that_has_timed_out_is_followed_by_sigkill() {
+    isolated(|| {
+        let lab = lab(&[Resource { stop_ms: 2_000, ..program() }]);
+        script("/run/on-start", "setsid flock /run/lock sh -c 'trap \"\" TERM; touch /run/ready; exec sleep 600' &");
+        script("/run/on-stop", "flock /run/lock true");
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        wait_until("the daemon runs", || exists("/run/ready"));
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        agent.wait_line("timed out");
+        agent.wait_line("sent SIGKILL to");
+        agent.wait_line("Service web is stopped");
+    });
+}
+
+#[test]
+fn a_start_that_has_timed_out_may_have_started_anything() {
+    isolated(|| {
+        let lab = lab(&[Resource { start_ms: 2_000, ..program() }]);
+        script(
+            "/run/on-start",
+            "setsid sleep 600 & echo $! >/run/child; echo 'exit 1' | tee /run/on-stop /run/on-status; wait",
+        );
+        let mut agent = lab.start(1);
+        agent.wait_line("timed out");
+        agent.wait_line("cannot be stopped");
+        wait_gone(pid_in("/run/child"));
+    });
+}
+
+#[test]
+fn a_service_that_is_stuck_on_its_status_is_freed_by_trust_stop() {
+    isolated(|| {
+        let stuck = Resource { stop_ms: 2_000, ..program() };
+        script("/run/on-stop", "exit 0");
+        let lab = lab(std::slice::from_ref(&stuck));
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        agent.wait_line("cannot be stopped");
+        let mut next = lab.cluster.clone();
+        next.version += 1;
+        configure(&mut next, &service(&[Resource { trust_stop: true, ..stuck }]));
+        command(&lab, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
+        agent.wait_line("Service web is stopped");
     });
 }

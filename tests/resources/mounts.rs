@@ -184,14 +184,17 @@ fn a_script_without_its_file_system_leaves_the_proof_to_the_mount() {
         let (mount, _disk) = formatted("");
         let mut rig = Rig::new(Kind::Program(text("/run/init")));
         rig.task.mounts.push([text("/run/disk"), text("/run/www")]).unwrap();
-        (rig.task.active, rig.task.data) = (true, mount.task.data.clone());
+        rig.task.data = mount.task.data.clone();
+        rig.assume(true);
         script("/run/init", "exit 4");
         mount.expect(Start, Done);
         sh("fsfreeze --freeze /run/www");
-        assert_eq!(rig.expect(Stop, Failed(Exit(4))), "ended the fsfreeze of /run/www");
+        assert!(rig.expect(Stop, Failed(Exit(4))).starts_with("ended the fsfreeze of /run/www"));
         sh("umount /run/www");
         rig.expect(Stop, Done);
         rig.task.outside = true;
+        rig.expect(Stop, Done);
+        rig.assume(true);
         rig.expect(Stop, Failed(Exit(4)));
     });
 }

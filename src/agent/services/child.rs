@@ -17,7 +17,7 @@ use crate::base::service::Outcome;
 use crate::cluster::event::Op;
 use crate::drv::ready;
 use crate::drv::{process, program};
-use crate::resource::task::{self, Report, TEXT_BYTES_MAX, Task, ToLessee};
+use crate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLessee};
 
 /// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.
 pub struct Child {
@@ -63,13 +63,20 @@ impl Child {
         }
     }
 
-    /// The outcome of this operation, if it was reported. An error if the process has ended without a report.
-    pub fn outcome(&self, op: Op) -> Result<Option<Outcome>, Errno> {
+    /// The outcome of this operation, if it was reported. An error if the process has ended without one.
+    /// `memory` receives its findings in any case.
+    pub fn outcome(&self, op: Op, memory: &mut Memory) -> Result<Option<Outcome>, Errno> {
         loop {
             match task::receive::<Report>(self.socket.as_fd(), RecvFlags::DONTWAIT)? {
                 // A lessee has answered an abandoned check.
                 Some(report) if report.op != op => {}
-                report => return Ok(report.map(|report| report.outcome)),
+                Some(report) => {
+                    *memory = report.memory;
+                    if report.outcome.is_some() {
+                        return Ok(report.outcome);
+                    }
+                }
+                None => return Ok(None),
             }
         }
     }

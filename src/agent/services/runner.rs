@@ -11,7 +11,7 @@ use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::base::{CRC32C, ServiceId};
 use crate::cluster::event::Op;
-use crate::resource::task::{TEXT_BYTES_MAX, Task, ToLessee};
+use crate::resource::task::{Memory, TEXT_BYTES_MAX, Task, ToLessee};
 
 /// Killed probes and checks that may hang at a time. Further ones time out without a process.
 const ABANDONED_MAX: usize = 4;
@@ -32,8 +32,8 @@ pub struct Job {
 #[derive(Default)]
 pub struct Runner {
     pub service: ServiceId,
-    /// By resource: see `Task::active`.
-    pub active: [bool; RESOURCES_MAX],
+    /// By resource: the findings of its operations.
+    pub memories: [Memory; RESOURCES_MAX],
     job: Option<Job>,
     /// `None` while the job waits. Then whether it was handed to a process.
     begun: Option<Result<(), Errno>>,
@@ -112,8 +112,9 @@ impl Runner {
     pub fn collect(&mut self, now_ms: u64, log: &mut dyn FnMut(&[u8])) -> Option<(Op, Outcome)> {
         let job = self.job?;
         let child = self.children[job.resource].as_ref();
+        let memory = &mut self.memories[job.resource];
         let reported =
-            self.begun.unwrap_or(Ok(())).and_then(|()| child.map_or(Ok(None), |child| child.outcome(job.op)));
+            self.begun.unwrap_or(Ok(())).and_then(|()| child.map_or(Ok(None), |child| child.outcome(job.op, memory)));
         let outcome = match reported {
             Ok(Some(outcome)) => outcome,
             Ok(None) if now_ms < job.deadline_ms => return None,
@@ -135,11 +136,6 @@ impl Runner {
             // The group may contain a daemon.
             (Operation::Start, Outcome::Done, false) => self.children[job.resource] = None,
             _ => self.kill(job),
-        }
-        match (job.operation, outcome) {
-            (_, Outcome::Failed(_)) => {}
-            (Operation::Probe, Outcome::Done) | (Operation::Stop, _) => self.active[job.resource] = false,
-            _ => self.active[job.resource] = true,
         }
         self.job = None;
         Some((job.op, outcome))

@@ -2,7 +2,7 @@
 
 use core::fmt::Display;
 
-use super::{Kind, Service, overlap};
+use super::{Kind, Resource, Service, overlap};
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
 use crate::config::{Cluster, Payload, is_unicast, mount};
@@ -20,8 +20,11 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         if service.resources.is_empty() && report.trusts(&format_args!("service[{at}].resource")) {
             report.note(refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it"));
         }
-        for (index, kind) in service.kinds().enumerate() {
+        for (index, Resource { kind, trust_stop, .. }) in service.resources.iter().enumerate() {
             let place = format_args!("service[{at}].resource[{}]", index + 1);
+            if *trust_stop && !matches!(kind, Kind::Agent { .. } | Kind::Program(_)) {
+                report.note(refuse!("{place}.trust_stop"; "only an agent or a program has a stop action that could be trusted"; "remove it"));
+            }
             report.note(overlap::with_cluster(&place, kind, cluster));
             let outcome = resource(&place, kind, cluster, report);
             report.note(outcome);

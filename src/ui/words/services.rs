@@ -66,7 +66,12 @@ fn special(kind: Option<&Kind>, fault: Fault) -> Option<(&'static str, &'static 
             "in use",
             "the agent itself listens on a `port`, for a load balancer's probe, so it must not be a daemon's port",
         ),
-        (Kind::Program(_) | Kind::Agent { .. } | Kind::Unit(_), Fault::Busy) => {
+        (Kind::Program(_) | Kind::Agent { .. }, Fault::Busy) => (
+            "still running",
+            "end its daemon by hand, and correct its stop action or raise stop_ms; if only its status is wrong, set \
+             trust_stop",
+        ),
+        (Kind::Unit(_), Fault::Busy) => {
             ("still running", "end its daemon by hand, and correct its stop action or raise stop_ms")
         }
         (Kind::Program(_), Fault::NotInstalled) => {

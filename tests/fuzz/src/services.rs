@@ -15,7 +15,14 @@ const NAMES: [&str; 3] = ["web", "db", "mail"];
 
 /// Three services with different rules, each of a unit and a port.
 pub fn configured() -> Services {
-    let resource = |kind| Resource { kind, start_ms: 1000, stop_ms: 1000, check_ms: 500, check_timeout_ms: 1000 };
+    let resource = |kind| Resource {
+        kind,
+        start_ms: 1000,
+        stop_ms: 1000,
+        check_ms: 500,
+        check_timeout_ms: 1000,
+        trust_stop: false,
+    };
     let mut services = Services::NONE;
     for (index, name) in (0u16..).zip(NAMES) {
         let unit = Kind::Unit(format!("{name}.service").as_str().try_into().expect("short"));
