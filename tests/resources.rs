@@ -7,3 +7,4 @@ mod mounts;
 mod rig;
 mod scripts;
 mod stops;
+mod units;

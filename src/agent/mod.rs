@@ -46,7 +46,7 @@ mod reconfigure;
 mod refusal;
 pub mod run;
 pub mod server;
-mod services;
+pub mod services;
 mod sleep;
 mod space_facts;
 pub mod spaces;

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use super::cgroup::Cgroup;
 use super::context::{Context, Resource};
 use crate::base::service::{Fault, Outcome};
 
@@ -32,6 +33,24 @@ impl Properties {
 
     fn is_inactive(&self) -> bool {
         matches!(self.get("ActiveState"), "inactive" | "failed")
+    }
+
+    /// The unit's cgroup. From version 246 on, systemd names it for as long as it has processes, whatever the state.
+    fn cgroup(&self, cx: &Context<'_>) -> Result<Option<Cgroup>, Fault> {
+        let path = self.get("ControlGroup");
+        let unseen = || cx.fault(Fault::Busy, format_args!("{path} may have processes, and cgroup2 is not mounted"));
+        if path.is_empty() { Ok(None) } else { Cgroup::at(path).map(Some).ok_or_else(unseen) }
+    }
+
+    /// Records whether the unit, which is active, has a daemon of its own. If not, only its `ExecStop=` can end it.
+    fn remember_daemon(&self, cx: &Context<'_>) {
+        let has_processes = || matches!(self.cgroup(cx), Ok(Some(cgroup)) if cgroup.is_populated(cx) == Ok(true));
+        cx.remember_contained(self.get("SubState") != "exited" || has_processes());
+    }
+
+    /// The units with `PartOf=` this one. systemctl quotes a name that has a backslash.
+    fn parts(&self) -> impl Iterator<Item = String> {
+        self.get("ConsistsOf").split_ascii_whitespace().map(|name| name.trim_matches('"').replace(r"\\", r"\"))
     }
 }
 
@@ -65,7 +84,8 @@ impl Unit<'_> {
     }
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
-        self.systemctl("show", "--property=LoadState,ActiveState,Result,InvocationID,MainPID", cx).map(Properties)
+        let names = "--property=LoadState,ActiveState,SubState,Result,InvocationID,MainPID,ControlGroup,ConsistsOf";
+        self.systemctl("show", names, cx).map(Properties)
     }
 
     /// True if the invocation that was last seen active still has its main process. Much cheaper than systemctl.
@@ -80,13 +100,42 @@ impl Unit<'_> {
         let (state, result) = (unit.get("ActiveState"), unit.get("Result"));
         cx.fault(fault, format_args!("{} is {state} (result: {result})", self.0))
     }
+
+    /// Fails if the unit had no process of its own and has failed: its stop command has not ended what it stands for.
+    fn require_clean_stop(&self, unit: &Properties, cx: &Context<'_>) -> Result<(), Fault> {
+        if unit.get("ActiveState") == "failed" && cx.memory().active && cx.memory().contained_ms.is_none() {
+            let why =
+                format_args!("{0} has failed to stop; stop it by hand, then `systemctl reset-failed {0}`", self.0);
+            return Err(cx.fault(Fault::Busy, why));
+        }
+        Ok(())
+    }
+
+    /// Stops the unit, and ends the processes that systemd has spared or given up on.
+    fn stop_processes(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
+        // The job would be ordered after the stop of quorate-services.service, which waits for this operation.
+        let mode = if cx.task.shutting_down { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
+        let stopped = self.systemctl("stop", mode, cx);
+        let unit = self.show(cx)?;
+        if !unit.is_inactive() {
+            return Err(self.unexpected(stopped.err().unwrap_or(Fault::Busy), &unit, cx));
+        }
+        if let Some(cgroup) = unit.cgroup(cx)? {
+            cgroup.end_processes(cx)?;
+        }
+        Ok(unit)
+    }
 }
 
 impl Resource for Unit<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         let unit = self.show(cx)?;
+        if !unit.is_inactive() || unit.cgroup(cx)?.map_or(Ok(false), |cgroup| cgroup.is_populated(cx))? {
+            unit.remember_daemon(cx);
+            return Ok(Outcome::Found);
+        }
+        self.require_clean_stop(&unit, cx)?;
         match unit.get("LoadState") {
-            _ if !unit.is_inactive() => Ok(Outcome::Found),
             "loaded" => Ok(Outcome::Done),
             "not-found" => Err(Fault::NotInstalled),
             state => Err(cx.fault(Fault::Misconfigured, format_args!("systemd cannot load {}: {state}", self.0))),
@@ -114,6 +163,7 @@ impl Resource for Unit<'_> {
         if !matches!(unit.get("ActiveState"), "active" | "reloading" | "refreshing") {
             return Err(self.unexpected(Fault::NotRunning, &unit, cx));
         }
+        unit.remember_daemon(cx);
         // The file is not created here: an abandoned check must not undo a stop.
         if let Ok(file) = fs::File::options().write(true).truncate(true).open(self.own_file()) {
             let _ = rustix::io::write(file, format!("{} {}", unit.get("InvocationID"), unit.get("MainPID")).as_bytes());
@@ -122,7 +172,7 @@ impl Resource for Unit<'_> {
     }
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if !has_systemd() {
+        if !has_systemd() && !cx.memory().active {
             return Ok(());
         }
         // From here on a start job fails, also one that has outlived its systemctl.
@@ -130,13 +180,12 @@ impl Resource for Unit<'_> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cx.cannot("write in", OWNED, error)),
             _ => {}
         }
-        // The job would be ordered after the stop of quorate-services.service, which waits for this operation.
-        let mode = if cx.task.shutting_down { "--job-mode=ignore-dependencies" } else { "--job-mode=replace" };
-        let stopped = self.systemctl("stop", mode, cx);
-        let unit = self.show(cx)?;
-        if !unit.is_inactive() {
-            return Err(self.unexpected(stopped.err().unwrap_or(Fault::Busy), &unit, cx));
+        let unit = self.stop_processes(cx)?;
+        // systemctl has not waited for them, and a target has all of its processes there.
+        for part in unit.parts() {
+            Unit(&part).stop_processes(cx)?;
         }
+        self.require_clean_stop(&unit, cx)?;
         // Otherwise systemd's own start limit could refuse the next start.
         let _ = self.systemctl("reset-failed", "--quiet", cx);
         Ok(())
