@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::context::Context;
+use super::task::DeviceId;
 use crate::base::service::Fault;
 use crate::drv::{boot, scan};
 
@@ -18,6 +19,25 @@ pub fn find(name: &str) -> Option<PathBuf> {
 pub fn number(path: &Path) -> Option<String> {
     let device = fs::metadata(path).ok().filter(|file| file.file_type().is_block_device())?.rdev();
     Some(format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
+}
+
+fn in_sysfs(number: u64) -> PathBuf {
+    format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)).into()
+}
+
+/// Remembers this device as that of the resource, unless the resource has one.
+pub fn hold(path: &Path, cx: &Context<'_>) {
+    let id = |number| Some(DeviceId { number, inode: fs::metadata(in_sysfs(number)).ok()?.ino() });
+    if held(cx).is_none() {
+        cx.remember(|memory| memory.device = fs::metadata(path).ok().and_then(|file| id(file.rdev())));
+    }
+}
+
+/// The device that the resource holds, under the kernel's name. `None` also if the kernel has removed it.
+pub fn held(cx: &Context<'_>) -> Option<PathBuf> {
+    let DeviceId { number, inode } = cx.memory().device?;
+    let folder = fs::canonicalize(in_sysfs(number)).ok()?;
+    (fs::metadata(&folder).ok()?.ino() == inode).then_some(Path::new("/dev").join(folder.file_name()?))
 }
 
 /// Opens a device. The kernel refuses with EBUSY while it is mounted anywhere, even in another mount namespace.
@@ -54,7 +74,8 @@ pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
 /// True if the device is known to share nothing with the `[[data]]` disks. No start has accepted it, and a stop must
 /// leave it alone: a mistake in the configuration may name the system's own disk.
 pub fn is_foreign(path: &Path, cx: &Context<'_>) -> bool {
-    !cx.task.emulated && are_apart(&disks(path), &data_disks(&cx.task.data))
+    let is_held = held(cx).is_some_and(|held| number(&held) == number(path));
+    !cx.task.emulated && !is_held && are_apart(&disks(path), &data_disks(&cx.task.data))
 }
 
 /// A data disk that is missing could be any of the disks below the device.

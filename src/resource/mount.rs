@@ -62,9 +62,14 @@ impl Mounted {
 }
 
 impl Mount<'_> {
+    /// The device that was mounted, or else the one that has the name now.
+    fn path(&self, cx: &Context<'_>) -> Option<PathBuf> {
+        device::held(cx).or_else(|| device::find(self.device))
+    }
+
     /// All mounts of the device and those inside them, in the order of mounting.
     fn mounts(&self, cx: &Context<'_>) -> Result<Vec<Mounted>, Fault> {
-        let wanted = device::find(self.device).and_then(|path| device::number(&path));
+        let wanted = self.path(cx).and_then(|path| device::number(&path));
         let mut found: Vec<Mounted> = Vec::new();
         let mut outside: Vec<String> = Vec::new();
         let listed = MountTable::open().and_then(|table| {
@@ -145,14 +150,19 @@ impl Resource for Mount<'_> {
         if mounts_at_boot(&fs::read_to_string("/etc/fstab").unwrap_or_default(), self.device, self.directory) {
             cx.note(format_args!("/etc/fstab mounts {} at boot, which can destroy it; add noauto", self.directory));
         }
-        if !self.mounts(cx)?.is_empty() {
-            return Ok(Outcome::Found);
+        let found = |path: &Path| {
+            device::hold(path, cx);
+            Ok(Outcome::Found)
+        };
+        if let Some(mounted) = self.mounts(cx)?.first() {
+            return found(&mounted.source);
         }
-        match device::find(self.device) {
+        match self.path(cx) {
             None if cx.task.dependent => Ok(Outcome::Done),
             None => Err(Fault::NoDevice),
             Some(path) => match self.inspect(&path, cx) {
-                Err(Fault::Busy) if is_mounted_out_of_sight(&path) => Ok(Outcome::Found),
+                Err(_) if device::held(cx).is_some() && !is_free(&path) => Ok(Outcome::Found),
+                Err(Fault::Busy) if is_mounted_out_of_sight(&path) => found(&path),
                 result => result.map(|_| Outcome::Done),
             },
         }
@@ -161,12 +171,15 @@ impl Resource for Mount<'_> {
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
         if let Some((mounted, _)) = self.in_place(cx)? {
             // Nothing is removed, because a daemon may be using it.
-            return device::require_fenced(&mounted.source, cx);
+            device::require_fenced(&mounted.source, cx)?;
+            device::hold(&mounted.source, cx);
+            return Ok(());
         }
         let is_ready = || device::find(self.device).is_some_and(|path| is_free(&path));
         while !is_ready() && cx.elapsed_ms() < SETTLE_MS && cx.may_retry() {}
         let path = device::find(self.device).ok_or(Fault::NoDevice)?;
         let kind = self.inspect(&path, cx)?;
+        device::hold(&path, cx);
         file_system::repair(&path.to_string_lossy(), kind, cx)?;
         let directory = self.create_directory(cx)?;
         let target = mount_point::path_of(&directory);
@@ -196,8 +209,11 @@ impl Resource for Mount<'_> {
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let mut mounts = self.mounts(cx)?;
-        let named = device::find(self.device).filter(|path| !device::is_foreign(path, cx));
+        let named = self.path(cx).filter(|path| !device::is_foreign(path, cx));
         let Some(path) = named.or_else(|| mounts.first().map(|mounted| mounted.source.clone())) else { return Ok(()) };
+        if !mounts.is_empty() {
+            device::hold(&path, cx);
+        }
         let mut signal = Some(Signal::TERM);
         loop {
             unmount_all(&mounts, signal, cx);

@@ -78,6 +78,17 @@ pub struct Memory {
     pub untracked: bool,
     /// The last stop of a script has not ended its processes in time.
     pub stop_interrupted: bool,
+    /// The device of a mount that was started or found. Its name may vanish, or lead to another.
+    pub device: Option<DeviceId>,
+}
+
+/// Identifies a block device until the machine boots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceId {
+    /// Its `dev_t`, which a later device may get too.
+    pub number: u64,
+    /// The inode of its directory in sysfs, which no other gets.
+    pub inode: u64,
 }
 
 /// A message to the lessee of an address or a port: the process that has started it.

@@ -106,6 +106,48 @@ fn a_mount_is_not_stopped_while_anything_holds_it() {
 }
 
 #[test]
+fn a_mount_is_not_stopped_by_the_loss_of_its_name() {
+    isolated(|| {
+        let (mut rig, disk) = formatted("");
+        let (other, limit_ms) = (Disk::new("/run/other"), rig.limit_ms);
+        let rename = format!("ln -sfn {} /run/disk", other.path);
+        for (is_found, change) in [(false, "rm /run/disk"), (true, "rm /run/disk"), (false, &rename)] {
+            sh(&format!("ln -sfn {} /run/disk", disk.path));
+            rig.task.data[0] = text("/run/disk");
+            rig.expect(Start, Done);
+            let container = Background::sleep("exec unshare --mount sleep 600");
+            if is_found {
+                sh("umount /run/www");
+                rig.assume(false);
+                rig.expect(Probe, Found);
+            }
+            sh(change);
+            rig.limit_ms = 200;
+            rig.expect(Stop, Failed(Busy));
+            rig.expect(Stop, Failed(Busy));
+            rig.expect(Probe, Found);
+            drop(container);
+            rig.limit_ms = limit_ms;
+            rig.expect(Stop, Done);
+        }
+    });
+}
+
+#[test]
+fn a_later_device_with_the_same_number_is_left_alone() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        rig.expect(Start, Done);
+        sh("umount /run/www; mkdir /run/elsewhere; mount /run/disk /run/elsewhere; rm /run/disk");
+        let mut memory = rig.memory.get();
+        memory.device.as_mut().unwrap().inode += 1;
+        rig.memory.set(memory);
+        rig.expect(Stop, Done);
+        assert!(exists("/run/elsewhere/lost+found"));
+    });
+}
+
+#[test]
 fn a_device_is_examined_before_it_is_mounted() {
     isolated(|| {
         let (mut rig, _disk) = formatted("");
@@ -117,6 +159,7 @@ fn a_device_is_examined_before_it_is_mounted() {
         assert!(rig.expect(Probe, Done).contains("tune2fs -O ^mmp"));
         sh("mkfs.ext4 -qF /run/image; debugfs -wR 'clri <2>' /run/image; debugfs -wR 'ssv state 2' /run/image");
         assert!(rig.expect(Start, Failed(Damaged)).contains("RUN fsck MANUALLY"));
+        rig.expect(Stop, Done);
 
         let other = Disk::new("/run/other");
         rig.task.data[0] = text(&other.path);
