@@ -63,6 +63,11 @@ impl<'a> Address<'a> {
         own.ip == self.ip && (own.leased || (own.secondary && !self.is_for_direct_return(own)))
     }
 
+    fn is_active(&self, cx: &Context<'_>) -> Result<bool, Fault> {
+        // Among emulated nodes, a leased address is that of an owner on the same machine.
+        Ok(self.assigned(cx)?.iter().any(|own| self.is_movable(own) && !(own.leased && cx.task.emulated)))
+    }
+
     /// Behind a load balancer with direct return, every node has the address on `lo`.
     fn is_for_direct_return(&self, own: &Assigned) -> bool {
         own.index == LOOPBACK && self.interface != Some("lo")
@@ -131,8 +136,7 @@ impl<'a> Address<'a> {
 
 impl Endpoint for Address<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
-        // Among emulated nodes, a leased address is that of an owner on the same machine.
-        match self.assigned(cx)?.iter().any(|own| self.is_movable(own) && !(own.leased && cx.task.emulated)) {
+        match self.is_active(cx)? {
             true => Ok(Outcome::Found),
             false => self.choose(cx).map(|_| Outcome::Done),
         }
@@ -163,7 +167,12 @@ impl Endpoint for Address<'_> {
     fn withdraw(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
         // Closing a packet socket is slow, so that comes last.
         let _held = self.held.take();
-        self.remove(&|_| true, cx)
+        self.remove(&|_| true, cx)?;
+        // The kernel has the same answer for an address that is gone, and for one that the request does not match.
+        match self.is_active(cx)? {
+            true => Err(cx.fault(Fault::Busy, format_args!("cannot remove {}; delete it by hand", self.ip))),
+            false => Ok(()),
+        }
     }
 
     fn serve(&mut self, now_ms: u64) -> Option<(BorrowedFd<'_>, u64)> {

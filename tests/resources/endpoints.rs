@@ -146,6 +146,16 @@ fn an_address_of_the_node_is_neither_taken_nor_removed() {
 }
 
 #[test]
+fn an_address_that_cannot_be_removed_is_not_stopped() {
+    isolated(|| {
+        let rig = network("10.0.0.", 24);
+        sh("ip address add 10.9.0.1/24 dev v0; ip address add 10.0.0.50 peer 10.9.0.2/24 dev v0");
+        rig.expect(Probe, Found);
+        rig.expect(Stop, Failed(Busy));
+    });
+}
+
+#[test]
 fn addresses_give_way_when_that_of_the_node_returns() {
     isolated(|| {
         let other = Rig::new(Kind::Address { address: [10, 0, 0, 60].into(), prefix: 24, interface: None });
