@@ -9,6 +9,7 @@ mod context;
 mod device;
 mod endpoint;
 mod file_system;
+mod io_errors;
 mod lvm;
 mod mount;
 mod mount_point;
@@ -64,7 +65,7 @@ fn operate(resource: &dyn Resource, cx: &Context<'_>) {
         Operation::Check => resource.check(cx).map(|()| Outcome::Done),
         Operation::Stop => {
             mount::thaw_earlier(cx);
-            resource.stop(cx).map(|()| Outcome::Done)
+            resource.stop(cx).map(|()| if cx.memory().io_error { Outcome::DoneAfterIoError } else { Outcome::Done })
         }
     };
     // From the report on, a daemon may depend on this process.

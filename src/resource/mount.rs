@@ -10,6 +10,7 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use super::context::{Context, Resource};
+use super::io_errors::{self, Witness};
 use super::{device, file_system, mount_point, users};
 use crate::base::service::{Fault, Outcome};
 use crate::drv::mount::{self, MountTable};
@@ -133,6 +134,84 @@ impl Mount<'_> {
         file_system::identify(&file, self.device, self.file_system, cx)
     }
 
+    /// Checks and mounts the file system.
+    fn mount(&self, path: &Path, kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
+        file_system::repair(&path.to_string_lossy(), kind, cx)?;
+        let directory = self.create_directory(cx)?;
+        let target = mount_point::path_of(&directory);
+        let (flags, data) = mount::split(kind, self.options);
+        rustix::mount::mount(path, target.as_str(), kind, flags, data.as_deref()).map_err(|errno| match errno {
+            Errno::NODEV => cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")),
+            Errno::INVAL => cx.fault(Fault::Misconfigured, format_args!("wrong `type` or `options`; see dmesg")),
+            Errno::UCLEAN | Errno::BADMSG => Fault::Damaged,
+            Errno::IO => {
+                io_errors::record(format_args!("cannot mount {}", self.device), cx);
+                Fault::Io
+            }
+            _ => cx.cannot("mount", self.device, errno.into()),
+        })
+    }
+
+    /// One of the device's mounts, as `io_errors` needs it.
+    fn errors<'b>(&self, mounted: &'b Mounted, root: &'b OwnedFd, cx: &Context<'_>) -> io_errors::Mounted<'b> {
+        let went_read_only = mounted.read_only && !self.options.split(',').any(|option| option == "ro");
+        let device = device::held(cx).unwrap_or_else(|| mounted.source.clone());
+        io_errors::Mounted { root, directory: &mounted.directory, device, went_read_only }
+    }
+
+    /// Unmounts one mount. If it is the device's, its data are written back first, because umount(2) reports no errors.
+    fn unmount(&self, mounted: &Mounted, cx: &Context<'_>) -> Result<(), Errno> {
+        let Mounted { directory, id, .. } = mounted;
+        if mounted.is_ours {
+            // Its users have to end first, or they would write more.
+            if mount_point::is_busy(directory, id) {
+                return Err(Errno::BUSY);
+            }
+            if let Some(root) = mounted.root() {
+                self.errors(mounted, &root, cx).flush(cx);
+            }
+        }
+        mount_point::unmount(directory, id)
+    }
+
+    /// Tries each mount once, from the inside out, and signals the users of those that are busy.
+    fn unmount_all(&self, mounts: &[Mounted], signal: Option<Signal>, cx: &Context<'_>) {
+        for (index, mounted) in mounts.iter().enumerate().rev() {
+            let Mounted { number, directory, .. } = mounted;
+            if mounted.is_ours {
+                mounted.thaw(cx);
+            }
+            // Unmounting something inside a borrowed mount would propagate to the original.
+            if mounts[..index].iter().any(|outer| outer.is_borrowed && outer.contains(mounted)) {
+                continue;
+            }
+            if mounted.is_borrowed && mounts[index..].iter().any(|inner| mounted.contains(inner)) {
+                users::detach_everywhere(&mounts[0].number, number, directory);
+            } else if let (Err(Errno::BUSY), Some(signal)) = (self.unmount(mounted, cx), signal) {
+                users::signal(number, directory, signal, cx);
+            }
+        }
+    }
+
+    /// Unmounts everything, until the device is free.
+    fn release(&self, mut mounts: Vec<Mounted>, cx: &Context<'_>) -> Result<(), Fault> {
+        let named = self.path(cx).filter(|path| !device::is_foreign(path, cx));
+        let Some(path) = named.or_else(|| mounts.first().map(|mounted| mounted.source.clone())) else { return Ok(()) };
+        let mut signal = Some(Signal::TERM);
+        loop {
+            self.unmount_all(&mounts, signal, cx);
+            mounts = self.mounts(cx)?;
+            if mounts.is_empty() && is_free(&path) {
+                return Ok(());
+            }
+            if !cx.may_retry() {
+                let user = users::describe_remaining(&device::number(&path).unwrap_or_default(), self.directory);
+                return Err(cx.fault(Fault::Busy, format_args!("{} is kept in use by {user}", self.directory)));
+            }
+            signal = (cx.elapsed_ms() >= GRACE_MS.min(cx.limit_ms() / 4)).then_some(Signal::KILL);
+        }
+    }
+
     /// Deletes a file. The service's user controls the symbolic links on the way, so none may lead out.
     fn remove(root: &OwnedFd, path: &str) -> io::Result<()> {
         let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
@@ -169,10 +248,11 @@ impl Resource for Mount<'_> {
     }
 
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        if let Some((mounted, _)) = self.in_place(cx)? {
+        if let Some((mounted, root)) = self.in_place(cx)? {
             // Nothing is removed, because a daemon may be using it.
             device::require_fenced(&mounted.source, cx)?;
             device::hold(&mounted.source, cx);
+            self.errors(&mounted, &root, cx).inspect(cx);
             return Ok(());
         }
         let is_ready = || device::find(self.device).is_some_and(|path| is_free(&path));
@@ -180,53 +260,43 @@ impl Resource for Mount<'_> {
         let path = device::find(self.device).ok_or(Fault::NoDevice)?;
         let kind = self.inspect(&path, cx)?;
         device::hold(&path, cx);
-        file_system::repair(&path.to_string_lossy(), kind, cx)?;
-        let directory = self.create_directory(cx)?;
-        let target = mount_point::path_of(&directory);
-        let (flags, data) = mount::split(kind, self.options);
-        rustix::mount::mount(&path, target.as_str(), kind, flags, data.as_deref()).map_err(|errno| match errno {
-            Errno::NODEV => cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")),
-            Errno::INVAL => cx.fault(Fault::Misconfigured, format_args!("wrong `type` or `options`; see dmesg")),
-            Errno::UCLEAN | Errno::BADMSG => Fault::Damaged,
-            _ => cx.cannot("mount", self.device, errno.into()),
-        })?;
-        let (_, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
+        let witness = Witness::open(Some(&path));
+        witness.forget();
+        cx.remember(|memory| memory.unconfirmed_writes = true);
+        if let Err(fault) = self.mount(&path, kind, cx) {
+            witness.confirm(self.device, cx);
+            return Err(if cx.memory().io_error { Fault::Io } else { fault });
+        }
+        cx.remember(|memory| (memory.unconfirmed_writes, memory.error_count) = (false, None));
+        let (mounted, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
+        self.errors(&mounted, &root, cx).inspect(cx);
         let mut paths = self.remove.split('\0').filter(|path| !path.is_empty());
         paths.try_for_each(|path| Self::remove(&root, path).map_err(|error| cx.cannot("remove", path, error)))
     }
 
     fn check(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let (mounted, root) = self.in_place(cx)?.ok_or(Fault::NotRunning)?;
-        if mounted.read_only && !self.options.split(',').any(|option| option == "ro") {
-            return Err(cx.cannot("write to", self.directory, Errno::ROFS.into()));
-        }
-        // ext4 and xfs refuse this call once they have shut down. It needs no access to the disk.
-        match rustix::fs::getxattr(mount_point::path_of(&root).as_str(), "user.quorate", &mut [0u8; 0]) {
-            Err(Errno::IO) => Err(cx.cannot("read", self.directory, Errno::IO.into())),
-            _ => Ok(()),
+        let errors = self.errors(&mounted, &root, cx);
+        errors.inspect(cx);
+        match cx.memory().io_error {
+            true => Err(Fault::Io),
+            false if errors.went_read_only => Err(cx.cannot("write to", self.directory, Errno::ROFS.into())),
+            false => Ok(()),
         }
     }
 
     fn stop(&self, cx: &Context<'_>) -> Result<(), Fault> {
-        let mut mounts = self.mounts(cx)?;
-        let named = self.path(cx).filter(|path| !device::is_foreign(path, cx));
-        let Some(path) = named.or_else(|| mounts.first().map(|mounted| mounted.source.clone())) else { return Ok(()) };
-        if !mounts.is_empty() {
-            device::hold(&path, cx);
+        let mounts = self.mounts(cx)?;
+        if let Some(first) = mounts.first() {
+            device::hold(&first.source, cx);
         }
-        let mut signal = Some(Signal::TERM);
-        loop {
-            unmount_all(&mounts, signal, cx);
-            mounts = self.mounts(cx)?;
-            if mounts.is_empty() && is_free(&path) {
-                return Ok(());
-            }
-            if !cx.may_retry() {
-                let user = users::describe_remaining(&device::number(&path).unwrap_or_default(), self.directory);
-                return Err(cx.fault(Fault::Busy, format_args!("{} is kept in use by {user}", self.directory)));
-            }
-            signal = (cx.elapsed_ms() >= GRACE_MS.min(cx.limit_ms() / 4)).then_some(Signal::KILL);
+        if mounts.iter().any(|mounted| mounted.is_ours && !mounted.read_only) {
+            cx.remember(|memory| memory.unconfirmed_writes = true);
         }
+        let witness = Witness::open(device::held(cx).as_deref());
+        self.release(mounts, cx)?;
+        witness.confirm(self.device, cx);
+        Ok(())
     }
 }
 
@@ -247,25 +317,6 @@ pub fn is_earlier_missing(cx: &Context<'_>) -> bool {
 /// Thaws the earlier mounts of the service, so that a daemon that writes to them can end.
 pub fn thaw_earlier(cx: &Context<'_>) {
     earlier(cx).flatten().for_each(|mounted| mounted.thaw(cx));
-}
-
-/// Tries each mount once, from the inside out, and signals the users of those that are busy.
-fn unmount_all(mounts: &[Mounted], signal: Option<Signal>, cx: &Context<'_>) {
-    for (index, mounted) in mounts.iter().enumerate().rev() {
-        let Mounted { number, directory, .. } = mounted;
-        if mounted.is_ours {
-            mounted.thaw(cx);
-        }
-        // Unmounting something inside a borrowed mount would propagate to the original.
-        if mounts[..index].iter().any(|outer| outer.is_borrowed && outer.contains(mounted)) {
-            continue;
-        }
-        if mounted.is_borrowed && mounts[index..].iter().any(|inner| mounted.contains(inner)) {
-            users::detach_everywhere(&mounts[0].number, number, directory);
-        } else if let (Err(Errno::BUSY), Some(signal)) = (mount_point::unmount(directory, &mounted.id), signal) {
-            users::signal(number, directory, signal, cx);
-        }
-    }
 }
 
 /// True if no file system of this kernel can write to the device. A successful umount(2) does not prove that.

@@ -84,15 +84,26 @@ pub fn root(path: &str, id: &str) -> Option<OwnedFd> {
     open(path).ok().filter(|root| is_in_mount(root, id))
 }
 
-/// Unmounts by way of the parent, because a descriptor of the mount itself would keep it busy.
+/// True if a process or another mount uses the mount.
+pub fn is_busy(path: &str, id: &str) -> bool {
+    // This only marks an idle mount, and the next access removes the mark.
+    unmount_with(path, id, UnmountFlags::EXPIRE) == Err(Errno::BUSY)
+}
+
+/// Unmounts the mount with this id.
 pub fn unmount(path: &str, id: &str) -> Result<(), Errno> {
+    unmount_with(path, id, UnmountFlags::empty())
+}
+
+/// Goes by way of the parent, because a descriptor of the mount itself would keep it busy.
+fn unmount_with(path: &str, id: &str, flags: UnmountFlags) -> Result<(), Errno> {
     // Another mount may cover it. A stale NFS mount cannot be opened, but can be unmounted.
     if open(path).is_ok_and(|top| !is_in_mount(&top, id)) {
         return Err(Errno::XDEV);
     }
     let (parent, name) = split(path);
     let parent = open(parent)?;
-    rustix::mount::unmount(format!("{}/{name}", path_of(&parent)).as_str(), UnmountFlags::NOFOLLOW)
+    rustix::mount::unmount(format!("{}/{name}", path_of(&parent)).as_str(), flags | UnmountFlags::NOFOLLOW)
 }
 
 /// Detaches a mount and all inside it from the namespace of a process. Their originals elsewhere stay mounted.

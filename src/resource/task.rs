@@ -80,6 +80,12 @@ pub struct Memory {
     pub stop_interrupted: bool,
     /// The device of a mount that was started or found. Its name may vanish, or lead to another.
     pub device: Option<DeviceId>,
+    /// The file system's own count of its errors, when it was last read.
+    pub error_count: Option<u32>,
+    /// A start or a stop has written to the device, and has not seen yet whether the disk took that.
+    pub unconfirmed_writes: bool,
+    /// The file system has had an I/O error since it was mounted.
+    pub io_error: bool,
 }
 
 /// Identifies a block device until the machine boots.

@@ -14,14 +14,14 @@ use quorate::config::service::Kind;
 use super::rig::{Background, Rig, exists, isolated, read, script, sh, text};
 
 /// A loop device on this file. It is kept open, as the agent keeps its disks.
-struct Disk {
-    path: String,
+pub struct Disk {
+    pub path: String,
     _open: File,
 }
 
 impl Disk {
-    fn new(file: &str) -> Disk {
-        let path = sh(&format!("truncate -s 16M {file}; losetup --find --show {file}"));
+    pub fn new(file: &str) -> Disk {
+        let path = sh(&format!("truncate -s '>16M' {file}; losetup --find --show {file}"));
         Disk { _open: File::open(&path).unwrap(), path }
     }
 }
@@ -32,14 +32,20 @@ impl Drop for Disk {
     }
 }
 
-/// A formatted data disk with the name /run/disk, to be mounted on /run/www.
+/// A data disk with an ext4, and its mount.
 fn formatted(remove: &str) -> (Rig, Disk) {
     let disk = Disk::new("/run/image");
-    sh(&format!("ln -s {} /run/disk; mkfs.ext4 -q /run/disk", disk.path));
+    sh(&format!("mkfs.ext4 -q {}", disk.path));
+    (mount_of(&disk, remove), disk)
+}
+
+/// Gives the disk the name /run/disk, and returns its mount on /run/www.
+pub fn mount_of(disk: &Disk, remove: &str) -> Rig {
+    sh(&format!("ln -sfn {} /run/disk", disk.path));
     let (device, directory, options) = (text("/run/disk"), text("/run/www"), text("noatime"));
     let mut rig = Rig::new(Kind::Mount { device, directory, file_system: text(""), options, remove: text(remove) });
     rig.task.data.push(text(&disk.path)).unwrap();
-    (rig, disk)
+    rig
 }
 
 #[test]

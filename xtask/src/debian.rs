@@ -42,7 +42,12 @@ const FOR_SYSTEMS: &[Need] = &[
 ];
 
 /// Required by the tests of resources.
-const FOR_RESOURCES: &[Need] = &[need("/usr/sbin/mke2fs", "e2fsprogs"), need("/usr/bin/ip", "iproute2")];
+const FOR_RESOURCES: &[Need] = &[
+    need("/usr/sbin/mke2fs", "e2fsprogs"),
+    need("/sbin/mkfs.xfs", "xfsprogs"),
+    need("/sbin/mkfs.btrfs", "btrfs-progs"),
+    need("/usr/bin/ip", "iproute2"),
+];
 
 /// Required by the test of the Cockpit page. cockpit-bridge starts no service, and brings Cockpit's libraries.
 const FOR_PAGE: &[Need] = &[
