@@ -25,6 +25,12 @@ fn in_sysfs(number: u64) -> PathBuf {
     format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)).into()
 }
 
+/// True for a logical volume of LVM.
+pub fn is_logical_volume(path: &Path) -> bool {
+    let uuid = fs::metadata(path).and_then(|file| fs::read_to_string(in_sysfs(file.rdev()).join("dm/uuid")));
+    uuid.is_ok_and(|uuid| uuid.starts_with("LVM-"))
+}
+
 /// Remembers this device as that of the resource, unless the resource has one.
 pub fn hold(path: &Path, cx: &Context<'_>) {
     let id = |number| Some(DeviceId { number, inode: fs::metadata(in_sysfs(number)).ok()?.ino() });

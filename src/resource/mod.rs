@@ -11,6 +11,7 @@ mod endpoint;
 mod file_system;
 mod io_errors;
 mod lvm;
+mod mmp;
 mod mount;
 mod mount_point;
 mod ocf;

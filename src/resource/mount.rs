@@ -136,7 +136,7 @@ impl Mount<'_> {
 
     /// Checks and mounts the file system.
     fn mount(&self, path: &Path, kind: &str, cx: &Context<'_>) -> Result<(), Fault> {
-        file_system::repair(&path.to_string_lossy(), kind, cx)?;
+        file_system::repair(path, kind, cx)?;
         let directory = self.create_directory(cx)?;
         let target = mount_point::path_of(&directory);
         let (flags, data) = mount::split(kind, self.options);

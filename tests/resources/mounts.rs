@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixListener;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
@@ -161,8 +162,6 @@ fn a_device_is_examined_before_it_is_mounted() {
         // Writes to the file are those of another node: they bypass the cache of the device.
         sh("dd if=/dev/zero of=/run/image bs=4k count=1 conv=notrunc");
         rig.expect(Probe, Failed(Misconfigured));
-        sh("mkfs.ext4 -qF -O mmp /run/image");
-        assert!(rig.expect(Probe, Done).contains("tune2fs -O ^mmp"));
         sh("mkfs.ext4 -qF /run/image; debugfs -wR 'clri <2>' /run/image; debugfs -wR 'ssv state 2' /run/image");
         assert!(rig.expect(Start, Failed(Damaged)).contains("RUN fsck MANUALLY"));
         rig.expect(Stop, Done);
@@ -179,6 +178,63 @@ fn a_device_is_examined_before_it_is_mounted() {
         rig.expect(Probe, Failed(NoDevice));
         rig.task.dependent = true;
         rig.expect(Probe, Done);
+    });
+}
+
+/// Lets sysfs show a device of the device mapper with this uuid in the place of the disk. Only the VMs have real ones.
+fn pretend_mapped(disk: &Disk, uuid: &str) {
+    let folder = disk.path.replace("/dev", "/sys/block");
+    sh(&format!("mount -t tmpfs none {folder}; mkdir {folder}/dm {folder}/slaves; echo {uuid} >{folder}/dm/uuid"));
+}
+
+#[test]
+fn the_protection_of_ext4_stops_a_second_mount() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        let other_node = Disk::new("/run/image");
+        sh(&format!("mkfs.ext4 -qF -O mmp /run/disk; mkdir /run/by-hand; mount {} /run/by-hand", other_node.path));
+        assert_eq!(rig.expect(Probe, Done), "");
+        let lines = rig.expect(Start, Failed(Busy));
+        assert!(
+            lines.starts_with("mmp: ") && lines.ends_with(&format!("{}; unmount it there", sh("uname -n"))),
+            "{lines}"
+        );
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn the_protection_of_ext4_is_advised_against_only_in_a_volume_group() {
+    isolated(|| {
+        let (mut rig, disk) = formatted("");
+        // The real one would wait.
+        script("/usr/local/sbin/fsck.ext4", "exit 8");
+        sh("mkfs.ext4 -qF -b 1024 -O mmp /run/disk");
+        (rig.task.dependent, rig.task.emulated) = (true, true);
+        assert_eq!(rig.expect(Start, Failed(Exit(8))), "");
+        pretend_mapped(&disk, "LVM-1");
+        assert!(rig.expect(Start, Failed(Exit(8))).contains("tune2fs -O ^mmp"));
+        rig.task.dependent = false;
+        assert_eq!(rig.expect(Start, Failed(Exit(8))), "");
+
+        let block: u64 = sh("dumpe2fs -h /run/disk | sed -n 's/^MMP block number://p'").parse().unwrap();
+        let image = File::options().write(true).open("/run/image").unwrap();
+        let set_sequence = |sequence: u32| image.write_all_at(&sequence.to_le_bytes(), block * 1024 + 4).unwrap();
+        set_sequence(1);
+        assert!(rig.expect(Start, Failed(Exit(8))).ends_with("a wait of 33 s"));
+        set_sequence(0xe24d_4d50);
+        assert!(rig.expect(Start, Failed(Busy)).contains("clear_mmp"));
+    });
+}
+
+#[test]
+fn a_protected_ext4_is_mounted() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        sh("mkfs.ext4 -qF -O mmp /run/disk");
+        for operation in [Start, Check, Stop] {
+            assert_eq!(rig.expect(operation, Done), "");
+        }
     });
 }
 
