@@ -87,6 +87,13 @@ fn an_address_moves(net: &str, prefix: u8) {
     assert!(!has(&address) && has(&format!("{net}1")));
 
     let lessee = start(&rig);
+    for lease_s in [500, 30] {
+        lessee.lease(lease_s * 1_000);
+        lessee.check(Done);
+        let lifetime_s = sh(&format!("ip -oneline address show to {address} | sed 's/.*valid_lft //; s/sec.*//'"));
+        // The lower bound leaves room for a busy machine.
+        assert!((lease_s / 2..=lease_s + 1).contains(&lifetime_s.parse().unwrap()), "{lifetime_s} s");
+    }
     lessee.lease(1_500);
     lessee.check(Done);
     drop(lessee);

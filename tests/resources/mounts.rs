@@ -188,6 +188,26 @@ fn pretend_mapped(disk: &Disk, uuid: &str) {
 }
 
 #[test]
+fn every_disk_below_a_volume_must_be_a_data_disk() {
+    isolated(|| {
+        let (mut rig, volume) = formatted("");
+        let below = [Disk::new("/run/first"), Disk::new("/run/second")];
+        pretend_mapped(&volume, "LVM-1");
+        rig.expect(Probe, Failed(NotFenced));
+        for disk in &below {
+            sh(&format!("ln -s {} {}/slaves", disk.path, volume.path).replace("/dev", "/sys/block"));
+        }
+        for disk in &below {
+            rig.task.data[0] = text(&disk.path);
+            rig.expect(Probe, Failed(NotFenced));
+            rig.expect(Start, Failed(NotFenced));
+        }
+        rig.task.data.push(text(&below[0].path)).unwrap();
+        rig.expect(Probe, Done);
+    });
+}
+
+#[test]
 fn the_protection_of_ext4_stops_a_second_mount() {
     isolated(|| {
         let (rig, _disk) = formatted("");
