@@ -168,6 +168,10 @@ fn a_script_that_breaks_while_its_daemon_runs_has_not_stopped_it() {
         let lab = lab(&[Resource { check_ms: 60_000, ..program() }]);
         let mut agent = lab.start(1);
         agent.wait_line("Service web is running");
+        // A new configuration must not make the agent forget that it has started the daemon.
+        let mut next = lab.cluster.clone();
+        next.version += 1;
+        command(&lab, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
         sh("echo 'exit 6' | tee /run/on-stop /run/on-status");
         lab.quorate(1, &["service", "stop", "web", "--yes"]);
         agent.wait_line("cannot be stopped");

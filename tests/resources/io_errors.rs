@@ -90,6 +90,7 @@ fn a_failed_write_of_data_is_told_although_the_disk_has_recovered() {
             file.sync_data().unwrap_err();
             recover();
             drop(file);
+            rig.expect(Check, if kind == "btrfs" { Failed(Io) } else { Done });
             // The first attempt unmounts it here, and uses up the kernel's report.
             let container = Background::sleep("exec unshare --mount sleep 600");
             let limit_ms = std::mem::replace(&mut rig.limit_ms, 200);
@@ -165,7 +166,7 @@ fn a_full_or_read_only_file_system_has_no_io_error() {
             sh("mount -o remount,ro /run/www");
             rig.expect(Check, Failed(READ_ONLY));
             // It writes no more, so its disk may go.
-            fail_writes();
+            unplug();
             rig.expect(Stop, Done);
         }
     });
@@ -174,7 +175,8 @@ fn a_full_or_read_only_file_system_has_no_io_error() {
 #[test]
 fn errors_from_before_the_mount_and_without_one_do_not_count() {
     isolated(|| {
-        let (rig, _disk) = formatted("ext4");
+        // The fsck of ext4 would use the kernel's report up.
+        let (rig, _disk) = formatted("xfs");
         fail_writes();
         sh("dd if=/dev/zero of=/run/disk count=1; blockdev --flushbufs /run/disk");
         recover();

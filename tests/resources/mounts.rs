@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::os::unix::net::UnixListener;
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
@@ -141,6 +141,32 @@ fn a_mount_is_not_stopped_by_the_loss_of_its_name() {
 }
 
 #[test]
+fn a_probe_tells_a_hidden_mount_from_another_user_of_the_device() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        let claim = File::options().read(true).custom_flags(libc::O_EXCL).open("/run/disk").unwrap();
+        rig.expect(Probe, Failed(Busy));
+        drop(claim);
+        sh("mkdir /run/www; mount /run/disk /run/www");
+        let _user = Background::sleep("cd /run/www; exec sleep 600");
+        sh("umount --lazy /run/www");
+        rig.expect(Probe, Found);
+    });
+}
+
+#[test]
+fn a_btrfs_is_found_by_its_source() {
+    isolated(|| {
+        sh("truncate -s 120M /run/image; mkfs.btrfs -q /run/image");
+        let disk = Disk::new("/run/image");
+        let rig = mount_of(&disk, "");
+        sh("mkdir /run/elsewhere; mount /run/disk /run/elsewhere");
+        rig.expect(Probe, Found);
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
 fn a_later_device_with_the_same_number_is_left_alone() {
     isolated(|| {
         let (rig, _disk) = formatted("");
@@ -242,6 +268,9 @@ fn the_protection_of_ext4_is_advised_against_only_in_a_volume_group() {
         let set_sequence = |sequence: u32| image.write_all_at(&sequence.to_le_bytes(), block * 1024 + 4).unwrap();
         set_sequence(1);
         assert!(rig.expect(Start, Failed(Exit(8))).ends_with("a wait of 33 s"));
+        let other_node = format!("printf 2 | dd of=/run/image bs=1 seek={} conv=notrunc; exit 8", block * 1024 + 4);
+        script("/usr/local/sbin/fsck.ext4", &other_node);
+        assert!(rig.expect(Start, Failed(Busy)).ends_with("unmount it there"));
         set_sequence(0xe24d_4d50);
         assert!(rig.expect(Start, Failed(Busy)).contains("clear_mmp"));
     });
@@ -354,5 +383,6 @@ fn a_volume_group_is_taken_over_before_it_is_activated() {
         script("/usr/local/sbin/dmsetup", "rm -r /sys/block/x");
         rig.limit_ms = limit_ms;
         rig.expect(Stop, Done);
+        rig.expect(Check, Failed(NotRunning));
     });
 }

@@ -1,14 +1,16 @@
 //! The proof that a program or a resource agent has stopped. These tests count real processes.
 
 use std::fs;
+use std::process::Command;
 
-use quorate::base::service::Fault::{Busy, Exit, Misconfigured, NotInstalled};
+use quorate::base::service::Fault::{Busy, Errno, Exit, Misconfigured, NotInstalled};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::config::service::Kind;
+use quorate::drv::clock::boottime_ms;
 use quorate::resource::task::Memory;
 
-use super::rig::{Rig, count_processes, exists, isolated, own_cgroup, read, script, sh, text};
+use super::rig::{Background, Rig, count_processes, exists, isolated, own_cgroup, read, script, sh, text};
 use crate::process::wait_until;
 
 /// A script whose daemon has a name of its own, and holds a lock. The files `start`, `stop` and `status` of its
@@ -243,7 +245,10 @@ fn an_empty_cgroup_proves_nothing_about_a_daemon_that_was_restarted_by_hand() {
             |daemon| _ = daemon.on("stop", "exit 1").rig.expect(Stop, Failed(Exit(1))),
             // The service was frozen.
             |daemon| {
-                daemon.rig.memory.set(Memory { contained_ms: Some(0), ..daemon.rig.memory.get() });
+                daemon.rig.memory.set(Memory {
+                    contained_ms: Some(boottime_ms().saturating_sub(40_000)),
+                    ..daemon.rig.memory.get()
+                });
                 daemon.break_script();
                 daemon.rig.expect(Check, Failed(Exit(2)));
             },
@@ -266,8 +271,9 @@ fn a_crash_is_a_crash_even_if_the_status_is_slow_to_see_it() {
         let daemon = Daemon::new("web");
         daemon.start();
         daemon.crash();
-        // `kill -0` finds a zombie.
-        daemon.on("stop", "exit 1").on("status", "mkdir asked 2>/dev/null");
+        // `kill -0` finds the zombie until the agent reaps it.
+        let reaped_ms = sh("date +%s%3N").parse::<u64>().unwrap() + 1_000;
+        daemon.on("stop", "exit 1").on("status", &format!("[ $(date +%s%3N) -lt {reaped_ms} ]"));
         daemon.rig.expect(Check, Failed(Exit(1)));
         daemon.rig.expect(Check, Failed(Exit(1)));
         daemon.rig.expect(Stop, Done);
@@ -338,17 +344,50 @@ fn a_daemon_gets_sigterm_first_and_sigkill_last() {
 }
 
 #[test]
-fn a_process_that_outlasts_sigkill_fails_the_stop() {
+fn a_stop_waits_for_a_daemon_outside_its_cgroup() {
+    isolated(|| {
+        let daemon = Daemon::new("web");
+        daemon.on("start", "").on("stop", "").on("status", "echo asked >>calls; [ $(wc -l <calls) -lt 3 ] || exit 3");
+        daemon.rig.expect(Start, Done);
+        assert_eq!(daemon.rig.memory.get().contained_ms, None, "the process of the operation is no daemon");
+        daemon.rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn a_second_start_uses_the_cgroup_of_the_first() {
+    isolated(|| {
+        let daemon = Daemon::new("web");
+        daemon.start();
+        assert_eq!(daemon.on("start", "").start(), "");
+    });
+}
+
+#[test]
+fn a_stop_fails_unless_the_kernel_says_that_the_cgroup_is_empty() {
     isolated(|| {
         let mut daemon = Daemon::new("web");
         daemon.start();
         // This is a fake. A real process that waits for a disk would stay for ever if the test were killed.
-        let events = "/run/quorate/cgroups/quorate-web-1/cgroup.events";
-        sh(&format!("echo populated 1 >/run/events; mount --bind /run/events {events}"));
-        daemon.rig.limit_ms = 1_000;
-        let (outcome, lines) = daemon.rig.begin(Stop).finish();
-        sh(&format!("umount {events}"));
-        assert_eq!(outcome, Failed(Busy));
+        let cgroup = "/run/quorate/cgroups/quorate-web-1";
+        sh(&format!("echo populated 1 >/run/events; mount --bind /run/events {cgroup}/cgroup.events"));
+        let limit_ms = std::mem::replace(&mut daemon.rig.limit_ms, 1_000);
+        let lines = daemon.rig.expect(Stop, Failed(Busy));
         assert!(lines.ends_with("does not end, not even by SIGKILL"), "{lines}");
+
+        // It is not UTF-8, and so cannot be read.
+        fs::write("/run/events", [0xff]).unwrap();
+        daemon.rig.expect(Stop, Failed(Errno(libc::EIO as u8)));
+
+        fs::write("/run/events", "populated 1\n").unwrap();
+        daemon.rig.limit_ms = limit_ms;
+        let stop = daemon.rig.begin(Stop);
+        for _ in 0..2 {
+            let joins = format!("echo $$ >{cgroup}/cgroup.procs; exec sleep 600");
+            let mut late = Background(Command::new("sh").args(["-c", &joins]).spawn().unwrap());
+            wait_until("SIGKILL is repeated", || late.0.try_wait().unwrap().is_some());
+        }
+        sh(&format!("umount --lazy {cgroup}/cgroup.events"));
+        stop.expect(Done);
     });
 }

@@ -1,7 +1,7 @@
 //! systemd units. A script stands in for systemctl, with real processes and cgroups; the VMs have the real one.
 
 use quorate::agent::services::Resources;
-use quorate::base::service::Fault::{Busy, Exit, Misconfigured, NotInstalled, NotRunning};
+use quorate::base::service::Fault::{Busy, Errno, Exit, Misconfigured, NotInstalled, NotRunning};
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::config::service::Kind;
@@ -54,6 +54,9 @@ fn a_unit_may_start_only_between_its_start_and_its_stop() {
         sh("ln -s abc /run/systemd/units/invocation:web.service; rm /run/calls");
         rig.expect(Check, Done);
         assert!(!exists("/run/calls"), "a check of a healthy unit runs no program");
+        // No process has this id.
+        sh("printf 'abc 99999999' >/run/quorate/own/web.service; echo failed >/run/web.service.state");
+        rig.expect(Check, Failed(NotRunning));
 
         sh("rm /run/systemd/units/*; echo deactivating | tee /run/web.service.state /run/web.service.after");
         assert!(rig.expect(Check, Failed(NotRunning)).starts_with("web.service is deactivating"));
@@ -78,6 +81,10 @@ fn a_unit_is_not_stopped_while_systemd_gives_no_answer() {
     isolated(|| {
         let rig = web();
         rig.expect(Start, Done);
+        // As long as this exists, a start job could still succeed.
+        sh("cd /run/quorate/own; rm web.service; mkdir web.service");
+        rig.expect(Stop, Failed(Errno(libc::EISDIR as u8)));
+        sh("rmdir /run/quorate/own/web.service");
         script("/usr/local/sbin/systemctl", "exit 1");
         rig.expect(Stop, Failed(Exit(1)));
         sh("rmdir /run/systemd/system");
