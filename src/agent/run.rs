@@ -327,12 +327,10 @@ impl Agent {
 
     /// When the loop has to run again if nothing else happens.
     fn wake_ms(&self, now_ms: u64) -> u64 {
-        // If the core wants to run immediately, it runs in the next millisecond. A loop that never waits would starve the machine.
         let mut wake_ms = self.probes.tracker().deadline_ms().min(self.resources.deadline_ms(now_ms));
         if self.leaving != Leaving::Gone {
             wake_ms = wake_ms.min(self.node.deadline_ms()).min(self.plocks.deadline_ms());
         }
-        wake_ms = wake_ms.clamp(now_ms + 1, now_ms + REAP_MS);
         if self.console_pending {
             wake_ms = wake_ms.min(now_ms + CONSOLE_RETRY_MS);
         }
@@ -348,10 +346,13 @@ impl Agent {
         if !self.machine.refused.is_empty() {
             wake_ms = now_ms;
         }
-        wake_ms
+        // Anything that is due already runs in the next millisecond. A real-time loop that never waits starves the
+        // kernel's threads, and with them the answers of the disks.
+        wake_ms.clamp(now_ms + 1, now_ms + REAP_MS)
     }
 
-    /// Has a thread, a console or a client something for the loop? If not, they wake it when they have.
+    /// Has a thread, a console or a client something for the loop? If not, they wake it when they have. Only work that
+    /// the next turn can take may count, or the loop never sleeps.
     fn has_work(&mut self, cx: &mut Context<'_>) -> bool {
         let mut ready = false;
         if let Some(qdisk) = &self.machine.qdisk {
@@ -362,7 +363,7 @@ impl Agent {
             ready |= area.poll_done(cx).is_ready();
         }
         if let Some(spaces) = &self.machine.spaces {
-            ready |= spaces.poll_done(cx).is_ready();
+            ready |= spaces.poll_done(cx, self.takes_plock_requests()).is_ready();
         }
         for target in &self.machine.targets {
             ready |= target.poll_done(cx).is_ready();
@@ -561,3 +562,6 @@ fn start_spaces(cluster: &Cluster, node: NodeId, emulated: bool) -> Option<Space
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

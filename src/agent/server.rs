@@ -30,6 +30,8 @@ const _: () = assert!(2 * CLIENT_MS_MAX <= socket::DEADLINE.as_millis() as u64);
 const CLIENTS_PER_TURN: usize = 8;
 /// Clients that may be connected without having sent a request.
 const IDLE_MAX: usize = 8;
+/// Pause after a connection could not be accepted, for lack of descriptors or memory. It stays in the queue meanwhile.
+const ACCEPT_PAUSE_MS: u64 = 100;
 /// Length of the kernel's connection queue.
 const BACKLOG: i32 = 128;
 
@@ -40,6 +42,8 @@ type Answer = heapless::Vec<u8, { socket::ANSWER_BYTES_MAX }>;
 pub struct Server {
     listener: Async<UnixListener>,
     listener_ready: bool,
+    /// The listener is ignored until this time.
+    paused_until_ms: Option<u64>,
     /// Held until this process ends.
     _lock: File,
     /// The client that has not received all of its answer yet. There is a single buffer for answers, so the others wait for it.
@@ -75,8 +79,8 @@ impl Server {
         }
         let _lock = lock(path)?;
         let listener = Async::new(listen(path, read_group)?)?;
-        let answer = Box::new(Answer::new());
-        Ok(Server { listener, listener_ready: true, _lock, receiving: None, idle: heapless::Vec::new(), answer })
+        let (idle, answer) = (heapless::Vec::new(), Box::new(Answer::new()));
+        Ok(Server { listener, listener_ready: true, paused_until_ms: None, _lock, receiving: None, idle, answer })
     }
 
     /// Serves the clients as far as possible without blocking. The number of new clients per call is limited.
@@ -127,9 +131,12 @@ impl Server {
         let _ = self.idle.push(client);
     }
 
-    /// When the next client times out.
+    /// When `serve` has to run again. While a client receives its answer, nothing else is served or timed out.
     pub fn deadline_ms(&self) -> Option<u64> {
-        self.receiving.iter().chain(&self.idle).map(|client| client.until_ms).min()
+        match &self.receiving {
+            Some(client) => Some(client.until_ms),
+            None => self.idle.iter().map(|client| client.until_ms).chain(self.paused_until_ms).min(),
+        }
     }
 
     /// Wakes the task when a client is ready, or when there is a new connection.
@@ -137,17 +144,22 @@ impl Server {
         if let Some(client) = &self.receiving {
             return ready::to_write(&client.stream, cx);
         }
-        self.listener_ready = ready::to_read(&self.listener, cx);
+        self.listener_ready = self.paused_until_ms.is_none() && ready::to_read(&self.listener, cx);
         self.idle.iter().fold(self.listener_ready, |any, client| ready::to_read(&client.stream, cx) | any)
     }
 
     fn accept(&mut self, now_ms: u64) -> Option<Client> {
+        self.paused_until_ms.take_if(|until_ms| *until_ms <= now_ms);
         if !self.listener_ready {
             return None;
         }
-        let Ok((stream, _)) = self.listener.get_ref().accept() else {
-            self.listener_ready = false;
-            return None;
+        let stream = match self.listener.get_ref().accept() {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                self.listener_ready = false;
+                self.paused_until_ms = (error.kind() != io::ErrorKind::WouldBlock).then_some(now_ms + ACCEPT_PAUSE_MS);
+                return None;
+            }
         };
         let access = access(&stream);
         let stream = Async::new(stream).ok()?;
@@ -347,6 +359,23 @@ mod tests {
         };
         assert_eq!(serve(), CLIENTS_PER_TURN);
         assert_eq!(serve(), CLIENTS_PER_TURN + 1);
+        remove(&path);
+    }
+
+    #[test]
+    fn a_listener_that_cannot_accept_is_no_work_for_a_while() {
+        let path = path("stuck");
+        let mut server = Server::bind(&path, None).unwrap();
+        // A connected socket with input stands in for a listener without free descriptors: both are readable, and
+        // accept(2) fails.
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        theirs.write_all(b"x").unwrap();
+        server.listener = Async::new(std::os::fd::OwnedFd::from(ours).into()).unwrap();
+        let cx = &mut Context::from_waker(std::task::Waker::noop());
+        server.serve(0, &mut |_, _| {});
+        assert_eq!((server.poll(cx), server.deadline_ms()), (false, Some(ACCEPT_PAUSE_MS)));
+        server.serve(ACCEPT_PAUSE_MS, &mut |_, _| {});
+        assert!(server.poll(cx));
         remove(&path);
     }
 }

@@ -79,8 +79,6 @@ struct Heard {
     requests: heapless::Deque<(PlockRequest, Plock), REQUESTS_MAX>,
     /// Journals that GFS2 has recovered. They are only logged, so those that do not fit are dropped.
     recovered: heapless::Deque<(SpaceName, u16), ENTRIES_MAX>,
-    /// There are requests for which the main loop has not been woken yet.
-    rings: bool,
     waker: Option<Waker>,
 }
 
@@ -183,11 +181,13 @@ impl Spaces {
         heard.table.tell(under_way).map(Happened::event)
     }
 
-    /// Ready when there is something to collect. Otherwise wakes the task later.
-    pub fn poll_done(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Ready when there is something to collect. Otherwise wakes the task later. POSIX lock requests count only if the
+    /// caller `takes_requests` now: any user can queue them, and the loop would spin at real-time priority.
+    pub fn poll_done(&self, cx: &mut Context<'_>, takes_requests: bool) -> Poll<()> {
         let done = self.commands.poll_done(cx);
         let mut heard = self.shared.heard();
-        if done.is_ready() || heard.rings || !heard.recovered.is_empty() || heard.table.has_event(heard.under_way) {
+        let has_request = takes_requests && !heard.requests.is_empty();
+        if done.is_ready() || has_request || !heard.recovered.is_empty() || heard.table.has_event(heard.under_way) {
             return Poll::Ready(());
         }
         match &mut heard.waker {
@@ -204,9 +204,7 @@ impl Spaces {
 
     /// The next POSIX lock request.
     pub fn take_request(&mut self) -> Option<(PlockRequest, Plock)> {
-        let mut heard = self.shared.heard();
-        heard.rings = false;
-        heard.requests.pop_front()
+        self.shared.heard().requests.pop_front()
     }
 
     /// Sends the result of a POSIX lock request to the kernel.
@@ -311,7 +309,6 @@ impl Listener {
                     any = true;
                     // Cannot fail, because there is room.
                     let _ = heard.requests.push_back(info.request());
-                    heard.rings = true;
                     if let Some(waker) = heard.waker.take() {
                         waker.wake();
                     }
@@ -462,6 +459,20 @@ mod tests {
             std::mem::take(&mut self.log).iter().for_each(|line| each(line));
         }
         fn pause(&mut self, _: Duration) {}
+    }
+
+    /// For tests of the main loop: fake lockspaces, without a kernel or a listener.
+    impl Spaces {
+        pub(in crate::agent) fn fake() -> Spaces {
+            let commands = Worker::start_ordinary("fake", |Job { op, .. }| Done { op, result: Ok(()) }).unwrap();
+            Spaces { commands, shared: Arc::new(shared()), under_way: None, plocks: None }
+        }
+
+        /// Queues a request for one byte. False if the queue is full.
+        pub(in crate::agent) fn fake_request(&self, byte: u64) -> bool {
+            let lock = Plock { space: 1, inode: 1, owner: byte, pid: 1, exclusive: true, start: byte, end: byte };
+            self.shared.heard().requests.push_back((PlockRequest::Lock { waits: false }, lock)).is_ok()
+        }
     }
 
     fn name() -> SpaceName {

@@ -29,7 +29,7 @@ pub struct Serial {
     readable: bool,
     /// The device has accepted all output of this turn.
     writable: bool,
-    /// The tty was hung up by its other end or taken over by a getty. It would be readable forever without returning data.
+    /// The tty has failed, was hung up by its other end or was taken over by a getty. It would be readable forever without returning data.
     hung_up: bool,
 }
 
@@ -169,11 +169,12 @@ impl Read for Serial {
         self.readable = false;
         Ok(match &self.line {
             Line::Polled(fd) => match read(fd.get_ref(), buffer) {
-                Ok(0) | Err(Errno::IO) => {
+                Err(Errno::AGAIN | Errno::INTR) => 0,
+                Ok(0) | Err(_) => {
                     self.hung_up = true;
                     0
                 }
-                read => read.unwrap_or(0),
+                Ok(count) => count,
             },
             Line::Plain(_) => 0,
         })
@@ -238,5 +239,16 @@ mod tests {
         assert_eq!(serial.read(&mut buffer), Ok(0));
         let mut cx = Context::from_waker(std::task::Waker::noop());
         assert!(serial.poll_readable(&mut cx).is_pending());
+    }
+
+    #[test]
+    fn a_line_that_cannot_be_read_is_not_readable_for_ever() {
+        // The writing end of a pipe without a reader reports an error to poll(2), and EBADF to read(2).
+        let writer = OwnedFd::from(io::pipe().unwrap().1);
+        let mut serial = Serial::with(Line::Polled(Async::new(writer).unwrap()), true);
+        assert_eq!(Read::read(&mut serial, &mut [0; 8]), Ok(0));
+        assert!(
+            serial.hung_up && serial.poll_readable(&mut Context::from_waker(std::task::Waker::noop())).is_pending()
+        );
     }
 }

@@ -11,6 +11,11 @@ use crate::drv::clock;
 use crate::wire::Message;
 
 impl Agent {
+    /// Would `take_plocks` take a request of the kernel?
+    pub(super) fn takes_plock_requests(&self) -> bool {
+        self.leaving != Leaving::Gone && self.plocks.client.has_room()
+    }
+
     /// Processes the kernel's requests, and sends the pending messages.
     pub(super) fn take_plocks(&mut self) {
         if self.leaving == Leaving::Gone {

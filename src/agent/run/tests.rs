@@ -1,0 +1,86 @@
+//! Rules of the main loop, on an agent in this process. Its disks are emulated, and its lockspaces are fakes.
+
+use std::fs;
+use std::ops::{Deref, DerefMut};
+
+use super::*;
+use crate::config::build::Loopback;
+
+/// Node 1 of two, whose peer never starts.
+struct Lone {
+    agent: Agent,
+    folder: PathBuf,
+}
+
+impl Lone {
+    fn start(name: &str) -> Lone {
+        let folder = std::env::temp_dir().join(format!("quorate-run-{name}-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "d", qdisk: None };
+        let mut cluster = Box::new(plan.cluster().unwrap());
+        // The kernel chooses the port.
+        cluster.nodes[0].addresses[0].port = 0;
+        let (node, emulate, socket) = (cluster.nodes[0].id, Some(folder.display().to_string()), folder.join("socket"));
+        let setup = Setup { cluster, node, boot_id: 1, emulate, payload: false, socket };
+        let mut agent = Agent::start(setup, Consoles::none()).unwrap();
+        agent.machine.spaces = Some(Spaces::fake());
+        // The children of this process belong to other tests.
+        agent.reap_ms = u64::MAX;
+        Lone { agent, folder }
+    }
+
+    fn spaces(&self) -> &Spaces {
+        self.machine.spaces.as_ref().unwrap()
+    }
+
+    /// Takes turns until the loop would sleep. False if it never would.
+    fn comes_to_rest(&mut self) -> bool {
+        (0..1000).any(|_| {
+            self.turn();
+            !self.has_work(&mut Context::from_waker(Waker::noop()))
+        })
+    }
+}
+
+impl Deref for Lone {
+    type Target = Agent;
+    fn deref(&self) -> &Agent {
+        &self.agent
+    }
+}
+
+impl DerefMut for Lone {
+    fn deref_mut(&mut self) -> &mut Agent {
+        &mut self.agent
+    }
+}
+
+impl Drop for Lone {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.folder);
+    }
+}
+
+#[test]
+fn lock_requests_are_work_only_while_they_can_be_taken() {
+    let mut agent = Lone::start("plocks");
+    // Without a coordinator no request is answered.
+    for byte in 0..200 {
+        let (is_taken, is_queued) = (agent.plocks.client.has_room(), agent.spaces().fake_request(byte));
+        assert!(!is_taken || (is_queued && agent.has_work(&mut Context::from_waker(Waker::noop()))));
+        assert!(agent.comes_to_rest(), "with {byte} waiting requests");
+    }
+    assert!(!agent.spaces().fake_request(200), "the queue is full");
+
+    let mut agent = Lone::start("plocks-gone");
+    agent.leaving = Leaving::Gone;
+    assert!(agent.spaces().fake_request(0) && agent.comes_to_rest());
+}
+
+#[test]
+fn work_that_is_due_does_not_keep_the_loop_from_sleeping() {
+    let mut agent = Lone::start("due");
+    agent.machine.refused.push_back(Refused::Space(1)).unwrap();
+    let now_ms = clock::boottime_ms();
+    assert_eq!(agent.wake_ms(now_ms), now_ms + 1);
+}
