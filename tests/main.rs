@@ -54,6 +54,7 @@ mod rhcs;
 mod scsi_emu;
 mod scsi_golden;
 mod scsi_target;
+mod second_agent;
 mod service_commands;
 mod service_texts;
 mod setup;

@@ -13,6 +13,7 @@ use quorate::ui::{Exit, socket};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::lab::Lab;
+use crate::namespace::inside;
 use crate::process::Agent;
 use crate::text::unwrapped;
 
@@ -99,16 +100,18 @@ fn applied_configurations_are_recorded() {
 /// without the right to reset this machine in case that option fails.
 #[test]
 fn a_requested_reset_is_recorded_before_it_happens() {
+    // That user has to take the lock of the machine.
+    if !inside("requests::a_requested_reset_is_recorded_before_it_happens", "mount -t tmpfs -o mode=777 none /run") {
+        return;
+    }
     let lab = Lab::new("reset", 1, |cluster| cluster.data[0].device = "/nonexistent/disk".try_into().unwrap());
     let agent = lab.agent(1);
     // With a limit above 0 the agent could lock its memory but then create no threads. A refusal causes only a warning.
     let mut command = Command::new("prlimit");
     command.arg("--memlock=0");
-    if rustix::process::getuid().is_root() {
-        fs::set_permissions(lab.folder.join("config"), fs::Permissions::from_mode(0o644)).unwrap();
-        fs::set_permissions(&lab.folder, fs::Permissions::from_mode(0o777)).unwrap();
-        command.args(["setpriv", "--reuid", USER, "--regid", USER, "--clear-groups", "--bounding-set=-all"]);
-    }
+    fs::set_permissions(lab.folder.join("config"), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(&lab.folder, fs::Permissions::from_mode(0o777)).unwrap();
+    command.args(["setpriv", "--reuid", USER, "--regid", USER, "--clear-groups", "--bounding-set=-all"]);
     command.arg(lab.copy_binary()).args(agent.get_args());
     let mut agent = Agent::start(command.args(["--self-fence", "exit", "--watchdog", "none"]));
     agent.wait_line("Started as incarnation");

@@ -6,13 +6,12 @@
 //! initramfs and at shutdown (ROOT_STORAGE_DAEMONS). Nothing of the old root is needed later: the binary is static and locked in memory,
 //! children are started from /proc/self/exe, and the socket is in /run, which is moved.
 
-use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::drv::{process, root};
+use crate::drv::{lock_file, process, root};
 use crate::ui::Exit;
 use crate::ui::options::AgentCommand;
 use crate::ui::query::{Goal, SocketQuery};
@@ -76,11 +75,11 @@ pub fn start(options: &AgentCommand) -> Exit {
 /// Takes the start-up lock. The agent holds the locked file as its standard input until it detaches. `None` if another agent
 /// holds the lock.
 fn lock(name: &str) -> Option<Stdio> {
-    let path = socket::path(name).with_added_extension("starting");
-    let _ = path.parent().map(fs::create_dir_all);
-    // If the lock file cannot be created, start the agent anyway. It will report what is wrong with the directory.
-    let Ok(file) = File::create(path) else { return Some(Stdio::null()) };
-    (!matches!(file.try_lock(), Err(TryLockError::WouldBlock))).then(|| file.into())
+    match lock_file::take(&socket::path(name).with_added_extension("starting")) {
+        Ok(file) => file.map(Stdio::from),
+        // The agent starts anyway, and reports what is wrong with the directory.
+        Err(_) => Some(Stdio::null()),
+    }
 }
 
 /// Probes for an agent on this socket. `None` if there is none.

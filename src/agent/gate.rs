@@ -3,6 +3,7 @@
 //! The gate opens once per boot of the machine, since each boot has exactly one incarnation. Before it opens, a marker with the boot id is
 //! written. If an agent finds that marker at start, or a lockspace or cluster file system in use, it would be a second incarnation in the
 //! same boot. It resets the machine instead of joining, because its writes would be indistinguishable from those of its predecessor.
+//! All that is also true of a healthy member, so an agent first takes a lock that shows that no other one is alive.
 
 use std::fmt;
 use std::fs;
@@ -17,6 +18,8 @@ use crate::base::{Incarnation, NodeId, ViewId};
 
 /// Directory of the markers. It is on a tmpfs, which is lost in a reboot.
 pub const MARKERS: &str = "/run/quorate";
+/// The agent of this machine holds this lock as long as it lives, whichever socket it has.
+pub const AGENT_LOCK: &str = "/run/quorate/machine-lock";
 /// Contents of the marker after the node has left the cluster.
 const LEFT: &str = "left\n";
 /// Directories in which the kernel shows lockspaces and cluster file systems in use.

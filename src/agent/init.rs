@@ -17,7 +17,7 @@ use crate::base::NodeId;
 use crate::config::{Address, Cluster, blob};
 use crate::drv::boot::Interface;
 use crate::drv::neighbours::Claim;
-use crate::drv::{boot, clock, probe, process, program, reset, rtnetlink};
+use crate::drv::{boot, clock, lock_file, probe, process, program, reset, rtnetlink};
 use crate::heuristics::Outcome;
 use crate::ui::options::{AgentCommand, SelfFenceWay};
 use crate::ui::{Exit, socket};
@@ -68,6 +68,10 @@ pub enum CannotStart {
     Runtime(std::io::Error),
     /// The configuration fences by watchdog, but this machine's watchdog is unsuitable.
     Watchdog(String),
+    /// Another agent is running on this machine.
+    Running,
+    /// The lock that would tell cannot be taken.
+    Lock(std::io::Error),
     /// The agent already ran in this boot.
     Stale(StaleBoot),
 }
@@ -95,6 +99,10 @@ impl fmt::Display for CannotStart {
                 "the configuration fences by watchdog, but this machine has no suitable one: {why}; add one \
                  (i6300esb, or the module softdog), or use disks with reservations"
             ),
+            CannotStart::Running => f.write_str("already running on this machine; see `quorate status`"),
+            CannotStart::Lock(why) => {
+                write!(f, "cannot lock {}: {why}; it needs root and a writable /run", gate::AGENT_LOCK)
+            }
             CannotStart::Stale(why) => write!(f, "{why}; reset the machine before it joins again"),
         }
     }
@@ -104,7 +112,10 @@ impl CannotStart {
     /// Exit code of a daemon.
     pub fn exit(&self) -> Exit {
         match self {
-            CannotStart::Runtime(_) | CannotStart::Watchdog(_) => Exit::Start,
+            CannotStart::Lock(why) if why.kind() == std::io::ErrorKind::PermissionDenied => Exit::Permission,
+            CannotStart::Runtime(_) | CannotStart::Watchdog(_) | CannotStart::Running | CannotStart::Lock(_) => {
+                Exit::Start
+            }
             CannotStart::Stale(_) => Exit::StaleBoot,
             CannotStart::Read(..) | CannotStart::Blob(..) | CannotStart::WhoAmI(_) | CannotStart::NoSuchNode(_) => {
                 Exit::Config
@@ -146,6 +157,10 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         if let Some(folder) = options.emulate.as_deref().filter(|folder| !Path::new(folder).is_dir()) {
             let why = format!("--emulate {folder}: no such directory; create it, with a file for each disk");
             return Err(CannotStart::Runtime(std::io::Error::other(why)));
+        }
+        // An emulated agent is a machine of its own.
+        if options.emulate.is_none() {
+            lock_machine()?;
         }
         let node = match options.early {
             true => settle_early(&cluster, options, &mut consoles)?,
@@ -204,6 +219,9 @@ pub fn first_process() -> ! {
     log::info!("{modules} kernel modules loaded");
     flush(&mut consoles);
     if let Err(error) = prepare(reset::Way::Reset) {
+        log_and_wait(&error, &mut consoles);
+    }
+    while let Err(error) = lock_machine() {
         log_and_wait(&error, &mut consoles);
     }
     let boot_id = loop {
@@ -441,6 +459,12 @@ fn write_pid(path: Option<&str>) -> Result<(), CannotStart> {
 
 fn mac_text(mac: [u8; 6]) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
+}
+
+/// Makes this process the only agent of the machine until it ends. Nothing of the machine may be changed before that.
+fn lock_machine() -> Result<(), CannotStart> {
+    let lock = lock_file::take(Path::new(gate::AGENT_LOCK)).map_err(CannotStart::Lock)?;
+    lock.map(std::mem::forget).ok_or(CannotStart::Running)
 }
 
 /// The boot id. Resets the machine if the gate was already opened in this boot. In emulation every process counts as a boot.

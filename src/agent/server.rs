@@ -8,7 +8,7 @@ use core::fmt;
 use core::task::Context;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 use smol::Async;
 
-use crate::drv::ready;
+use crate::drv::{lock_file, ready};
 use crate::ui::answer;
 use crate::ui::query::SocketQuery;
 use crate::ui::socket;
@@ -240,17 +240,9 @@ fn access(stream: &UnixStream) -> Access {
 
 /// Prevents a second agent on this path. A killed agent leaves its socket behind but not its lock.
 fn lock(path: &Path) -> io::Result<File> {
-    let mut lock_path = path.as_os_str().to_owned();
-    lock_path.push(".lock");
-    let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&lock_path)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(fs::TryLockError::WouldBlock) => Err(io::Error::new(
-            io::ErrorKind::AddrInUse,
-            "another agent is using it; choose another path with --socket",
-        )),
-        Err(fs::TryLockError::Error(error)) => Err(error),
-    }
+    lock_file::take(&path.with_added_extension("lock"))?.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::AddrInUse, "another agent is using it; choose another path with --socket")
+    })
 }
 
 fn listen(path: &Path, read_group: Option<u32>) -> io::Result<UnixListener> {

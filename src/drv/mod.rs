@@ -12,6 +12,7 @@ pub mod emu;
 pub mod file_error;
 pub mod ioc_pr;
 pub mod kmsg;
+pub mod lock_file;
 pub mod misc;
 pub mod mount;
 pub mod multipath;

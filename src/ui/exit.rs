@@ -20,7 +20,7 @@ pub enum Exit {
     Device = 6,
     /// The agent, or a disk, did not answer in time.
     Timeout = 7,
-    /// The agent could not get a socket, thread or memory, and took no action.
+    /// The agent took no action: one is already running, or it got no socket, thread or memory.
     Start = 8,
     /// The gate was already opened in this boot: only a reset starts a new incarnation of this node.
     StaleBoot = 85,
@@ -65,7 +65,7 @@ impl Exit {
             Exit::Config => "the configuration is missing, damaged or refused",
             Exit::Device => "a device is missing, too small, has foreign data, or failed",
             Exit::Timeout => "the agent, or a disk, did not answer in time",
-            Exit::Start => "the agent could not get a socket, thread or memory, and took no action",
+            Exit::Start => "the agent took no action: one is already running, or it got no socket, thread or memory",
             Exit::StaleBoot => "`agent --self-fence exit`: a gate was already opened in this boot; reset the machine",
             Exit::SelfFence => "`agent --self-fence exit` or `--emulate`: the node fenced itself",
         }

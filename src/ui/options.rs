@@ -5,8 +5,8 @@ use argh::{ArgsInfo, FromArgs};
 use super::socket;
 use crate::base::NodeId;
 
-/// Run this node's agent. Exits with 86 when it fences itself and may not reset the machine, with 85 when the gate was
-/// already opened in this boot.
+/// Run this node's agent. Exits with 8 when one is already running, with 86 when it fences itself and may not reset the
+/// machine, with 85 when the gate was already opened in this boot.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "agent")]
 pub struct AgentCommand {

@@ -19,10 +19,10 @@ mod survey;
 
 use std::fs::{self, File};
 use std::io::IsTerminal;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use super::config::{self, Loaded, differences, preview};
+use crate::drv::lock_file;
 use crate::ui::Exit;
 use crate::ui::socket::{self, Failure};
 use hosts::Hosts;
@@ -186,8 +186,6 @@ impl SetupCommand {
 
 /// Keeps a second run on this machine out, until the file is closed.
 fn lock() -> Result<File, Failure> {
-    let file = File::options().append(true).create(true).mode(0o600).open(LOCK);
-    let file = file.map_err(|error| (Exit::No, format!("Cannot create {LOCK}: {error}.")))?;
-    file.try_lock().map_err(|_| (Exit::No, "Another `quorate setup` runs on this machine. Wait for it.".into()))?;
-    Ok(file)
+    let file = lock_file::take(Path::new(LOCK)).map_err(|error| (Exit::No, format!("Cannot lock {LOCK}: {error}.")))?;
+    file.ok_or((Exit::No, "Another `quorate setup` runs on this machine. Wait for it.".into()))
 }
