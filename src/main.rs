@@ -14,8 +14,7 @@ const STACK_BYTES: usize = 640 * 1024;
 
 fn main() -> ExitCode {
     process::touch_stack::<STACK_BYTES>();
-    // The kernel passes unknown words of its command line to init as arguments, so they are ignored.
-    if process::is_init() {
+    if std::process::id() == 1 && quorate::cli::is_boot(std::env::args_os()) {
         init::first_process();
     }
     quorate::cli::main(

@@ -31,6 +31,7 @@ mod console_noise;
 mod console_password;
 mod docs;
 mod early;
+mod first_process;
 mod frames;
 mod heuristics;
 mod hooks;

@@ -209,6 +209,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
 
 /// PID 1 of an image. Never returns.
 pub fn first_process() -> ! {
+    process::become_init();
     begin();
     boot::mount_all(&mut |line| log::error!("{line}"));
     let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();

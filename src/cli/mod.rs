@@ -33,6 +33,8 @@ pub mod show;
 pub mod system;
 pub mod wait;
 
+use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
 use argh::FromArgs;
@@ -57,6 +59,20 @@ Usage: quorate COMMAND
 
 `quorate --help` lists all commands.
 ";
+
+/// True if process 1 with this command line is the init of a machine, and not a command in a container.
+///
+/// The kernel starts it by the name `init`, and passes it the words of its own command line that it does not know
+/// (init/main.c unknown_bootoption). They are ignored, unless the first is a command.
+pub fn is_boot(mut words: impl Iterator<Item = OsString>) -> bool {
+    let is_init = words.next().is_some_and(|path| Path::new(&path).ends_with("init"));
+    let mut known = commands().chain(["help", "--help", "-h", "--version", "-V"]);
+    is_init && words.next().is_none_or(|first| known.all(|word| first != word))
+}
+
+fn commands() -> impl Iterator<Item = &'static str> {
+    <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
+}
 
 /// Parses the command line and runs the command. `agent` and `payload` run the agent and its payload writer.
 pub fn main(
@@ -205,7 +221,6 @@ pub fn unknown_command(words: &[&str]) -> Option<String> {
     if let Some(meant) = usage::synonym(&typed) {
         return Some(format!("There is no command `{typed}`; did you mean `{meant}`?"));
     }
-    let commands = || <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name);
     let unknown = |word: &str, of: &str, known: &[&str]| {
         let wrong = !word.starts_with('-') && word != "help" && !known.contains(&word);
         wrong.then(|| match nearest(word, known.iter().copied()) {
@@ -228,7 +243,7 @@ pub fn unknown_command(words: &[&str]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::unknown_command;
+    use super::{is_boot, unknown_command};
 
     #[test]
     fn an_unknown_command_gets_a_suggestion() {
@@ -260,6 +275,19 @@ mod tests {
             (&[], None),
         ] {
             assert_eq!(unknown_command(words).as_deref(), want, "{words:?}");
+        }
+    }
+
+    #[test]
+    fn only_init_without_a_command_boots_a_machine() {
+        let boots = |line: &str| is_boot(line.split_whitespace().map(Into::into));
+        for line in ["/init", "/sbin/init", "/init splash", "/init -s", "/init nomodeset status"] {
+            assert!(boots(line), "{line}");
+        }
+        for line in
+            ["/init status", "/init agent", "/init --help", "quorate", "/usr/sbin/quorate stauts", "clustat", ""]
+        {
+            assert!(!boots(line), "{line}");
         }
     }
 }

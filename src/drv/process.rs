@@ -4,6 +4,7 @@
 use std::fmt;
 use std::fs;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::{Mode, OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
@@ -176,9 +177,16 @@ pub fn is_child_of(parent: u32) -> bool {
     std::os::unix::process::parent_id() == parent
 }
 
-/// True in PID 1.
+static IS_INIT: AtomicBool = AtomicBool::new(false);
+
+/// Records that this process is the init of its machine.
+pub fn become_init() {
+    IS_INIT.store(true, Ordering::SeqCst);
+}
+
+/// True after `become_init`. A command that is process 1 of a container is not the init of the machine.
 pub fn is_init() -> bool {
-    rustix::process::getpid().is_init()
+    IS_INIT.load(Ordering::SeqCst)
 }
 
 /// True if this child has ended. It remains a zombie, so its process id is not reused.

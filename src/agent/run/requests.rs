@@ -7,7 +7,7 @@ use crate::agent::machine::Machine;
 use crate::base::directives::ServiceRequest;
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::event::Event;
-use crate::drv::reset;
+use crate::drv::{process, reset};
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::services::requests;
 
@@ -83,7 +83,7 @@ impl Agent {
         // In a single-node cluster there is no peer to ask, and none to fence us.
         let end = if self.cluster.nodes.len() == 1 { End::Left } else { end };
         log::info!("{end}; {}", if self.shutdown.is_some() { "shutting down" } else { "reboot the machine to rejoin" });
-        if std::process::id() != 1 || self.shutdown.is_some() {
+        if !process::is_init() || self.shutdown.is_some() {
             self.ended_ms = Some(now_ms);
         }
     }
