@@ -64,12 +64,13 @@ fn put(what: std::fmt::Arguments<'_>) {
     let _ = waiting.text.push(b'\n');
 }
 
-/// Writes text to a string and drops what does not fit.
+/// Writes one line to a string, and drops what does not fit. Control characters are replaced, since a name from a disk
+/// could otherwise forge a line or command a terminal.
 pub(super) struct Truncated<'a, const N: usize>(pub &'a mut heapless::String<N>);
 
 impl<const N: usize> Write for Truncated<'_, N> {
     fn write_str(&mut self, text: &str) -> std::fmt::Result {
-        text.chars().try_for_each(|c| self.0.push(c).map_err(|_| std::fmt::Error))
+        text.chars().try_for_each(|c| self.0.push(if c.is_control() { '?' } else { c }).map_err(|_| std::fmt::Error))
     }
 }
 
@@ -94,4 +95,16 @@ pub fn to_standard_error() {
     take(&mut |text| {
         let _ = rustix::io::write(rustix::stdio::stderr(), text);
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_forge_a_line() {
+        let mut line = heapless::String::<12>::new();
+        assert!(Truncated(&mut line).write_str("a\x1b[2J\nquorate: forged").is_err());
+        assert_eq!(line, "a?[2J?quorat");
+    }
 }

@@ -14,7 +14,7 @@ mod services;
 
 use std::fmt::{Display, Write as _};
 use std::fs::File;
-use std::io::{BufReader, Write as _};
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
 use argh::{ArgsInfo, FromArgs};
@@ -293,8 +293,7 @@ fn warn_of_mistakes(loaded: &Loaded) {
 }
 
 fn print(text: &str) {
-    // A closed pipe (`| head`) is not an error.
-    let _ = std::io::stdout().write_all(text.as_bytes());
+    print!("{text}");
 }
 
 /// Word-wraps the text and appends a newline.

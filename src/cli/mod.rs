@@ -1,17 +1,17 @@
 //! L5: the commands. Most of them ask an agent through its socket.
 
-/// std's macros panic on a broken pipe. These discard the output instead.
+/// std's macros panic on a broken pipe. These discard the output instead, and replace control characters.
 macro_rules! print {
-    ($($text:tt)*) => {{ let _ = std::io::Write::write_fmt(&mut std::io::stdout(), format_args!($($text)*)); }};
+    ($($text:tt)*) => { $crate::cli::put(&mut std::io::stdout(), format_args!($($text)*)) };
 }
 macro_rules! println {
-    ($($text:tt)*) => {{ let _ = std::io::Write::write_fmt(&mut std::io::stdout(), format_args!("{}\n", format_args!($($text)*))); }};
+    ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
 }
 macro_rules! eprint {
-    ($($text:tt)*) => {{ let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($text)*)); }};
+    ($($text:tt)*) => { $crate::cli::put(&mut std::io::stderr(), format_args!($($text)*)) };
 }
 macro_rules! eprintln {
-    ($($text:tt)*) => {{ let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{}\n", format_args!($($text)*))); }};
+    ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
 }
 
 mod ask;
@@ -41,6 +41,7 @@ use argh::FromArgs;
 
 use crate::base::nearest::nearest;
 use crate::ui::options::{AgentCommand, PayloadCommand};
+use crate::ui::printable::Printable;
 use crate::ui::{Exit, Noun, usage};
 use command::{Arguments, Command};
 
@@ -59,6 +60,10 @@ Usage: quorate COMMAND
 
 `quorate --help` lists all commands.
 ";
+
+fn put(out: &mut dyn std::io::Write, text: std::fmt::Arguments<'_>) {
+    let _ = write!(out, "{}", Printable(text));
+}
 
 /// True if process 1 with this command line is the init of a machine, and not a command in a container.
 ///

@@ -4,7 +4,6 @@
 //! device or the kernel took longer than `--timeout`.
 
 use std::fmt::Display;
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
@@ -287,7 +286,7 @@ fn end(command: &str, result: Result<(), socket::Failure>) -> Exit {
 
 /// Prints the result. A closed pipe is not an error.
 fn say(what: impl Display) {
-    let _ = writeln!(std::io::stdout(), "{what}");
+    println!("{what}");
 }
 
 /// Writes a message to standard error.

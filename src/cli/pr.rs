@@ -199,7 +199,7 @@ impl PrCommandLine {
     pub fn run(self) -> Exit {
         match self.act() {
             Ok(text) => {
-                let _ = io::Write::write_all(&mut io::stdout(), text.as_bytes());
+                print!("{text}");
                 Exit::Ok
             }
             Err((exit, why)) => {

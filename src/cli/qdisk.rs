@@ -13,7 +13,7 @@ mod show;
 mod survey;
 
 use std::fmt::{Display, Write as _};
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -206,8 +206,7 @@ pub(super) fn words() -> impl Iterator<Item = &'static str> {
 }
 
 fn print(text: String) {
-    // A closed pipe (`| head`) is not an error.
-    let _ = io::stdout().write_all(text.as_bytes());
+    print!("{text}");
 }
 
 /// Word-wraps the text and appends a newline.

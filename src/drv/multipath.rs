@@ -91,9 +91,9 @@ pub fn permit_only(device: &Path) -> io::Result<()> {
     fs::write(Path::new(PERMITS).join(wwid), "")
 }
 
-/// Different disks may share an identifier of any other kind.
+/// Different disks may share an identifier of any other kind. The target chooses the text, and it names a file here.
 fn is_unique(wwid: &str) -> bool {
-    wwid.starts_with("naa.") || wwid.starts_with("eui.")
+    (wwid.starts_with("naa.") || wwid.starts_with("eui.")) && !wwid.contains('/')
 }
 
 /// Identifies a path device. The kernel reuses names, but not sequence numbers.
@@ -279,5 +279,10 @@ mod tests {
             assert_eq!(check_setup(&root), Ok(()));
         }
         fs::remove_dir_all(&root).unwrap();
+    }
+
+    #[test]
+    fn only_an_identifier_that_is_unique_and_no_path_names_a_disk() {
+        assert_eq!(["naa.61", "eui.7", "t10.ATA", "naa./../x"].map(is_unique), [true, true, false, false]);
     }
 }

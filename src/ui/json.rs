@@ -108,7 +108,7 @@ impl Write for Escape<'_> {
             match c {
                 '"' => self.0.write_str("\\\"")?,
                 '\\' => self.0.write_str("\\\\")?,
-                c if c < ' ' => write!(self.0, "\\u{:04x}", c as u32)?,
+                c if c.is_control() => write!(self.0, "\\u{:04x}", c as u32)?,
                 c => self.0.write_char(c)?,
             }
         }

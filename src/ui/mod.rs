@@ -12,6 +12,7 @@ pub mod json;
 pub mod noun;
 pub mod options;
 pub mod password;
+pub mod printable;
 pub mod query;
 pub mod refusal;
 pub mod remark;

@@ -4,11 +4,13 @@ use core::fmt::{self, Write};
 
 use heapless::String;
 
+use super::printable::printable;
+
 /// Columns of the narrowest supported terminal.
 pub const COLUMNS: usize = 80;
 
 /// Breaks lines between words after at most 80 columns, and indents the continuation. A longer word, like a device path, stays whole so
-/// that it can be copied.
+/// that it can be copied. Control characters are replaced.
 pub struct Wrap<'a> {
     out: &'a mut dyn Write,
     indent: usize,
@@ -47,7 +49,7 @@ impl<'a> Wrap<'a> {
 
 impl Write for Wrap<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        for c in text.chars() {
+        for c in text.chars().map(printable) {
             match c {
                 '\n' => {
                     self.end_word()?;

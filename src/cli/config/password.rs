@@ -52,7 +52,7 @@ fn ask(terminal: &Terminal, what: &str) -> Result<Secret, Failure> {
             Heard::End => Typed::Cancelled,
         };
         if done != Typed::More {
-            eprint!("\r\n");
+            let _ = std::io::Write::write_all(&mut std::io::stderr(), b"\r\n");
         }
         match done {
             Typed::More => {}

@@ -1,7 +1,6 @@
 //! `mkqdisk`: an RHCS-compatible front end to `quorate qdisk`.
 
 use std::fmt::{self, Write as _};
-use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -79,7 +78,7 @@ fn list(label: Option<&str>) -> ExitCode {
         Err(exit) => return code(exit),
     };
     // A closed pipe is not an error.
-    let _ = io::stdout().write_all(render(&found).as_bytes());
+    print!("{}", render(&found));
     code(if label.is_some() && found.is_empty() { Exit::No } else { Exit::Ok })
 }
 
