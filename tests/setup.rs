@@ -2,6 +2,7 @@
 //! here: the VMs test that.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
@@ -108,4 +109,28 @@ fn config_new_only_writes_the_file() {
 fn a_mount_point_hides_no_files() {
     let Some(machines) = Machines::new("a_mount_point_hides_no_files") else { return };
     machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &["/usr/share is not empty on n2"]);
+}
+
+#[test]
+fn text_from_disks_and_machines_is_data() {
+    let Some(machines) = Machines::new("text_from_disks_and_machines_is_data") else { return };
+    // The superblock of a GFS2 (linux/gfs2_ondisk.h), as far as blkid reads it.
+    let mut superblock = [0; 512];
+    for (at, number) in [(0, 0x0116_1970), (4, 1), (24, 1801), (28, 1900), (36, 4096u32)] {
+        superblock[at..at + 4].copy_from_slice(&number.to_be_bytes());
+    }
+    let label = br"my-cluster:s\t/x\n/dev/sdc\t/root/.ssh * PTTYPE=x";
+    superblock[160..160 + label.len()].copy_from_slice(label);
+    let disk = fs::File::options().write(true).open(machines.0.0.join("sdb")).unwrap();
+    disk.write_all_at(&superblock, 65536).unwrap();
+    fs::write(machines.0.0.join("block/sdb/device/model"), "* \\nbusy sdb /\nbusy sdb /").unwrap();
+    fs::write(machines.0.0.join("n2/os-release"), "PRETTY_NAME='\x1b[2J\\nrival sbd\nrival sbd'").unwrap();
+
+    let texts = [r#""model":"* \\nbusy sdb / busy sdb /""#, r#""system":"?[2J\\nrival sbd?rival sbd""#, "PTTYPE=x"];
+    let output = machines.expect("setup n2 n3 --qdisk none --yes", 1, &texts);
+    assert!(output.contains("cannot stand in /etc/fstab") && output.matches(r#""problem""#).count() == 1, "{output}");
+    machines.run("n3", "[ ! -e /etc/fstab ]");
+    let said = machines
+        .run("n1", "quorate setup \"$(printf '\\033[2J')\" --dry-run 2>&1; quorate \"-$(printf '\\033')\" 2>&1; :");
+    assert!(said.contains("?[2J") && !said.contains('\x1b'), "{said:?}");
 }

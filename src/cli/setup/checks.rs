@@ -4,7 +4,7 @@ use super::options::SetupCommand;
 use super::propose::Choices;
 use super::source::SOURCE;
 use super::step::Plan;
-use super::survey::{Address, Survey, names};
+use super::survey::{Address, Survey, is_plain, names};
 use crate::cli::remote::quote;
 use crate::config::Cluster;
 
@@ -22,6 +22,9 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
     let own = machines[0].name();
     for machine in machines {
         let (name, joins) = (machine.name(), !machine.has("member"));
+        if !is_plain(name) {
+            plan.refuse(format!("`{name}` cannot name a node. Change it there with `hostnamectl hostname NAME`."));
+        }
         let version = machine.one("quorate");
         if !["", VERSION].contains(&version) && options.package.is_none() {
             let text = format!(

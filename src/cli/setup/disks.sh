@@ -1,10 +1,20 @@
 # Prints one fact in each line about this machine's agent and disks. It only
 # reads, and needs nothing beyond Debian's required packages.
-echo "name $(uname -n)"
+
+# Disks and other machines choose parts of the facts, and must not add one.
+# echo would turn their backslashes into line breaks.
+fact() {
+	case $* in
+	*[[:cntrl:]]*) printf '%s' "$*" | tr '[:cntrl:]' '?' && echo ;;
+	*) printf '%s\n' "$*" ;;
+	esac
+}
+
+fact "name $(uname -n)"
 agent=$(quorate config status --json 2>/dev/null)
 case $? in
 3 | 127) agent= ;;
-*) echo "agent ${agent:=silent}" ;;
+*) fact "agent ${agent:=silent}" ;;
 esac
 
 # Prints what $3 bytes of $device hold, from offset $2 on, as volume $1. Other
@@ -12,13 +22,15 @@ esac
 contents() {
 	found=$(blkid -p -O "$2" -S "$3" -o export "$device" 2>/dev/null)
 	code=$? kind= label=
-	for pair in $found; do
+	while IFS= read -r pair; do
 		case $pair in
 		TYPE=*) kind=${pair#*=} ;;
 		PTTYPE=*) kind=${kind:-partitions} ;;
 		LABEL=*) label=${pair#*=} ;;
 		esac
-	done
+	done <<-END
+		$found
+	END
 	read="dd if=$device iflag=direct,skip_bytes skip=$2 status=none"
 	if [ -n "$kind" ]; then
 		:
@@ -29,22 +41,22 @@ contents() {
 		kind=qdisk
 		label=$($read bs=4k count=1 | head -c 80 | tail -c 32 | tr -cd '!-~')
 	fi
-	echo "volume $1 $3 ${kind:-unknown} $label"
+	fact "volume $1 $3 ${kind:-unknown} $label"
 }
 
 for folder in /sys/block/*; do
 	disk=${folder##*/} device=/dev/${folder##*/}
 	wwid=$(cat "$folder/device/wwid" "$folder/wwid" 2>/dev/null | head -n 1)
 	[ -n "$wwid" ] && [ -e "$device" ] && [ "${disk#sr}" = "$disk" ] || continue
-	echo "disk $disk $wwid"
-	echo "model $disk" $(cat "$folder/device/vendor" "$folder/device/model")
+	fact "disk $disk $wwid"
+	fact "model $disk $(cat "$folder/device/vendor" "$folder/device/model" | tr -s ' \n' ' ')"
 	for address in "$folder"/device/scsi_disk/*; do
-		echo "lun $disk ${address##*:}"
+		fact "lun $disk ${address##*:}"
 	done
 	lsblk -nro NAME,TYPE,MOUNTPOINT "$device" | while read -r name kind at; do
 		case $kind:$at in
 		disk: | part:) ;;
-		*) echo "busy $disk ${at:-$name}" ;;
+		*) fact "busy $disk ${at:-$name}" ;;
 		esac
 	done
 	dd if="$device" iflag=nocache count=0 status=none
@@ -52,12 +64,12 @@ for folder in /sys/block/*; do
 	partx -gro NR,START,SECTORS,NAME "$device" |
 		while read -r number start sectors name; do
 			contents "$disk-part$number" $((start * 512)) $((sectors * 512))
-			echo "partition $disk-part$number $name"
+			fact "partition $disk-part$number $name"
 			grep -qsx "$start" "$folder/$disk$number/start" \
-				"$folder/${disk}p$number/start" || echo "outdated $disk"
+				"$folder/${disk}p$number/start" || fact "outdated $disk"
 		done
 	[ -n "$agent" ] || ! quorate pr keys "$device" | grep -q '[0-9] registered' ||
-		echo "keys $disk"
+		fact "keys $disk"
 done 2>/dev/null
 # After `pr keys` udev rereads the partitions, whose devices vanish meanwhile.
 udevadm settle --timeout 30 2>/dev/null

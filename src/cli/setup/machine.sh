@@ -1,25 +1,25 @@
 # Follows disks.sh, and prints the other facts about this machine.
 exec 2>/dev/null
-(. /etc/os-release && echo "system $PRETTY_NAME")
+(. /etc/os-release && fact "system $PRETTY_NAME")
 kernel=$(uname -r)
-echo "kernel $kernel"
+fact "kernel $kernel"
 boot=$(cat /proc/sys/kernel/random/boot_id)
-echo "boot $boot"
-echo "hypervisor $(systemd-detect-virt)"
+fact "boot $boot"
+fact "hypervisor $(systemd-detect-virt)"
 quorate version
 [ ! -e /var/lib/dpkg/info/quorate.list ] || echo packaged
 for program in apt-get mkfs.gfs2 mkfs.ext4 sfdisk; do
-	command -v $program >/dev/null || echo "lacks $program"
+	command -v $program >/dev/null || fact "lacks $program"
 done
 for module in dlm gfs2; do
-	[ -d /sys/module/$module ] || modprobe -qn $module || echo "lacks $module"
+	[ -d /sys/module/$module ] || modprobe -qn $module || fact "lacks $module"
 done
 grep -hxE 'corosync|pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm |
 	sed 's/^/rival /;q'
 [ -z "$(ls /sys/class/iscsi_session)" ] ||
 	sed -n 's/^InitiatorName=/initiator /p' /etc/iscsi/initiatorname.iscsi
 grep -qvx pcie /sys/class/nvme/*/transport &&
-	echo "nvme-host $(cat /sys/class/nvme/*/hostid | head -n 1)"
+	fact "nvme-host $(cat /sys/class/nvme/*/hostid | head -n 1)"
 
 ip -o address show up scope global | while read -r _ card _ address flags; do
 	case "$card $flags" in
@@ -27,34 +27,34 @@ ip -o address show up scope global | while read -r _ card _ address flags; do
 	*dynamic*) kind=dynamic ;;
 	*) kind=static ;;
 	esac
-	[ -e "/sys/class/net/$card/device" ] || echo "virtual $card"
-	echo "address $address $card $(cat "/sys/class/net/$card/address") $kind"
+	[ -e "/sys/class/net/$card/device" ] || fact "virtual $card"
+	fact "address $address $card $(cat "/sys/class/net/$card/address") $kind"
 done
 sed 's/^/mac /' /sys/class/net/*/address
 ip route show default | while read -r _ _ router _; do
-	! ping -c 1 -W 1 "$router" >/dev/null || echo "router $router"
+	! ping -c 1 -W 1 "$router" >/dev/null || fact "router $router"
 done
 
 watchdog=/sys/class/watchdog/watchdog0
 if ! grep -qE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
 	if driver=$(readlink $watchdog/device/driver/module); then
 		# The driver of the chipset creates the device of this watchdog.
-		[ "${driver##*/}" != iTCO_wdt ] || echo "watchdog lpc_ich"
-		echo "watchdog ${driver##*/}"
+		[ "${driver##*/}" != iTCO_wdt ] || fact "watchdog lpc_ich"
+		fact "watchdog ${driver##*/}"
 	elif grep -q i6300ESB $watchdog/identity; then
 		# The driver of QEMU's watchdog makes no link to its device.
-		echo "watchdog i6300esb"
+		fact "watchdog i6300esb"
 	elif modprobe -qn softdog; then
-		echo "watchdog softdog"
+		fact "watchdog softdog"
 	fi
 fi
 ! grep -qx active $watchdog/state || echo watchdog-open
 
 [ -z "$agent" ] || ! quorate gate --json | grep -q '"gate_open":[^n]' || echo member
 [ ! -e "/run/quorate/gate-$(echo "$boot" | tr -d -)" ] || echo gate-was-open
-echo "source $(sha256sum </etc/quorate/cluster.toml)"
+fact "source $(sha256sum </etc/quorate/cluster.toml)"
 sed -n 's/^ *version *= *\([0-9]*\).*/source-version \1/p' /etc/quorate/cluster.toml
-echo "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"
+fact "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"
 grep '' /etc/quorate/allowed | sed 's/^/allowed /'
 for image in /boot/initr*-"$kernel" /boot/initr*-"$kernel".img; do
 	for file in config modules allowed; do
@@ -63,8 +63,8 @@ for image in /boot/initr*-"$kernel" /boot/initr*-"$kernel".img; do
 done
 awk '$1 !~ /^#/ && NF > 2 { print "fstab", $2, $3 }' /etc/fstab
 grep ^/dev/ /proc/mounts | while read -r device at kind _; do
-	echo "mounted $at $kind"
+	fact "mounted $at $kind"
 	[ "$kind" = gfs2 ] || continue
 	dd if="$device" iflag=nocache count=0
-	echo "journals $at $(gfs2_edit -p jindex "$device" | grep -c ' journal[0-9]')"
+	fact "journals $at $(gfs2_edit -p jindex "$device" | grep -c ' journal[0-9]')"
 done

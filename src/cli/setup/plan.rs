@@ -105,7 +105,7 @@ fn lacks_fstab_line(choices: &Choices, machine: &Survey) -> bool {
 /// A command that appends a line, also to a file whose last line is not terminated.
 fn append(line: &str, file: &str) -> String {
     let line = quote(line);
-    format!("[ ! -s {file} ] || sed -i '$a\\' {file}\necho {line} >>{file}\n")
+    format!("[ ! -s {file} ] || sed -i '$a\\' {file}\nprintf '%s\\n' {line} >>{file}\n")
 }
 
 struct Planner<'a> {
@@ -293,7 +293,7 @@ impl Planner<'_> {
                  on each of the present nodes, one at a time. Until then a failure of a new node blocks the file system."
             ));
         }
-        let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-released.target";
+        let options = "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-released.target";
         let line = append(&format!("LABEL={} {directory} gfs2 {options} 0 0", self.storage.gfs2_label()), "/etc/fstab");
         plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
             lacks_fstab_line(self.storage.choices, machine)

@@ -217,7 +217,8 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
         source.0 += &format!(
             "\n# It runs on one node at a time. Add its address and its unit as resources.\n\
              [[service]]\nname = \"{service}\"\n\n\
-             [[service.resource]]\nkind = \"mount\"\ndevice = \"{data}\"\ndirectory = \"{directory}\"\n"
+             [[service.resource]]\nkind = \"mount\"\ndevice = \"{data}\"\ndirectory = \"{directory}\"\n\
+             options = \"nosuid,nodev\"\n"
         );
     }
     source.0 += "\n# A machine finds out by its MAC address which node it is.";

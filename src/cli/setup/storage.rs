@@ -6,7 +6,7 @@
 use super::propose::Choices;
 use super::source::SOURCE;
 use super::step::{Action, Plan};
-use super::survey::{Survey, Volume, names};
+use super::survey::{Survey, Volume, is_plain, names};
 use crate::cli::remote::quote;
 use crate::config::device::lun_of;
 
@@ -81,9 +81,19 @@ impl Storage<'_> {
         existing.map_or(format!("{name}:storage"), |volume| volume.label.into())
     }
 
-    /// /etc/fstab names the GFS2 by its label, so a node could mount a namesake, which no fence protects.
+    /// /etc/fstab names the GFS2 by its label. So the label must be one word there, and no other disk may have it.
     fn check_label(&self, data: &str, plan: &mut Plan) {
         let label = self.gfs2_label();
+        let is_ours = self.data().is_some_and(|volume| volume.is_gfs2_of(&self.choices.name));
+        if self.choices.gfs2.is_some() && is_ours && !is_plain(&label) {
+            plan.refuse(format!(
+                "The GFS2 on {} has the label \"{label}\", which cannot stand in /etc/fstab. If the file system is \
+                 yours, rename it: `tunegfs2 -o locktable={}:storage {}`.",
+                self.title(data),
+                self.choices.name,
+                self.machines[0].path(data)
+            ));
+        }
         let has_namesake = |machine: &Survey| {
             let own = format!("{} ", data.replacen(lun_of(data).0, machine.disk(data), 1));
             machine

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::cli::remote::Machine;
 use crate::config::{Cluster, blob, device};
 use crate::drv::wwid;
+use crate::ui::printable::printable;
 
 static DISKS: &str = include_str!("disks.sh");
 const TIMEOUT_S: u64 = 180;
@@ -41,7 +42,7 @@ pub(super) struct Volume<'a> {
 }
 
 impl Survey {
-    /// Reads the output of the scripts.
+    /// Reads the output of the scripts. Control characters are replaced.
     pub fn parse(host: &str, output: &str) -> Survey {
         let mut survey = Survey { host: host.into(), ..Survey::default() };
         for line in output.lines() {
@@ -50,7 +51,7 @@ impl Survey {
                     let byte = |at: usize| u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok();
                     survey.config = (0..).map_while(byte).collect();
                 }
-                None => survey.facts.extend([line, "\n"]),
+                None => survey.facts.extend(line.chars().map(printable).chain(['\n'])),
             }
         }
         survey
@@ -98,7 +99,7 @@ impl Survey {
     pub(super) fn addresses(&self) -> Vec<Address<'_>> {
         fn parse(line: &str) -> Option<Address<'_>> {
             let [address, card, mac, kind] = fields(line);
-            let (ip, prefix) = address.split_once('/').filter(|_| !mac.is_empty())?;
+            let (ip, prefix) = address.split_once('/').filter(|_| is_plain(mac))?;
             Some(Address { ip: ip.parse().ok()?, prefix: prefix.parse().ok()?, card, mac, dynamic: kind == "dynamic" })
         }
         self.all("address").into_iter().filter_map(parse).collect()
@@ -114,7 +115,7 @@ impl Survey {
 
     /// The kernel's name and the `wwid:` name of each disk.
     pub(super) fn disks(&self) -> Vec<(&str, String)> {
-        let named = |[disk, raw]: [_; 2]| Some((disk, wwid::name(raw)?));
+        let named = |[disk, raw]: [_; 2]| Some((disk, wwid::name(raw).filter(|_| is_plain(disk))?));
         self.all("disk").into_iter().map(fields).filter_map(named).collect()
     }
 
@@ -169,6 +170,11 @@ impl Volume<'_> {
             (kind, label) => format!("{kind} \"{label}\""),
         }
     }
+}
+
+/// Whether a word from a disk or a machine means nothing but itself in a shell, in /etc/fstab and in a TOML string.
+pub(super) fn is_plain(word: &str) -> bool {
+    !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte))
 }
 
 /// Splits a line at blanks. The last field takes the rest.
