@@ -134,3 +134,28 @@ fn text_from_disks_and_machines_is_data() {
         .run("n1", "quorate setup \"$(printf '\\033[2J')\" --dry-run 2>&1; quorate \"-$(printf '\\033')\" 2>&1; :");
     assert!(said.contains("?[2J") && !said.contains('\x1b'), "{said:?}");
 }
+
+#[test]
+fn a_failed_read_is_no_evidence_of_an_unused_disk() {
+    let Some(machines) = Machines::new("a_failed_read_is_no_evidence_of_an_unused_disk") else { return };
+    // Each program in turn fails on n3, if its arguments match.
+    for (program, arguments, complaint) in [
+        ("quorate", "*keys*", "`quorate pr keys /dev/sdb` fails there"),
+        ("lsblk", "*", "`lsblk /dev/sdb` fails there"),
+        ("dd", "*skip=166723584*", "/dev/sdb of n1 has another size or other contents on n3"),
+        ("find", "*", "Cannot list /usr/share on n3"),
+    ] {
+        let real = machines.run("n1", &format!("readlink -f $(command -v {program})"));
+        let script =
+            format!("#!/bin/sh\ncase $(uname -n):$* in n3:{arguments}) exit 6;; esac\nexec {} \"$@\"\n", real.trim());
+        let path = machines.0.0.join("bin").join(program);
+        let _ = fs::remove_file(&path);
+        fs::write(&path, script).unwrap();
+        machines.run("n1", &format!("chmod +x {}", path.display()));
+        machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &[complaint]);
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(real.trim(), &path).unwrap();
+    }
+    machines.run("n2", "mkdir /etc/fstab; quorate pr register /dev/sdb --key 1");
+    machines.expect(&format!("{SETUP} --yes"), 1, &["Cannot read /etc/fstab on n2", "has reservation keys"]);
+}

@@ -153,7 +153,16 @@ fn no_state_and_no_option_formats_a_disk_that_any_machine_objects_to() {
     {
         let contents = ["xfs", "unknown", "LVM2_member", "partitions", "gfs2 other:storage", "qdisk other"];
         let contents = contents.map(|kind| format!("+volume {volume}000000000 {kind}"));
-        let others = ["+busy sdb /mnt", "+keys sdb", "+agent silent", "-disk sdb", "+disk sdc naa.b"].map(String::from);
+        let others = [
+            "+busy sdb /mnt",
+            "+keys sdb",
+            "+unread sdb lsblk",
+            "+unreadable /etc/fstab",
+            "+agent silent",
+            "-disk sdb",
+            "+disk sdc naa.b",
+        ]
+        .map(String::from);
         for arguments in ["--yes", "--yes --data /dev/sdb --qdisk /dev/sdb --gfs2 /storage"] {
             assert!(formats(state, arguments), "{state} | {arguments}");
             for objection in contents.iter().chain(&others) {

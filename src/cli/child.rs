@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use argh::{ArgsInfo, FromArgs};
 
 use super::check_disk::initiator;
+use super::pr;
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
 use crate::resource;
@@ -21,7 +22,8 @@ pub struct ChildCommand {
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
     /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
-    /// which succeeds if fencing covers the device; or `initiator`, which gets its commands from `check-disk`
+    /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has registrations;
+    /// or `initiator`, which gets its commands from `check-disk`
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }
@@ -48,6 +50,7 @@ impl ChildCommand {
                 return Exit::No;
             }
             ["on-data-disks", device] => return on_data_disks(device),
+            ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,

@@ -316,6 +316,23 @@ impl PrCommandLine {
     }
 }
 
+/// `Ok` if the disk says that it has no registrations, `No` if it has some, and `Device` if it does not say.
+pub(super) fn has_no_keys(path: &Path) -> Exit {
+    judge_keys(
+        Disk::open(path, None, None).map_err(Refused::from).and_then(|disk| disk.ask(PrCommand::ReadKeys.into())),
+    )
+}
+
+fn judge_keys(answer: Result<PrReply, Refused>) -> Exit {
+    match answer {
+        Ok(PrReply::Keys { keys, .. }) if keys.is_empty() => Exit::Ok,
+        Ok(PrReply::Keys { .. }) => Exit::No,
+        // INVALID COMMAND OPERATION CODE and INVALID FIELD IN CDB: the disk knows no reservations.
+        Err(Refused::Disk(PrError::IllegalRequest { asc: 0x20 | 0x24, .. })) => Exit::Ok,
+        Ok(_) | Err(_) => Exit::Device,
+    }
+}
+
 fn failure(refused: Refused) -> Failure {
     let exit = match &refused {
         Refused::Disk(PrError::ReservationConflict) => Exit::No,
@@ -419,5 +436,22 @@ pub fn read(reply: &PrReply, out: &mut dyn fmt::Write) -> fmt::Result {
             }
             Ok(())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_answer_of_the_disk_shows_that_it_has_no_keys() {
+        let keys = |keys: &[PrKey]| Ok(PrReply::Keys { generation: 0, keys: keys.try_into().unwrap() });
+        assert_eq!([keys(&[]), keys(&[PrKey(1)])].map(judge_keys), [Exit::Ok, Exit::No]);
+        let illegal = |asc| PrError::IllegalRequest { asc, ascq: 0 };
+        assert_eq!(judge_keys(Err(Refused::Disk(illegal(0x20)))), Exit::Ok);
+        for error in [illegal(0), PrError::Transport, PrError::Overflow, PrError::ReservationConflict] {
+            assert_eq!(judge_keys(Err(Refused::Disk(error))), Exit::Device, "{error}");
+        }
+        assert_eq!(judge_keys(Err(Refused::Unsupported)), Exit::Device);
     }
 }

@@ -25,6 +25,10 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
         if !is_plain(name) {
             plan.refuse(format!("`{name}` cannot name a node. Change it there with `hostnamectl hostname NAME`."));
         }
+        // These files tell whether a disk that looks blank once had the cluster's file system.
+        for file in machine.all("unreadable") {
+            plan.refuse(format!("Cannot read {file} on {name}. `dmesg` there shows whether its disk is failing."));
+        }
         let version = machine.one("quorate");
         if !["", VERSION].contains(&version) && options.package.is_none() {
             let text = format!(

@@ -34,7 +34,9 @@ contents() {
 	read="dd if=$device iflag=direct,skip_bytes skip=$2 status=none"
 	if [ -n "$kind" ]; then
 		:
-	elif [ $code = 2 ] && $read bs=1M count=16 |
+	# blkid also exits with 2 if it cannot read, and md and ZFS sign at the end.
+	elif [ $code = 2 ] && $read skip=$(($2 + ($3 > 1048576 ? $3 - 1048576 : 0))) \
+		bs=1M count=1 >/dev/null && $read bs=1M count=16 |
 		cmp -s -n $(($3 < 16777216 ? $3 : 16777216)) - /dev/zero; then
 		kind=blank
 	elif [ "$($read bs=4k count=1 | head -c 4)" = QRTE ]; then
@@ -53,9 +55,10 @@ for folder in /sys/block/*; do
 	for address in "$folder"/device/scsi_disk/*; do
 		fact "lun $disk ${address##*:}"
 	done
-	lsblk -nro NAME,TYPE,MOUNTPOINT "$device" | while read -r name kind at; do
+	users=$(lsblk -nro NAME,TYPE,MOUNTPOINT "$device") || fact "unread $disk lsblk"
+	printf '%s\n' "$users" | while read -r name kind at; do
 		case $kind:$at in
-		disk: | part:) ;;
+		: | disk: | part:) ;;
 		*) fact "busy $disk ${at:-$name}" ;;
 		esac
 	done
@@ -68,8 +71,15 @@ for folder in /sys/block/*; do
 			grep -qsx "$start" "$folder/$disk$number/start" \
 				"$folder/${disk}p$number/start" || fact "outdated $disk"
 		done
-	[ -n "$agent" ] || ! quorate pr keys "$device" | grep -q '[0-9] registered' ||
-		fact "keys $disk"
+	[ -z "$agent" ] || continue
+	# A machine without quorate is asked again after its installation.
+	quorate child has-no-keys "$device"
+	case $? in
+	0 | 127) ;;
+	1) fact "keys $disk" ;;
+	*) fact "unread $disk quorate pr keys" ;;
+	esac
 done 2>/dev/null
-# After `pr keys` udev rereads the partitions, whose devices vanish meanwhile.
+# After the keys were read, udev rereads the partitions, whose devices vanish
+# meanwhile.
 udevadm settle --timeout 30 2>/dev/null

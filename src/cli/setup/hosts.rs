@@ -83,7 +83,9 @@ impl Hosts {
         let is_stopped = !self.surveys.iter().any(|machine| machine.has("member"));
         let Some(before) = self.surveys[0].installed().filter(|_| is_stopped) else { return };
         for node in before.nodes.iter().filter(|node| cluster.node(node.id).is_none()) {
-            if Machine::connect(&self.login(node, source)).and_then(|link| link.run("quorate stats", 30)).is_ok() {
+            // An agent that does not answer may still be running. Only these exit codes say that there is none.
+            let has_no_agent = |link: Machine| link.run("quorate stats; [ $? = 3 -o $? = 127 ]", 30).is_ok();
+            if Machine::connect(&self.login(node, source)).is_ok_and(|link| !has_no_agent(link)) {
                 plan.refuse(format!(
                     "{} is no longer in the file, but its agent runs, and the smaller cluster would fence it. See \
                      `quorate status` there. Switch it off, or put it back into the file.",
@@ -95,15 +97,26 @@ impl Hosts {
 
     /// Refuses a new mount point that would hide files.
     pub fn check_mount_point(&self, directory: &str, plan: &mut Plan) {
-        let script = format!("ls -A {} | grep -q .", quote(directory));
+        // Another check refuses a directory that find would take for an option.
+        if !directory.starts_with('/') {
+            return;
+        }
+        let script = format!("[ ! -e {0} ] || find -H {0} -mindepth 1 -printf occupied -quit", quote(directory));
         for (link, machine) in self.links.iter().zip(&self.surveys) {
             let is_new = ["fstab", "mounted"].iter().all(|list| machine.about(list, directory).is_empty());
-            if is_new && !machine.has("member") && link.run(&script, 30).is_ok() {
-                plan.refuse(format!(
-                    "{directory} is not empty on {}, and the mount would hide its files. Move them, or choose another \
-                     directory.",
-                    machine.name()
-                ));
+            if !is_new || machine.has("member") {
+                continue;
+            }
+            let name = machine.name();
+            match link.run(&script, 30) {
+                Ok(found) if !found.contains("occupied") => {}
+                Ok(_) => plan.refuse(format!(
+                    "{directory} is not empty on {name}, and the mount would hide its files. Move them, or choose \
+                     another directory."
+                )),
+                Err(why) => {
+                    plan.refuse(format!("Cannot list {directory} on {name} ({why}). Choose another directory."))
+                }
             }
         }
     }

@@ -55,6 +55,9 @@ fi
 fact "source $(sha256sum </etc/quorate/cluster.toml)"
 sed -n 's/^ *version *= *\([0-9]*\).*/source-version \1/p' /etc/quorate/cluster.toml
 fact "config $(od -An -v -tx1 /etc/quorate/config | tr -d ' \n')"
+for file in /etc/fstab /etc/quorate/config /etc/quorate/cluster.toml; do
+	[ ! -e $file ] || cat $file >/dev/null || fact "unreadable $file"
+done
 grep '' /etc/quorate/allowed | sed 's/^/allowed /'
 for image in /boot/initr*-"$kernel" /boot/initr*-"$kernel".img; do
 	for file in config modules allowed; do

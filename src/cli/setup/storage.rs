@@ -1,7 +1,8 @@
 //! Plans partitions, quorum disk and file system. This is the only place that decides to overwrite a disk.
 //!
 //! A volume is overwritten only if all nodes were surveyed and run no agent, all see it blank, none uses its disk, and
-//! none can read a registration from it. No option and no record of an earlier run overrides that.
+//! all find no registration on it. A read that fails finds nothing out. No option and no record of an earlier run
+//! overrides that.
 
 use super::propose::Choices;
 use super::source::SOURCE;
@@ -155,6 +156,12 @@ impl Storage<'_> {
             let (name, path, user) = (machine.name(), machine.path(unit), machine.about_volume("busy", unit));
             if !user.is_empty() {
                 return Err(format!("{path} of {name} is in use, for {user}. End that, or choose another disk."));
+            }
+            let failed = machine.about_volume("unread", unit);
+            if !failed.is_empty() {
+                return Err(format!(
+                    "Cannot tell whether {path} of {name} is in use: `{failed} {path}` fails there. Run it to see why."
+                ));
             }
             if machine.all("keys").contains(&machine.disk(unit)) {
                 return Err(format!(
