@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use quorate::agent::hooks;
 use quorate::base::limits::PLOCKS_MAX;
 use quorate::base::space::{SpaceError, SpaceName};
 use quorate::base::trace::Ring;
@@ -14,6 +15,7 @@ use quorate::cluster::plocks::Plocks;
 use quorate::cluster::requests::RequestRefused;
 use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
 use quorate::cluster::trace::DrainWait;
+use quorate::config::hook;
 use quorate::config::schema::text;
 use quorate::config::{Cluster, Demand, Mount};
 use quorate::disk::{DiskError, HeaderFault, Standing};
@@ -21,6 +23,7 @@ use quorate::drv::mount::Fault;
 use quorate::heuristics::{Line, Note, Outcome};
 use quorate::scsi::PrError;
 use quorate::ui::console::Console;
+use quorate::ui::facts::DeviceNode;
 use quorate::ui::facts::Leaving;
 use quorate::ui::query::Query;
 use quorate::ui::render::render;
@@ -295,6 +298,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
             waits,
             since_ms: 90_000,
             error: None,
+            unfenced: None,
         }
     };
     let long = "l".repeat(64);
@@ -355,6 +359,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
         waits: None,
         since_ms: 90_000,
         error: None,
+        unfenced: None,
     };
     let mut text = String::new();
     let mut objects = String::new();
@@ -842,4 +847,30 @@ fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
     status.nodes[2].kept_out_ms = 30_000;
     let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
     assert!(shown.contains("`quorate admit my-vm3`"), "{shown}");
+}
+
+#[test]
+fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
+    let (name, device) = (SpaceName::new("storage").unwrap(), DeviceNode::of("/dev/dm-3").unwrap());
+    let space = SpaceFacts {
+        name,
+        id: name.id(),
+        members: NodeSet::EMPTY,
+        change: (12, 3),
+        state: SpaceState::Running,
+        waits: None,
+        since_ms: 0,
+        error: None,
+        unfenced: Some(device),
+    };
+    let alarm = "storage on /dev/dm-3 is no longer entirely on [[data]] disks";
+    assert_eq!(hooks::kind_of(&Happening::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
+    with(&released(), &cluster(), |snapshot| {
+        let snapshot = Snapshot { facts: &AgentFacts { spaces: &[space], ..*snapshot.facts }, ..*snapshot };
+        for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {
+            let mut text = String::new();
+            render(Noun::Status, form, &snapshot, &mut text).unwrap();
+            assert!(text.contains(&format!("{start}{alarm}")), "{text}");
+        }
+    });
 }

@@ -308,11 +308,12 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         Happening::Core(trace) => trace,
         Happening::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
         Happening::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
-        Happening::ExampleKey => return Some((Kind::Alarm, None)),
+        Happening::ExampleKey | Happening::Unfenced(..) => return Some((Kind::Alarm, None)),
         Happening::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
         Happening::Heuristics(_)
         | Happening::Fenced(_)
         | Happening::JournalRecovered(..)
+        | Happening::MountRefused(..)
         | Happening::Remark(..)
         | Happening::Requested(_)
         | Happening::Applied(_)

@@ -3,7 +3,7 @@
 use super::hooks::kind_of;
 use crate::base::limits::SERVICES_MAX;
 use crate::base::trace::Ring;
-use crate::base::{ConfigStamp, NodeId, ServiceId, SpaceName};
+use crate::base::{ConfigStamp, NodeId, ServiceId};
 use crate::cluster::requests::Departure;
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
@@ -64,7 +64,7 @@ impl Journal {
 
     /// Logs an event that may be an alarm. Each occurrence of an alarm gets its own entry, because only new entries
     /// reach the log and the hooks.
-    fn record(&mut self, at_ms: u64, what: Happening) {
+    pub fn record(&mut self, at_ms: u64, what: Happening) {
         let is_alarm = matches!(kind_of(&what), Some((Kind::Alarm, _)));
         if is_alarm && at_ms > core::mem::replace(&mut self.alarm_ms, at_ms) + SAME_ALARM_MS {
             self.ring.push(at_ms, what);
@@ -106,11 +106,6 @@ impl Journal {
     /// Logs that fcntl failed with ENOLCK.
     pub fn note_plock_refused(&mut self, now_ms: u64, unlocks: bool) {
         self.ring.record(now_ms, Happening::PlockRefused { unlocks });
-    }
-
-    /// Logs that GFS2 has recovered a journal.
-    pub fn note_recovered(&mut self, now_ms: u64, name: SpaceName, journal: u16) {
-        self.ring.record(now_ms, Happening::JournalRecovered(name, journal));
     }
 
     /// Logs the departures that a release at this time has completed.

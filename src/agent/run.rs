@@ -49,8 +49,8 @@ use crate::drv::{clock, plock, process, program, reset, zone};
 use crate::heuristics::Note;
 use crate::scsi::PrError;
 use crate::scsi::paths::PathCount;
-use crate::ui::Pace;
 use crate::ui::request::Request;
+use crate::ui::{Happening, Pace};
 use crate::wire::{Message, Opened};
 
 /// Delay before output is retried on a console that did not accept all of it.
@@ -506,10 +506,10 @@ impl Agent {
         while let Some(event) = self.machine.spaces.as_mut().and_then(Spaces::collect) {
             self.step(event);
         }
-        while let Some((name, journal)) = self.machine.spaces.as_ref().and_then(Spaces::take_recovered) {
+        while let Some(news) = self.machine.spaces.as_ref().and_then(Spaces::take_news) {
             // The first mount of a file system reports all of its journals, although no node has failed.
-            if !self.node.departures().is_empty() {
-                self.journal.note_recovered(clock::boottime_ms(), name, journal);
+            if !matches!(news, Happening::JournalRecovered(..)) || !self.node.departures().is_empty() {
+                self.journal.record(clock::boottime_ms(), news);
             }
         }
     }

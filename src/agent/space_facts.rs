@@ -26,6 +26,7 @@ pub fn gather(node: &Node, kernel: Option<&Spaces>) -> Vec<SpaceFacts, SPACES_MA
                 waits: waits_for(node, &space, waits),
                 since_ms: space.since_ms,
                 error: space.error,
+                unfenced: entry.and_then(|entry| entry.unfenced),
             }
         })
         .collect()

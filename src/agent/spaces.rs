@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
+use self::coverage::{Coverage, Devices};
 use self::table::{ENTRIES_MAX, Entry, Happened, Stage, Table};
 use super::worker::{WORKER_STACK_BYTES, Worker};
 use crate::base::limits::{NODES_MAX, SPACES_MAX};
@@ -24,7 +25,9 @@ use crate::drv::dlm::{self, Dlm, OpenError, SEEN_MAX, Seen, Setup, Withdrawals};
 use crate::drv::plock::{Info, Plocks};
 use crate::drv::uevent::{Uevent, Uevents};
 use crate::drv::{clock, process};
+use crate::ui::Happening;
 
+mod coverage;
 pub mod table;
 
 /// Interval between periodic scans, which run regardless of uevents.
@@ -77,8 +80,8 @@ struct Heard {
     under_way: Option<SpaceName>,
     /// POSIX lock requests in the kernel's order.
     requests: heapless::Deque<(PlockRequest, Plock), REQUESTS_MAX>,
-    /// Journals that GFS2 has recovered. They are only logged, so those that do not fit are dropped.
-    recovered: heapless::Deque<(SpaceName, u16), ENTRIES_MAX>,
+    /// Entries for the event log. Those that do not fit are dropped.
+    news: heapless::Deque<Happening, ENTRIES_MAX>,
     waker: Option<Waker>,
 }
 
@@ -129,6 +132,7 @@ impl Spaces {
             uevents,
             plocks: plocks.clone(),
             withdrawals: Withdrawals::new(),
+            coverage: Coverage::new(cluster).map(Box::new),
         };
         std::thread::Builder::new()
             .name("uevents".into())
@@ -187,7 +191,7 @@ impl Spaces {
         let done = self.commands.poll_done(cx);
         let mut heard = self.shared.heard();
         let has_request = takes_requests && !heard.requests.is_empty();
-        if done.is_ready() || has_request || !heard.recovered.is_empty() || heard.table.has_event(heard.under_way) {
+        if done.is_ready() || has_request || !heard.news.is_empty() || heard.table.has_event(heard.under_way) {
             return Poll::Ready(());
         }
         match &mut heard.waker {
@@ -197,9 +201,9 @@ impl Spaces {
         Poll::Pending
     }
 
-    /// The next journal that GFS2 has recovered.
-    pub fn take_recovered(&self) -> Option<(SpaceName, u16)> {
-        self.shared.heard().recovered.pop_front()
+    /// The next entry for the event log.
+    pub fn take_news(&self) -> Option<Happening> {
+        self.shared.heard().news.pop_front()
     }
 
     /// The next POSIX lock request.
@@ -266,6 +270,7 @@ struct Listener {
     uevents: Uevents,
     plocks: Option<Arc<Plocks>>,
     withdrawals: Withdrawals,
+    coverage: Option<Box<Coverage>>,
 }
 
 impl Listener {
@@ -279,7 +284,7 @@ impl Listener {
             let events = take_events(&self.shared, &mut || self.uevents.next());
             if events.any || now_ms >= scan_ms {
                 scan_ms = now_ms + SCAN_MS;
-                scan(&self.shared, &mut self.files, now_ms, &events.entering);
+                scan(&self.shared, &mut self.files, self.coverage.as_deref_mut(), now_ms, &events.entering);
                 self.withdrawals.answer(&mut self.files, &mut |table, answered| match answered {
                     Ok(()) => log::error!(
                         "GFS2 {table} has withdrawn after an error (see dmesg). Reset this machine to mount it \
@@ -344,7 +349,9 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
         match event {
             Uevent::Online(name) => _ = events.entering.push(name),
             Uevent::Offline { name, failed } => shared.heard().table.leaves(name, failed),
-            Uevent::Recovered(name, journal) => _ = shared.heard().recovered.push_back((name, journal)),
+            Uevent::Recovered(name, journal) => {
+                _ = shared.heard().news.push_back(Happening::JournalRecovered(name, journal))
+            }
             Uevent::Withdraws => {}
             Uevent::Lost => {
                 log::warn!("uevents were lost; scanning for changes")
@@ -355,11 +362,21 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
 }
 
 /// Scans the directories and the kernel log, and updates the table. `entering`: lockspaces announced by uevents.
-fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceName]) {
+fn scan(
+    shared: &Shared,
+    files: &mut impl Files,
+    mut coverage: Option<&mut Coverage<impl Devices>>,
+    now_ms: u64,
+    entering: &[SpaceName],
+) {
     let mut seen = heapless::Vec::<Seen, SEEN_MAX>::new();
     if let Err(error) = dlm::scan(files, &mut |space| _ = seen.push(space)) {
         log::error!("{error}");
         return;
+    }
+    // A refused lockspace never gets into the table, so the core does not hear of it.
+    if let Some(coverage) = &mut coverage {
+        coverage.check(files, &mut seen, &mut |news| _ = shared.heard().news.push_back(news));
     }
     let known: heapless::Vec<SpaceName, ENTRIES_MAX> =
         shared.heard().table.entries().iter().map(|entry| entry.name).collect();
@@ -381,7 +398,8 @@ fn scan(shared: &Shared, files: &mut impl Files, now_ms: u64, entering: &[SpaceN
     leaving.iter().for_each(|&name| heard.table.leaves(name, false));
     heard.table.found(&seen, now_ms, &mut |name| _ = no_room.push(name));
     entering.iter().for_each(|&name| heard.table.enters(name));
-    if (heard.table.has_event(heard.under_way) || !heard.recovered.is_empty())
+    heard.table.mark_unfenced(coverage.iter().flat_map(|coverage| coverage.unfenced()));
+    if (heard.table.has_event(heard.under_way) || !heard.news.is_empty())
         && let Some(waker) = heard.waker.take()
     {
         waker.wake();
@@ -403,9 +421,12 @@ struct Events {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
     use crate::drv::file_error::FileError;
     use crate::drv::uevent;
+    use crate::ui::facts::DeviceNode;
 
     /// A kernel with lockspaces and a log.
     #[derive(Default)]
@@ -417,6 +438,8 @@ mod tests {
         withdrawn: bool,
         /// The kernel leaves the journal to the control daemon.
         newer: bool,
+        /// Further files.
+        files: Vec<(String, Result<&'static str, Errno>)>,
     }
 
     impl Files for FakeKernel {
@@ -436,7 +459,7 @@ mod tests {
                 Some("withdraw") => "0\n",
                 Some("lock_module/proto_name") => "lock_dlm\n",
                 Some("tune/withdraw_helper_timeout") if self.newer => "5\n",
-                _ => return Err(Errno::NODEV),
+                _ => self.files.iter().find(|(known, _)| known == path).map_or(Err(Errno::NOENT), |(_, text)| *text)?,
             };
             buffer[..text.len()].copy_from_slice(text.as_bytes());
             Ok(text.len())
@@ -482,6 +505,10 @@ mod tests {
     fn shared() -> Shared {
         let addresses = Mutex::new([None; NODES_MAX]);
         Shared { heard: Mutex::default(), closed: AtomicBool::new(false), addresses }
+    }
+
+    fn scan(shared: &Shared, kernel: &mut FakeKernel, now_ms: u64, entering: &[SpaceName]) {
+        super::scan(shared, kernel, None::<&mut Coverage>, now_ms, entering);
     }
 
     const LEAVES: &str = "dlm: storage: leaving the lockspace group...";
@@ -596,5 +623,104 @@ mod tests {
         kernel.folders.push(("storage".into(), 1));
         scan(&shared, &mut kernel, 0, &[name()]);
         assert!(bell.0.load(Ordering::SeqCst));
+    }
+
+    /// A machine with one volume, 254:0. Its layout is even if it lies on data disks.
+    #[derive(Default)]
+    struct FakeVolume {
+        layout: Cell<u32>,
+        lacks_a_data_disk: Cell<bool>,
+        /// The layout changes with every look at it.
+        is_changing: Cell<bool>,
+    }
+
+    fn volume() -> DeviceNode {
+        DeviceNode::of("/dev/dm-0").unwrap()
+    }
+
+    impl Devices for &FakeVolume {
+        fn find(&self, number: &str) -> Option<DeviceNode> {
+            (number == "254:0").then(volume)
+        }
+        fn layout(&self, _: DeviceNode) -> u32 {
+            self.layout.replace(self.layout.get() + 2 * u32::from(self.is_changing.get()))
+        }
+        fn is_fenced(&self, _: DeviceNode) -> bool {
+            self.layout.get().is_multiple_of(2) && self.sees_all_data_disks()
+        }
+        fn sees_all_data_disks(&self) -> bool {
+            !self.lacks_a_data_disk.get()
+        }
+    }
+
+    const GFS2_ID: &str = "/sys/fs/gfs2/vault:storage/id";
+
+    fn news(shared: &Shared) -> Vec<Happening> {
+        std::iter::from_fn(|| shared.heard().news.pop_front()).collect()
+    }
+
+    #[test]
+    fn a_file_system_gets_a_lockspace_only_if_it_is_known_to_be_on_data_disks() {
+        let uuid = "0123456789ABCDEF0123456789ABCDEF";
+        let note = format!("/run/quorate/ocfs2/{uuid}");
+        for (space, file, text, layout, refusal) in [
+            ("storage", GFS2_ID, Ok("254:0\n"), 0, None),
+            ("storage", GFS2_ID, Ok("254:0\n"), 1, Some(Some(volume()))),
+            ("storage", GFS2_ID, Ok("8:0\n"), 0, Some(None)),
+            ("storage", GFS2_ID, Err(Errno::NOMEM), 0, Some(None)),
+            (uuid, &note, Ok("254:0\n"), 0, None),
+            (uuid, &note, Ok("254:0\n"), 1, Some(Some(volume()))),
+            (uuid, &note, Ok(""), 0, Some(None)),
+            (uuid, GFS2_ID, Ok("254:0\n"), 0, Some(None)),
+            ("lvm_global", GFS2_ID, Ok("254:0\n"), 1, None),
+        ] {
+            let (shared, name) = (shared(), SpaceName::new(space).unwrap());
+            let (folders, files) = (vec![(space.into(), 1)], vec![(file.into(), text)]);
+            let mut kernel = FakeKernel { folders, files, ..FakeKernel::default() };
+            let devices = FakeVolume { layout: layout.into(), ..FakeVolume::default() };
+            let mut coverage = Coverage::with("vault", &devices);
+            // The directory of a refused lockspace stays for a moment.
+            for now_ms in [0, 5_000] {
+                super::scan(&shared, &mut kernel, Some(&mut coverage), now_ms, &[name]);
+            }
+            let failed = refusal.map(|_| (format!("/sys/kernel/dlm/{space}/event_done"), b"-13".to_vec()));
+            assert_eq!(kernel.written, Vec::from_iter(failed), "{space} {text:?} {layout}");
+            assert_eq!(shared.heard().table.tell(None), refusal.is_none().then_some(Happened::Online(name)));
+            assert_eq!(news(&shared), Vec::from_iter(refusal.map(|device| Happening::MountRefused(name, device))));
+        }
+    }
+
+    #[test]
+    fn a_volume_that_grows_beyond_the_data_disks_raises_one_alarm() {
+        let (shared, devices) = (shared(), FakeVolume::default());
+        let (folders, files) = (vec![("storage".into(), 1)], vec![(GFS2_ID.into(), Ok("254:0\n"))]);
+        let mut kernel = FakeKernel { folders, files, ..FakeKernel::default() };
+        let mut coverage = Coverage::with("vault", &devices);
+        for (step, (layout, lacks_a_data_disk, is_changing, is_new, is_shown)) in [
+            (0, false, false, false, false),
+            (2, false, false, false, false),
+            (4, true, false, false, false),
+            (5, false, true, false, false),
+            (5, true, false, false, false),
+            (5, false, false, true, true),
+            (7, false, false, false, true),
+            (8, true, false, false, true),
+            (8, false, false, false, false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            devices.layout.set(layout);
+            devices.lacks_a_data_disk.set(lacks_a_data_disk);
+            devices.is_changing.set(is_changing);
+            super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
+            assert_eq!(news(&shared), Vec::from_iter(is_new.then(|| Happening::Unfenced(name(), volume()))), "{step}");
+            assert_eq!(shared.heard().table.entries()[0].unfenced, is_shown.then(volume), "{step}");
+        }
+        // The next mount with this name is checked anew, even if no scan has seen the last one end.
+        devices.layout.set(9);
+        kernel.folders[0].1 = 2;
+        super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
+        assert_eq!(news(&shared), [Happening::MountRefused(name(), Some(volume()))]);
     }
 }

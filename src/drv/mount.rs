@@ -4,7 +4,7 @@
 //! that. So a helper process makes these calls and reports its progress through a pipe.
 
 pub mod helper;
-mod ocfs2;
+pub(super) mod ocfs2;
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -140,8 +140,8 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
     if let Err(error) = fs::create_dir_all(wanted.directory) {
         return Report::Failed(Fault::Directory(errno_of(&error)));
     }
-    let options = match prepare(wanted, &device) {
-        Ok(options) => options,
+    let (options, _note) = match prepare(wanted, &device) {
+        Ok(prepared) => prepared,
         Err(fault) => return Report::Failed(fault),
     };
     tell(Report::Asks);
@@ -158,17 +158,20 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
     }
 }
 
-/// Does the work of the file system's mount helper. Returns the options.
-fn prepare(wanted: &Wanted<'_>, device: &Path) -> Result<String, Fault> {
+/// Does the work of the file system's mount helper. Returns the options, and a note to keep until mount(2) has returned.
+fn prepare(wanted: &Wanted<'_>, device: &Path) -> Result<(String, Option<ocfs2::Note>), Fault> {
     if wanted.kind != "ocfs2" {
-        return Ok(wanted.options.into());
+        return Ok((wanted.options.into(), None));
     }
     let fault = |error| Fault::Kernel(errno_of(&error));
-    if ocfs2::is_local(device).map_err(fault)? {
+    let superblock = ocfs2::superblock(device).map_err(|error| error.errno().unwrap_or(Errno::INVAL));
+    let superblock = superblock.and_then(|found| found.ok_or(Errno::INVAL)).map_err(|errno| fault(errno.into()))?;
+    if superblock.is_local {
         return Err(Fault::Local);
     }
     ocfs2::select_stack().map_err(fault)?;
-    Ok(format!("{},cluster_stack={}", wanted.options, ocfs2::STACK))
+    let note = ocfs2::Note::write(ocfs2::note(&superblock.lockspace).as_str().as_ref(), device).map_err(fault)?;
+    Ok((format!("{},cluster_stack={}", wanted.options, ocfs2::STACK), Some(note)))
 }
 
 /// Unmounts the file system on this directory.

@@ -156,8 +156,8 @@ fn map_among(units: &[PathBuf]) -> Option<String> {
     })
 }
 
-/// Maximum nesting of mapped devices.
-const DEPTH_MAX: usize = 4;
+/// Maximum nesting of mapped devices. An encrypted thin volume on RAID over multipath partitions has half as many.
+const DEPTH_MAX: usize = 16;
 
 /// The sysfs directories of a device's whole disk and of every disk that it is stacked on.
 pub fn units(path: &Path) -> Vec<PathBuf> {

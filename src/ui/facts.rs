@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use super::date::WallClock;
 use super::remark::Remark;
-use super::request::{NodeName, Request, ServiceName};
+use super::request::{NodeName, Request, ServiceName, Word};
 use crate::base::directives::ServiceRequest;
 use crate::base::space::{SpaceError, SpaceName};
 use crate::base::trace::Ring;
@@ -210,6 +210,9 @@ pub enum MountWait {
     Hand,
 }
 
+/// The path of a block device by the kernel's name, which has at most 31 bytes (DISK_NAME_LEN) and a partition number.
+pub type DeviceNode = Word<40>;
+
 /// A lockspace of the kernel's DLM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SpaceFacts {
@@ -229,6 +232,8 @@ pub struct SpaceFacts {
     pub since_ms: u64,
     /// The kernel's last error, until its next success.
     pub error: Option<SpaceError>,
+    /// The device of its file system, if that has grown beyond the data disks.
+    pub unfenced: Option<DeviceNode>,
 }
 
 /// State of a lockspace on this node.
@@ -291,6 +296,10 @@ pub enum Happening {
     Fenced(Departure),
     /// GFS2 on this node has recovered the journal with this number.
     JournalRecovered(SpaceName, u16),
+    /// The file system of this lockspace was not mounted, because its device is unknown or not entirely on data disks.
+    MountRefused(SpaceName, Option<DeviceNode>),
+    /// The device of this lockspace's mounted file system has grown beyond the data disks.
+    Unfenced(SpaceName, DeviceNode),
     /// An operator's request was accepted.
     Requested(Request),
     /// An operator's configuration was accepted.

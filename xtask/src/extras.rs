@@ -102,13 +102,18 @@ impl Extras {
         self
     }
 
+    /// Adds the device mapper and dmsetup.
+    pub fn with_device_mapper(self) -> Result<Self> {
+        self.with_module("dm_mod").with_programs_of(&lvm_tools()?, &["sbin/dmsetup"])
+    }
+
     /// Adds LVM, the device mapper, and the tools that create and check a GFS2.
     pub fn with_storage_tools(mut self) -> Result<Self> {
-        self.modules.push("dm_mod".into());
+        self = self.with_device_mapper()?;
         self.add("etc/lvm/lvm.conf", 0o644, Contents::Text(LVM_CONF));
         for (tree, programs) in [
             (gfs2_tools()?, &["usr/sbin/mkfs.gfs2", "usr/sbin/fsck.gfs2", "usr/sbin/tunegfs2"][..]),
-            (lvm_tools()?, &["sbin/lvm", "sbin/dmsetup"]),
+            (lvm_tools()?, &["sbin/lvm"]),
         ] {
             self = self.with_programs_of(&tree, programs)?;
         }

@@ -8,6 +8,7 @@ use crate::base::limits::SPACES_MAX;
 use crate::base::{SpaceError, SpaceName};
 use crate::cluster::Event;
 use crate::drv::dlm::{Progress, Seen};
+use crate::ui::facts::DeviceNode;
 
 /// Room for all active lockspaces, plus some that are being refused or torn down.
 pub const ENTRIES_MAX: usize = SPACES_MAX + 8;
@@ -83,6 +84,8 @@ pub struct Entry {
     pub progress: Progress,
     /// Error of the last command, if it failed.
     pub error: Option<SpaceError>,
+    /// The device of its file system, if that has grown beyond the data disks.
+    pub unfenced: Option<DeviceNode>,
     inode: u64,
     reported: Reported,
 }
@@ -148,6 +151,7 @@ impl Table {
                         stage: Stage::Found { since_ms: now_ms },
                         progress: seen.progress,
                         error: None,
+                        unfenced: None,
                         inode: seen.inode,
                         reported: Reported::Nothing,
                     };
@@ -156,6 +160,14 @@ impl Table {
                     }
                 }
             }
+        }
+    }
+
+    /// Sets `Entry::unfenced` of these lockspaces, and clears that of all others.
+    pub fn mark_unfenced(&mut self, unfenced: impl Iterator<Item = (SpaceName, DeviceNode)>) {
+        self.entries.iter_mut().for_each(|entry| entry.unfenced = None);
+        for (name, device) in unfenced {
+            self.present(name).into_iter().for_each(|entry| entry.unfenced = Some(device));
         }
     }
 

@@ -9,9 +9,11 @@
 pub mod comms;
 pub mod files;
 mod space;
+mod user;
 mod withdraw;
 
 pub use space::is_leaving;
+pub use user::{User, user_of};
 pub use withdraw::{Withdrawals, journals_left, replay_skipped};
 
 use core::fmt;
@@ -29,6 +31,8 @@ use crate::drv::file_error::{Cause, FileError, Path, is_absent, path};
 
 /// Contains a directory for each lockspace in use.
 pub const SPACES: &str = "/sys/kernel/dlm";
+/// The error of a mount whose lockspace the agent refuses.
+pub const REFUSED: Errno = Errno::ACCESS;
 /// Mount point of configfs.
 const CONFIGFS: &str = "/sys/kernel/config";
 /// The configfs directory of the DLM module.
@@ -157,7 +161,7 @@ impl<F: Files> Dlm<F> {
                 self.start(name, roster, *cluster, incarnations, *entering)
             }
             SpaceCommand::Leave => self.leave(name),
-            SpaceCommand::Refuse => self.refuse(name, Errno::ACCESS),
+            SpaceCommand::Refuse => self.refuse(name, REFUSED),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::base::SpaceName;
 use crate::drv::file_error::{FileError, path};
 
 /// Contains a directory for each GFS2.
-const FOLDER: &str = "/sys/fs/gfs2";
+pub(super) const GFS2_FOLDER: &str = "/sys/fs/gfs2";
 /// More file systems than a node mounts. Beyond that, some would be acknowledged repeatedly.
 const ANSWERED_MAX: usize = super::SEEN_MAX;
 
@@ -34,7 +34,7 @@ impl Withdrawals {
                 continue;
             }
             // 1 tells newer kernels that the device may still execute writes. That is true, because nobody has revoked its access.
-            let answered = write(files, &path(&[FOLDER, "/", name, "/lock_module/withdraw"]), "1");
+            let answered = write(files, &path(&[GFS2_FOLDER, "/", name, "/lock_module/withdraw"]), "1");
             if answered.is_ok() {
                 let _ = self.answered.push(*inode);
             }
@@ -50,7 +50,8 @@ impl Withdrawals {
 pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(SpaceName)) {
     for (table, _) in withdrawn(files) {
         let mut buffer = [0; 32];
-        let leaves = read(files, &path(&[FOLDER, "/", &table, "/tune/withdraw_helper_timeout"]), &mut buffer).is_ok();
+        let leaves =
+            read(files, &path(&[GFS2_FOLDER, "/", &table, "/tune/withdraw_helper_timeout"]), &mut buffer).is_ok();
         // The lock table name is `cluster:lockspace`.
         if let Some(name) = table.rsplit(':').next().and_then(SpaceName::new).filter(|_| leaves) {
             each(name);
@@ -73,7 +74,7 @@ pub fn replay_skipped(line: &str) -> Option<SpaceName> {
 fn withdrawn(files: &mut impl Files) -> heapless::Vec<(heapless::String<128>, u64), ANSWERED_MAX> {
     let mut found = heapless::Vec::<(heapless::String<128>, u64), ANSWERED_MAX>::new();
     // Fails if GFS2 is not loaded, in which case the list is empty.
-    let _ = files.folders(FOLDER, &mut |name, inode| {
+    let _ = files.folders(GFS2_FOLDER, &mut |name, inode| {
         if let Some(name) = core::str::from_utf8(name).ok().and_then(|name| name.try_into().ok()) {
             let _ = found.push((name, inode));
         }
@@ -81,7 +82,7 @@ fn withdrawn(files: &mut impl Files) -> heapless::Vec<(heapless::String<128>, u6
     found.retain(|(name, _)| {
         let mut is = |file: &str, wanted: &str| {
             let mut buffer = [0; 32];
-            read(files, &path(&[FOLDER, "/", name, "/", file]), &mut buffer).is_ok_and(|found| found == wanted)
+            read(files, &path(&[GFS2_FOLDER, "/", name, "/", file]), &mut buffer).is_ok_and(|found| found == wanted)
         };
         is("withdraw", "1") && is("lock_module/proto_name", "lock_dlm")
     });

@@ -4,6 +4,7 @@ use core::fmt::{self, Display, Write};
 
 use super::super::facts::{Happening, Snapshot};
 use super::super::json::Json;
+use super::super::words::mounts::Unfenced;
 use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
 use crate::base::NodeId;
@@ -116,6 +117,18 @@ impl Display for WithNames<'_, Happening> {
                 write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, reason))
             }
             Happening::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),
+            Happening::MountRefused(name, Some(device)) => write!(
+                f,
+                "Refused to mount {name}: {0} is not entirely on [[data]] disks, so an evicted node could still write \
+                 to it. `lsblk -s {0}` shows its disks. Move it, or add them to [[data]] while the cluster is stopped.",
+                device.as_str()
+            ),
+            Happening::MountRefused(name, None) => write!(
+                f,
+                "Refused to mount {name}: its device is unknown, so fencing may not cover it. Mount an OCFS2 with the \
+                 type ocfs2.quorate, or by `quorate mount`."
+            ),
+            Happening::Unfenced(name, device) => write!(f, "ALARM: {}.", Unfenced(name, device)),
             Happening::Requested(request) => write!(f, "An operator requested `{request}`."),
             Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
             Happening::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),

@@ -4,6 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
+use super::super::words::mounts::Unfenced;
 use super::super::words::services::some_nodes;
 use super::super::words::{
     Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
@@ -160,6 +161,9 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
             paths.known - paths.in_use,
             paths.known
         ))?;
+    }
+    for (name, device) in snapshot.facts.spaces.iter().filter_map(|space| Some((space.name, space.unfenced?))) {
+        tell(format_args!("{}", Unfenced(name, device)))?;
     }
     if !snapshot.lost_slots().is_empty() {
         tell(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot)))?;

@@ -1,12 +1,29 @@
-//! The faults that prevent a mount.
+//! The faults that prevent a mount, or endanger one.
 
 use core::fmt::{self, Display, Formatter};
 
 use super::{Errno, Plain};
+use crate::base::SpaceName;
 use crate::base::limits::SPACES_MAX;
 use crate::config::defaults;
 use crate::config::mount::{OCFS2, uses_dlm};
 use crate::drv::mount::Fault;
+use crate::ui::facts::DeviceNode;
+
+/// The alarm about a mounted file system that has grown beyond the data disks.
+pub struct Unfenced(pub SpaceName, pub DeviceNode);
+
+impl Display for Unfenced {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} on {1} is no longer entirely on [[data]] disks, so an evicted node could still write to it. \
+             `lsblk -s {1}` shows its disks. Unmount it on all nodes, or move it back",
+            self.0,
+            self.1.as_str()
+        )
+    }
+}
 
 /// The reason why a file system was not mounted, with the remedy.
 #[derive(Clone, Copy)]
@@ -56,9 +73,10 @@ impl Trouble<'_> {
                 "wrong file system, stack, cluster or option, or no free slot; see the kernel log. To create one: \
                  mkfs.ocfs2 --cluster-stack=pcmk --cluster-name={cluster} -N NODES"
             ),
-            libc::EACCES if uses_dlm(kind) => {
-                write!(f, "refused; see `events`. At most {SPACES_MAX} lockspaces can be in use")
-            }
+            libc::EACCES if uses_dlm(kind) => write!(
+                f,
+                "refused; see `events`. It must be on [[data]] disks, and at most {SPACES_MAX} lockspaces can be in use"
+            ),
             libc::EINVAL => {
                 write!(f, "wrong file system, or an option that {kind} does not know; see the kernel log")
             }

@@ -43,7 +43,7 @@ fn play(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.step("lvm: create a volume group and a logical volume on the data disk", |story| {
         stage.watch.together(&ids)?;
         ids.iter().try_for_each(|&id| stage.ready(id, &Default::default()))?;
-        let disk = data_disk(stage, first)?;
+        let [disk, _] = stage.disks(first)?;
         story.saw(stage.program(first, &format!("/sbin/lvm vgcreate my-vg1 {disk}"))?.trim());
         story.saw(stage.program(first, "/sbin/lvm lvcreate --yes --extents 90%VG --name my-store1 my-vg1")?.trim());
         let table = format!("{}:{FILE_SYSTEM}", stage.watch.cluster.name);
@@ -89,16 +89,4 @@ fn mount(stage: &Stage<'_>, id: u8) -> Result<crate::line::Asked> {
         kind: "gfs2".into(),
         options: "noatime".into(),
     })
-}
-
-/// The kernel's name of LUN 0.
-fn data_disk(stage: &Stage<'_>, id: u8) -> Result<String> {
-    // The two disks are distinguished by their sizes.
-    for name in ["sda", "sdb"] {
-        let sectors = stage.ask(id, &Command::Read { file: format!("/sys/block/{name}/size") })?;
-        if sectors.trim().parse() == Ok(super::DATA_BYTES / 512) {
-            return Ok(format!("/dev/{name}"));
-        }
-    }
-    anyhow::bail!("node {id} has no disk of {} bytes", super::DATA_BYTES)
 }

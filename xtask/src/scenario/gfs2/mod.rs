@@ -10,6 +10,7 @@ mod fsck;
 mod last_man;
 mod lvm;
 mod moments;
+mod outside;
 mod reconfigure;
 mod stage;
 mod talk;
@@ -53,11 +54,14 @@ const PAUSE: Trial =
     Trial { name: "pause", what: "the holder of the reservation is paused while it writes", run: faults::pause };
 const BY_HAND: Trial =
     Trial { name: "by-hand", what: "one node leaves and one is fenced at an operator's request", run: by_hand::run };
+const OUTSIDE: Trial =
+    Trial { name: "outside", what: "the volume of the file system grows beyond the data disk", run: outside::run };
 const CONFIG: Trial =
     Trial { name: "config", what: "the configuration changes while all nodes are working", run: reconfigure::run };
 
-const TRIALS: [Trial; 17] = [
+const TRIALS: [Trial; 18] = [
     FORM,
+    OUTSIDE,
     PAUSE,
     Trial { name: "cut", what: "a node loses its network but still reaches the disks", run: faults::cut },
     Trial { name: "kill", what: "a node loses power", run: faults::kill },
@@ -113,9 +117,9 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     Ok(())
 }
 
-/// A short selection with three nodes: shared files, a pause, and operator requests on serial consoles.
+/// A short selection with three nodes: shared files, a volume outside the fence, a pause, and operator requests on serial consoles.
 pub fn short(run: &Run, story: &mut Story) -> Result<()> {
-    on_disk(run, story, 3, &[&FORM, &PAUSE, &BY_HAND, &CONFIG])
+    on_disk(run, story, 3, &[&FORM, &OUTSIDE, &PAUSE, &BY_HAND, &CONFIG])
 }
 
 /// Runs trials with a file system directly on the data disk.
@@ -123,7 +127,7 @@ fn on_disk(run: &Run, story: &mut Story, nodes: u8, trials: &[&Trial]) -> Result
     let (config, given_up) = Config::for_lab("gfs2")?.first_nodes(nodes).suited_to(run.target);
     given_up.iter().for_each(|what| println!("with {what}"));
     let cluster = config.cluster()?;
-    let mut lab = prepare(run, nodes, config, Extras::default())?;
+    let mut lab = prepare(run, nodes, config, Extras::default().with_device_mapper()?)?;
     let made = make_file_system(&lab, &cluster.name)?;
     lab.boot_nodes()?;
     let done = lab.run(|lab| {

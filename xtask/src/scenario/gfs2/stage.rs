@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use quorate_guest::check::{Highest, Report, Writer};
 use quorate_guest::line::{ACKNOWLEDGED, Command, KERNEL, Lock, READY};
 
-use super::FILE_SYSTEM;
+use super::{DATA_BYTES, FILE_SYSTEM};
 use crate::line::{Asked, Line};
 use crate::scenario::Run;
 use crate::scenario::qdisk;
@@ -86,6 +86,13 @@ impl<'a> Stage<'a> {
     pub fn program(&self, id: u8, words: &str) -> Result<String> {
         let command = Command::parse(&format!("run {words}")).map_err(|error| anyhow!(error))?;
         self.ask(id, &command)
+    }
+
+    /// The paths of the data disk and of the quorum disk on a node, which are told apart by their sizes.
+    pub fn disks(&self, id: u8) -> Result<[&'static str; 2]> {
+        let sectors = self.ask(id, &Command::Read { file: "/sys/block/sda/size".into() })?;
+        let is_data = sectors.trim().parse() == Ok(DATA_BYTES / 512);
+        Ok(if is_data { ["/dev/sda", "/dev/sdb"] } else { ["/dev/sdb", "/dev/sda"] })
     }
 
     /// The current lengths of the guests' serial logs.

@@ -1,0 +1,183 @@
+//! Keeps cluster file systems on the disks that nodes are fenced from. On any other disk an evicted node could still write
+//! while its journal is replayed.
+//!
+//! A file system waits for its lockspace before it reads a journal (fs/gfs2/ops_fstype.c gfs2_fill_super, fs/ocfs2/super.c
+//! ocfs2_mount_volume), so a refusal is in time. A volume that later grows onto another disk can only raise an alarm.
+//! Everything here comes from sysfs and /run, so no disk can block it.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use crate::base::{CRC32C, SpaceName};
+use crate::config::Cluster;
+use crate::drv::dlm::files::Files;
+use crate::drv::dlm::{self, SEEN_MAX, Seen, User};
+use crate::drv::{boot, scan};
+use crate::resource;
+use crate::ui::Happening;
+use crate::ui::facts::DeviceNode;
+
+/// The block devices of this machine.
+pub trait Devices {
+    /// The device with this `major:minor`.
+    fn find(&self, number: &str) -> Option<DeviceNode>;
+    /// A digest of all that the device is stacked on. It is much cheaper than `is_fenced`.
+    fn layout(&self, device: DeviceNode) -> u32;
+    /// True if the device lies entirely on data disks.
+    fn is_fenced(&self, device: DeviceNode) -> bool;
+    /// True if every data disk can be found.
+    fn sees_all_data_disks(&self) -> bool;
+}
+
+/// The real devices, and the names of the data disks.
+pub struct DataDisks(Vec<String>);
+
+impl Devices for DataDisks {
+    fn find(&self, number: &str) -> Option<DeviceNode> {
+        let folder = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
+        // sysfs writes the slash of a name such as cciss/c0d0 as an exclamation mark.
+        DeviceNode::of(&format!("/dev/{}", folder.file_name()?.to_str()?.replace('!', "/")))
+    }
+
+    fn layout(&self, device: DeviceNode) -> u32 {
+        let mut digest = CRC32C.digest();
+        scan::units(device.as_str().as_ref()).iter().for_each(|unit| digest.update(unit.as_os_str().as_bytes()));
+        digest.finalize()
+    }
+
+    fn is_fenced(&self, device: DeviceNode) -> bool {
+        resource::is_fenced(device.as_str().as_ref(), &self.0)
+    }
+
+    fn sees_all_data_disks(&self) -> bool {
+        let find = |name| boot::resolve_device(name).ok().flatten();
+        self.0.iter().all(|name| find(name).is_some_and(|path| resource::is_fenced(&path, &[name])))
+    }
+}
+
+/// The decision about one lockspace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    /// It belongs to no file system, but to lvmlockd for example.
+    NoFileSystem,
+    Refused,
+    /// `layout` is that of the last check, and `fenced` its result.
+    Admitted {
+        device: DeviceNode,
+        layout: u32,
+        fenced: bool,
+    },
+}
+
+/// The decisions about all lockspaces of this kernel.
+pub struct Coverage<D = DataDisks> {
+    cluster: String,
+    devices: D,
+    /// By name and inode number, as in `table`.
+    verdicts: heapless::Vec<(SpaceName, u64, Verdict), SEEN_MAX>,
+}
+
+impl Coverage {
+    /// `None` if watchdogs fence: a machine that was reset writes to no disk, listed or not.
+    pub fn new(cluster: &Cluster) -> Option<Coverage> {
+        let devices = DataDisks(cluster.data.iter().map(|disk| disk.device.as_str().into()).collect());
+        cluster.fencing.watchdog.is_none().then(|| Coverage::with(&cluster.name, devices))
+    }
+}
+
+impl<D: Devices> Coverage<D> {
+    pub fn with(cluster: &str, devices: D) -> Coverage<D> {
+        Coverage { cluster: cluster.into(), devices, verdicts: heapless::Vec::new() }
+    }
+
+    /// Decides on new lockspaces and checks the others again. Those that are refused are removed from `seen`, and their
+    /// mounts fail.
+    pub fn check(
+        &mut self,
+        files: &mut impl Files,
+        seen: &mut heapless::Vec<Seen, SEEN_MAX>,
+        tell: &mut dyn FnMut(Happening),
+    ) {
+        self.verdicts.retain(|(name, inode, _)| seen.iter().any(|seen| (seen.name, seen.inode) == (*name, *inode)));
+        seen.retain(|&Seen { name, inode, .. }| {
+            if let Some((.., verdict)) = self.verdicts.iter_mut().find(|known| (known.0, known.1) == (name, inode)) {
+                check_again(&self.devices, verdict)
+                    .into_iter()
+                    .for_each(|device| tell(Happening::Unfenced(name, device)));
+                return *verdict != Verdict::Refused;
+            }
+            let verdict = match self.decide(files, name) {
+                Ok(verdict) => verdict,
+                Err(device) => {
+                    if let Err(error) = dlm::refuse(files, name, dlm::REFUSED) {
+                        // The mount goes on waiting, and the next scan tries again.
+                        log::error!("lockspace {name}: {error}");
+                        return false;
+                    }
+                    tell(Happening::MountRefused(name, device));
+                    Verdict::Refused
+                }
+            };
+            // Cannot overflow: same capacity.
+            let _ = self.verdicts.push((name, inode, verdict));
+            verdict != Verdict::Refused
+        });
+    }
+
+    /// An error, with the device if it is known, unless the lockspace is proven harmless.
+    fn decide(&self, files: &mut impl Files, name: SpaceName) -> Result<Verdict, Option<DeviceNode>> {
+        let User::FileSystem(number) = dlm::user_of(files, &self.cluster, name) else {
+            return Ok(Verdict::NoFileSystem);
+        };
+        let device = number.and_then(|number| self.devices.find(&number)).ok_or(None)?;
+        let layout = self.devices.layout(device);
+        if self.devices.is_fenced(device) {
+            Ok(Verdict::Admitted { device, layout, fenced: true })
+        } else {
+            Err(Some(device))
+        }
+    }
+
+    /// The lockspaces whose file system has grown beyond the data disks, with its device.
+    pub fn unfenced(&self) -> impl Iterator<Item = (SpaceName, DeviceNode)> {
+        self.verdicts.iter().filter_map(|(name, _, verdict)| match verdict {
+            Verdict::Admitted { device, fenced: false, .. } => Some((*name, *device)),
+            _ => None,
+        })
+    }
+}
+
+/// Returns the device if this check is the first to find it outside the data disks.
+fn check_again(devices: &impl Devices, verdict: &mut Verdict) -> Option<DeviceNode> {
+    let Verdict::Admitted { device, layout, fenced } = *verdict else { return None };
+    let now = devices.layout(device);
+    if now == layout {
+        return None;
+    }
+    let is_fenced = devices.is_fenced(device);
+    // A data disk that is missing, or whose paths change meanwhile, could be the disk in question. The next scan asks again.
+    if !is_fenced && (!devices.sees_all_data_disks() || devices.layout(device) != now) {
+        return None;
+    }
+    *verdict = Verdict::Admitted { device, layout: now, fenced: is_fenced };
+    (fenced && !is_fenced).then_some(device)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::build::Loopback;
+    use crate::config::defaults::WATCHDOG;
+
+    #[test]
+    fn only_fencing_by_reservations_depends_on_the_disk() {
+        let plan =
+            Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "/nonexistent", qdisk: None };
+        let mut cluster = plan.cluster().unwrap();
+        let devices = Coverage::new(&cluster).unwrap().devices;
+        assert!(!devices.sees_all_data_disks() && !devices.is_fenced(DeviceNode::of("/dev/null").unwrap()));
+        cluster.fencing.watchdog = Some(WATCHDOG);
+        assert!(Coverage::new(&cluster).is_none());
+    }
+}
