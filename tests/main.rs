@@ -2,7 +2,7 @@
 //! runs the tests of tests/votes.rs. Separate programs would link the library thirty times.
 //!
 //! Two files are programs of their own (Cargo.toml): no_heap.rs replaces the allocator, and scsi_differential.rs also
-//! runs in a VM.
+//! runs in a VM. So is scsi_layers/, which builds in seconds without the feature `agent`.
 
 mod folder;
 mod lab;
@@ -40,7 +40,6 @@ mod login;
 mod low_score;
 mod mounts;
 mod node;
-mod nvme;
 mod plocks;
 mod pr_commands;
 mod priority;
