@@ -1,3 +1,6 @@
 //! The pure layers between the core and a disk. They need no `agent` feature, so that a mutant of them builds quickly.
 
 mod nvme;
+mod paths;
+#[path = "../table/mod.rs"]
+mod table;
