@@ -118,7 +118,8 @@ impl Multipath {
         map.threads.iter_mut().flatten().for_each(|thread| thread.gone = !thread.name.exists());
         for path in multipath::paths_of(&map.wwid) {
             if map.threads.iter().flatten().all(|thread| thread.name != path) {
-                map.add(&self.name, path, self.timeout_ms);
+                let mut device: PathDevice = PathDevice::new(path.clone(), &map.wwid, self.timeout_ms);
+                map.add(&self.name, path.lio_login(), path, move |job| device.run(job));
             }
         }
     }
@@ -143,19 +144,24 @@ impl Multipath {
 }
 
 impl Map {
-    /// Starts the thread of a new path. Without one, the udev rule keeps the path out of the map.
-    fn add(&mut self, disk: &str, name: PathName, timeout_ms: u32) {
+    /// Starts the thread of a new path, which passes its jobs to `run`. Without one, the udev rule keeps the path out of
+    /// the map.
+    fn add(
+        &mut self,
+        disk: &str,
+        lio_login: Option<(String, String)>,
+        name: PathName,
+        mut run: impl FnMut(Job) -> PrOutcome + Send + 'static,
+    ) {
         let node = name.node();
         let refuse =
             |why: &dyn std::fmt::Display| log::error!("data disk {disk}: path {} is not used: {why}", node.display());
         let Some(index) = self.threads.iter().position(Option::is_none) else { return refuse(&"there are too many") };
-        let barred = name.lio_login().is_some_and(|login| is_second_session(&mut self.logins, login));
+        let barred = lio_login.is_some_and(|login| is_second_session(&mut self.logins, login));
         if barred {
             refuse(&"LIO confuses it with another session; give it its own initiator name or target portal group");
         }
-        let mut device = PathDevice::new(name.clone(), &self.wwid, timeout_ms);
-        match Worker::start("path", move |job| if barred && job != Job::Hold { Err(NO_PATH) } else { device.run(job) })
-        {
+        match Worker::start("path", move |job| if barred && job != Job::Hold { Err(NO_PATH) } else { run(job) }) {
             Ok(worker) => {
                 self.threads[index] = Some(PathThread { name, worker, busy: false, gone: false, told: "" });
                 self.paths.add(index);
@@ -232,6 +238,7 @@ fn describe(path: &Path) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scsi::{PrError, PrReply};
 
     #[test]
     fn only_the_first_session_of_a_login_to_lio_is_used() {
@@ -239,5 +246,32 @@ mod tests {
         for (names, session, barred) in [("a", "1", false), ("b", "2", false), ("a", "3", true), ("a", "1", false)] {
             assert_eq!(is_second_session(&mut logins, (names.into(), session.into())), barred);
         }
+    }
+
+    #[test]
+    fn a_second_session_of_a_login_to_lio_is_held_and_never_registers() {
+        let folder = std::env::temp_dir().join(format!("quorate-sessions-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        std::fs::write(folder.join("diskseq"), "1").unwrap();
+        let paths = Paths::new(600_000, None);
+        let mut map = Map { wwid: "naa.61".into(), paths, threads: Default::default(), logins: Vec::new() };
+        let (tell, jobs) = std::sync::mpsc::channel();
+        for session in ["first", "second"] {
+            // A fake path that takes every job.
+            let (tell, mut registered) = (tell.clone(), false);
+            let run = move |job| {
+                tell.send((session, job)).unwrap();
+                registered |= matches!(job, Job::Send { command: PrCommand::Register { .. }, .. });
+                let refuses = !registered && matches!(job, Job::Send { command: PrCommand::Confirm { .. }, .. });
+                if refuses { Err(PrError::ReservationConflict) } else { Ok(PrReply::Good) }
+            };
+            map.add("disk", Some(("login".into(), session.into())), PathName::of(folder.clone()).unwrap(), run);
+        }
+        for command in [PrCommand::Register { key: PrKey(1), aptpl: true }, PrCommand::TestUnitReady] {
+            assert_eq!(map.command("disk", command, u64::MAX), Ok(PrReply::Good));
+        }
+        let of_second = jobs.try_iter().filter(|(session, _)| *session == "second").map(|(_, job)| job);
+        assert_eq!(of_second.collect::<Vec<_>>(), [Job::Hold]);
+        std::fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -87,7 +87,7 @@ pub fn permit_only(device: &Path) -> io::Result<()> {
     let Some(path) = scan::units(device).pop().and_then(PathName::of) else { return Ok(()) };
     let Some(wwid) = attribute(&path.folder, "device/wwid").filter(|wwid| is_unique(wwid)) else { return Ok(()) };
     fs::create_dir_all(PERMITS)?;
-    fs::write(path.permit(), "")?;
+    fs::write(path.permit(Path::new(PERMITS)), "")?;
     fs::write(Path::new(PERMITS).join(wwid), "")
 }
 
@@ -104,12 +104,13 @@ pub struct PathName {
 }
 
 impl PathName {
-    fn of(folder: PathBuf) -> Option<PathName> {
+    /// The device with this directory in sysfs, if it exists.
+    pub fn of(folder: PathBuf) -> Option<PathName> {
         Some(PathName { sequence: attribute(&folder, "diskseq")?.parse().ok()?, folder })
     }
 
-    fn permit(&self) -> PathBuf {
-        Path::new(PERMITS).join(self.sequence.to_string())
+    fn permit(&self, permits: &Path) -> PathBuf {
+        permits.join(self.sequence.to_string())
     }
 
     /// The device node.
@@ -135,13 +136,39 @@ impl PathName {
     }
 }
 
+/// The calls of [`SgDisk`] that a path needs. Tests have a fake.
+pub trait Unit: Sized {
+    /// See [`SgDisk::open`].
+    fn open(node: &Path) -> io::Result<Self>;
+    /// See [`SgDisk::leads_to`].
+    fn leads_to(&self, wwid: &str, timeout_ms: u32) -> Option<bool>;
+    /// See [`SgDisk::execute`].
+    fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome;
+}
+
+impl Unit for SgDisk {
+    fn open(node: &Path) -> io::Result<SgDisk> {
+        SgDisk::open(node)
+    }
+
+    fn leads_to(&self, wwid: &str, timeout_ms: u32) -> Option<bool> {
+        SgDisk::leads_to(self, wwid, timeout_ms)
+    }
+
+    fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
+        SgDisk::execute(self, command, timeout_ms)
+    }
+}
+
 /// One path. Its jobs may block for as long as the path hangs.
 #[derive(Debug)]
-pub struct PathDevice {
+pub struct PathDevice<U = SgDisk> {
     name: PathName,
+    node: PathBuf,
+    permits: PathBuf,
     wwid: String,
     timeout_ms: u32,
-    disk: Option<SgDisk>,
+    disk: Option<U>,
     /// The path has to stay out of the map.
     held: bool,
     /// At the last command it led to another LUN.
@@ -152,10 +179,12 @@ pub struct PathDevice {
     announced: (&'static str, u64),
 }
 
-impl PathDevice {
+impl<U: Unit> PathDevice<U> {
     /// Opens nothing yet.
-    pub fn new(name: PathName, wwid: &str, timeout_ms: u32) -> PathDevice {
+    pub fn new(name: PathName, wwid: &str, timeout_ms: u32) -> PathDevice<U> {
         PathDevice {
+            node: name.node(),
+            permits: PERMITS.into(),
             name,
             wwid: wwid.into(),
             timeout_ms,
@@ -183,8 +212,8 @@ impl PathDevice {
         let (true, Some(disk)) = (self.open(), &self.disk) else { return Err(NO_PATH) };
         let is_ours = disk.leads_to(&self.wwid, self.timeout_ms).ok_or(NO_PATH)?;
         if !std::mem::replace(&mut self.misdirected, !is_ours) && !is_ours {
-            let node = self.name.node();
-            log::error!("path {} no longer leads to {}; check the target's LUN mapping", node.display(), self.wwid);
+            let node = self.node.display();
+            log::error!("path {node} no longer leads to {}; check the target's LUN mapping", self.wwid);
         }
         if !is_ours {
             return Err(PrError::NoUnit);
@@ -198,7 +227,7 @@ impl PathDevice {
             return false;
         }
         if self.disk.is_none() {
-            self.disk = SgDisk::open(&self.name.node()).ok().filter(|_| self.name.exists());
+            self.disk = U::open(&self.node).ok().filter(|_| self.name.exists());
         }
         true
     }
@@ -206,7 +235,7 @@ impl PathDevice {
     /// True once the path is out of the map.
     fn hold(&mut self) -> io::Result<bool> {
         self.guard()?;
-        let permit = self.name.permit();
+        let permit = self.name.permit(&self.permits);
         if permit.exists() {
             fs::remove_file(permit)?;
         }
@@ -216,7 +245,7 @@ impl PathDevice {
         self.held = true;
         if self.claim.is_none() {
             let flags = (OFlags::EXCL | OFlags::NONBLOCK).bits() as i32;
-            match OpenOptions::new().read(true).custom_flags(flags).open(self.name.node()) {
+            match OpenOptions::new().read(true).custom_flags(flags).open(&self.node) {
                 Ok(file) => self.claim = Some(file),
                 // An offline device cannot be opened, by a map either. It is claimed before its next command.
                 Err(error) => return Ok(error.raw_os_error() == Some(libc::ENXIO) && !self.is_mapped()),
@@ -228,7 +257,7 @@ impl PathDevice {
     /// True once the path is in the map.
     fn offer(&mut self) -> io::Result<bool> {
         self.guard()?;
-        fs::write(self.name.permit(), "")?;
+        fs::write(self.name.permit(&self.permits), "")?;
         (self.held, self.claim) = (false, None);
         // Even a path in the map needs the event, since udev may have marked it meanwhile.
         self.announce("add")?;
@@ -240,8 +269,8 @@ impl PathDevice {
         if !self.name.exists() {
             return Err(io::ErrorKind::NotFound.into());
         }
-        fs::create_dir_all(PERMITS)?;
-        fs::write(Path::new(PERMITS).join(&self.wwid), "")
+        fs::create_dir_all(&self.permits)?;
+        fs::write(self.permits.join(&self.wwid), "")
     }
 
     /// Sends an event to udev, which passes it on to multipathd. The device itself does not change.
@@ -284,5 +313,124 @@ mod tests {
     #[test]
     fn only_an_identifier_that_is_unique_and_no_path_names_a_disk() {
         assert_eq!(["naa.61", "eui.7", "t10.ATA", "naa./../x"].map(is_unique), [true, true, false, false]);
+    }
+
+    /// A fake disk: a file with the WWID of its logical unit, or an empty one if it does not answer.
+    struct FakeUnit(PathBuf);
+
+    impl Unit for FakeUnit {
+        fn open(node: &Path) -> io::Result<FakeUnit> {
+            File::open(node).map(|_| FakeUnit(node.into()))
+        }
+        fn leads_to(&self, wwid: &str, _: u32) -> Option<bool> {
+            fs::read_to_string(&self.0).ok().filter(|name| !name.is_empty()).map(|name| name == wwid)
+        }
+        fn execute(&self, _: &PrCommand, _: u32) -> PrOutcome {
+            Ok(PrReply::Good)
+        }
+    }
+
+    /// A path whose sysfs directory, device node and permits are in one temporary directory.
+    struct FakePath(PathDevice<FakeUnit>);
+
+    const GOOD: PrOutcome = Ok(PrReply::Good);
+    const NOT_YET: PrOutcome = Err(PrError::Busy);
+    const SEND: Job = Job::Send { command: PrCommand::ReadKeys, not_after_ms: u64::MAX };
+
+    impl FakePath {
+        fn new(test: &str) -> FakePath {
+            let folder = std::env::temp_dir().join(format!("quorate-path-{test}-{}", std::process::id()));
+            fs::create_dir_all(folder.join("holders")).unwrap();
+            fs::write(folder.join("diskseq"), "7").unwrap();
+            fs::write(folder.join("node"), "naa.61").unwrap();
+            let device = PathDevice::new(PathName::of(folder.clone()).unwrap(), "naa.61", 0);
+            FakePath(PathDevice { node: folder.join("node"), permits: folder.join("permits"), ..device })
+        }
+
+        fn file(&self, name: &str) -> PathBuf {
+            self.0.name.folder.join(name)
+        }
+
+        fn set_mapped(&self, mapped: bool) {
+            let holder = self.file("holders/dm-0");
+            if mapped { fs::create_dir(holder) } else { fs::remove_dir(holder) }.unwrap();
+        }
+
+        /// The last event for udev since the previous call.
+        fn take_event(&self) -> String {
+            let event = fs::read_to_string(self.file("uevent")).unwrap_or_default();
+            fs::write(self.file("uevent"), "").unwrap();
+            event
+        }
+    }
+
+    impl Drop for FakePath {
+        fn drop(&mut self) {
+            let _ = fs::remove_dir_all(&self.0.name.folder);
+        }
+    }
+
+    #[test]
+    fn a_path_is_held_only_if_no_map_can_have_it() {
+        let mut path = FakePath::new("hold");
+        // A device that cannot be opened for another reason than that it is offline.
+        fs::remove_file(path.file("node")).unwrap();
+        assert_eq!(path.0.run(Job::Hold), NOT_YET);
+        // Opening a socket fails with ENXIO, as for an offline device.
+        std::os::unix::net::UnixListener::bind(path.file("node")).unwrap();
+        path.set_mapped(true);
+        assert_eq!(path.0.run(Job::Hold), NOT_YET);
+        path.set_mapped(false);
+        assert_eq!(path.0.run(Job::Hold), GOOD);
+        assert_eq!(path.0.run(SEND), Err(NO_PATH));
+        fs::remove_file(path.file("node")).unwrap();
+        fs::write(path.file("node"), "naa.61").unwrap();
+        assert_eq!((path.0.run(SEND), path.0.claim.is_some()), (GOOD, true));
+    }
+
+    #[test]
+    fn an_open_path_sends_nothing_while_it_cannot_be_claimed() {
+        let mut path = FakePath::new("claim");
+        assert_eq!((path.0.run(SEND), path.0.claim.is_some()), (GOOD, false));
+        path.0.node = path.file("absent");
+        assert_eq!([path.0.run(Job::Hold), path.0.run(SEND)], [NOT_YET, Err(NO_PATH)]);
+    }
+
+    #[test]
+    fn udev_lets_a_path_into_the_map_only_between_offer_and_hold() {
+        let mut path = FakePath::new("permit");
+        let state = |path: &FakePath| {
+            assert!(path.file("permits/naa.61").exists(), "the udev rule applies to this disk");
+            (path.file("permits/7").exists(), path.0.claim.is_some(), path.take_event())
+        };
+        assert_eq!((path.0.run(Job::Hold), state(&path)), (GOOD, (false, true, "remove".into())));
+        assert_eq!((path.0.run(Job::Offer), state(&path)), (NOT_YET, (true, false, "add".into())));
+        path.set_mapped(true);
+        assert_eq!((path.0.run(Job::Offer), state(&path)), (GOOD, (true, false, "".into())));
+        path.0.announced.1 = 0;
+        assert_eq!((path.0.run(Job::Offer), state(&path)), (GOOD, (true, false, "add".into())));
+        assert_eq!((path.0.run(Job::Hold), state(&path)), (GOOD, (false, true, "remove".into())));
+        path.0.announced.1 = 0;
+        assert_eq!((path.0.run(Job::Hold), path.take_event()), (GOOD, "remove".into()));
+    }
+
+    #[test]
+    fn a_command_goes_only_to_our_logical_unit_and_only_in_time() {
+        let mut path = FakePath::new("send");
+        assert_eq!(path.0.run(Job::Send { command: PrCommand::ReadKeys, not_after_ms: 0 }), Err(PrError::Stale));
+        for (name, outcome) in
+            [("naa.61", GOOD), ("naa.62", Err(PrError::NoUnit)), ("", Err(NO_PATH)), ("naa.61", GOOD)]
+        {
+            fs::write(path.file("node"), name).unwrap();
+            assert_eq!(path.0.run(SEND), outcome, "{name}");
+        }
+    }
+
+    #[test]
+    fn another_device_with_the_same_name_is_left_alone() {
+        let mut path = FakePath::new("reused");
+        fs::write(path.file("diskseq"), "8").unwrap();
+        assert_eq!([Job::Hold, Job::Offer, SEND].map(|job| path.0.run(job)), [NOT_YET, NOT_YET, Err(NO_PATH)]);
+        assert_eq!(path.take_event(), "");
     }
 }

@@ -40,15 +40,8 @@ impl NvmeDisk {
         let nsid = sys::nvme::namespace_id(file.as_fd())?;
         let mut identity = [0; 4096];
         sys::nvme::identify(file.as_fd(), nsid, &mut identity)?.result().map_err(io::Error::other)?;
-        let (host, slow_abort) = connection(&unit.join("device"))?;
-        let capabilities = Capabilities {
-            ptpl_capable: identity[RESCAP] & 1 != 0,
-            ptpl_active: false,
-            write_exclusive_registrants_only: identity[RESCAP] & 1 << 3 != 0,
-            slow_abort: Some(slow_abort),
-        };
-        let timeout_ms = slow_abort.within_ms.max(io_timeout_ms(&unit, Path::new(DRIVER_PARAMETERS)));
-        Ok(Some(NvmeDisk { file, nsid, namespace: Namespace { capabilities, host }, timeout_ms }))
+        let (namespace, timeout_ms) = describe(&unit, identity[RESCAP])?;
+        Ok(Some(NvmeDisk { file, nsid, namespace, timeout_ms }))
     }
 
     /// Executes one request. Every command gets as long as an abort or a write may take: when one times out, the kernel
@@ -67,6 +60,18 @@ impl NvmeDisk {
             status => status.ok(),
         })
     }
+}
+
+/// The namespace with this directory in sysfs and this RESCAP, and the timeout of its commands in ms.
+fn describe(unit: &Path, rescap: u8) -> io::Result<(Namespace, u32)> {
+    let (host, slow_abort) = connection(&unit.join("device"))?;
+    let capabilities = Capabilities {
+        ptpl_capable: rescap & 1 != 0,
+        ptpl_active: false,
+        write_exclusive_registrants_only: rescap & 1 << 3 != 0,
+        slow_abort: Some(slow_abort),
+    };
+    Ok((Namespace { capabilities, host }, slow_abort.within_ms.max(io_timeout_ms(unit, Path::new(DRIVER_PARAMETERS)))))
 }
 
 /// The time that the kernel allows a write to this namespace. Cloud images set minutes, to outlast stalls of their
@@ -121,5 +126,21 @@ mod tests {
         write("queue/io_timeout", "90000");
         assert_eq!(io_timeout_ms(&root, &root), 90_000);
         fs::remove_dir_all(&root).unwrap();
+    }
+
+    #[test]
+    fn the_core_learns_that_an_abort_is_slow_and_no_command_times_out_before_it() {
+        let unit = std::env::temp_dir().join(format!("quorate-nvme-unit-{}", std::process::id()));
+        ["device", "queue"].iter().for_each(|folder| fs::create_dir_all(unit.join(folder)).unwrap());
+        for (rescap, ptpl, wero, write_ms, want_ms) in
+            [(0x01, true, false, 1, 30_000), (0x08, false, true, 90_000, 90_000)]
+        {
+            fs::write(unit.join("queue/io_timeout"), write_ms.to_string()).unwrap();
+            let (Namespace { capabilities, .. }, timeout_ms) = describe(&unit, rescap).unwrap();
+            assert_eq!(capabilities.slow_abort, Some(SlowAbort { within_ms: 30_000, in_order: false }));
+            assert_eq!((capabilities.ptpl_capable, capabilities.write_exclusive_registrants_only), (ptpl, wero));
+            assert_eq!(timeout_ms, want_ms);
+        }
+        fs::remove_dir_all(&unit).unwrap();
     }
 }

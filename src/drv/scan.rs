@@ -249,4 +249,19 @@ mod tests {
         assert!(!has_holders(&root, "cciss/c0d0"));
         fs::remove_dir_all(&root).unwrap();
     }
+
+    #[test]
+    fn the_disk_at_the_bottom_of_a_deep_stack_is_found() {
+        let root = std::env::temp_dir().join(format!("quorate-stack-{}", std::process::id()));
+        for level in 0..8 {
+            fs::create_dir_all(root.join(format!("{level}/slaves"))).unwrap();
+            std::os::unix::fs::symlink(root.join((level + 1).to_string()), root.join(format!("{level}/slaves/x")))
+                .unwrap();
+        }
+        fs::create_dir(root.join("8")).unwrap();
+        let mut found = Vec::new();
+        below(&root.join("0"), DEPTH_MAX, &mut found);
+        assert!(found.len() == 9 && found[0].ends_with("8"), "{found:?}");
+        fs::remove_dir_all(&root).unwrap();
+    }
 }
