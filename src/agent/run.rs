@@ -33,7 +33,7 @@ use super::spaces::table::ENTRIES_MAX;
 use super::spaces::{CannotStart, Spaces};
 use super::system::Host;
 use super::workload::Workload;
-use super::{devices, early, memory};
+use super::{devices, early, memory, watchdog};
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
 use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
@@ -59,11 +59,6 @@ const CONSOLE_RETRY_MS: u64 = 20;
 const GATE_LINE_MS: u64 = 5_000;
 /// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
-/// If a turn takes longer, the watchdog is not fed after it, because the loop was unresponsive.
-const HEALTHY_TURN_MS_MAX: u64 = 2_000;
-/// With watchdog fencing, the maximum delay between checking the lease and feeding the watchdog. `watchdog_margin_ms` is
-/// at least twice this.
-const FEEDING_MS_MAX: u64 = 500;
 
 /// Interval between reads of the sockets during a flood of invalid frames. Each turn has a cost, and the sockets buffer what arrives in
 /// between.
@@ -254,9 +249,7 @@ impl Agent {
             let ended_us = clock::boottime_us();
             let (turn_us, now_ms) = (ended_us.saturating_sub(begun_us), ended_us / 1000);
             self.pace.turns.record(turn_us);
-            if turn_us / 1000 <= HEALTHY_TURN_MS_MAX {
-                self.feed_watchdog(now_ms);
-            }
+            watchdog::feed(now_ms, turn_us, |at_ms| self.node.may_feed_watchdog(at_ms));
             let wake_ms = self.wake_ms(now_ms);
             if !self.has_work(&mut Context::from_waker(&waker)) {
                 let sockets = if now_ms < self.read_after_ms { &[] } else { self.machine.peers.sockets() };
@@ -265,24 +258,6 @@ impl Agent {
             if let Some(late_us) = clock::boottime_us().checked_sub(wake_ms.saturating_mul(1000)) {
                 self.pace.lateness.record(late_us);
             }
-        }
-    }
-
-    /// Feeds the watchdog if allowed. With watchdog fencing, other nodes may rely on it not being fed.
-    fn feed_watchdog(&self, now_ms: u64) {
-        if !self.node.may_feed_watchdog(now_ms) {
-            return;
-        }
-        if let Err(error) = reset::feed_watchdog(now_ms) {
-            log::error!("cannot feed the watchdog: {error}; it may reset this machine");
-        }
-        // If this process was descheduled between the check and the write, it may have fed the watchdog after its lease had expired.
-        let fed_ms = clock::boottime_ms();
-        let late_ms = fed_ms.saturating_sub(now_ms);
-        if late_ms > FEEDING_MS_MAX && !self.node.may_feed_watchdog(fed_ms) {
-            reset::self_fence(format_args!(
-                "feeding the watchdog took {late_ms} ms, and other nodes rely on it for fencing"
-            ));
         }
     }
 

@@ -491,6 +491,12 @@ mod tests {
             Spaces { commands, shared: Arc::new(shared()), under_way: None, plocks: None }
         }
 
+        /// Lets the kernel have the lockspace of a mounted file system, or none.
+        pub(in crate::agent) fn fake_mount(&self, mounted: bool) {
+            let seen = Seen { name: name(), inode: 1, progress: Default::default() };
+            self.shared.heard().table.found(mounted.then_some(seen).as_slice(), 0, &mut |_| {});
+        }
+
         /// Queues a request for one byte. False if the queue is full.
         pub(in crate::agent) fn fake_request(&self, byte: u64) -> bool {
             let lock = Plock { space: 1, inode: 1, owner: byte, pid: 1, exclusive: true, start: byte, end: byte };

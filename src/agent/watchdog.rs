@@ -1,4 +1,4 @@
-//! This machine's watchdog: opens it and sets its timeout.
+//! This machine's watchdog: opens it, sets its timeout and feeds it.
 
 use std::io;
 
@@ -8,6 +8,11 @@ use crate::drv::{clock, reset};
 
 /// Watchdog timeout in seconds, unless the other nodes tolerate longer stalls: see `patient_timeout_s`.
 const WATCHDOG_S: u32 = 15;
+/// If a turn takes longer, the watchdog is not fed after it, because the loop was unresponsive.
+const HEALTHY_TURN_MS_MAX: u64 = 2_000;
+/// With watchdog fencing, the maximum delay between checking the lease and feeding the watchdog. `watchdog_margin_ms` is
+/// at least twice this.
+const FEEDING_MS_MAX: u64 = 500;
 
 /// Opens the watchdog, unless the path is `none`.
 pub fn arm(path: &str) {
@@ -31,6 +36,38 @@ pub fn emulate(timeout_s: u32) -> io::Result<()> {
     let watchdog = Watchdog::emulated(timeout_s, clock::boottime_ms(), fire)?;
     reset::keep_watchdog(watchdog);
     Ok(())
+}
+
+/// Feeds the watchdog after a turn of the loop that took `turn_us`, if the core allows it at `now_ms`. With watchdog
+/// fencing, other nodes may rely on it not being fed.
+pub fn feed(now_ms: u64, turn_us: u64, may_feed: impl Fn(u64) -> bool) {
+    let write = || {
+        if let Err(error) = reset::feed_watchdog(now_ms) {
+            log::error!("cannot feed the watchdog: {error}; it may reset this machine");
+        }
+        clock::boottime_ms()
+    };
+    if let Err(late_ms) = feed_within_lease(now_ms, turn_us, may_feed, write) {
+        reset::self_fence(format_args!(
+            "feeding the watchdog took {late_ms} ms, and other nodes rely on it for fencing"
+        ));
+    }
+}
+
+/// `write` feeds, and returns the time after that. Fails with its delay in ms if that may have been too late.
+fn feed_within_lease(
+    now_ms: u64,
+    turn_us: u64,
+    may_feed: impl Fn(u64) -> bool,
+    write: impl FnOnce() -> u64,
+) -> Result<(), u64> {
+    if turn_us / 1000 > HEALTHY_TURN_MS_MAX || !may_feed(now_ms) {
+        return Ok(());
+    }
+    // If this process was descheduled between the check and the write, it may have fed the watchdog after its lease had expired.
+    let fed_ms = write();
+    let late_ms = fed_ms.saturating_sub(now_ms);
+    if late_ms > FEEDING_MS_MAX && !may_feed(fed_ms) { Err(late_ms) } else { Ok(()) }
 }
 
 /// The timeout that outlasts every standstill that the other nodes forgive, and the `pause_s` that are left of an
@@ -102,5 +139,25 @@ mod tests {
         let mut cluster = cluster();
         cluster.fencing.watchdog = Some(defaults::WATCHDOG);
         assert_eq!([0, 30].map(|pause_s| patient_timeout_s(&cluster, pause_s)), [None, None]);
+    }
+
+    #[test]
+    fn the_watchdog_is_fed_only_after_a_healthy_turn_and_within_the_lease() {
+        for (turn_us, lease_ms, fed_ms, want) in [
+            (2_000_000, 1_000, 1_000, (true, Ok(()))),
+            (2_001_000, u64::MAX, 1_000, (false, Ok(()))),
+            (0, 999, 1_000, (false, Ok(()))),
+            (0, 1_000, 1_500, (true, Ok(()))),
+            (0, 1_000, 1_501, (true, Err(501))),
+            (0, 9_000, 9_000, (true, Ok(()))),
+        ] {
+            let mut fed = false;
+            let write = || {
+                fed = true;
+                fed_ms
+            };
+            let result = feed_within_lease(1_000, turn_us, |at_ms| at_ms <= lease_ms, write);
+            assert_eq!((fed, result), want, "{turn_us} {lease_ms} {fed_ms}");
+        }
     }
 }

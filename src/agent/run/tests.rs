@@ -84,3 +84,18 @@ fn work_that_is_due_does_not_keep_the_loop_from_sleeping() {
     let now_ms = clock::boottime_ms();
     assert_eq!(agent.wake_ms(now_ms), now_ms + 1);
 }
+
+#[test]
+fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
+    let mut agent = Lone::start("leave");
+    agent.spaces().fake_mount(true);
+    agent.carry_out(0, Request::LeaveNow, None);
+    agent.leave_further(1);
+    assert!(matches!(agent.leaving, Leaving::Closing { .. }));
+    agent.leave_further(1_000_000);
+    assert!(agent.leaving == Leaving::No && !agent.machine.workload.is_closing());
+    agent.spaces().fake_mount(false);
+    agent.carry_out(1_000_000, Request::LeaveNow, None);
+    agent.leave_further(1_000_001);
+    assert_eq!(agent.leaving, Leaving::Gone);
+}

@@ -1,7 +1,9 @@
-//! `quorate agent` on a machine that has an agent, or has had one. The machine is a set of namespaces.
+//! The agent and its machine: one agent in each boot, and the watchdog. A machine is a set of namespaces, or emulated.
 
 use std::fs;
 use std::process::Command;
+
+use quorate::config::Watchdog;
 
 use crate::lab::Lab;
 use crate::namespace::inside;
@@ -25,7 +27,7 @@ fn run(command: &mut Command) -> (Option<i32>, String) {
 
 #[test]
 fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
-    if !inside("second_agent::a_second_agent_resets_the_machine_only_if_the_first_has_died", MACHINE) {
+    if !inside("machine::a_second_agent_resets_the_machine_only_if_the_first_has_died", MACHINE) {
         return;
     }
     let lab = Lab::new("second", 1, |_| {});
@@ -56,4 +58,34 @@ fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
     }
     let (exit, said) = run(&mut agent(&lab, &[]));
     assert!(exit == Some(85) && said.contains("the gate was already opened in this boot"), "{exit:?} {said}");
+}
+
+#[test]
+fn an_agent_that_has_left_disarms_the_watchdog_and_has_no_successor() {
+    if !inside("machine::an_agent_that_has_left_disarms_the_watchdog_and_has_no_successor", MACHINE) {
+        return;
+    }
+    let lab = Lab::new("left", 1, |_| {});
+    // A file is a fake watchdog that keeps what it was fed.
+    fs::write("/run/watchdog", "").unwrap();
+    let mut first = Agent::start(&mut agent(&lab, &["--watchdog", "/run/watchdog"]));
+    wait_until("the loop feeds the watchdog", || fs::read("/run/watchdog").unwrap().len() > 1);
+    assert_eq!(run(lab.command().args(["leave", "--now", "--yes"])).0, Some(0));
+    assert_eq!((first.wait_end(), fs::read("/run/watchdog").unwrap().pop()), (Some(0), Some(b'V')));
+    let mut second = Agent::start(&mut agent(&lab, &[]));
+    second.wait_line("quorate agent: this node has left the cluster in this boot");
+    assert_eq!(second.wait_end(), Some(85));
+}
+
+#[test]
+fn a_node_without_a_lease_does_not_feed_its_watchdog() {
+    let lab = Lab::new("lease", 2, |cluster| {
+        cluster.fencing.watchdog = Some(Watchdog { timeout_s: 4, margin_ms: 1_000 });
+        (cluster.timing.io_timeout_ms, cluster.timing.fence_timeout_ms) = (3_000, 60_000);
+    });
+    let mut agents = lab.start_all();
+    // Without its peer and its quorum disk, node 1 cannot learn whether it was evicted.
+    fs::write(lab.folder.join("qdisk.img"), "").unwrap();
+    drop(agents.pop());
+    agents[0].wait_line("self-fence: the emulated watchdog was not fed");
 }
