@@ -26,6 +26,7 @@ mod line;
 mod loopback;
 mod manual;
 mod model;
+mod mutate;
 mod node;
 mod page;
 mod paths;
@@ -73,6 +74,7 @@ enum Command {
     Latency(latency::Latency),
     Manual(manual::Manual),
     Model(model::Model),
+    Mutate(mutate::Mutate),
     Page(page::Page),
     Sim(sim::Sim),
     Size(size::Size),
@@ -94,6 +96,7 @@ fn main() -> ExitCode {
         Command::Latency(latency) => latency.run(),
         Command::Manual(manual) => manual.run(),
         Command::Model(model) => model.run(),
+        Command::Mutate(mutate) => mutate.run(),
         Command::Page(page) => page.run(),
         Command::Sim(sim) => sim.run(),
         Command::Size(size) => size.run(),
