@@ -29,9 +29,8 @@ impl Node {
             if new.has_member(node, incarnation) {
                 continue;
             }
-            let peer = self.peers.of(node);
             let has_left = self.departure_reason(new, EvictionRequest { node, incarnation }) == DepartureReason::Left;
-            if has_left && peer.incarnation == incarnation && !peer.standing().contains(Standing::DISK_FAULT) {
+            if has_left && !self.peers.of(node).standing().contains(Standing::DISK_FAULT) {
                 self.drain.left.raise(node, incarnation);
             } else if node == self.me() {
                 // This node's REGISTER may replace that key, and leave none to abort.

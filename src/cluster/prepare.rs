@@ -183,8 +183,7 @@ impl Node {
             }
             return self.step_down(step);
         }
-        let requested_evictions = self.committed.map_or(NodeSet::EMPTY, |view| self.requested_evictions(&view));
-        if self.leaves() || requested_evictions.contains(self.me()) {
+        if self.leaves() {
             // The request arrived after the term began. Another node will propose.
             return self.step_down(step);
         }
@@ -198,6 +197,8 @@ impl Node {
             base.is_none_or(|base| base.may_admit(*node, incarnation)) && self.incarnation_of(*node) == incarnation
         };
         let members: NodeSet = ballot.warm.union(ballot.cold).iter().filter(may_join).collect();
+        // If this node is among them, `propose` steps down.
+        let requested_evictions = self.committed.map_or(NodeSet::EMPTY, |view| self.requested_evictions(&view));
         self.proposer = Proposer::Leading(Leading::new(preparing, base, joint, self.now_ms));
         self.propose(members.without(requested_evictions), ballot, step);
     }

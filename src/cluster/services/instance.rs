@@ -242,7 +242,7 @@ impl Instance {
         if !cx.disks_ok && (self.state.holds() || self.is_tainted()) {
             self.taint(cx, effects);
         }
-        self.fault_ms.take_if(|fault_ms| cx.disks_ok && cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
+        self.fault_ms.take_if(|fault_ms| cx.now_ms >= *fault_ms + self.spec.taint_ms(&cx.timing));
         self.take_outcome(cx, effects);
         self.complete(cx, effects);
         if matches!(self.state, State::Stopped | State::Found) {

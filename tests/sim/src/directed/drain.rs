@@ -101,17 +101,132 @@ pub(super) fn i4_coordinator_that_has_just_booted_waits_for_an_older_abort() {
     check_recovery(world);
 }
 
-/// A member is back before it is missed. The answer to the PREEMPT is lost.
+fn reboot(world: &mut World, id: NodeId) {
+    world.power_off(id);
+    world.power_on(id, 0);
+}
+
+/// Checks that no view is released for this long, and that these nodes work after that.
+#[track_caller]
+fn check_wait(world: &mut World, length: Micros, members: &[NodeId]) {
+    let released = world.checker.released().count();
+    assert!(!world.run_until(length, |world| world.checker.released().count() > released), "released too soon");
+    check_release(world, members);
+}
+
+/// A member is back before it is missed, and its key is gone before any coordinator has read it under the next view.
 pub(super) fn i4_rebooted_member_has_queued_writes_too() {
-    let (mut world, leader, rebooted, _) = on_slow_disk(Personality::Spc4, 1);
-    world.lose_answer(leader, fences);
-    world.pause_before(leader, preempts);
-    world.power_off(rebooted);
-    world.power_on(rebooted, 0);
-    reach(&mut world, "about to preempt", |world| world.is_paused(leader));
-    world.remove_key(rebooted, 0);
+    for (personality, wait) in [(Personality::Spc4, 9 * S), (Personality::Nvme, 29 * S)] {
+        let (mut world, leader, others) = all_in(Options::calm(2, true).on(personality));
+        reboot(&mut world, others[0]);
+        world.remove_key(others[0], 0);
+        check_wait(&mut world, wait, &[leader, others[0]]);
+    }
+}
+
+/// Another initiator has removed the key, so the abort is refused. That says nothing about the victim's writes.
+pub(super) fn i4_refused_abort_is_no_answer() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true));
+    world.power_off(others[0]);
+    pause_at(&mut world, leader, preempts);
+    world.remove_key(others[0], 0);
     world.resume(leader);
-    assert!(check_release(&mut world, &[node(1), node(2), node(3)]) > 9 * S, "released without a wait");
+    check_wait(&mut world, 9 * S, &[leader]);
+}
+
+/// The abort of one incarnation is answered, and that of the same node's next one is not, or the other way round.
+pub(super) fn i4_each_incarnation_needs_its_own_answer() {
+    for first_is_lost in [true, false] {
+        let (mut world, leader, others) = all_in(Options::calm(2, true));
+        let (victim, earlier) = (others[0], world.key_of(others[0]));
+        if first_is_lost {
+            world.lose_answer(leader, fences);
+        }
+        reboot(&mut world, victim);
+        reach(&mut world, "the next incarnation has the only key of its node", |world| {
+            world.key_of(victim) > earlier && world.keys(0).contains(&world.key_of(victim)) && world.keys(0).len() == 2
+        });
+        if !first_is_lost {
+            reach(&mut world, "released", |world| world.gate_open(victim));
+            world.lose_answer(leader, fences);
+        }
+        world.power_off(victim);
+        check_wait(&mut world, 9 * S, &[leader]);
+    }
+}
+
+/// Only the second disk's answer is lost.
+pub(super) fn i4_each_disk_needs_its_own_answer() {
+    let (mut world, leader, others) = all_in(Options { data_disks: 2, ..Options::calm(2, true) });
+    world.power_off(others[0]);
+    pause_at(&mut world, leader, |action| preempts(action) && matches!(action, Action::Pr { disk: 1, .. }));
+    world.lose_answer(leader, fences);
+    world.resume(leader);
+    check_wait(&mut world, 9 * S, &[leader]);
+}
+
+/// The coordinator reboots and leads again, since the other member has lost the disk. Its REGISTER replaces its earlier
+/// key, so none is left to remove.
+pub(super) fn i4_own_earlier_incarnation_is_waited_for() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true).on(Personality::Tgt));
+    world.unplug_disk(others[0], 0, true);
+    world.run_to(world.now() + S);
+    reboot(&mut world, leader);
+    stop(&mut world, leader, proposes);
+    check_wait(&mut world, 6 * S, &[leader, others[0]]);
+}
+
+/// The coordinator reboots while it evicts the other member. Whether its view was only accepted, or is committed and all
+/// keys are gone, it cannot know which aborts are running.
+pub(super) fn i4_base_that_was_not_released_costs_a_wait() {
+    for phase in [Phase::Accepted, Phase::Committed] {
+        let (mut world, leader, others) = all_in(Options::calm(2, true));
+        world.run_to(world.now() + S);
+        world.power_off(others[0]);
+        reach(&mut world, "the eviction is on the disk", |world| {
+            world.slot_on_disk(leader).is_some_and(|slot| slot.phase == phase)
+        });
+        reboot(&mut world, leader);
+        if phase == Phase::Committed {
+            [leader, others[0]].into_iter().for_each(|id| world.remove_key(id, 0));
+        }
+        stop(&mut world, leader, |action| matches!(action, Action::Pr { command, .. } if register(command)));
+        check_wait(&mut world, 9 * S, &[leader]);
+    }
+}
+
+/// No node knows a view. Keys on the disk may be those of a fence whose abort still runs, and on LIO a disk without keys
+/// may have accepted anybody's writes.
+pub(super) fn i4_first_view_without_a_history_costs_a_wait() {
+    let both = [node(1), node(2)];
+    let (mut world, ..) = all_in(Options::calm(2, false));
+    both.into_iter().for_each(|id| reboot(&mut world, id));
+    check_wait(&mut world, 10 * S, &both);
+    check_wait(&mut World::new(Options::calm(2, false).on(Personality::Lio)), 7 * S, &both);
+}
+
+/// During a join, the disk has a key that was never a member's. Its incarnation is a real one, or looks made up.
+pub(super) fn i4_key_of_no_member_is_waited_for() {
+    for incarnation in [5, u32::MAX] {
+        let mut world = World::new(Options::calm(3, true).on(Personality::Lio));
+        [node(2), node(3)].into_iter().for_each(|id| world.keep_off(id));
+        reach(&mut world, "node 1 works", |world| world.gate_open(node(1)));
+        world.power_on(node(2), 0);
+        pause_at(&mut world, node(1), proposes);
+        world.forge_key(node(3), incarnation, 0);
+        world.resume(node(1));
+        check_wait(&mut world, 6 * S, &[node(1), node(2)]);
+    }
+}
+
+/// In the middle of the wait the reservation is released, and for a moment the victim can write again.
+pub(super) fn i4_missing_reservation_restarts_the_wait() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true).on(Personality::Lio));
+    world.power_off(others[0]);
+    reach(&mut world, "the wait has begun", |world| drains(world, leader));
+    world.run_to(world.now() + 5 * S);
+    world.release_reservation(0);
+    check_wait(&mut world, 6 * S, &[leader]);
 }
 
 /// In the middle of the wait the victim's key is registered again.

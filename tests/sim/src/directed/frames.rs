@@ -5,7 +5,6 @@
 use quorate::cluster::status::{Status, Waiting};
 
 use super::*;
-use crate::queue::Micros;
 use crate::world::Recording;
 
 const FIVE: [u8; 5] = [1, 2, 3, 4, 5];
@@ -271,4 +270,20 @@ pub(super) fn t3_node_without_disks_still_votes() {
     world.unplug_disk(node(3), 0, true);
     reach(&mut world, "the others work", |world| world.gate_open(node(1)) && world.gate_open(node(2)));
     check_recovery(world);
+}
+
+/// A machine is restored from a snapshot of its earlier incarnation, and cannot reach a disk. Its frames are addressed to
+/// the right nonces, so only the refusal of their incarnation can make the others tell it of the later one.
+pub(super) fn t1_restored_earlier_incarnation_is_told() {
+    let (mut world, _, others) = all_in(Options { faults_for: 1_000 * S, ..Options::calm(3, false) });
+    let (restored, earlier) = (others[0], world.key_of(others[0]));
+    world.restore_later(restored, world.now() + 10 * S);
+    world.power_off(restored);
+    world.power_on(restored, 0);
+    reach(&mut world, "the node has rejoined", |world| {
+        world.all_in(set(&[1, 2, 3])) && world.key_of(restored) > earlier
+    });
+    world.unplug_disk(restored, 0, true);
+    reach(&mut world, "the machine is restored", |world| world.counters.restores == 1);
+    assert!(world.run_until(2 * S, |world| resets(world) == 1), "the earlier incarnation goes on");
 }

@@ -1,6 +1,7 @@
 //! Orders for a lockspace that arrive late or twice, and kernels that fail. Random runs hardly ever depend on these
 //! sequences, so the scenarios drive one node's `Spaces` directly.
 
+use quorate::base::ViewId;
 use quorate::base::limits::{DATA_DISKS_MAX, SPACES_MAX};
 use quorate::base::space::{Change, SpaceCommand, SpaceError, SpaceName, Stay, Stays};
 use quorate::cluster::event::TargetRefusal;
@@ -17,6 +18,7 @@ fn play(script: &str) {
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
     let (view, _) = world.view_of(node(1)).unwrap();
     let alone = View { members: set(&[1]), ..view };
+    let next = View { id: ViewId { epoch: view.id.epoch + 1, ..view.id }, ..view };
     let mut state = NodeState { now_ms: 0, me: node(1), view: &view, released: true, quorate: true, gate_open: true };
     let (mut spaces, name) = (Spaces::new(), SpaceName::new("store").unwrap());
     let change = |number: &str| Change { view: view.id, number: number.parse().unwrap() };
@@ -29,6 +31,12 @@ fn play(script: &str) {
             ["quorum", word] => state.quorate = word == "regained",
             ["kernel", "fails"] => next_result = Err(SpaceError::Ignored),
             ["peer", "evicted"] => state.view = &alone,
+            ["next", "view"] => state.view = &next,
+            ["fence", word] => state.released = word == "ends",
+            ["reports", "stopped", "for", number] => {
+                let report = spaces.report(&state).next().and_then(|page| page.spaces[0]).unwrap();
+                assert_eq!(report.stopped.to_string(), number, "line {op}: {line}");
+            }
             ["poll"] => {}
             ["stop", number] => spaces.take_order(&state, change(number), name, &SpaceOrder::Stop),
             ["start", number, stay] => {
@@ -40,7 +48,10 @@ fn play(script: &str) {
         }
         let command = match spaces.next_command(&state, op) {
             None => "nothing",
-            Some(KernelCommand::Space(_, SpaceCommand::Start { .. })) => "start",
+            Some(KernelCommand::Space(_, SpaceCommand::Start { cluster, .. })) => {
+                assert_eq!(cluster, state.view.members, "the kernel stays connected to other nodes");
+                "start"
+            }
             Some(KernelCommand::Space(_, SpaceCommand::Stop)) => "stop",
             Some(KernelCommand::Space(_, SpaceCommand::Leave)) => "leave",
             Some(KernelCommand::Space(_, SpaceCommand::Refuse)) => "refuse",
@@ -64,13 +75,37 @@ pub(super) fn locks_late_start_of_an_older_change_is_ignored() {
     );
 }
 
-/// After a loss of quorum only a new change starts the lockspace again.
+/// All orders here are of the first view. Under the next one, its coordinator may have started the lockspace elsewhere.
+pub(super) fn locks_start_of_an_older_view_is_ignored() {
+    play(
+        "mount
+         stop 1
+         next view
+         start 1 1",
+    );
+}
+
+/// An evicted node may still write while the fence lasts.
+pub(super) fn locks_start_waits_for_the_release() {
+    play(
+        "mount
+         fence begins
+         stop 1
+         start 1 1
+         fence ends => start",
+    );
+}
+
+/// After a loss of quorum only a new change starts the lockspace again. The coordinator would wait for ever for a kernel
+/// that is reported as stopped for the change that has started it.
 pub(super) fn locks_repeated_start_is_ignored() {
     play(
         "mount
          stop 1
+         reports stopped for 1
          start 1 1 => start
          quorum lost => stop
+         reports stopped for 0
          quorum regained
          start 1 1
          stop 2
@@ -155,6 +190,25 @@ pub(super) fn locks_report_counts_with_all_its_pages() {
         for (pages, orders) in [(&old[..1], 0), (&new[1..], 0), (&old[..1], 0), (&new[..1], SPACES_MAX)] {
             assert_eq!(orders_after(coordinator, state, 2, pages), orders);
         }
+    });
+}
+
+/// A heartbeat has announced a newer report, which may name another lockspace.
+pub(super) fn locks_announced_report_is_awaited() {
+    coordinate(|coordinator, state| {
+        coordinator.announced(node(2), state.view.id, 2);
+        assert_eq!(orders_after(coordinator, state, 2, &report(state, 1, 0..1)), 0);
+        assert_eq!(orders_after(coordinator, state, 2, &report(state, 2, 0..1)), 1);
+    });
+}
+
+/// A kernel has stopped by itself, after a failure or a loss of quorum. Only another change starts it again.
+pub(super) fn locks_stopped_kernel_needs_another_change() {
+    coordinate(|coordinator, state| {
+        let mut running = report(state, 1, 0..1);
+        running[0].spaces[0].as_mut().unwrap().running = Some((Change { view: state.view.id, number: 1 }, set(&[2])));
+        assert_eq!(orders_after(coordinator, state, 2, &running), 0);
+        assert_eq!(orders_after(coordinator, state, 2, &report(state, 2, 0..1)), 1);
     });
 }
 

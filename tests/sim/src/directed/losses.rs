@@ -3,7 +3,7 @@
 use super::*;
 
 /// Write Exclusive: only the holder may write.
-const WRITE_EXCLUSIVE: u8 = 1;
+pub(super) const WRITE_EXCLUSIVE: u8 = 1;
 
 /// A cluster on targets that lose their state without power. Returns the coordinator first, then the other nodes.
 fn on_forgetful_targets(nodes: u8, disks: u8, qdisk: bool) -> (World, Vec<NodeId>) {
@@ -400,6 +400,53 @@ pub(super) fn f3_keys_that_are_restored_reset_no_node() {
     world.restore_target(0, state);
     world.release_held(leader);
     world.run_to(world.now() + 30 * S);
+    assert!(world.counters.self_fences.is_empty(), "nodes were reset: {:?}", world.counters.self_fences);
+    check_recovery(world);
+}
+
+/// F31: a node that had no key when the target lost them is not ordered to register again, since it could then take a
+/// fence for that loss. Here it is a joiner.
+pub(super) fn f31_joiner_that_lost_nothing_gets_no_order() {
+    let (mut world, order) = on_forgetful_targets(2, 1, true);
+    let (leader, joiner) = (order[0], order[1]);
+    world.power_off(joiner);
+    world.hold(joiner, register);
+    world.power_on(joiner, 0);
+    reach(&mut world, "the joiner's REGISTER is in flight", |world| world.holds_some(joiner));
+    world.reset_target(0);
+    reach(&mut world, "the order is given", |world| is_ordered(world, leader, 0));
+    assert_eq!(led_by(&world, leader).unwrap().reregister, NodeSet::of(leader));
+    world.release_held(joiner);
+    check_recovery(world);
+}
+
+/// F31: the same for a coordinator that has just booted, beside a member that cannot reach the disk.
+pub(super) fn f31_coordinator_that_lost_nothing_gets_no_order() {
+    let (mut world, order) = on_forgetful_targets(2, 1, true);
+    let (leader, member) = (order[0], order[1]);
+    world.unplug_disk(member, 0, true);
+    world.run_to(world.now() + S);
+    world.power_off(leader);
+    world.reset_target(0);
+    world.power_on(leader, 0);
+    reach(&mut world, "the order is given", |world| is_ordered(world, member, 0));
+    assert_eq!(led_by(&world, member).unwrap().reregister, NodeSet::of(member));
+    check_recovery(world);
+}
+
+/// A member that does not know of the order yet would take the coordinator's new key for a sign of its own fence.
+pub(super) fn i8_coordinator_registers_again_last() {
+    let options = Options { target_persists: false, timing: quorate::config::TIMING, ..Options::calm(2, true) };
+    let (mut world, leader, others) = all_in(options);
+    world.reset_target(0);
+    pause_at(&mut world, leader, proposes);
+    world.cut(&[leader], &others, true);
+    world.hang_qdisk(others[0], world.now() + 2 * S);
+    world.resume(leader);
+    world.run_to(world.now() + 1500 * MS);
+    assert!(is_ordered(&world, leader, 0) && !is_ordered(&world, others[0], 0), "not reached: an unknown order");
+    world.heal();
+    world.run_to(world.now() + 5 * S);
     assert!(world.counters.self_fences.is_empty(), "nodes were reset: {:?}", world.counters.self_fences);
     check_recovery(world);
 }

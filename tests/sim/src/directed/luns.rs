@@ -188,3 +188,16 @@ pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
     world.release_held(late);
     check_recovery(world);
 }
+
+/// Of two nodes that hear each other, the second waits for its turn even if the REGISTER of the first takes a while.
+pub(super) fn u2_early_keys_are_registered_in_turn() {
+    let mut world = shared(3);
+    leave_stale_reservation(&mut world, node(1), &[node(2), node(3)]);
+    for id in [node(2), node(3)] {
+        world.hold(id, register);
+        world.power_on(id, 0);
+    }
+    reach(&mut world, "a REGISTER is in flight", |world| world.counters.early_registers > 0);
+    world.run_to(world.now() + world.options().timing.suspect_ms() * MS / 2);
+    check_early_keys(&world, 1);
+}

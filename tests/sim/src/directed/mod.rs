@@ -2,7 +2,7 @@
 //! version of the rules failed, and continues from there; the checkers would detect the old outcome. Each scenario is a
 //! test (tests/directed.rs), and `cargo xtask sim --mutants` runs them against the mutants.
 
-use crate::queue::{MS, S};
+use crate::queue::{MS, Micros, S};
 use crate::{Accident, Options, World};
 use quorate::base::{NodeId, NodeSet, Phase, View};
 use quorate::cluster::Action;
@@ -14,6 +14,7 @@ use quorate::wire::Message;
 mod arbitration;
 mod drain;
 mod frames;
+mod gates;
 mod lockspaces;
 mod losses;
 mod luns;
@@ -38,6 +39,7 @@ mod watchdog;
 use arbitration::*;
 use drain::*;
 use frames::*;
+use gates::*;
 use lockspaces::*;
 use losses::*;
 use luns::*;
@@ -73,15 +75,20 @@ macro_rules! each_directed_scenario {
     ($then:ident) => {
         $then! {
             a1_superseded_coordinator_answers_no_joiner,
+            a1_answer_needs_a_new_check_and_new_keys,
+            a1_joiner_without_a_key_gets_no_answer,
             a2_missing_key_is_no_fence_while_register_in_flight,
             a2_cold_quorum_orders_no_registration,
             a2_ordered_key_that_was_read_is_not_forgotten,
             a4_no_release_before_all_members_stopped,
+            a4_member_that_never_acknowledges_is_evicted,
             a5_clone_is_detected,
             b1_superseded_coordinator_preempts_no_successor,
+            b1_check_follows_the_last_register,
             b3_new_incarnation_keeps_slot_contents,
             c1_preempt_of_missing_key_is_no_eviction,
             c3_only_condemned_keys_are_preempted,
+            c3_unknown_key_is_condemned_and_then_removed,
             c4_withdrawn_view_excludes_no_node,
             d2_coordinator_that_cannot_fence_yields,
             d3_coordinator_without_quorum_delays_no_node,
@@ -116,7 +123,26 @@ macro_rules! each_directed_scenario {
             f49_node_paused_during_prepare_stays_member,
             f52_own_pause_is_not_silence_of_others,
             f56_owner_waits_while_others_repair_its_slot,
+            i6_answer_under_an_older_view_opens_no_gate,
+            i6_answer_of_a_superseded_coordinator_opens_no_gate,
+            i6_joiner_that_may_be_evicted_opens_no_gate,
+            f65_answer_to_an_earlier_report_opens_no_gate,
+            f65_coordinator_that_registers_again_needs_a_new_view,
+            f31_joiner_that_lost_nothing_gets_no_order,
+            f31_coordinator_that_lost_nothing_gets_no_order,
+            i8_coordinator_registers_again_last,
+            keys_node_with_the_previous_key_joins,
+            keys_member_hears_the_key_that_it_has_staged,
+            split_old_read_of_the_qdisk_gives_no_votes,
+            i3_other_reservation_is_no_proof,
+            i3_disk_without_a_reservation_is_not_proven,
+            b2_acceptance_counts_only_after_a_promise,
+            b2_view_after_a_power_cut_has_a_higher_name,
+            c2_lost_reservation_is_taken_again,
+            config_change_needs_both_quorums,
             i1_first_view_waits_for_all,
+            i1_cold_votes_need_the_qdisk_or_all_nodes,
+            i1_proposal_below_the_promise_is_refused,
             i2_check_before_last_fence_does_not_count,
             i4_queued_writes_end_before_the_release,
             i4_lost_answer_to_a_preempt_shortens_no_wait,
@@ -133,7 +159,19 @@ macro_rules! each_directed_scenario {
             i4_key_that_comes_back_is_removed_with_an_alarm,
             i4_key_that_keeps_coming_back_causes_no_view,
             i4_earlier_key_that_comes_back_leaves_no_member_without_access,
+            i4_refused_abort_is_no_answer,
+            i4_each_incarnation_needs_its_own_answer,
+            i4_each_disk_needs_its_own_answer,
+            i4_own_earlier_incarnation_is_waited_for,
+            i4_base_that_was_not_released_costs_a_wait,
+            i4_first_view_without_a_history_costs_a_wait,
+            i4_key_of_no_member_is_waited_for,
+            i4_missing_reservation_restarts_the_wait,
+            i4_member_leaves_a_returned_key_to_a_fence_in_progress,
+            i4_earlier_key_stays_until_its_member_is_evicted,
             i5_evicted_node_resets_when_told,
+            i5_joiner_that_may_be_evicted_does_not_register,
+            i5_member_with_an_open_gate_never_unregisters,
             q1_promise_not_on_disk_may_be_lost,
             q2_no_command_while_slot_write_is_overdue,
             q3_torn_slot_writes_spare_valid_copy,
@@ -185,6 +223,7 @@ macro_rules! each_directed_scenario {
             m9_no_order_of_jobs_undoes_a_fence,
             u1_node_with_refused_slot_is_admitted,
             u2_cold_start_with_stale_reservation,
+            u2_early_keys_are_registered_in_turn,
             u3_no_early_key_while_a_view_is_alive,
             u4_preempted_early_key_is_not_repeated,
             u5_early_key_of_reachable_node_is_not_condemned,
@@ -194,10 +233,12 @@ macro_rules! each_directed_scenario {
             h1_leaving_node_waits_for_its_commands,
             h2_coordinator_is_evicted_on_request,
             h3_coordinator_leaves,
+            h3_leaving_coordinator_proposes_no_view,
             h4_watchdog_of_confirmed_node_is_not_awaited,
             h5_confirmation_excludes_later_incarnations,
             h6_replaced_slot_confirms_no_fence,
             h6_candidate_to_be_fenced_gives_up,
+            h6_candidate_that_leaves_gives_up,
             e1_short_silence_loses_no_node,
             e2_restarting_switch_resets_no_node,
             e3_node_booted_behind_silent_switch_evicts_none,
@@ -219,6 +260,7 @@ macro_rules! each_directed_scenario {
             t1_starting_node_learns_its_incarnation,
             t1_node_with_lower_incarnation_is_told,
             t1_unacquainted_nodes_hear_each_other_soon,
+            t1_restored_earlier_incarnation_is_told,
             t8_few_replies_to_a_flood,
             t8_few_replies_to_flood_of_earlier_incarnation,
             t8_flood_hardly_delays_a_start,
@@ -239,9 +281,16 @@ macro_rules! each_directed_scenario {
             locks_orders_for_an_earlier_stay_are_ignored,
             locks_mount_that_cannot_start_is_refused,
             locks_evicted_peer_is_disconnected_without_a_start,
+            locks_start_of_an_older_view_is_ignored,
+            locks_start_waits_for_the_release,
+            locks_announced_report_is_awaited,
+            locks_stopped_kernel_needs_another_change,
             e9_coordinator_acts_first_after_a_wait,
             f55_qdisk_with_a_members_lost_slot_is_dropped,
             b8_no_view_by_an_outdated_configuration,
+            b8_view_of_an_unknown_configuration_is_not_accepted,
+            b8_promise_that_names_a_missing_configuration_ends_the_term,
+            b8_node_with_a_key_is_not_removed,
             e10_repeated_disk_failures_delay_an_eviction_once,
             t3_node_without_disks_still_votes,
             o6_keys_that_change_during_the_proof_are_read_again,
@@ -282,6 +331,11 @@ macro_rules! each_directed_scenario {
             v7_no_eviction_that_would_do_harm,
             v7_disk_that_fails_under_load_resets_one_node,
             v7_other_failures_need_no_fence,
+            v7_taint_counts_from_the_end_of_the_outage,
+            v7_taint_of_a_removed_service_lasts_as_long,
+            v7_node_that_leaves_with_the_taint_of_a_removed_service_is_drained,
+            v7_changed_service_inherits_the_taint,
+            v7_stop_waits_for_an_answer_of_each_disk,
             v6_restart_happens_once_per_request,
             v5_renamed_outside_service_waits_too,
             v3_new_rival_resets_no_node,
@@ -348,6 +402,22 @@ fn preempts(action: &Action) -> bool {
     matches!(action, Action::Pr { command, .. } if fences(command))
 }
 
+fn unregisters(action: &Action) -> bool {
+    matches!(action, Action::Pr { command: PrCommand::Unregister { .. }, .. })
+}
+
+fn proposes(action: &Action) -> bool {
+    matches!(action, Action::Send { message: Message::Accept { .. }, .. })
+}
+
+fn accepts(action: &Action) -> bool {
+    matches!(action, Action::Send { message: Message::Accepted { .. }, .. })
+}
+
+fn prepares(action: &Action) -> bool {
+    matches!(action, Action::Send { message: Message::Prepare { .. }, .. })
+}
+
 /// Matches the first action by which this coordinator tells other nodes, by frame or qdisk, that its view is released.
 fn releases(leader: NodeId) -> impl Fn(&Action) -> bool {
     let own = move |view: &View| view.coordinator() == Some(leader);
@@ -393,11 +463,25 @@ fn print_trace(world: &World) {
     }
 }
 
-/// Runs until the node is about to perform a matching action, and lets it continue.
-fn stop(world: &mut World, node: NodeId, before: impl Fn(&Action) -> bool + 'static) {
+/// Runs until the node is about to perform a matching action, and leaves it paused there.
+fn pause_at(world: &mut World, node: NodeId, before: impl Fn(&Action) -> bool + 'static) {
     world.pause_before(node, before);
     reach(world, "about to act", |world| world.is_paused(node));
+}
+
+/// The same, but lets the node continue.
+fn stop(world: &mut World, node: NodeId, before: impl Fn(&Action) -> bool + 'static) {
+    pause_at(world, node, before);
     world.resume(node);
+}
+
+/// Checks that the node performs no matching action for this long. It may do so afterwards.
+#[track_caller]
+fn check_never(world: &World, node: NodeId, length: Micros, action: impl Fn(&Action) -> bool + 'static) {
+    let mut world = world.clone();
+    world.pause_before(node, action);
+    assert!(!world.run_until(length, |world| world.is_paused(node)), "node {node} has acted");
+    holds(&world);
 }
 
 fn holds(world: &World) {

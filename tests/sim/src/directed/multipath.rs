@@ -63,6 +63,8 @@ fn fence_unnoticed(world: &mut World, victim: NodeId) {
 /// Lets the delayed REGISTER arrive after a fence, and resumes the victim.
 fn register_after_fence(world: &mut World, victim: NodeId) {
     fence_unnoticed(world, victim);
+    // The members would remove the key again before the victim could use it.
+    set(&[1, 2, 3]).without(NodeSet::of(victim)).iter().for_each(|id| world.hang_disk(id, 0, world.now() + 16 * S));
     world.set_link(victim, 1, Link::Good);
     reach(world, "the key is back", |world| world.keys(0).contains(&world.key_of(victim)));
     world.resume(victim);

@@ -219,7 +219,7 @@ pub(super) fn h6_candidate_to_be_fenced_gives_up() {
     let (mut world, leader, others) = all_in(Options::calm(3, true));
     let (candidate, other) = (others[0], others[1]);
     world.power_off(leader);
-    stop(&mut world, candidate, |action| matches!(action, Action::Send { message: Message::Prepare { .. }, .. }));
+    stop(&mut world, candidate, prepares);
     world.request_eviction(other, candidate);
     world.run_to(world.now() + 50 * MS);
     world.resume(candidate);
@@ -242,6 +242,7 @@ pub(super) fn b8_old_images_form_no_cluster() {
     });
     all.iter().for_each(|node| world.power_off(*node));
     all.iter().for_each(|node| world.power_on(*node, 0));
+    all.iter().for_each(|node| check_never(&world, *node, 10 * S, prepares));
     world.run_to(world.now() + 15 * S);
     for node in &all {
         assert_eq!(version(&world, *node), Some(images), "the node has received another configuration");
@@ -259,7 +260,7 @@ pub(super) fn f53_paused_node_learns_of_withdrawn_configuration() {
     let (leader, other) = (node(1), node(2));
     reach(&mut world, "led by 1", |world| world.all_in(set(&[1, 2])) && led_by(world, leader).is_some());
     let first = world.make_configuration(|_| ());
-    world.pause_before(other, |action| matches!(action, Action::Send { message: Message::Accepted { .. }, .. }));
+    world.pause_before(other, accepts);
     [leader, other].iter().for_each(|node| world.give_configuration(*node, first));
     reach(&mut world, "accepted", |world| world.is_paused(other));
     reach(&mut world, "withdrawn", |world| world.story().iter().any(|line| line.contains("Withdrawn")));
@@ -368,15 +369,210 @@ pub(super) fn b8_no_view_by_an_outdated_configuration() {
     all.iter().for_each(|id| world.unplug_qdisk(id, true));
     all.iter().for_each(|id| world.power_on(id, S));
     for id in all.iter() {
-        world.pause_before(id, |action| matches!(action, Action::Send { message: Message::Accept { .. }, .. }));
+        world.pause_before(id, proposes);
     }
     reach(&mut world, "a node is about to propose", |world| all.iter().any(|id| world.is_paused(id)));
     let [proposer, other] = if world.is_paused(node(1)) { [1, 2] } else { [2, 1] }.map(node);
     world.unplug_qdisk(other, false);
     reach(&mut world, "the other node has read the view", |world| world.view_of(other).is_some());
-    world.pause_before(other, |action| matches!(action, Action::Send { message: Message::Accepted { .. }, .. }));
+    world.pause_before(other, accepts);
     world.resume(proposer);
     world.run_to(world.now() + S);
     holds(&world);
     assert!(!world.is_paused(other), "a view under the old configuration was accepted");
+}
+
+/// I1: two of three nodes have the votes for a quorum, but have just booted and cannot read what they once promised.
+pub(super) fn i1_cold_votes_need_the_qdisk_or_all_nodes() {
+    let mut world = World::new(Options { votes: vec![2, 2, 1], qdisk_votes: Some(1), ..Options::calm(3, true) });
+    world.keep_off(node(3));
+    (1..=3).for_each(|id| world.unplug_qdisk(node(id), true));
+    assert!(!world.run_until(20 * S, |world| led_by(world, node(1)).is_some()), "cold votes have formed a view");
+    holds(&world);
+    world.power_on(node(3), 0);
+    reach(&mut world, "all nodes agree", |world| world.all_in(set(&[1, 2, 3])));
+}
+
+/// A member is heard, but the frames with the view never reach it. It must not block the release for ever.
+pub(super) fn a4_member_that_never_acknowledges_is_evicted() {
+    let (mut world, leader, others) = all_in(Options::calm(3, true));
+    world.lose_frames(leader, |message| matches!(message, Message::Commit { .. }));
+    world.hang_qdisk(others[0], world.now() + 60 * S);
+    world.keep_off(others[0]);
+    world.power_off(others[1]);
+    reach(&mut world, "released without both", |world| world.all_in(NodeSet::of(leader)));
+}
+
+/// A coordinator that is about to leave begins no fence: it sends no further command to a data disk.
+pub(super) fn h3_leaving_coordinator_proposes_no_view() {
+    let (mut world, leader, others) = all_in(Options::calm(3, true));
+    world.hold_answer(leader, |command| matches!(command, PrCommand::ReadKeys));
+    reach(&mut world, "a reply in flight", |world| world.holds_some(leader));
+    world.leave(leader);
+    world.power_off(others[0]);
+    check_never(&world, leader, 4 * S, proposes);
+}
+
+/// B8: a member has staged a later configuration by the time that the change to the first one is proposed to it.
+pub(super) fn b8_view_of_an_unknown_configuration_is_not_accepted() {
+    let (mut world, leader, others) = all_in(Options::calm(2, false));
+    let [first, later] = [(); 2].map(|()| world.make_configuration(|_| ()));
+    [leader, others[0]].iter().for_each(|node| world.give_configuration(*node, first));
+    pause_at(&mut world, leader, proposes);
+    world.give_configuration(others[0], later);
+    world.run_to(world.now() + MS);
+    world.resume(leader);
+    check_never(&world, others[0], S, accepts);
+}
+
+/// B8: a node boots from its old image, and finds a change of the configuration in a promise and nowhere else.
+pub(super) fn b8_promise_that_names_a_missing_configuration_ends_the_term() {
+    let (mut world, leader, others) = all_in(Options::calm(3, false));
+    let (witness, booted) = (others[0], others[1]);
+    let number = world.make_configuration(|_| ());
+    [leader, witness, booted].iter().for_each(|node| world.give_configuration(*node, number));
+    stop(&mut world, leader, proposes);
+    world.power_off(leader);
+    // Without its data disk the witness does not propose.
+    world.unplug_disk(witness, 0, true);
+    world.run_to(world.now() + 5 * MS);
+    world.power_off(booted);
+    world.power_on(booted, 0);
+    stop(&mut world, booted, prepares);
+    check_never(&world, booted, 5 * S, proposes);
+    world.give_configuration(booted, number);
+    reach(&mut world, "both are members", |world| world.all_in([witness, booted].into_iter().collect()));
+}
+
+/// The key of a fenced node has come back, and its removal takes a while. Until then the node stays in the
+/// configuration, where views can name it as a victim.
+pub(super) fn b8_node_with_a_key_is_not_removed() {
+    let (mut world, before, victim, members) = after_a_fence(Personality::Spc4);
+    members.iter().for_each(|id| world.hold(id, fences));
+    world.restore_target(0, before);
+    reach(&mut world, "the members have seen the key", |world| members.iter().all(|id| world.holds_some(id)));
+    let number = world.make_configuration(|settings| (settings.nodes, settings.votes[victim.index()]) = (members, 0));
+    members.iter().for_each(|id| world.give_configuration(id, number));
+    let config = |world: &World| led_by(world, members.first().unwrap()).unwrap().config;
+    let old = config(&world);
+    assert!(!world.run_until(2 * S, |world| config(world) != old), "the node was removed");
+    members.iter().for_each(|id| world.release_held(id));
+    reach(&mut world, "the node is removed after its key", |world| config(world) != old);
+}
+
+/// The members change to another key while a node is off. It boots with the previous key, and has to hear them.
+pub(super) fn keys_node_with_the_previous_key_joins() {
+    let (mut world, ..) = all_in(Options { applies: true, ..Options::calm(3, true) });
+    world.power_off(node(3));
+    reach(&mut world, "two are members", |world| world.all_in(set(&[1, 2])));
+    go_over(&mut world, set(&[1, 2]), |settings| settings.key_check += 1);
+    world.power_on(node(3), 0);
+    reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
+    assert!(world.counters.self_fences.is_empty(), "a node was reset");
+}
+
+/// I1: the proposal of a paused coordinator arrives after the acceptor has promised the term of its successor.
+pub(super) fn i1_proposal_below_the_promise_is_refused() {
+    let (mut world, leader, others) = all_in(Options::calm(3, false));
+    let number = world.make_configuration(|_| ());
+    (1..=3).for_each(|id| world.give_configuration(node(id), number));
+    pause_at(&mut world, leader, proposes);
+    pause_at(&mut world, others[0], proposes);
+    world.resume(leader);
+    check_never(&world, others[1], 100 * MS, accepts);
+}
+
+/// B2: a node reboots between its promise and the proposal. The new incarnation has promised nothing, and its vote must
+/// not commit that view.
+pub(super) fn b2_acceptance_counts_only_after_a_promise() {
+    let mut world = World::new(Options { timing: quorate::config::TIMING, ..Options::calm(2, false) });
+    pause_at(&mut world, node(1), proposes);
+    let promised = world.status_of(node(2)).unwrap().incarnation;
+    world.power_off(node(2));
+    world.power_on(node(2), 2 * S);
+    world.run_to(world.now() + 10 * S);
+    world.resume(node(1));
+    reach(&mut world, "a view is committed", |world| led_by(world, node(1)).is_some());
+    assert!(!led_by(&world, node(1)).unwrap().has_member(node(2), promised), "the old proposal is committed");
+    check_recovery(world);
+}
+
+/// B2: without a quorum disk, a power cut erases all views. The next one must not reuse their terms or epochs.
+pub(super) fn b2_view_after_a_power_cut_has_a_higher_name() {
+    let ((mut world, ..), all) = (all_in(Options::calm(2, false)), set(&[1, 2]));
+    let before = led_by(&world, node(1)).unwrap().id;
+    all.iter().for_each(|id| world.power_off(id));
+    all.iter().for_each(|id| world.power_on(id, 0));
+    reach(&mut world, "both are members", |world| world.all_in(all));
+    let after = led_by(&world, node(1)).unwrap().id;
+    assert!(after.term.counter > before.term.counter && after.epoch > before.epoch, "{before}, then {after}");
+}
+
+/// I3: the reservation is released during a fence. Without one, the victim needs no key to write.
+pub(super) fn i3_disk_without_a_reservation_is_not_proven() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true));
+    world.power_off(others[0]);
+    pause_at(&mut world, leader, preempts);
+    world.release_reservation(0);
+    world.hold(leader, |command| matches!(command, PrCommand::Reserve { .. }));
+    world.resume(leader);
+    check_never(&world, leader, 2 * S, releases(leader));
+    world.release_held(leader);
+    reach(&mut world, "released", |world| world.all_in(NodeSet::of(leader)));
+}
+
+/// C2: the reservation is released while no view changes. A member takes it again.
+pub(super) fn c2_lost_reservation_is_taken_again() {
+    let (mut world, ..) = all_in(Options::calm(2, true));
+    world.release_reservation(0);
+    assert!(world.run_until(2 * S, |world| world.holder(0).is_some()), "the disk has no reservation");
+    assert!(world.counters.self_fences.is_empty(), "a node was reset");
+}
+
+/// The coordinator is cut off as it proposes a change of the votes. With the quorum disk it has a quorum by the old ones
+/// or by the new ones, but needs both.
+pub(super) fn config_change_needs_both_quorums() {
+    for (old, new) in [(3, 1), (1, 3)] {
+        let options = Options { votes: vec![old, 1, 1], qdisk_votes: Some(1), ..Options::calm(3, true) };
+        let (mut world, leader, others) = all_in(options);
+        assert!(leader == node(1), "not reached: node 1 leads");
+        let (before, number) = (led_by(&world, leader), world.make_configuration(|settings| settings.votes[0] = new));
+        (1..=3).for_each(|id| world.give_configuration(node(id), number));
+        pause_at(&mut world, leader, proposes);
+        world.cut(&[leader], &others, true);
+        world.resume(leader);
+        world.run_to(world.now() + 500 * MS);
+        holds(&world);
+        assert_eq!(led_by(&world, leader), before, "the change is committed");
+    }
+}
+
+/// Operator request: a candidate is told to leave while it collects promises. No other node could go on without it, so
+/// no view would evict it, but it could not fence either.
+pub(super) fn h6_candidate_that_leaves_gives_up() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true));
+    let (candidate, before) = (others[0], led_by(&world, leader).unwrap().id.term);
+    world.power_off(leader);
+    stop(
+        &mut world,
+        candidate,
+        move |action| matches!(action, Action::QdiskWrite { slot, .. } if slot.promised > before),
+    );
+    world.leave(candidate);
+    world.run_to(world.now() + 2 * S);
+    assert_eq!(led_by(&world, candidate).unwrap().id.term, before, "the node leads a view");
+}
+
+/// A member misses the moment at which the cluster changes its key. From then on its peers sign with the new one.
+pub(super) fn keys_member_hears_the_key_that_it_has_staged() {
+    let (mut world, leader, others) = all_in(Options { timing: quorate::config::TIMING, ..Options::calm(3, false) });
+    let (late, number) = (others[1], world.make_configuration(|settings| settings.key_check += 1));
+    (1..=3).for_each(|id| world.give_configuration(node(id), number));
+    pause_at(&mut world, leader, proposes);
+    for cut in [true, false] {
+        [leader, others[0]].into_iter().for_each(|from| world.cut_one_way(from, late, cut));
+        world.resume(leader);
+        world.run_to(world.now() + S);
+    }
+    assert!(world.all_in(set(&[1, 2, 3])), "the member has not followed");
 }

@@ -1,10 +1,12 @@
 //! The key of a fenced node comes back (docs/PROTOCOL.md, "A key that comes back").
 
+use quorate::base::PrKey;
+
 use super::*;
 use crate::unit::Unit;
 
 /// A paused node was fenced: the world, the target's state before that, the victim, and the members.
-fn after_a_fence(personality: Personality) -> (World, Unit, NodeId, NodeSet) {
+pub(super) fn after_a_fence(personality: Personality) -> (World, Unit, NodeId, NodeSet) {
     let (mut world, _, others) = all_in(Options::calm(3, true).on(personality));
     let (before, members) = (world.target_state(0), set(&[1, 2, 3]).without(NodeSet::of(others[0])));
     world.pause(others[0], false);
@@ -74,4 +76,62 @@ pub(super) fn i4_earlier_key_that_comes_back_leaves_no_member_without_access() {
         assert!(world.run_until(60 * S, World::converged), "not reached: all members can write");
         holds(&world);
     }
+}
+
+/// Under a view that is not released, the coordinator has to see the key, so that it waits for the writes behind it.
+pub(super) fn i4_member_leaves_a_returned_key_to_a_fence_in_progress() {
+    let (mut world, before, _, members) = after_a_fence(Personality::Spc4);
+    let view = led_by(&world, members.first().unwrap()).unwrap();
+    let leader = view.coordinator().unwrap();
+    let member = members.without(NodeSet::of(leader)).first().unwrap();
+    world.hold(leader, |_| true);
+    let number = world.make_configuration(|_| ());
+    members.iter().for_each(|id| world.give_configuration(id, number));
+    reach(&mut world, "the next view is committed", |world| led_by(world, member) != Some(view));
+    world.restore_target(0, before);
+    check_never(&world, member, 2 * S, preempts);
+}
+
+/// Four members on LIO: the world, the coordinator, the others, and the earlier key of the first of them.
+fn after_a_reboot() -> (World, NodeId, Vec<NodeId>, PrKey) {
+    let options = Options { timing: quorate::config::TIMING, ..Options::calm(4, true) };
+    let (mut world, leader, others) = all_in(options.on(Personality::Lio));
+    let earlier = world.key_of(others[0]);
+    world.power_off(others[0]);
+    world.power_on(others[0], 0);
+    reach(&mut world, "the node has rejoined", |world| world.all_in(set(&[1, 2, 3, 4])));
+    world.run_to(world.now() + S);
+    (world, leader, others, earlier)
+}
+
+/// The member's eviction has to wait, since another one is silent. Neither the audit nor the proof of another fence may
+/// remove the earlier key meanwhile.
+pub(super) fn i4_earlier_key_stays_until_its_member_is_evicted() {
+    for during_a_fence in [false, true] {
+        let (mut world, leader, others, earlier) = after_a_reboot();
+        if during_a_fence {
+            world.request_eviction(leader, others[2]);
+            reach(&mut world, "the victim's key is gone", |world| world.keys(0).len() == 3);
+        }
+        world.hold(others[0], |_| true);
+        world.pause(others[1], true);
+        world.run_to(world.now() + 2200 * MS);
+        world.register_earlier_session(others[0], 0, earlier);
+        assert!(!world.run_until(700 * MS, |world| !world.keys(0).contains(&earlier)), "the key was removed");
+        holds(&world);
+    }
+}
+
+/// The earlier key of a member comes back, and goes together with the reservation. Behind an open gate the member must not
+/// register again: a fence between its two keys would go unnoticed.
+pub(super) fn i5_member_with_an_open_gate_never_unregisters() {
+    let (mut world, leader, others, earlier) = after_a_reboot();
+    [leader, others[1], others[2]].into_iter().for_each(|id| world.hold(id, |_| true));
+    let before = world.target_state(0);
+    world.register_earlier_session(others[0], 0, earlier);
+    pause_at(&mut world, others[0], preempts);
+    world.restore_target(0, before);
+    world.release_reservation(0);
+    world.resume(others[0]);
+    check_never(&world, others[0], 2 * S, unregisters);
 }

@@ -7,7 +7,6 @@ use quorate::cluster::Settings;
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::*;
-use crate::queue::Micros;
 use crate::world::{Defect, Resource, service_spec};
 
 pub(super) const WEB: ServiceId = ServiceId(1);

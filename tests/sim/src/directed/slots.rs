@@ -339,3 +339,13 @@ pub(super) fn f29_term_that_loses_qdisk_starts_again() {
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
     check_recovery(world);
 }
+
+/// A read of the quorum disk hangs. Its votes end with the age of the last read, well before the read counts as hung.
+pub(super) fn split_old_read_of_the_qdisk_gives_no_votes() {
+    let mut world = together(2);
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    world.hang_qdisk(leader, world.now() + 20 * S);
+    reach(&mut world, "the votes end", |world| world.status_of(leader).unwrap().qdisk_votes.is_none());
+    let qdisk = world.status_of(leader).unwrap().qdisk.unwrap();
+    assert!(!qdisk.hung && qdisk.error.is_none(), "the votes have lasted until the timeout");
+}

@@ -58,8 +58,7 @@ pub(super) fn f3_lost_key_is_not_checked_endlessly() {
     }
     world.reset_target(0);
     // Long enough to start asking, but not to give up.
-    world.run_to(world.now() + 8 * S);
-    check_no_busy_loop(&mut world);
+    (0..5).for_each(|_| check_no_busy_loop(&mut world));
     check_recovery(world);
 }
 
@@ -263,7 +262,6 @@ pub(super) fn f49_node_paused_during_prepare_stays_member() {
     let left: NodeSet = others.into_iter().collect();
     let before = incarnations(&world, left);
     world.power_off(leader);
-    let prepares = |action: &Action| matches!(action, Action::Send { message: Message::Prepare { .. }, .. });
     // The remaining node with the lowest rank proposes.
     stop(&mut world, others[0], prepares);
     world.pause(others[3], true);

@@ -142,3 +142,37 @@ pub(super) fn o6_keys_that_change_during_the_proof_are_read_again() {
     reach(&mut world, "the coordinator continues alone", |world| world.all_in(NodeSet::of(leader)));
     check_recovery(world);
 }
+
+/// I3: only a member's reservation of our type keeps a victim from writing. Here a member holds one of another type, or
+/// a machine of another cluster, whose key has been harmless so far, holds one of ours.
+pub(super) fn i3_other_reservation_is_no_proof() {
+    for by_member in [true, false] {
+        let (mut world, leader, [victim, other]) = three_members();
+        if by_member {
+            world.reserve_by_hand(leader, 0, WRITE_EXCLUSIVE);
+        } else {
+            world.reserve_from_outside_initiator(0, quorate::scsi::TYPE_WERO);
+        }
+        world.run_to(world.now() + 10 * S);
+        world.power_off(victim);
+        let left = [leader, other].into_iter().collect();
+        assert!(!world.run_until(5 * S, |world| world.all_in(left)), "released under that reservation");
+        holds(&world);
+        world.release_reservation(0);
+        reach(&mut world, "released under our own reservation", |world| world.all_in(left));
+    }
+}
+
+/// A key of this cluster appears that no view knows. A view has to condemn it before any member may remove it.
+pub(super) fn c3_unknown_key_is_condemned_and_then_removed() {
+    let mut world = World::new(Options { timing: quorate::config::TIMING, ..Options::calm(3, true) });
+    world.keep_off(node(3));
+    reach(&mut world, "two are members", |world| world.all_in(set(&[1, 2])));
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    world.pause(leader, true);
+    world.forge_key(node(3), 5, 0);
+    world.run_to(world.now() + 2 * S);
+    world.resume(leader);
+    reach(&mut world, "the key is gone", |world| world.keys(0).len() == 2);
+    holds(&world);
+}

@@ -96,10 +96,7 @@ pub(super) fn v7_taint_outlives_a_configuration_and_a_jump() {
     wait(&mut later, 3100 * MS);
     reconfigure(&mut later, |settings| settings.services.extend([renamed]));
     for world in [&mut world, &mut later] {
-        wait(world, 25 * S);
-        assert_eq!(world.holders_of(MOUNT), set(&[]), "the taint has ended early");
-        wait(world, 30 * S);
-        arrives(world, 3);
+        check_taint_lasts(world, 25 * S);
     }
 }
 
@@ -148,4 +145,76 @@ pub(super) fn v7_other_failures_need_no_fence() {
     address.unplug_disk(node(2), 0, true);
     fails_over(&mut address);
     assert_eq!(resets(&world) + resets(&address), 0);
+}
+
+/// Checks that the first service is started nowhere for this long, and then on node 3.
+#[track_caller]
+fn check_taint_lasts(world: &mut World, length: Micros) {
+    wait(world, length);
+    assert_eq!(world.holders_of(MOUNT), set(&[]), "the taint has ended early");
+    wait(world, 30 * S);
+    arrives(world, 3);
+}
+
+/// The service is stopped early in a long outage. Its writes can arrive until the disk patience after the end of that,
+/// however short its restart window is.
+pub(super) fn v7_taint_counts_from_the_end_of_the_outage() {
+    let mut world = writing(DeadStop::Reports, &[ServiceSpec { restart_window_ms: 1000, ..web(&[2, 3]) }]);
+    world.hang_disk(node(2), 0, world.now() + 60 * S);
+    command(&mut world, Verb::Stop, 0);
+    command(&mut world, Verb::Drain, 2);
+    wait(&mut world, 61 * S);
+    command(&mut world, Verb::Start, 0);
+    check_taint_lasts(&mut world, 20 * S);
+}
+
+/// The path of the owner hangs for this long, and meanwhile a configuration removes its service.
+fn removed_during_an_outage(mut world: World, length: Micros) -> World {
+    world.hang_disk(node(2), 0, world.now() + length);
+    reconfigure(&mut world, |settings| settings.services.clear());
+    wait(&mut world, length + 100 * MS);
+    world
+}
+
+/// The taint of a removed service also counts from the end of the outage, and no jump of the clock shortens it.
+pub(super) fn v7_taint_of_a_removed_service_lasts_as_long() {
+    for (outage, jump) in [(60 * S, 0), (3 * S, 100 * S)] {
+        let mut world = removed_during_an_outage(writing(DeadStop::Reports, &[web(&[2, 3])]), outage);
+        world.jump_clock(node(2), jump);
+        reconfigure(&mut world, |settings| settings.services.extend([web(&[3])]));
+        check_taint_lasts(&mut world, 20 * S);
+    }
+}
+
+pub(super) fn v7_node_that_leaves_with_the_taint_of_a_removed_service_is_drained() {
+    let options = Options { dead_stop: DeadStop::Reports, app_every: 50 * MS, ..Options::calm(3, true) };
+    let mut world = removed_during_an_outage(running_in(options.on(Personality::Lio), &[web(&[2, 3])]), 3 * S);
+    world.leave(node(2));
+    assert!(!world.run_until(6 * S, |world| world.all_in(set(&[1, 3]))), "released without a wait");
+    holds(&world);
+}
+
+/// The service gets other resources under the same name, and must move.
+pub(super) fn v7_changed_service_inherits_the_taint() {
+    let mut world = writing(DeadStop::Reports, &[web(&[2, 3])]);
+    world.hang_disk(node(2), 0, world.now() + 3 * S);
+    let changed = ServiceSpec { nodes: web(&[3]).nodes, ..service_spec(WEB, MOUNT..ADDRESS + 1) };
+    reconfigure(&mut world, |settings| settings.services[0] = changed);
+    check_taint_lasts(&mut world, 25 * S);
+}
+
+/// The stop of a service counts only once every data disk has answered after it.
+pub(super) fn v7_stop_waits_for_an_answer_of_each_disk() {
+    for disk in [0, 1] {
+        let mut world = running_in(Options { data_disks: 2, ..Options::calm(3, true) }, &[web(&[2, 3])]);
+        pause_at(&mut world, node(2), move |action| matches!(action, Action::Pr { disk: to, .. } if *to == disk));
+        let is_first = std::cell::Cell::new(true);
+        world.hold(node(2), move |_| is_first.replace(false));
+        world.resume(node(2));
+        command(&mut world, Verb::Drain, 2);
+        wait(&mut world, 3 * S);
+        assert_eq!(world.holders_of(GROUP), set(&[]), "the stop has counted");
+        world.release_held(node(2));
+        arrives(&mut world, 3);
+    }
 }

@@ -3,7 +3,6 @@
 
 use super::*;
 use crate::qdisk::Strange;
-use crate::queue::Micros;
 
 /// `lease_ms` with the timing of the simulated clusters.
 const LEASE: Micros = 15 * S;

@@ -162,11 +162,13 @@ impl World {
         self.configs.known.push(Known::new(settings, previous));
     }
 
-    /// Adds a configuration in a directed test. Returns its number.
+    /// Adds a configuration in a directed test. With another key, it names the previous one. Returns its number.
     pub fn make_configuration(&mut self, change: impl FnOnce(&mut Settings)) -> usize {
         let Known { mut settings, previous, .. } = self.configs.last().clone();
+        let key = settings.key_check;
         settings.config_version += 1;
         change(&mut settings);
+        let previous = if settings.key_check == key { previous } else { Some(key) };
         self.publish(settings, previous);
         self.configs.known.len() - 1
     }

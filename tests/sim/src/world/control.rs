@@ -7,6 +7,7 @@ use quorate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, View};
 use quorate::cluster::Action;
 use quorate::cluster::status::Status;
 use quorate::scsi::PrCommand;
+use quorate::wire::Message;
 
 use super::machine::{Input, Power};
 use super::{CLUSTER, Due, SESSION, World};
@@ -26,6 +27,7 @@ enum Watch {
     Pause(Rc<dyn Fn(&Action) -> bool>),
     Hold(Rc<dyn Fn(&PrCommand) -> bool>),
     HoldSlots,
+    LoseFrames(fn(&Message) -> bool),
     LoseAnswer(Rc<dyn Fn(&PrCommand) -> bool>),
     HoldAnswer(Rc<dyn Fn(&PrCommand) -> bool>),
 }
@@ -54,6 +56,11 @@ impl World {
     /// The target executes the next matching command of the node, and the reply is held in flight until `release_held`.
     pub fn hold_answer(&mut self, node: NodeId, matches: impl Fn(&PrCommand) -> bool + 'static) {
         self.hooks.push(Hook { node: node.index(), what: Watch::HoldAnswer(Rc::new(matches)) });
+    }
+
+    /// The network loses all matching frames of the node for the rest of the run.
+    pub fn lose_frames(&mut self, node: NodeId, matches: fn(&Message) -> bool) {
+        self.hooks.push(Hook { node: node.index(), what: Watch::LoseFrames(matches) });
     }
 
     /// Whether a command of the node, or a reply to one, is held in flight.
@@ -384,6 +391,12 @@ impl World {
         self.hooks
             .iter()
             .any(|hook| hook.node == node && matches!(&hook.what, Watch::Hold(matches) if matches(command)))
+    }
+
+    pub(super) fn loses_frame(&self, node: usize, message: &Message) -> bool {
+        self.hooks
+            .iter()
+            .any(|hook| hook.node == node && matches!(hook.what, Watch::LoseFrames(matches) if matches(message)))
     }
 
     pub(super) fn loses_answer(&mut self, node: usize, command: &PrCommand) -> bool {

@@ -532,6 +532,7 @@ impl World {
         let in_time = todo.checked || self.in_time(node, &todo.action);
         self.machines[node].said += 1;
         match todo.action {
+            Action::Send { message, .. } if self.loses_frame(node, &message) => {}
             Action::Send { to, message } => self.send(node, to, message),
             Action::QdiskWrite { op, slot, .. } => self.qdisk_write(node, op, in_time, slot),
             Action::EvictionWrite { op, eviction, .. } => self.eviction_write(node, op, in_time, eviction),

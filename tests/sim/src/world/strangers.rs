@@ -39,6 +39,12 @@ impl World {
         }
     }
 
+    /// An operator reserves the disk with this type on a member's machine, in place of the present reservation.
+    pub fn reserve_by_hand(&mut self, node: NodeId, disk: usize, kind: u8) {
+        self.release_reservation(disk);
+        let _ = self.tool(disk, self.nexus_of(node.index(), disk), Request::Reserve { key: self.key_of(node), kind });
+    }
+
     /// The outside initiator registers or leaves.
     pub(super) fn foreign_key(&mut self, disk: usize, there: bool) {
         if there {
