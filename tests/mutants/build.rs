@@ -18,6 +18,7 @@ struct Mutant {
     rule: String,
     says: String,
     redundant: Option<String>,
+    covered_by: String,
     also: Vec<String>,
     watchdog: bool,
     applies: bool,
@@ -113,6 +114,7 @@ fn parse(table: &str) -> Vec<Mutant> {
             ("rule", _) => &mut mutant.rule,
             ("says", _) => &mut mutant.says,
             ("redundant", _) => mutant.redundant.get_or_insert_default(),
+            ("covered-by", _) => &mut mutant.covered_by,
             ("find" | "into", None) => fail("`file` must come before `find` and `into`"),
             ("find", Some(edit)) => {
                 if new && !edit.find.is_empty() {
@@ -218,10 +220,16 @@ fn render(source: &str, from: usize, end: usize, edits: &[Placed]) -> String {
 
 fn list(mutants: &[Mutant]) -> String {
     let mut text = "/// Every entry of table.txt, in its order.\npub const ALL: &[Mutant] = &[\n".to_string();
-    for Mutant { name, rule, says, redundant, also, watchdog, applies, edits } in mutants {
+    for Mutant { name, rule, says, redundant, covered_by, also, watchdog, applies, edits } in mutants {
         assert!(
             !edits.is_empty() && !rule.is_empty() && !says.is_empty(),
             "table.txt: `{name}` lacks `rule`, `says` or `find`"
+        );
+        let is_covered = mutants.iter().any(|other| other.name == *covered_by && other.redundant.is_none());
+        assert!(
+            redundant.is_some() == is_covered,
+            "table.txt: `{name}` needs both or neither of `redundant` and `covered-by`, which names a mutant that is \
+             not redundant"
         );
         writeln!(
             text,

@@ -21,7 +21,7 @@ pub mod mutant {
         pub rule: &'static str,
         /// The behaviour of the broken core.
         pub says: &'static str,
-        /// Why the mutant may survive: another rule has the same effect.
+        /// Why no test notices the mutant: another rule has the same effect.
         pub redundant: Option<&'static str>,
         /// Checkers that may kill the mutant although they do not verify safety.
         pub also: &'static [&'static str],

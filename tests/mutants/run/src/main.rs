@@ -10,6 +10,9 @@
 //!
 //! A mutant must be killed by a checker of safety. L1, `busy` and the core's own assertions count only if the entry in
 //! the table says so: the loss of a safety rule must not show merely as a standstill.
+//!
+//! A redundant mutant must pass every directed scenario and the first seeds, by all checkers. With `--only` it gets as
+//! many seeds as any other.
 
 mod play;
 mod results;
@@ -22,6 +25,9 @@ use quorate_sim_mutated::front::{self, note, say};
 
 /// Seeds that the copy of the core must play exactly like the original, without a mutant.
 const SAME_SEEDS: u64 = 40;
+
+/// Seeds that a redundant mutant must pass. No run of them ends early, so they are few.
+const REDUNDANT_SEEDS: u64 = 100;
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -64,9 +70,8 @@ fn main() -> ExitCode {
         if only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
             continue;
         }
-        // No test is expected to kill a redundant mutant, so the long search is made only on request.
-        let searches = mutant.redundant.is_none() || only.is_some();
-        let candidates = if searches { play::candidates(mutant, seeds) } else { Vec::new() };
+        let seeds = if mutant.redundant.is_some() && only.is_none() { seeds.min(REDUNDANT_SEEDS) } else { seeds };
+        let candidates = play::candidates(mutant, seeds);
         mutant::switch(Some(index));
         let known = killers.remove(mutant.name);
         let kill = play::first_kill(mutant, known.as_slice()).or_else(|| play::first_kill(mutant, &candidates));
@@ -81,8 +86,12 @@ fn main() -> ExitCode {
         note(format_args!("mutants: cannot write {}: {error}", results::KILLERS));
         return ExitCode::FAILURE;
     }
-    let survivors = results::print_totals(&rows, begun.elapsed().as_secs_f64());
-    if survivors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    results::print_totals(&rows, begun.elapsed().as_secs_f64());
+    if rows.iter().all(|row| row.kill.is_some() != row.mutant.redundant.is_some()) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Runs the simulator's own command line.

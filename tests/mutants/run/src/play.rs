@@ -19,9 +19,6 @@ const NODES_MAX: u8 = 7;
 /// Checkers of progress, not of safety.
 const NOT_SAFETY: [&str; 4] = ["L1", "L2", "busy", "assert"];
 
-/// Seeds that are tried before the directed scenarios of other rules.
-const FIRST_SEEDS: u64 = 20;
-
 thread_local! {
     /// The last panic of this thread was raised by a directed scenario, and not by the code that it runs.
     static SCENARIO_PANICKED: Cell<bool> = const { Cell::new(false) };
@@ -68,16 +65,13 @@ pub struct Kill {
     pub checker: String,
 }
 
-/// All directed scenarios and this many seeds, those first that are most likely to kill the mutant.
+/// All directed scenarios, first those of the mutant's rule, and then this many seeds. A seed is the worse killer: it
+/// draws another world after every change to the simulator.
 pub fn candidates(mutant: &Mutant, seeds: u64) -> Vec<Test> {
     let prefix = format!("{}_", mutant.rule.to_lowercase());
     let mut tests: Vec<Test> =
         (0..directed::ALL.len()).map(Test::Scenario).chain((1..=seeds).map(Test::Seed)).collect();
-    tests.sort_by_key(|test| match *test {
-        Test::Scenario(index) if directed::ALL[index].name.starts_with(&prefix) => 0,
-        Test::Seed(..=FIRST_SEEDS) => 1,
-        _ => 2,
-    });
+    tests.sort_by_key(|test| !matches!(*test, Test::Scenario(index) if directed::ALL[index].name.starts_with(&prefix)));
     tests
 }
 
@@ -104,7 +98,9 @@ pub fn first_kill(mutant: &Mutant, tests: &[Test]) -> Option<Kill> {
 
 fn kill(mutant: &Mutant, test: Test) -> Option<Kill> {
     let checker = failing_checker(mutant, test)?;
-    let counts = !NOT_SAFETY.contains(&checker.as_str()) || mutant.also.contains(&checker.as_str());
+    let counts = mutant.redundant.is_some()
+        || !NOT_SAFETY.contains(&checker.as_str())
+        || mutant.also.contains(&checker.as_str());
     (counts && passes_on_the_original(mutant, test)).then_some(Kill { test, checker })
 }
 

@@ -28,20 +28,27 @@ impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<5} {:<42} ", self.mutant.rule, self.mutant.name)?;
         match (&self.kill, self.mutant.redundant) {
-            (Some(Kill { test, checker }), _) => write!(f, "{checker:<8} {test}"),
+            (Some(Kill { test, checker }), None) => write!(f, "{checker:<8} {test}"),
+            (Some(Kill { test, checker }), Some(_)) => write!(f, "{checker:<8} {test} *** not redundant"),
             (None, Some(reason)) => write!(f, "redundant: {reason}"),
             (None, None) => write!(f, "*** survived: {}", self.mutant.says),
         }
     }
 }
 
-/// Prints the totals. Returns the number of mutants that survived without being redundant.
-pub fn print_totals(rows: &[Row], took_s: f64) -> usize {
-    let killed = rows.iter().filter(|row| row.kill.is_some()).count();
-    let survived = rows.iter().filter(|row| row.kill.is_none() && row.mutant.redundant.is_none()).count();
-    let (all, redundant) = (rows.len(), rows.len() - killed - survived);
-    say(format_args!("\n{all} mutants in {took_s:.0} s: {killed} killed, {redundant} redundant, {survived} survived"));
-    survived
+/// Prints the totals.
+pub fn print_totals(rows: &[Row], took_s: f64) {
+    let count = |killed: bool, redundant: bool| {
+        rows.iter().filter(|row| (row.kill.is_some(), row.mutant.redundant.is_some()) == (killed, redundant)).count()
+    };
+    say(format_args!(
+        "\n{} mutants in {took_s:.0} s: {} killed, {} redundant, {} survived, {} wrongly called redundant",
+        rows.len(),
+        count(true, false),
+        count(false, true),
+        count(false, false),
+        count(true, true)
+    ));
 }
 
 /// The test that killed each mutant before, by the mutant's name. Without the file every killer has to be searched for.
