@@ -15,9 +15,11 @@ use crate::{build, paths, process};
 const PLAN: &str = "tests/mutants/outside.toml";
 /// The version whose names of mutants the plan uses.
 const VERSION: &str = "27.1.0";
-/// A mutant of the agent may really try to reset the machine, spin at real-time priority, or leave processes behind. This
-/// runs as the first process of a namespace, where none of that reaches the machine.
+/// A mutant may really try to reset the machine, spin at real-time priority, or kill every process that it sees. So each
+/// test program is a child of this script, the first process of namespaces where none of that reaches the machine or
+/// cargo-mutants. Its files vanish with them, and cannot fail the tests of the next mutant.
 const SANDBOX: &str = "set -e; ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir -m 1777 /run/tmp
+    mkdir -p \"$CARGO_TARGET_DIR/tmp\"; mount -t tmpfs none \"$CARGO_TARGET_DIR/tmp\"
     for file in /proc/sysrq-trigger /dev/watchdog*; do [ ! -e $file ] || mount --bind /dev/null $file; done
     TMPDIR=/run/tmp setpriv --bounding-set=-sys_boot,-sys_nice \"$@\" & wait $!";
 
@@ -89,8 +91,13 @@ impl Mutate {
     /// The mutants that were caught, timed out, did not compile, were skipped by `--again`, and were missed.
     fn play(&self, group: &Group, tree: &Path) -> Result<[Vec<String>; 5]> {
         let output = tree.with_file_name(&group.name);
-        let mut command = Command::new("unshare");
-        command.args(["--pid", "--kill-child", "--mount-proc", "--net", "sh", "-c", SANDBOX, "sh", env!("CARGO")]);
+        let read = |kind: &str| fs::read_to_string(output.join(format!("mutants.out/{kind}.txt"))).unwrap_or_default();
+        if self.again && !read("timeout").is_empty() {
+            // cargo-mutants would wait for each of them again.
+            fs::write(output.join("mutants.out/caught.txt"), read("caught") + &read("timeout"))?;
+        }
+        let runner = ["unshare", "--pid", "--kill-child", "--mount-proc", "--net", "sh", "-c", SANDBOX, "sh"];
+        let mut command = Command::new(env!("CARGO"));
         command.args(["mutants", "--in-place", "--timeout", &group.timeout_s.to_string(), "--output"]).arg(&output);
         command.args(self.again.then_some("--iterate")).current_dir(tree);
         for pattern in &group.only {
@@ -99,6 +106,7 @@ impl Mutate {
         }
         command.args(group.except.iter().map(|pattern| format!("--exclude-re={pattern}")));
         command.args(group.build.split_whitespace().map(|word| format!("--cargo-arg={word}")));
+        command.arg(format!("--cargo-arg=--config=target.'cfg(unix)'.runner={runner:?}"));
         command.args(["--", "--"]).args(group.tests.split_whitespace());
         command.envs([("CARGO_PROFILE_DEV_OPT_LEVEL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "false")]);
         command
@@ -107,13 +115,11 @@ impl Mutate {
             .env_remove("RUST_BACKTRACE");
         fs::create_dir_all(&output)?;
         println!("== {}: logs in {}", group.name, output.display());
-        let status = command.status().context("cannot start unshare (util-linux)")?;
+        let status = command.status().context("cannot start cargo-mutants")?;
         // 2 and 3 report misses and timeouts.
         ensure!(matches!(status.code(), Some(0 | 2 | 3)), "cargo-mutants has failed with {status}");
-        Ok(["caught", "timeout", "unviable", "previously_caught", "missed"].map(|kind| {
-            let list = fs::read_to_string(output.join(format!("mutants.out/{kind}.txt"))).unwrap_or_default();
-            list.lines().map(String::from).collect()
-        }))
+        let kinds = ["caught", "timeout", "unviable", "previously_caught", "missed"];
+        Ok(kinds.map(|kind| read(kind).lines().map(String::from).collect()))
     }
 }
 
