@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use quorate::config::Watchdog;
+use quorate::config::{Cluster, Watchdog};
 
 use crate::lab::Lab;
 use crate::namespace::inside;
@@ -78,11 +78,26 @@ fn an_agent_that_has_left_disarms_the_watchdog_and_has_no_successor() {
 }
 
 #[test]
+fn no_agent_starts_without_the_watchdog_that_would_fence_it() {
+    if !inside("machine::no_agent_starts_without_the_watchdog_that_would_fence_it", MACHINE) {
+        return;
+    }
+    let lab = Lab::new("unfit", 2, fence_by_watchdog);
+    // A file refuses the timeout, as some drivers do.
+    fs::write("/run/watchdog", "").unwrap();
+    for device in ["none", "/run/watchdog"] {
+        Agent::start(&mut agent(&lab, &["--watchdog", device])).wait_line("this machine has no suitable one");
+    }
+}
+
+fn fence_by_watchdog(cluster: &mut Cluster) {
+    cluster.fencing.watchdog = Some(Watchdog { timeout_s: 4, margin_ms: 1_000 });
+    (cluster.timing.io_timeout_ms, cluster.timing.fence_timeout_ms) = (3_000, 60_000);
+}
+
+#[test]
 fn a_node_without_a_lease_does_not_feed_its_watchdog() {
-    let lab = Lab::new("lease", 2, |cluster| {
-        cluster.fencing.watchdog = Some(Watchdog { timeout_s: 4, margin_ms: 1_000 });
-        (cluster.timing.io_timeout_ms, cluster.timing.fence_timeout_ms) = (3_000, 60_000);
-    });
+    let lab = Lab::new("lease", 2, fence_by_watchdog);
     let mut agents = lab.start_all();
     // Without its peer and its quorum disk, node 1 cannot learn whether it was evicted.
     fs::write(lab.folder.join("qdisk.img"), "").unwrap();

@@ -189,6 +189,7 @@ fn open<'a, D: ?Sized>(device: &'a mut Option<Box<D>>, opener: &mut Opener<D>) -
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::HeaderFacts;
     use crate::scsi::PrReply;
 
     struct Counting(std::sync::Arc<std::sync::atomic::AtomicU32>);
@@ -240,5 +241,59 @@ mod tests {
         assert!(!outcome.clone().unwrap_err().outcome_unknown());
         assert!(outcome.unwrap_err().is_passing());
         assert_eq!(run_target(job(100), &mut device, &mut opener, || 1).outcome, Ok(PrReply::Good));
+    }
+
+    /// A fake quorum disk. Each operation has this result, and a read finds a header only if `is_qdisk`.
+    struct FakeQdisk {
+        result: Result<(), DiskError>,
+        is_qdisk: bool,
+    }
+
+    impl Qdisk for FakeQdisk {
+        fn write_slot(&mut self, _: &Slot) -> Result<(), DiskError> {
+            self.result
+        }
+        fn write_eviction(&mut self, _: &Eviction) -> Result<(), DiskError> {
+            self.result
+        }
+        fn write_header(&mut self, _: u128) -> Result<(), DiskError> {
+            self.result
+        }
+        fn use_key(&mut self, _: Option<Key>, _: bool) {}
+        fn read(&mut self, image: &mut Image, _: NodeSet) -> Result<(), DiskError> {
+            if self.is_qdisk {
+                image.header = Ok(HeaderFacts { uuid: 1, adopted: false });
+            }
+            self.result
+        }
+    }
+
+    /// Runs a job at 100 ms. Returns its result, and whether the device is still open.
+    fn on_qdisk(disk: FakeQdisk, not_after_ms: u64, what: QdiskWork) -> (Result<(), DiskError>, bool) {
+        let mut device: Option<Box<dyn Qdisk>> = Some(Box::new(disk));
+        let mut opener: Opener<dyn Qdisk> = Box::new(|| unreachable!());
+        let job = QdiskJob { op: 7, not_after_ms, key: (None, false), what };
+        (run_qdisk(job, &mut device, &mut opener, || 100).result, device.is_some())
+    }
+
+    #[test]
+    fn an_expired_write_does_not_reach_the_quorum_disk() {
+        for (not_after_ms, want) in [(99, Err(DiskError::Stale)), (100, Ok(())), (101, Ok(()))] {
+            let disk = FakeQdisk { result: Ok(()), is_qdisk: true };
+            assert_eq!(on_qdisk(disk, not_after_ms, QdiskWork::WriteHeader(1)), (want, true));
+        }
+    }
+
+    #[test]
+    fn a_quorum_disk_that_fails_or_is_another_disk_is_opened_again() {
+        for (result, is_qdisk, stays_open) in [
+            (Ok(()), true, true),
+            (Ok(()), false, false),
+            (Err(DiskError::Io), true, false),
+            (Err(DiskError::Conflict), false, true),
+        ] {
+            let read = QdiskWork::Read(Box::new(Image::empty()), NodeSet::default());
+            assert_eq!(on_qdisk(FakeQdisk { result, is_qdisk }, 100, read), (result, stays_open));
+        }
     }
 }

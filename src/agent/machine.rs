@@ -204,14 +204,16 @@ pub const STALE: DiskError = DiskError::Stale;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agent::disks;
     use crate::base::Nonce;
     use crate::config::Mount;
     use crate::config::build::Loopback;
+    use crate::disk::Eviction;
+    use crate::scsi::PrCommand;
     use crate::ui::{MountState, MountWait};
 
-    /// Needs root, like every agent that writes markers.
-    #[test]
-    fn the_workload_of_an_open_gate_starts_once_the_marker_can_be_written() {
+    /// A machine without disks, whose workload is one mount.
+    fn machine() -> (Machine, Cluster) {
         let plan = Loopback { name: "a", id: 1, nodes: 1, first_port: 1, key: [7; 32], data: "d", qdisk: None };
         let mut cluster = plan.cluster().unwrap();
         let (device, directory) = ("/d".try_into().unwrap(), "/m".try_into().unwrap());
@@ -220,7 +222,7 @@ mod tests {
         // The kernel chooses the port.
         cluster.nodes[0].addresses[0].port = 0;
         let (node, boot_id) = (cluster.nodes[0].id, std::process::id().into());
-        let mut machine = Machine {
+        let machine = Machine {
             node,
             nodes: NodeSet::of(node),
             incarnation: Incarnation(1),
@@ -239,6 +241,59 @@ mod tests {
             has_left: false,
             turn_ms_max: 0,
         };
+        (machine, cluster)
+    }
+
+    #[test]
+    fn a_disk_operation_is_refused_after_its_deadline_after_a_pause_and_without_a_disk() {
+        let (_, cluster) = machine();
+        let (op, node, view) = (7, cluster.nodes[0].id, ViewId::ZERO);
+        let slot = Slot::blank(cluster.id, node);
+        let eviction = Eviction { cluster: cluster.id, victim: node, incarnation: Incarnation(1), by: node, view };
+        for (not_after_ms, turn_ms_max, has_disks, is_sent) in [
+            (u64::MAX, u64::MAX, true, true),
+            (0, u64::MAX, true, false),
+            (u64::MAX, 0, true, false),
+            (u64::MAX, u64::MAX, false, false),
+        ] {
+            for (action, refusal) in [
+                (Action::QdiskWrite { op, not_after_ms, slot }, Refused::QdiskWrite(op)),
+                (Action::EvictionWrite { op, not_after_ms, eviction }, Refused::QdiskWrite(op)),
+                (Action::QdiskRepair { op, not_after_ms, what: Repair::Slot(slot) }, Refused::QdiskWrite(op)),
+                (Action::QdiskRead { op, not_after_ms }, Refused::QdiskRead(op)),
+                (Action::Pr { disk: 0, op, not_after_ms, command: PrCommand::ReadKeys }, Refused::Pr { disk: 0, op }),
+            ] {
+                let (image, slot) = (Some(Box::new(Image::empty())), Some(Box::new(slot)));
+                let mut machine = Machine { image, slot, turn_ms_max, ..machine().0 };
+                let (tell, opened) = std::sync::mpsc::channel();
+                if has_disks {
+                    machine.qdisk = Some(disks::start_qdisk(absent_disk(tell.clone())).unwrap());
+                    assert!(
+                        machine.targets.push(disks::start_target(0, absent_disk(tell.clone()), None).unwrap()).is_ok()
+                    );
+                }
+                machine.apply(0, &action, &cluster);
+                let refused = machine.refused.pop_front();
+                // The threads finish their jobs and end, which closes the channel.
+                drop((machine, tell));
+                assert_eq!((opened.recv().is_ok(), refused), (is_sent, (!is_sent).then_some(refusal)), "{action:?}");
+            }
+        }
+    }
+
+    /// Tells of each attempt to open it, which every job makes first.
+    fn absent_disk<D: ?Sized>(tell: std::sync::mpsc::Sender<()>) -> disks::Opener<D> {
+        Box::new(move || {
+            let _ = tell.send(());
+            Err(std::io::ErrorKind::NotFound.into())
+        })
+    }
+
+    /// Needs root, like every agent that writes markers.
+    #[test]
+    fn the_workload_of_an_open_gate_starts_once_the_marker_can_be_written() {
+        let (mut machine, cluster) = machine();
+        let boot_id = machine.boot_id;
         let waits = |machine: &Machine, wait| machine.workload.mounts()[0].state == MountState::Waiting(wait);
         // A directory in the place of the marker makes the write fail.
         let marker = format!("{}/gate-{boot_id:032x}", gate::MARKERS);

@@ -101,15 +101,16 @@ pub fn suit(cluster: &Cluster) -> Result<(), String> {
         outlast_suspicion(cluster, 0);
         return Ok(());
     };
-    match reset::set_watchdog_timeout(wanted.timeout_s, clock::boottime_ms()) {
-        Ok(settled) if settled <= wanted.timeout_s => {
-            log::info!("watchdog timeout set to {settled} s; other nodes rely on it for fencing");
-            Ok(())
-        }
-        Ok(settled) => {
-            Err(format!("its timeout is {settled} s, but fencing.watchdog_timeout_s is {}", wanted.timeout_s))
-        }
-        Err(error) => Err(error.to_string()),
+    let settled = reset::set_watchdog_timeout(wanted.timeout_s, clock::boottime_ms());
+    let settled_s = short_enough(settled.map_err(|error| error.to_string())?, wanted.timeout_s)?;
+    log::info!("watchdog timeout set to {settled_s} s; other nodes rely on it for fencing");
+    Ok(())
+}
+
+fn short_enough(settled_s: u32, wanted_s: u32) -> Result<u32, String> {
+    match settled_s <= wanted_s {
+        true => Ok(settled_s),
+        false => Err(format!("its timeout is {settled_s} s, but fencing.watchdog_timeout_s is {wanted_s}")),
     }
 }
 
@@ -139,6 +140,7 @@ mod tests {
         let mut cluster = cluster();
         cluster.fencing.watchdog = Some(defaults::WATCHDOG);
         assert_eq!([0, 30].map(|pause_s| patient_timeout_s(&cluster, pause_s)), [None, None]);
+        assert_eq!([9, 10, 11].map(|settled_s| short_enough(settled_s, 10).ok()), [Some(9), Some(10), None]);
     }
 
     #[test]

@@ -291,6 +291,14 @@ mod tests {
     use super::*;
     use crate::config::build::Loopback;
 
+    impl Workload {
+        /// Takes this process for the running payload, or none.
+        pub(in crate::agent) fn fake_payload(&mut self, child: Option<Pid>) {
+            let kind = PayloadKind::Writer { device: Default::default(), emulate: None };
+            self.payload = Some(Payload { kind, child, start_ms: None, output: None, kill_ms: None });
+        }
+    }
+
     fn starts(workload: &Workload) -> Option<u64> {
         workload.payload.as_ref().unwrap().start_ms
     }

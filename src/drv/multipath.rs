@@ -388,6 +388,34 @@ mod tests {
         assert_eq!((path.0.run(SEND), path.0.claim.is_some()), (GOOD, true));
     }
 
+    /// Needs root for its loop device.
+    #[test]
+    fn a_held_path_and_a_map_exclude_each_other() {
+        let mut path = FakePath::new("exclusive");
+        let losetup = |words: &[&str]| {
+            let output = std::process::Command::new("losetup").args(words).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        fs::write(path.file("node"), [0; 4096]).unwrap();
+        let device = losetup(&["--find", "--show", path.file("node").to_str().unwrap()]).trim().to_owned();
+        // The kernel detaches it when the last descriptor is closed.
+        let _open = File::open(&device).unwrap();
+        losetup(&["--detach", &device]);
+        path.0.node = device.clone().into();
+        // The device mapper claims its devices in the same way.
+        let claim = || OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&device);
+        let map = claim().unwrap();
+        assert_eq!(path.0.run(Job::Hold), NOT_YET);
+        drop(map);
+        // A child of another test has a copy of the descriptor until it executes its program.
+        let until_ms = clock::boottime_ms() + 10_000;
+        while path.0.run(Job::Hold) != GOOD {
+            assert!(clock::boottime_ms() < until_ms, "the path is not held");
+        }
+        assert_eq!(claim().unwrap_err().raw_os_error(), Some(libc::EBUSY));
+    }
+
     #[test]
     fn an_open_path_sends_nothing_while_it_cannot_be_claimed() {
         let mut path = FakePath::new("claim");
@@ -407,10 +435,10 @@ mod tests {
         assert_eq!((path.0.run(Job::Offer), state(&path)), (NOT_YET, (true, false, "add".into())));
         path.set_mapped(true);
         assert_eq!((path.0.run(Job::Offer), state(&path)), (GOOD, (true, false, "".into())));
-        path.0.announced.1 = 0;
+        path.0.announced.1 -= REPEAT_MS;
         assert_eq!((path.0.run(Job::Offer), state(&path)), (GOOD, (true, false, "add".into())));
         assert_eq!((path.0.run(Job::Hold), state(&path)), (GOOD, (false, true, "remove".into())));
-        path.0.announced.1 = 0;
+        path.0.announced.1 -= REPEAT_MS;
         assert_eq!((path.0.run(Job::Hold), path.take_event()), (GOOD, "remove".into()));
     }
 

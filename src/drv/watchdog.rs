@@ -31,10 +31,8 @@ impl Watchdog {
     pub fn open(path: &str, timeout_s: u32, now_ms: u64) -> io::Result<Watchdog> {
         let device = OpenOptions::new().write(true).open(path)?;
         // Drivers with a fixed timeout refuse this, and are used nevertheless.
-        let timeout_s = match sys::watchdog_set_timeout(device.as_fd(), timeout_s as i32) {
-            Ok(settled) if settled > 0 => settled as u32,
-            _ => timeout_s,
-        };
+        let settled = sys::watchdog_set_timeout(device.as_fd(), timeout_s as i32).and_then(valid_timeout);
+        let timeout_s = settled.unwrap_or(timeout_s);
         let mut watchdog = Watchdog { kind: Kind::Device(device), timeout_s, fed_ms: now_ms };
         watchdog.feed_now(now_ms)?;
         Ok(watchdog)
@@ -60,10 +58,7 @@ impl Watchdog {
     /// Requests another timeout and returns the one that the driver chose.
     pub fn set_timeout(&mut self, timeout_s: u32, now_ms: u64) -> io::Result<u32> {
         if let Kind::Device(device) = &self.kind {
-            let settled = sys::watchdog_set_timeout(device.as_fd(), timeout_s as i32)?;
-            // Other nodes rely on this value, so an invalid one is an error.
-            let settled = u32::try_from(settled).ok().filter(|settled| *settled > 0);
-            self.timeout_s = settled.ok_or_else(|| io::Error::other("the driver reports no timeout"))?;
+            self.timeout_s = sys::watchdog_set_timeout(device.as_fd(), timeout_s as i32).and_then(valid_timeout)?;
             self.feed_now(now_ms)?;
         }
         Ok(self.timeout_s)
@@ -116,6 +111,11 @@ impl Watchdog {
     }
 }
 
+/// Other nodes may rely on the timeout that the driver reports, so an invalid one is an error.
+fn valid_timeout(settled_s: i32) -> io::Result<u32> {
+    if settled_s > 0 { Ok(settled_s as u32) } else { Err(io::Error::other("the driver reports no timeout")) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,5 +134,17 @@ mod tests {
         watchdog.disarm();
         assert_eq!(std::fs::read(&path).unwrap(), b"\0\0V");
         std::fs::remove_file(&path).unwrap();
+    }
+
+    #[test]
+    fn a_driver_must_report_a_timeout() {
+        assert_eq!([-1, 0, 8].map(|settled_s| valid_timeout(settled_s).ok()), [None, None, Some(8)]);
+    }
+
+    #[test]
+    fn an_emulated_one_fires_a_timeout_after_it_was_fed() {
+        let fires_ms = Arc::new(AtomicU64::new(0));
+        Watchdog { kind: Kind::Emulated(fires_ms.clone()), timeout_s: 8, fed_ms: 0 }.feed(9_000).unwrap();
+        assert_eq!(fires_ms.load(Ordering::SeqCst), 17_000);
     }
 }

@@ -89,11 +89,14 @@ fn a_failed_write_of_data_is_told_although_the_disk_has_recovered() {
             fail_writes();
             file.sync_data().unwrap_err();
             recover();
+            // The write-back comes last, when no user is left who could write more.
+            let limit_ms = std::mem::replace(&mut rig.limit_ms, 200);
+            rig.expect(Stop, Failed(Busy));
+            assert!(!rig.memory.get().io_error);
             drop(file);
             rig.expect(Check, if kind == "btrfs" { Failed(Io) } else { Done });
             // The first attempt unmounts it here, and uses up the kernel's report.
             let container = Background::sleep("exec unshare --mount sleep 600");
-            let limit_ms = std::mem::replace(&mut rig.limit_ms, 200);
             rig.expect(Stop, Failed(Busy));
             drop(container);
             rig.limit_ms = limit_ms;

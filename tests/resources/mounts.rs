@@ -64,7 +64,7 @@ fn a_mount_is_started_checked_and_taken_from_its_users() {
         let mut deaf = Background::sleep("trap '' TERM; exec sleep 600 </run/www/db/pid");
         let elsewhere = "umount -R /run/www; cd /run/www; exec sleep 600";
         let mut container = Background::sleep(&format!("exec unshare --mount sh -ec '{elsewhere}'"));
-        let lines = rig.expect(Stop, Done);
+        let lines = rig.expect_after(2_000, Stop, Done);
         for (user, signal) in [(&mut polite, 15), (&mut deaf, 9)] {
             assert!(lines.contains(&format!("killed {} (sleep), which uses /run/www", user.0.id())), "{lines}");
             assert_eq!(user.0.wait().unwrap().signal(), Some(signal));
@@ -202,6 +202,8 @@ fn a_device_is_examined_before_it_is_mounted() {
 
         sh("rm /run/disk");
         rig.expect(Probe, Failed(NoDevice));
+        // udev may be about to create it.
+        rig.expect_after(2_000, Start, Failed(NoDevice));
         rig.task.dependent = true;
         rig.expect(Probe, Done);
     });

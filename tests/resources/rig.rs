@@ -180,6 +180,14 @@ impl Rig {
     pub fn expect(&self, operation: Operation, want: Outcome) -> String {
         self.begin(operation).expect(want)
     }
+
+    /// The same for an operation that has to wait this long first.
+    #[track_caller]
+    pub fn expect_after(&self, least_ms: u64, operation: Operation, want: Outcome) -> String {
+        let (begun_ms, lines) = (boottime_ms(), self.expect(operation, want));
+        assert!(boottime_ms() - begun_ms >= least_ms, "it has not waited: {lines}");
+        lines
+    }
 }
 
 impl Running {

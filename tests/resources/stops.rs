@@ -337,7 +337,7 @@ fn a_daemon_gets_sigterm_first_and_sigkill_last() {
 
         daemon.on("start", &format!("trap '' TERM; {DETACH}")).start();
         daemon.rig.limit_ms = 4_000;
-        let lines = daemon.rig.expect(Stop, Done);
+        let lines = daemon.rig.expect_after(2_000, Stop, Done);
         assert!(lines.contains("sent SIGTERM") && lines.contains("sent SIGKILL"), "{lines}");
         assert_eq!(daemon.count(), 0);
     });

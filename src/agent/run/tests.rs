@@ -99,3 +99,19 @@ fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
     agent.leave_further(1_000_001);
     assert_eq!(agent.leaving, Leaving::Gone);
 }
+
+#[test]
+fn a_node_does_not_leave_while_its_payload_runs() {
+    let mut agent = Lone::start("payload");
+    let mut payload = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+    agent.machine.workload.fake_payload(Some(rustix::process::Pid::from_child(&payload)));
+    agent.leave_further(0);
+    let closes_unasked = agent.machine.workload.is_closing();
+    agent.carry_out(0, Request::Poweroff, None);
+    agent.leave_further(1);
+    let _ = (payload.kill(), payload.wait());
+    assert!(!closes_unasked && matches!(agent.leaving, Leaving::Closing { .. }) && agent.shutdown.is_some());
+    agent.machine.workload.fake_payload(None);
+    agent.leave_further(2);
+    assert_eq!((agent.leaving, agent.shutdown), (Leaving::Gone, Some(Request::Poweroff)));
+}

@@ -105,3 +105,37 @@ impl Killed {
         test_kill_process_group(self.0) == Err(Errno::SRCH)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A fake lessee with a lease until 2 s, and its end of the socket.
+    fn lessee() -> (Child, OwnedFd) {
+        let (ours, theirs) =
+            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).unwrap();
+        let (socket, text) = (Async::new(ours).unwrap(), memfd_create(c"text", MemfdFlags::CLOEXEC).unwrap());
+        (Child { pid: getpid(), socket, text, lease_ms: Some(2_000) }, theirs)
+    }
+
+    #[test]
+    fn a_shorter_lease_is_passed_on_at_once_and_a_longer_one_after_a_quarter() {
+        // At 1.1 s it has 900 ms left.
+        for (lease_ms, is_sent) in [(0, true), (1_999, true), (2_000, false), (2_300, false), (2_301, true)] {
+            let (mut child, theirs) = lessee();
+            child.renew(lease_ms, 1_100);
+            let message = task::receive(theirs.as_fd(), RecvFlags::DONTWAIT).unwrap();
+            assert_eq!(matches!(message, Some(ToLessee::Lease(ms)) if ms == lease_ms), is_sent, "{lease_ms}");
+        }
+    }
+
+    #[test]
+    fn the_report_of_another_operation_is_no_result() {
+        let ((child, theirs), mut memory) = (lessee(), Memory::default());
+        for (op, active, want) in [(1, false, None), (2, true, Some(Outcome::Done))] {
+            let report = Report { op, outcome: Some(Outcome::Done), memory: Memory { active: true, ..memory } };
+            task::send(theirs.as_fd(), &report).unwrap();
+            assert_eq!((child.outcome(2, &mut memory), memory.active), (Ok(want), active));
+        }
+    }
+}
