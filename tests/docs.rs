@@ -73,7 +73,8 @@ fn named_files_exist() {
     for (path, text) in documents() {
         let words = text.split(|c: char| c.is_whitespace() || "`()|,;:\"'".contains(c));
         for word in words.filter(|word| FOLDERS.iter().any(|folder| word.starts_with(folder))) {
-            if !Path::new(word.trim_end_matches('.')).exists() {
+            let file = word.split_once('#').map_or(word, |(file, _anchor)| file);
+            if !Path::new(file.trim_end_matches('.')).exists() {
                 missing.push(format!("{}: {word}", path.display()));
             }
         }
