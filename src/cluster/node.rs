@@ -84,6 +84,8 @@ pub struct Node {
     pub(super) gate_opened_ms: u64,
     /// A view that excludes this node and may be committed.
     pub(super) pending_exclusion: Option<PendingExclusion>,
+    /// The last view that excludes this node and was the highest one in the promises of its own term.
+    pub(super) excluding_base: Option<ViewId>,
     /// Why this node resets its machine. No step follows.
     pub(super) self_fenced: Option<SelfFence>,
     /// The view by which this node has left. No step follows.
@@ -166,6 +168,7 @@ impl Node {
             gate: None,
             gate_opened_ms: 0,
             pending_exclusion: None,
+            excluding_base: None,
             self_fenced: None,
             left: None,
             was_quorate: false,

@@ -4,6 +4,7 @@
 //! view, because any two quorums overlap.
 
 use super::acceptor_state::ProposerRequest;
+use super::event::SelfFence;
 use super::named_configs::NamedConfigs;
 use super::node::Node;
 use super::proposer_state::{Leading, Preparing, Proposer};
@@ -188,8 +189,13 @@ impl Node {
             return self.step_down(step);
         }
         if let Some(base) = base.filter(|base| !base.may_admit(self.me(), self.incarnation)) {
-            // `poll_membership` finds out whether the base was committed.
             self.step_down(step);
+            if self.excluding_base.replace(base.id) == Some(base.id) {
+                // Its proposer has had a whole term to take it back. Every successor has to follow it as well, and
+                // none would try as long as this node does.
+                return self.leave_or_self_fence(SelfFence::Excluded(base.id), base.id, step);
+            }
+            // `poll_membership` finds out whether the base was committed.
             return self.notice_exclusion(base.id, step);
         }
         let may_join = |node: &NodeId| {

@@ -251,6 +251,7 @@ macro_rules! each_directed_scenario {
             b8_old_images_form_no_cluster,
             f53_paused_node_learns_of_withdrawn_configuration,
             f54_images_of_different_age_form_a_cluster,
+            f66_coordinator_that_no_view_may_admit_makes_way,
             t1_copied_cluster_resets_no_node,
             t1_copied_cluster_disturbs_no_start,
             t3_copied_node_does_not_disturb_original,

@@ -309,3 +309,26 @@ pub(super) fn f55_qdisk_with_a_members_lost_slot_is_dropped() {
     reach(&mut world, "the member has rewritten its slot", |world| world.slot_on_disk(member).is_some());
     check_recovery(world);
 }
+
+/// F66: a view that evicts the paused coordinator is accepted and withdrawn, and no acceptor learns of the withdrawal.
+/// The promises of its proposer show a later proposal. The coordinator can never propose again, and must make way.
+pub(super) fn f66_coordinator_that_no_view_may_admit_makes_way() {
+    let (mut world, leader, others) = all_in(Options::calm(5, false));
+    let (proposer, acceptors) = (others[0], &others[1..]);
+    world.lose_frames(proposer, |message| matches!(message, Message::Withdrawn { .. }));
+    for acceptor in acceptors {
+        world.lose_frames(*acceptor, |message| matches!(message, Message::Accepted { .. } | Message::Prepare { .. }));
+    }
+    world.pause(leader, true);
+    stop(&mut world, proposer, proposes);
+    world.run_to(world.now() + 100 * MS);
+    world.lose_frames(proposer, |message| matches!(message, Message::Accept { .. }));
+    stop(&mut world, proposer, prepares);
+    stop(&mut world, proposer, proposes);
+    world.lose_frames(proposer, |message| matches!(message, Message::Prepare { .. }));
+    stop(&mut world, proposer, prepares);
+    world.resume(leader);
+    world.run_to(world.now() + S);
+    world.lose_no_frames();
+    check_recovery(world);
+}

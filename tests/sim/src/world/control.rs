@@ -58,9 +58,14 @@ impl World {
         self.hooks.push(Hook { node: node.index(), what: Watch::HoldAnswer(Rc::new(matches)) });
     }
 
-    /// The network loses all matching frames of the node for the rest of the run.
+    /// The network loses all matching frames of the node, until `lose_no_frames`.
     pub fn lose_frames(&mut self, node: NodeId, matches: fn(&Message) -> bool) {
         self.hooks.push(Hook { node: node.index(), what: Watch::LoseFrames(matches) });
+    }
+
+    /// Ends every `lose_frames`.
+    pub fn lose_no_frames(&mut self) {
+        self.hooks.retain(|hook| !matches!(hook.what, Watch::LoseFrames(_)));
     }
 
     /// Whether a command of the node, or a reply to one, is held in flight.
