@@ -144,8 +144,8 @@ impl Multipath {
 }
 
 impl Map {
-    /// Starts the thread of a new path, which passes its jobs to `run`. Without one, the udev rule keeps the path out of
-    /// the map.
+    /// Starts the thread of a new path, which passes its jobs to `run`. Without one, the udev rule keeps the path out
+    /// of the map.
     fn add(
         &mut self,
         disk: &str,

@@ -10,8 +10,8 @@ use crate::drv::{clock, reset};
 const WATCHDOG_S: u32 = 15;
 /// If a turn takes longer, the watchdog is not fed after it, because the loop was unresponsive.
 const HEALTHY_TURN_MS_MAX: u64 = 2_000;
-/// With watchdog fencing, the maximum delay between checking the lease and feeding the watchdog. `watchdog_margin_ms` is
-/// at least twice this.
+/// With watchdog fencing, the maximum delay between checking the lease and feeding the watchdog. `watchdog_margin_ms`
+/// is at least twice this.
 const FEEDING_MS_MAX: u64 = 500;
 
 /// Opens the watchdog, unless the path is `none`.
@@ -64,7 +64,8 @@ fn feed_within_lease(
     if turn_us / 1000 > HEALTHY_TURN_MS_MAX || !may_feed(now_ms) {
         return Ok(());
     }
-    // If this process was descheduled between the check and the write, it may have fed the watchdog after its lease had expired.
+    // If this process was descheduled between the check and the write, it may have fed the watchdog after its lease had
+    // expired.
     let fed_ms = write();
     let late_ms = fed_ms.saturating_sub(now_ms);
     if late_ms > FEEDING_MS_MAX && !may_feed(fed_ms) { Err(late_ms) } else { Ok(()) }

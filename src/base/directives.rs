@@ -79,7 +79,8 @@ bitflags::bitflags! {
         const FROZEN = 4;
         /// A node was reset because it could not stop the service. No further node is.
         const RESET_USED = 8;
-        /// A node was evicted for a disk fault under the service. No further node is, until it has run well for a while.
+        /// A node was evicted for a disk fault under the service. No further node is, until it has run well for a
+        /// while.
         const EVICTION_USED = 16;
     }
 }

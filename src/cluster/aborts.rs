@@ -4,6 +4,8 @@
 //! coordinator needs an answer to an abort of its own. If the first answer was lost, or went to another coordinator, the
 //! next abort finds no key and is refused. A target that answers aborts in order proves by that refusal that the first
 //! has ended. On any other target the view waits for the victim's reboot, or for an operator.
+//!
+//! `drain` has the timers that apply to every kind of target.
 
 use super::node::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};

@@ -1,5 +1,5 @@
 //! State of one data disk: the keys and the reservation as last read, this node's registration, and the command in
-//! flight.
+//! flight. `Drain` is the state of `drain`, for all disks together.
 //!
 //! `data_traffic` chooses the commands, and `data_answers` evaluates the answers.
 
@@ -115,7 +115,7 @@ pub struct DataDisk {
     pub own_key_ms: Option<u64>,
     /// When the last command was issued. Unlike the time in `in_flight`, a stall does not move it.
     pub issued_ms: u64,
-    /// A command has failed or hung behind an open gate, so writes may have been given up too.
+    /// A command has failed or hung behind an open gate, so writes may have been given up too. Never cleared.
     pub has_failed: bool,
     /// The last error; `None` after a successful command.
     pub error: Option<PrError>,
@@ -150,7 +150,8 @@ pub struct Drain {
     pub due: bool,
     /// For each node, the one such incarnation whose key an abort can name.
     pub writers: Incarnations,
-    /// There may be writers besides these, and another coordinator's abort of them may still be running.
+    /// There may be writes that no abort by this node covers: those of writers besides these, whose abort by another
+    /// coordinator may still be running, or those that a disk accepted while it had no reservation.
     pub unnamed: bool,
     /// For each node, an incarnation that has left with all its writes answered.
     pub left: Incarnations,

@@ -1,5 +1,6 @@
 //! Chooses the next command for each data disk. In this order: probe the target, register this node, prove that the
-//! victims of a view are fenced, remove keys that have come back, audit the keys. Each disk has at most one command in flight.
+//! victims of a view are fenced, remove keys that have come back, audit the keys. Each disk has at most one command in
+//! flight.
 
 use super::data::{Consequence, Facts, Identity, Registration};
 use super::event::{Action, Op};

@@ -1,8 +1,8 @@
 //! The wait for writes that a target had accepted from a node before its key was removed.
 //!
 //! A missing key stops new writes. Those inside the target end only with a PREEMPT AND ABORT that was answered, on a
-//! target that aborts properly. In every other case a timer decides. It starts with the reads that show the key gone, and
-//! not with a reply: a reply can be lost, or can have gone to another coordinator.
+//! target that aborts properly. In every other case a timer decides. It starts with the reads that show the key gone,
+//! and not with a reply: a reply can be lost, or can have gone to another coordinator.
 //!
 //! Every node notes who may have writes queued, as it follows the views, until it learns of a release. So a successor
 //! owes the same wait as the coordinator that it replaces.
@@ -69,7 +69,8 @@ impl Node {
         self.drain.unnamed |= self.drain.due && self.registered() && self.disks[index].reservation.is_none();
     }
 
-    /// Starts the wait of a disk anew whenever its latest reads show that a node outside the view can write there.
+    /// Notes each listed key of a non-member as a writer. Starts the wait of a disk anew whenever its latest reads show
+    /// that a node outside the view can write there.
     pub(super) fn note_open_disks(&mut self, view: &View) {
         for disk in &self.disks {
             let mut is_open = disk.reservation.is_none();
@@ -87,7 +88,7 @@ impl Node {
         }
     }
 
-    /// The latest reads of this disk prove that only members can write to it.
+    /// Starts the timer of a disk unless it runs. The latest reads must prove that only members can write to the disk.
     pub(super) fn begin_drain(&mut self, index: usize, step: &mut Step<'_>) {
         if self.drain.since_ms[index].is_none() {
             self.drain.since_ms[index] = Some(self.now_ms);
@@ -104,7 +105,8 @@ impl Node {
         disk.probe.slow_abort.is_some_and(|slow| slow.in_order) || (!self.drain.unnamed && nodes.all(is_aborted))
     }
 
-    /// When the wait of a disk ends, and whether it stands in for an answer. `None` if none is due, or it has not begun.
+    /// When the wait of a disk ends, and whether it replaces the missing answer to an abort. `None` if no wait is due,
+    /// or it has not begun.
     fn drain_end_of(&self, disk: &DataDisk) -> Option<(u64, bool)> {
         let since_ms = self.drain.since_ms[usize::from(disk.index)].filter(|_| self.drain.due)?;
         let unanswered = disk.aborts() && !self.has_all_answers(disk);
@@ -122,7 +124,7 @@ impl Node {
         self.disks.iter().filter_map(|disk| self.drain_wait_of(disk)).max()
     }
 
-    /// When the last of the waits ends that have begun; 0 if there is none.
+    /// The latest end of a wait that has begun; 0 if none has.
     pub(super) fn drain_end_ms(&self) -> u64 {
         self.disks.iter().filter_map(|disk| self.drain_end_of(disk)).map(|(end_ms, _)| end_ms).max().unwrap_or(0)
     }

@@ -41,7 +41,7 @@ pub struct Peer {
     pub excused_ms: u64,
     /// The first and the last of a series of signs that it runs although its echo is overdue.
     pub running_ms: Option<(u64, u64)>,
-    /// Since its last frame, a view or an operator has evicted it. It is forgiven no longer standstill then.
+    /// Since its last frame, a view or an operator has evicted it. It gets no extra time for a pause then.
     pub given_up: bool,
     /// Its slot as last read.
     pub slot: Option<Slot>,

@@ -1,4 +1,5 @@
-//! Types of `operator`: requests, the reasons why they are refused, and the record of former members.
+//! Types of `operator`: requests, the reasons why they are refused, the record of former members, and the alarms that
+//! wait for `dismiss`.
 
 use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
 use crate::wire::EvictionRequest;

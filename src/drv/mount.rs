@@ -158,7 +158,8 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
     }
 }
 
-/// Does the work of the file system's mount helper. Returns the options, and a note to keep until mount(2) has returned.
+/// Does the work of the file system's mount helper. Returns the options, and a note to keep until mount(2) has
+/// returned.
 fn prepare(wanted: &Wanted<'_>, device: &Path) -> Result<(String, Option<ocfs2::Note>), Fault> {
     if wanted.kind != "ocfs2" {
         return Ok((wanted.options.into(), None));

@@ -29,7 +29,8 @@ pub struct Serial {
     readable: bool,
     /// The device has accepted all output of this turn.
     writable: bool,
-    /// The tty has failed, was hung up by its other end or was taken over by a getty. It would be readable forever without returning data.
+    /// The tty has failed, was hung up by its other end or was taken over by a getty. It would be readable forever
+    /// without returning data.
     hung_up: bool,
 }
 

@@ -24,9 +24,9 @@ const OUTPUT_BYTES_MAX: usize = 8192;
 const NOTES_MAX: usize = 8;
 /// Interval between attempts at something that no event announces.
 const RETRY: Duration = Duration::from_millis(50);
-/// The share of an operation's time in which it repeats an attempt. The rest is for harder means, or to find the reason.
+/// The share of an operation's time in which it retries. The rest is for SIGKILL, or to find the reason for a failure.
 pub const RETRY_PERCENT: u64 = 75;
-/// The share in which it waits for the effect of its last means.
+/// The share of an operation's time after which it no longer waits for a daemon to end.
 pub const WAIT_PERCENT: u64 = 90;
 
 const _: () = assert!((NOTES_MAX + OUTPUT_LINES_MAX) * (REMARK_BYTES_MAX + 1) <= TEXT_BYTES_MAX);

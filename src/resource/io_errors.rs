@@ -92,11 +92,12 @@ fn btrfs_errors(device: &Path) -> Option<u32> {
     Some(counts.filter_map(|count| count.parse().ok()).fold(0, u32::saturating_add))
 }
 
-/// An open device. mount(2) and umount(2) write, but do not report whether that has worked.
+/// A device that is kept open across mount(2) or umount(2), to learn of write errors that these calls do not report.
 pub struct Witness(io::Result<File>);
 
 impl Witness {
-    /// Opens the device, if it still exists. The descriptor learns of all later write errors in its cache (lib/errseq.c).
+    /// Opens the device, if it still exists. The descriptor learns of all later write errors in its cache
+    /// (lib/errseq.c).
     pub fn open(path: Option<&Path>) -> Witness {
         Witness(path.map_or(Err(Errno::NODEV.into()), File::open))
     }

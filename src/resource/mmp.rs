@@ -1,5 +1,5 @@
-//! ext4's multiple mount protection. Its user keeps changing one block, and the next one watches that block for a while.
-//! Sources: Linux, Documentation/filesystems/ext4/mmp.rst and super.rst; e2fsprogs, lib/ext2fs/mmp.c.
+//! ext4's multiple mount protection. Its user keeps changing one block, and the next one watches that block for a
+//! while. Sources: Linux, Documentation/filesystems/ext4/mmp.rst and super.rst; e2fsprogs, lib/ext2fs/mmp.c.
 
 use std::fs::File;
 use std::os::fd::AsFd;

@@ -1,7 +1,8 @@
 //! The logic that OCF agents and init scripts share.
 //!
 //! A script can be broken or wrong, so its word alone proves no stop. Its `start` runs in a cgroup, which must be empty
-//! afterwards. The script speaks for the rest: a daemon that it has handed to systemd or docker, or state in the kernel.
+//! afterwards. The script speaks for the rest: a daemon that it has handed to systemd or docker, or state in the
+//! kernel.
 
 use super::cgroup::Cgroup;
 use super::context::{Context, Resource, WAIT_PERCENT};
@@ -10,7 +11,7 @@ use super::task::Memory;
 use crate::base::service::{Fault, Outcome};
 use crate::drv::clock;
 
-/// The share of a stop's time in which a daemon may follow a successful `stop` without a further signal.
+/// The share of a stop's time that a daemon gets to end after a successful `stop`, before it is signalled.
 const PATIENCE_PERCENT: u64 = 50;
 /// The agent reaps a daemon that has died within this time. Until then `kill -0` finds it.
 const REAPED_WITHIN_MS: u64 = 1_500;
@@ -68,7 +69,8 @@ impl Scripted<'_> {
         let stopped = self.0.act("stop", cx);
         let mut signalled = false;
         if let Some(cgroup) = cgroup {
-            // Many scripts return before their daemon ends, and many daemons take a second signal for an order to abort.
+            // Many scripts return before their daemon ends, and many daemons take a second signal for an order to
+            // abort.
             while stopped.is_ok()
                 && cgroup.is_populated(cx)?
                 && self.status_after(stopped, cx) == Status::Running

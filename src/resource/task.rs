@@ -72,9 +72,10 @@ impl Task {
 pub struct Memory {
     /// It was started or found on this node, and has not been shown to be stopped since.
     pub active: bool,
-    /// When it was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then.
+    /// When it was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then, or was never
+    /// seen. Unlike the other fields, this one outlasts a stop.
     pub contained_ms: Option<u64>,
-    /// Its start has had no cgroup.
+    /// Its last start ran without a cgroup.
     pub untracked: bool,
     /// The last stop of a script has not ended its processes in time.
     pub stop_interrupted: bool,

@@ -1,4 +1,5 @@
-//! Asks a logical unit for its name, and recognizes LIO: INQUIRY with the Device Identification page (SPC-4 6.6, 7.8.6).
+//! Asks a logical unit for its name, and recognizes LIO: INQUIRY with the Device Identification page (SPC-4 6.6,
+//! 7.8.6).
 
 use super::{PrError, PrOutcome, PrReply};
 

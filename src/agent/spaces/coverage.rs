@@ -1,9 +1,9 @@
-//! Keeps cluster file systems on the disks that nodes are fenced from. On any other disk an evicted node could still write
-//! while its journal is replayed.
+//! Keeps cluster file systems on the disks that nodes are fenced from. On any other disk an evicted node could still
+//! write while its journal is replayed.
 //!
-//! A file system waits for its lockspace before it reads a journal (fs/gfs2/ops_fstype.c gfs2_fill_super, fs/ocfs2/super.c
-//! ocfs2_mount_volume), so a refusal is in time. A volume that later grows onto another disk can only raise an alarm.
-//! Everything here comes from sysfs and /run, so no disk can block it.
+//! A file system waits for its lockspace before it reads a journal (fs/gfs2/ops_fstype.c gfs2_fill_super,
+//! fs/ocfs2/super.c ocfs2_mount_volume), so a refusal is in time. A volume that later grows onto another disk can only
+//! raise an alarm. Everything here comes from sysfs and /run, so no disk can block it.
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -156,7 +156,8 @@ fn check_again(devices: &impl Devices, verdict: &mut Verdict) -> Option<DeviceNo
         return None;
     }
     let is_fenced = devices.is_fenced(device);
-    // A data disk that is missing, or whose paths change meanwhile, could be the disk in question. The next scan asks again.
+    // A data disk that is missing, or whose paths change meanwhile, could be the disk in question. The next scan asks
+    // again.
     if !is_fenced && (!devices.sees_all_data_disks() || devices.layout(device) != now) {
         return None;
     }

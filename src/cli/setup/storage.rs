@@ -1,7 +1,7 @@
 //! Plans partitions, quorum disk and file system. This is the only place that decides to overwrite a disk.
 //!
 //! A volume is overwritten only if all nodes were surveyed and run no agent, all see it blank, none uses its disk, and
-//! all find no registration on it. A read that fails finds nothing out. No option and no record of an earlier run
+//! all find no registration on it. A failed read is no evidence. No option and no record of an earlier run
 //! overrides that.
 
 use super::propose::Choices;

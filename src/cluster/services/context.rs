@@ -28,7 +28,7 @@ pub struct Context<'a> {
     pub gate_open: bool,
     /// All data disks answer.
     pub disks_ok: bool,
-    /// Each of them has answered a read of its keys that was issued at this time or later.
+    /// Each data disk has answered a read of its keys that was issued at this time or later.
     pub disks_read_ms: u64,
     /// No other node can have taken over this node's services (rule V5).
     pub leased: bool,

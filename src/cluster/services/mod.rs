@@ -12,8 +12,8 @@
 //! - The planner makes the next plan only when every member has reported for the present one. It names a new owner
 //!   only if the present plan names none, and no other member holds the service.
 //! - Both happen only under a released view, so all nodes that do not report are fenced.
-//! - After a disk fault a node is *tainted*: its writes may outlive its stop. Only that node may start the service, until
-//!   it is fenced or its disks have worked for a while.
+//! - After a disk fault a node is *tainted*: its writes may outlive its stop. Only that node may start the service,
+//!   until it is fenced or its disks have worked for a while.
 //!
 //! A move, step by step: a view records the target. All other members probe the service again, and are `Unknown`
 //! meanwhile, so the owner keeps its order to run. If the target can run the service, the next plan says stop. When the

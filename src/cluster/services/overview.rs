@@ -147,7 +147,7 @@ impl Overview<'_> {
         tainted && is_wanted && (fails || matches!(obstacle, Some(Obstacle::NoDisk | Obstacle::Failed(_))))
     }
 
-    /// Why the node on which the service is stranded is not evicted.
+    /// Why the node on which the service is stranded is not reset. `None` if a reset would help.
     pub fn kept(&self, service: usize, node: NodeId) -> Option<Kept> {
         let has_heir = |service| {
             self.best_among(service, self.view.members.without(self.tainted(service).union(NodeSet::of(node))))

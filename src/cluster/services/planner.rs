@@ -221,7 +221,7 @@ fn resets(service: usize, node: NodeId, lasting_trouble: bool, overview: &Overvi
 fn place(service: usize, evicting: NodeSet, overview: &Overview<'_>) -> Order {
     let stopped = overview.directive(service).flags.contains(Flags::STOPPED);
     let free = !stopped && overview.unsure(service).is_empty();
-    // Rule V7.
+    // Rule V7: with one tainted node only that one may start it, and with two none may.
     let tainted = overview.tainted(service);
     let allowed = overview.view.members.iter().filter(|node| tainted.is_subset(NodeSet::of(*node)));
     let candidates = allowed.collect::<NodeSet>().without(evicting);

@@ -19,9 +19,9 @@ pub enum User {
 
 /// The user of a lockspace that is waiting to join.
 ///
-/// GFS2 has made its directory by then, named by its lock table (fs/gfs2/sys.c gfs2_sys_fs_add). The DLM has refused it if
-/// that names another cluster (fs/dlm/lockspace.c new_lockspace). OCFS2 appears in sysfs only after it has replayed the
-/// journals, so the process that mounts it leaves a note.
+/// GFS2 has made its directory by then, named by its lock table (fs/gfs2/sys.c gfs2_sys_fs_add). The DLM has refused it
+/// if that names another cluster (fs/dlm/lockspace.c new_lockspace). OCFS2 appears in sysfs only after it has replayed
+/// the journals, so the process that mounts it leaves a note.
 pub fn user_of(files: &mut impl Files, cluster: &str, name: SpaceName) -> User {
     let mut buffer = [0; 24];
     let read = match files.read(&path(&[GFS2_FOLDER, "/", cluster, ":", name.as_str(), "/id"]), &mut buffer) {
