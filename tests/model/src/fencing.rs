@@ -36,6 +36,14 @@ impl Steps<'_> {
         let n = self.s.nodes[node];
         let entry = self.lore.get(n.committed);
         for disk in 0..self.model.disks {
+            let mut s = *self.s;
+            (0..self.model.nodes)
+                .for_each(|peer| s.nodes[node].ordered_keys_read |= self.ordered_key(node, disk, peer));
+            if s.nodes[node].ordered_keys_read != n.ordered_keys_read {
+                self.emit("reads the key of a victim that was ordered to register; disk", node, disk, 0, s);
+            }
+        }
+        for disk in 0..self.model.disks {
             let before = (1 << disk) - 1;
             if n.proven & before != before {
                 return;
@@ -80,11 +88,18 @@ impl Steps<'_> {
         }
     }
 
+    /// The bit in `ordered_keys_read` if the peer is an ordered victim whose key is on the disk, and 0 otherwise.
+    fn ordered_key(&mut self, node: usize, disk: usize, peer: usize) -> u8 {
+        let entry = self.lore.get(self.s.nodes[node].committed);
+        let is_ordered = mask(entry.view.victims) & mask(entry.view.reregister) & 1 << peer != 0;
+        u8::from(is_ordered && self.s.disks[disk].keys[peer] == entry.incarnations[peer]) << (peer + 3 * disk)
+    }
+
     fn preempt(&mut self, node: usize, disk: usize, peer: usize, key: u8) {
         let p = self.s.nodes[node].committed;
         let mut s = *self.s;
         crate::target::preempt(&mut s.disks[disk], node, s.nodes[node].incarnation, peer, key);
-        s.nodes[node].preempted |= 1 << (peer + 3 * disk);
+        s.nodes[node].ordered_keys_read |= self.ordered_key(node, disk, peer);
         s.nodes[node].proven &= (1 << disk) - 1;
         let broken = crate::check::broken_by_preempt(self.model, self.lore, self.s, p, peer, key);
         let what = if disk == 0 { "preempts on disk 0" } else { "preempts on disk 1" };
@@ -105,7 +120,7 @@ impl Steps<'_> {
         let doubtful = mask(entry.view.victims) & mask(entry.view.reregister);
         let pending = |peer: usize| {
             (0..self.model.disks)
-                .any(|disk| entry.view.lost_disks & 1 << disk != 0 && n.preempted & 1 << (peer + 3 * disk) == 0)
+                .any(|disk| entry.view.lost_disks & 1 << disk != 0 && n.ordered_keys_read & 1 << (peer + 3 * disk) == 0)
         };
         let heard_later = |peer: usize| self.s.nodes[peer].incarnation > entry.incarnations[peer];
         !self.model.has(Rule::OrderedIsDoubtful)
@@ -121,7 +136,7 @@ impl Steps<'_> {
         me.plan = plan::CHECK;
         me.cycle = cycle::NEEDED;
         me.proven = 0;
-        me.preempted = 0;
+        me.ordered_keys_read = 0;
         self.learn(&mut s, node, p, phase::RELEASED);
         self.emit_with("releases", node, NOBODY, p, s, broken);
     }

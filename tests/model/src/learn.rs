@@ -67,7 +67,14 @@ impl Steps<'_> {
                 if known.view.reregister.contains(id(node)) { known.view.lost_disks } else { 0 }
             }
         };
+        let is_same_victim = |peer: &usize| {
+            entry.view.victims.contains(id(*peer))
+                && n.committed != 0
+                && self.lore.get(n.committed).incarnations[*peer] == entry.incarnations[*peer]
+        };
+        let same_victims = (0..self.model.nodes).filter(is_same_victim).fold(0, |bits, peer| bits | 0b1001 << peer);
         let me = &mut s.nodes[node];
+        me.ordered_keys_read &= same_victims;
         if below {
             me.accepted = p;
             me.phase = shown;

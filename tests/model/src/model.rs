@@ -431,7 +431,7 @@ impl Steps<'_> {
             seen: 0,
             plan: 0,
             proven: 0,
-            preempted: 0,
+            ordered_keys_read: 0,
             stopped: 0,
             joining: 0,
             join_keys: 0,

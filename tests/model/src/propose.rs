@@ -97,7 +97,6 @@ impl Steps<'_> {
         me.yes_cold = if me.warm != 0 { 0 } else { 1 << node };
         me.plan = 0;
         me.proven = 0;
-        me.preempted = 0;
         me.stopped = 0;
         me.joining = 0;
         me.join_keys = 0;

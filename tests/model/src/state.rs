@@ -134,8 +134,8 @@ pub struct Node {
     pub plan: u8,
     /// The proven disks.
     pub proven: u8,
-    /// Three bits per disk: nodes with a key that was preempted for this view.
-    pub preempted: u8,
+    /// Three bits per disk: victims that were ordered to register, and whose key was read since.
+    pub ordered_keys_read: u8,
     /// Members that reported having stopped older work.
     pub stopped: u8,
     /// Nodes whose reports are being answered.
