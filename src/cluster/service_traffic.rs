@@ -60,10 +60,10 @@ impl Node {
     pub(super) fn poll_services(&mut self, step: &mut Step<'_>) {
         let polled = self.with_services(|services, cx| {
             let before = services.amended(cx.view.id);
-            services.poll(cx, step).map(|()| services.amended(cx.view.id) != before)
+            services.poll(cx, step).map(|is_done| !is_done || services.amended(cx.view.id) != before)
         });
         match polled {
-            Some(Ok(needs_view)) => step.progressed |= needs_view,
+            Some(Ok(progressed)) => step.progressed |= progressed,
             Some(Err(reason)) => self.self_fence(reason, step),
             None => {}
         }

@@ -18,7 +18,8 @@ use crate::wire::ServicesReport;
 const REQUEST_MS: u64 = 30_000;
 /// A changed report is sent with each of five heartbeats, and then with every fifth.
 const REPEATS: u8 = 5;
-/// Further plans wait for the next poll, so that a planner that contradicts itself cannot stop the agent.
+/// Further plans wait for the next poll, so that a planner that contradicts itself ends in the alarm for an unfinished
+/// step.
 const PLANS_MAX: u8 = 8;
 
 /// Everything that one node knows and decides about services.
@@ -164,29 +165,29 @@ impl Services {
         }
     }
 
-    /// Advances everything as far as it goes without a further message or result.
+    /// Advances everything as far as it goes without a further message or result. False if more may be left to do.
     ///
     /// # Errors
     /// The reason why this node has to reset itself.
-    pub fn poll(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<(), SelfFence> {
+    pub fn poll(&mut self, cx: &Context<'_>, effects: &mut dyn Effects) -> Result<bool, SelfFence> {
         if self.view.as_ref().is_none_or(|view| view.id != cx.view.id) {
             self.follow_view(cx, effects)?;
         }
         self.poll_request(cx, effects);
         // With other members, a new plan waits for their reports. A node that is alone makes at most a few in a row.
-        for plans in 0.. {
+        for _ in 0..PLANS_MAX {
             self.supervisor.poll(&self.plan, self.system, cx, effects);
             self.update_report(cx);
             let overview = Overview { view: cx.view, specs: cx.specs, reports: &self.reports, plan: self.plan };
             self.first_start =
                 self.first_start && (0..cx.specs.len()).all(|service| overview.holders(service).is_empty());
-            if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() || plans == PLANS_MAX {
-                break;
+            if cx.view.coordinator() != Some(cx.me) || cx.specs.is_empty() {
+                return Ok(true);
             }
-            let Some(plan) = self.planner.poll(overview, self.first_start, cx) else { break };
+            let Some(plan) = self.planner.poll(overview, self.first_start, cx) else { return Ok(true) };
             self.plan = plan;
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Rule V2: the orders of an older view are void.

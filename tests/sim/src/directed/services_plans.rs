@@ -74,7 +74,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
             endpoints_free: true,
             resettable: NodeSet::EMPTY,
         };
-        services.poll(&cx, &mut Discard).unwrap();
+        assert_eq!(services.poll(&cx, &mut Discard), Ok(true));
         let owners = services.overview(specs).unwrap().plan.orders.map(|order| match order {
             Order::Run(owner) => owner.get().to_string(),
             Order::Keep => "-".to_string(),
