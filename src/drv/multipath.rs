@@ -18,15 +18,12 @@ use super::wwid::{attribute, entries};
 use super::{clock, scan};
 use crate::base::limits::PATHS_MAX;
 use crate::scsi::paths::{Job, NO_PATH};
-use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
+use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply, identity};
 
 /// Has a file named by the WWID of each guarded disk, and one named by the `diskseq` of each permitted path.
 const PERMITS: &str = "/run/quorate/paths";
 /// The udev rule and the blacklist.
 const PACKAGE_FILES: [&str; 2] = ["usr/lib/udev/rules.d/62-quorate-paths.rules", "etc/multipath/conf.d/quorate.conf"];
-/// Appliances change LIO's vendor name, but seldom the company id in its WWIDs.
-const LIO_SIGNS: [(&str, &str); 3] =
-    [("device/vendor", "LIO-ORG"), ("device/vendor", "SUSE"), ("device/wwid", "naa.6001405")];
 /// An event that has had no effect is repeated after this time.
 const REPEAT_MS: u64 = 10_000;
 
@@ -125,9 +122,8 @@ impl PathName {
 
     /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
     pub fn lio_login(&self) -> Option<(String, String)> {
-        let has =
-            |(file, start): &(&str, &str)| attribute(&self.folder, file).is_some_and(|text| text.starts_with(start));
-        LIO_SIGNS.into_iter().find(has)?;
+        let page = fs::read(self.folder.join("device/vpd_pg83")).ok()?;
+        (identity::reply(&page) == Ok(PrReply::Identity { lio: true })).then_some(())?;
         let device = fs::canonicalize(&self.folder).ok()?;
         let session = device.iter().filter_map(|part| part.to_str()).find(|part| part.starts_with("session"))?;
         let folder = Path::new("/sys/class/iscsi_session").join(session);
