@@ -349,7 +349,7 @@ fn service_alarm(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
         ServiceEvent::State(_, node, State::Stuck) | ServiceEvent::Tainted(_, node) => Some(node),
         ServiceEvent::Failed(_, node, failure) if needs_repair(failure) => Some(node),
         ServiceEvent::Amended(Amendment { request, .. })
-            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::Evict) =>
+            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::ResetAfterFault) =>
         {
             request.node
         }

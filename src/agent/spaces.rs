@@ -651,7 +651,7 @@ mod tests {
         fn layout(&self, _: DeviceNode) -> u32 {
             self.layout.replace(self.layout.get() + 2 * u32::from(self.is_changing.get()))
         }
-        fn is_fenced(&self, _: DeviceNode) -> bool {
+        fn is_on_data_disks(&self, _: DeviceNode) -> bool {
             self.layout.get().is_multiple_of(2) && self.sees_all_data_disks()
         }
         fn sees_all_data_disks(&self) -> bool {

@@ -32,14 +32,14 @@ pub enum Verb {
     /// By the coordinator only: the service is active on several nodes, and is stopped on all (rule V4).
     Conflict,
     /// By the coordinator only: the named node has had a disk fault, and resets itself so that it is fenced (rule V7).
-    Evict,
+    ResetAfterFault,
 }
 
 impl Verb {
     /// All verbs, in the order of their numbers.
     pub const ALL: [Verb; 12] = {
         use Verb::*;
-        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict, Evict]
+        [Start, Stop, Restart, Move, Freeze, Thaw, Drain, Undrain, Ack, Reset, Conflict, ResetAfterFault]
     };
 }
 
@@ -81,7 +81,7 @@ bitflags::bitflags! {
         const RESET_USED = 8;
         /// A node was evicted for a disk fault under the service. No further node is, until it has run well for a
         /// while.
-        const EVICTION_USED = 16;
+        const FAULT_RESET_USED = 16;
     }
 }
 
@@ -102,7 +102,7 @@ impl Directive {
 
     /// Carries out a request about this service.
     fn amend(&mut self, request: ServiceRequest) {
-        let forgiven = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::EVICTION_USED;
+        let forgiven = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::FAULT_RESET_USED;
         match request.verb {
             Verb::Start | Verb::Move => (self.flags, self.moved_to) = (self.flags - forgiven, request.node),
             Verb::Restart => self.flags -= forgiven,
@@ -110,7 +110,7 @@ impl Directive {
             Verb::Freeze => self.flags |= Flags::FROZEN,
             Verb::Thaw => self.flags -= Flags::FROZEN,
             Verb::Reset => self.flags |= Flags::RESET_USED,
-            Verb::Evict => self.flags |= Flags::EVICTION_USED,
+            Verb::ResetAfterFault => self.flags |= Flags::FAULT_RESET_USED,
             Verb::Conflict => self.flags |= Flags::STOPPED | Flags::CONFLICT,
             Verb::Drain | Verb::Undrain | Verb::Ack => {}
         }

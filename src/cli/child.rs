@@ -63,7 +63,9 @@ impl ChildCommand {
 /// Does fencing cover this device?
 fn on_data_disks(device: &str) -> Exit {
     match socket::fetch(None, SocketQuery::DataDisks) {
-        Ok((Exit::Ok, names)) if resource::is_fenced(device.as_ref(), &Vec::from_iter(names.lines())) => Exit::Ok,
+        Ok((Exit::Ok, names)) if resource::is_on_data_disks(device.as_ref(), &Vec::from_iter(names.lines())) => {
+            Exit::Ok
+        }
         Ok(_) => Exit::No,
         Err((exit, why)) => {
             eprintln!("{why}");

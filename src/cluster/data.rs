@@ -152,7 +152,7 @@ pub struct Drain {
     pub writers: Incarnations,
     /// There may be writes that no abort by this node covers: those of writers besides these, whose abort by another
     /// coordinator may still be running, or those that a disk accepted while it had no reservation.
-    pub unnamed: bool,
+    pub needs_abort_timer: bool,
     /// For each node, an incarnation that has left with all its writes answered.
     pub left: Incarnations,
     /// For each disk, when reads first showed that only members can write.
@@ -164,7 +164,7 @@ impl Drain {
     pub const DONE: Drain = Drain {
         due: false,
         writers: Incarnations::NONE,
-        unnamed: false,
+        needs_abort_timer: false,
         left: Incarnations::NONE,
         since_ms: [None; DATA_DISKS_MAX],
     };
@@ -178,7 +178,7 @@ impl Drain {
     pub fn add_writer(&mut self, node: NodeId, incarnation: Incarnation) {
         let known = self.writers.of(node);
         if known != incarnation {
-            self.unnamed |= known != Incarnation::NONE;
+            self.needs_abort_timer |= known != Incarnation::NONE;
             self.writers.raise(node, incarnation);
             self.restart();
         }

@@ -59,19 +59,19 @@ impl Node {
         }
         // A fence leaves the key of the node that fenced. So with neither a view nor a key, no abort is running.
         let has_keys = self.disks.iter().any(|disk| disk.owners(self.settings.cluster).next().is_some());
-        self.drain.unnamed |= base.is_some() || has_keys;
+        self.drain.needs_abort_timer |= base.is_some() || has_keys;
         self.drain.restart();
     }
 
     /// Notes a disk that was just read to have no reservation. It accepts the writes of nodes without a key, and no
     /// abort finds those.
     pub(super) fn note_keyless_writes(&mut self, index: usize) {
-        self.drain.unnamed |= self.drain.due && self.registered() && self.disks[index].reservation.is_none();
+        self.drain.needs_abort_timer |= self.drain.due && self.registered() && self.disks[index].reservation.is_none();
     }
 
     /// Notes each listed key of a non-member as a writer. Starts the wait of a disk anew whenever its latest reads show
     /// that a node outside the view can write there.
-    pub(super) fn note_open_disks(&mut self, view: &View) {
+    pub(super) fn note_writable_disks(&mut self, view: &View) {
         for disk in &self.disks {
             let mut is_open = disk.reservation.is_none();
             for (node, incarnation) in disk.owners(self.settings.cluster) {
@@ -99,17 +99,18 @@ impl Node {
     }
 
     /// Is the abort of every writer known to have ended on this disk, or is there a better proof than a timer?
-    fn has_all_answers(&self, disk: &DataDisk) -> bool {
+    fn aborts_have_ended(&self, disk: &DataDisk) -> bool {
         let is_aborted = |node: NodeId| disk.aborted.of(node) >= self.drain.writers.of(node);
         let mut nodes = (0..self.drain.writers.0.len()).filter_map(NodeId::from_index);
-        disk.probe.slow_abort.is_some_and(|slow| slow.in_order) || (!self.drain.unnamed && nodes.all(is_aborted))
+        disk.probe.slow_abort.is_some_and(|slow| slow.in_order)
+            || (!self.drain.needs_abort_timer && nodes.all(is_aborted))
     }
 
     /// When the wait of a disk ends, and whether it replaces the missing answer to an abort. `None` if no wait is due,
     /// or it has not begun.
     fn drain_end_of(&self, disk: &DataDisk) -> Option<(u64, bool)> {
         let since_ms = self.drain.since_ms[usize::from(disk.index)].filter(|_| self.drain.due)?;
-        let unanswered = disk.aborts() && !self.has_all_answers(disk);
+        let unanswered = disk.aborts() && !self.aborts_have_ended(disk);
         let abort_ms = if unanswered { disk.probe.slow_abort.map_or(ABORT_MS, |slow| slow.within_ms) } else { 0 };
         Some((since_ms + u64::from(self.drain_ms(disk).max(abort_ms)), unanswered))
     }

@@ -132,7 +132,7 @@ impl Node {
         if !self.registered() {
             return Proof::Wait;
         }
-        self.note_open_disks(view);
+        self.note_writable_disks(view);
         // The fresh check must follow this node's last REGISTER. Then either the check detects the newer term, or that
         // term's coordinator sees this node's key and removes it before releasing its view.
         if !self.fresh_check(|leading| &mut leading.release.before_fencing, step) {

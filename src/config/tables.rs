@@ -150,7 +150,7 @@ table! {
         outside: bool = false;
         /// Restarts on the same node within `restart_window_ms` before the service moves to another.
         restarts: u16 = 2, 0..=100;
-        /// Time for which a restart is counted.
+        /// Time for which a restart is counted, and for which the service stays on its node after a disk fault.
         restart_window_ms: u32 = 600000, 1000..=86400000;
         /// The resources: started in this order, stopped in reverse.
         resources as "resource": Vec<Resource, RESOURCES_MAX>;

@@ -64,14 +64,14 @@ fn data_disks(names: &[impl AsRef<str>]) -> Vec<Vec<PathBuf>> {
 }
 
 /// True if the device lies entirely on the data disks with these names.
-pub fn is_fenced(path: &Path, data: &[impl AsRef<str>]) -> bool {
+pub fn is_on_data_disks(path: &Path, data: &[impl AsRef<str>]) -> bool {
     let (below, data) = (disks(path), data_disks(data).concat());
     !below.is_empty() && below.iter().all(|disk| data.contains(disk))
 }
 
 /// Fails unless the device is entirely on `[[data]]` disks.
 pub fn require_fenced(path: &Path, cx: &Context<'_>) -> Result<(), Fault> {
-    if cx.task.emulated || is_fenced(path, &cx.task.data) {
+    if cx.task.emulated || is_on_data_disks(path, &cx.task.data) {
         return Ok(());
     }
     Err(cx.fault(Fault::NotFenced, format_args!("{} is not entirely on [[data]] disks", path.display())))

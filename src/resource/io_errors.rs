@@ -29,7 +29,7 @@ pub fn record(what: std::fmt::Arguments<'_>, cx: &Context<'_>) {
 }
 
 /// A mounted file system.
-pub struct Mounted<'a> {
+pub struct ErrorSources<'a> {
     pub root: &'a OwnedFd,
     pub directory: &'a str,
     /// Its device, under the kernel's name.
@@ -38,7 +38,7 @@ pub struct Mounted<'a> {
     pub went_read_only: bool,
 }
 
-impl Mounted<'_> {
+impl ErrorSources<'_> {
     /// Looks at the state of the file system. This neither writes nor waits for a write.
     pub fn inspect(&self, cx: &Context<'_>) {
         // ext4 and xfs refuse this call once they have shut down.

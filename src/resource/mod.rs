@@ -22,7 +22,7 @@ pub mod task;
 pub mod unit;
 mod users;
 
-pub use device::is_fenced;
+pub use device::is_on_data_disks;
 
 use rustix::fs::Mode;
 use rustix::net::RecvFlags;

@@ -153,10 +153,10 @@ impl Mount<'_> {
     }
 
     /// One of the device's mounts, as `io_errors` needs it.
-    fn errors<'b>(&self, mounted: &'b Mounted, root: &'b OwnedFd, cx: &Context<'_>) -> io_errors::Mounted<'b> {
+    fn errors<'b>(&self, mounted: &'b Mounted, root: &'b OwnedFd, cx: &Context<'_>) -> io_errors::ErrorSources<'b> {
         let went_read_only = mounted.read_only && !self.options.split(',').any(|option| option == "ro");
         let device = device::held(cx).unwrap_or_else(|| mounted.source.clone());
-        io_errors::Mounted { root, directory: &mounted.directory, device, went_read_only }
+        io_errors::ErrorSources { root, directory: &mounted.directory, device, went_read_only }
     }
 
     /// Unmounts one mount. If it is the device's, its data are written back first, because umount(2) reports no errors.

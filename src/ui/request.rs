@@ -49,7 +49,7 @@ pub const fn verb_word(verb: Verb) -> &'static str {
         Verb::Ack => "ack",
         Verb::Reset => "reset",
         Verb::Conflict => "conflict",
-        Verb::Evict => "evict",
+        Verb::ResetAfterFault => "reset-after-fault",
     }
 }
 

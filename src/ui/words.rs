@@ -237,7 +237,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::TargetRefused { .. } => "target-refused",
         Waiting::ForeignKey { .. } => "foreign-key",
         Waiting::Fencing(_) => "fencing",
-        Waiting::Drain(_) => "drain",
+        Waiting::Drain(_) => "queued-writes",
         Waiting::Abort(_) => "abort",
         Waiting::Watchdogs { .. } => "watchdogs",
         Waiting::EarlierKey { .. } => "earlier-key",

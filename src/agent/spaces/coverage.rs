@@ -22,10 +22,10 @@ use crate::ui::facts::DeviceNode;
 pub trait Devices {
     /// The device with this `major:minor`.
     fn find(&self, number: &str) -> Option<DeviceNode>;
-    /// A digest of all that the device is stacked on. It is much cheaper than `is_fenced`.
+    /// A digest of all that the device is stacked on. It is much cheaper than `is_on_data_disks`.
     fn layout(&self, device: DeviceNode) -> u32;
     /// True if the device lies entirely on data disks.
-    fn is_fenced(&self, device: DeviceNode) -> bool;
+    fn is_on_data_disks(&self, device: DeviceNode) -> bool;
     /// True if every data disk can be found.
     fn sees_all_data_disks(&self) -> bool;
 }
@@ -46,13 +46,13 @@ impl Devices for DataDisks {
         digest.finalize()
     }
 
-    fn is_fenced(&self, device: DeviceNode) -> bool {
-        resource::is_fenced(device.as_str().as_ref(), &self.0)
+    fn is_on_data_disks(&self, device: DeviceNode) -> bool {
+        resource::is_on_data_disks(device.as_str().as_ref(), &self.0)
     }
 
     fn sees_all_data_disks(&self) -> bool {
         let find = |name| boot::resolve_device(name).ok().flatten();
-        self.0.iter().all(|name| find(name).is_some_and(|path| resource::is_fenced(&path, &[name])))
+        self.0.iter().all(|name| find(name).is_some_and(|path| resource::is_on_data_disks(&path, &[name])))
     }
 }
 
@@ -132,7 +132,7 @@ impl<D: Devices> Coverage<D> {
         };
         let device = number.and_then(|number| self.devices.find(&number)).ok_or(None)?;
         let layout = self.devices.layout(device);
-        if self.devices.is_fenced(device) {
+        if self.devices.is_on_data_disks(device) {
             Ok(Verdict::Admitted { device, layout, fenced: true })
         } else {
             Err(Some(device))
@@ -155,14 +155,14 @@ fn check_again(devices: &impl Devices, verdict: &mut Verdict) -> Option<DeviceNo
     if now == layout {
         return None;
     }
-    let is_fenced = devices.is_fenced(device);
+    let is_on_data_disks = devices.is_on_data_disks(device);
     // A data disk that is missing, or whose paths change meanwhile, could be the disk in question. The next scan asks
     // again.
-    if !is_fenced && (!devices.sees_all_data_disks() || devices.layout(device) != now) {
+    if !is_on_data_disks && (!devices.sees_all_data_disks() || devices.layout(device) != now) {
         return None;
     }
-    *verdict = Verdict::Admitted { device, layout: now, fenced: is_fenced };
-    (fenced && !is_fenced).then_some(device)
+    *verdict = Verdict::Admitted { device, layout: now, fenced: is_on_data_disks };
+    (fenced && !is_on_data_disks).then_some(device)
 }
 
 #[cfg(test)]
@@ -177,7 +177,7 @@ mod tests {
             Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "/nonexistent", qdisk: None };
         let mut cluster = plan.cluster().unwrap();
         let devices = Coverage::new(&cluster).unwrap().devices;
-        assert!(!devices.sees_all_data_disks() && !devices.is_fenced(DeviceNode::of("/dev/null").unwrap()));
+        assert!(!devices.sees_all_data_disks() && !devices.is_on_data_disks(DeviceNode::of("/dev/null").unwrap()));
         cluster.fencing.watchdog = Some(WATCHDOG);
         assert!(Coverage::new(&cluster).is_none());
     }

@@ -227,10 +227,10 @@ impl Services {
             Verb::Reset if resets && instance.state() == State::Stuck => {
                 return Err(SelfFence::ServiceStuck(request.service));
             }
-            Verb::Evict if resets && instance.is_tainted() => {
+            Verb::ResetAfterFault if resets && instance.is_tainted() => {
                 return Err(SelfFence::DiskFault(request.service));
             }
-            Verb::Reset | Verb::Conflict | Verb::Evict => {}
+            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault => {}
             _ => instance.requested(request, cx, effects),
         }
         Ok(())

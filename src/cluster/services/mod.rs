@@ -29,4 +29,4 @@ mod supervisor;
 
 pub use context::{Context, Effects};
 pub use exchange::Services;
-pub use overview::{Kept, Overview, Reports, ServiceRefused, Spared};
+pub use overview::{Overview, Reports, ServiceRefused, StuckNotReset, TaintedNotReset};

@@ -49,7 +49,7 @@ pub enum ServiceRefused {
 
 /// Why a node that cannot stop a service is not reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Spared {
+pub enum StuckNotReset {
     /// An operator, a new configuration or a shutdown has caused the stop.
     PlannedStop,
     /// A reset was ordered for this service before.
@@ -58,13 +58,13 @@ pub enum Spared {
     HoldsFrozen,
 }
 
-/// Why a tainted node on which a service cannot run is not evicted.
+/// Why a tainted node on which a service cannot run is not reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kept {
+pub enum TaintedNotReset {
     /// No other node could run the service.
     NoHeir,
-    /// A node was evicted for this service before, and it has not run well since.
-    EvictionUsed,
+    /// A node was reset for this service before, and it has not run well since.
+    ResetUsed,
     /// The node holds this service, which is frozen, or works and could run nowhere else.
     Holds(ServiceId),
 }
@@ -108,16 +108,16 @@ impl Overview<'_> {
     }
 
     /// Rule V3: why a node that cannot stop the service is not reset without `--force`, even if another could take over.
-    pub fn spared(&self, service: usize, node: NodeId) -> Option<Spared> {
+    pub fn spared(&self, service: usize, node: NodeId) -> Option<StuckNotReset> {
         let has = |service, flags| self.directive(service).flags.intersects(flags);
         let is_fault = |obstacle| matches!(obstacle, Obstacle::NoDisk | Obstacle::Failed(_));
         let planned = has(service, Flags::STOPPED) || !self.obstacle(service, node).is_none_or(is_fault);
         if planned || self.report(service, node).on_stuck == OnStuck::Ask {
-            Some(Spared::PlannedStop)
+            Some(StuckNotReset::PlannedStop)
         } else if has(service, Flags::RESET_USED) {
-            Some(Spared::ResetUsed)
+            Some(StuckNotReset::ResetUsed)
         } else {
-            self.others_on(service, node).any(|other| has(other, Flags::FROZEN)).then_some(Spared::HoldsFrozen)
+            self.others_on(service, node).any(|other| has(other, Flags::FROZEN)).then_some(StuckNotReset::HoldsFrozen)
         }
     }
 
@@ -148,7 +148,7 @@ impl Overview<'_> {
     }
 
     /// Why the node on which the service is stranded is not reset. `None` if a reset would help.
-    pub fn kept(&self, service: usize, node: NodeId) -> Option<Kept> {
+    pub fn kept(&self, service: usize, node: NodeId) -> Option<TaintedNotReset> {
         let has_heir = |service| {
             self.best_among(service, self.view.members.without(self.tainted(service).union(NodeSet::of(node))))
                 .is_some()
@@ -158,11 +158,11 @@ impl Overview<'_> {
             self.directive(*other).flags.contains(Flags::FROZEN) || (works && !has_heir(*other))
         };
         if !has_heir(service) {
-            Some(Kept::NoHeir)
-        } else if self.directive(service).flags.contains(Flags::EVICTION_USED) {
-            Some(Kept::EvictionUsed)
+            Some(TaintedNotReset::NoHeir)
+        } else if self.directive(service).flags.contains(Flags::FAULT_RESET_USED) {
+            Some(TaintedNotReset::ResetUsed)
         } else {
-            self.others_on(service, node).find(would_be_lost).map(|other| Kept::Holds(self.specs[other].id))
+            self.others_on(service, node).find(would_be_lost).map(|other| TaintedNotReset::Holds(self.specs[other].id))
         }
     }
 
@@ -233,7 +233,7 @@ impl Overview<'_> {
     /// The reason why it is refused.
     pub fn check(&self, mut request: ServiceRequest) -> Result<ServiceRequest, ServiceRefused> {
         let service = match request.verb {
-            Verb::Reset | Verb::Conflict | Verb::Evict => return Err(ServiceRefused::Unknown),
+            Verb::Reset | Verb::Conflict | Verb::ResetAfterFault => return Err(ServiceRefused::Unknown),
             Verb::Drain | Verb::Undrain => return request.node.map(|_| request).ok_or(ServiceRefused::Unknown),
             Verb::Ack => {
                 let mut awaited = (0..self.specs.len()).filter_map(|service| self.awaited(service));

@@ -59,12 +59,16 @@ impl Planner {
         let before = overview.plan;
         let mut orders = before.orders;
         let waits_for_boots = self.members_are_booting(&overview, cx) && first_start;
-        let eviction = self.due_eviction(&overview, cx);
+        let eviction = self.due_fault_reset(&overview, cx);
         let evicting = eviction.map_or(NodeSet::EMPTY, |(_, node)| NodeSet::of(node));
         let mut request = operators_request(&overview);
         if let Some((service, node)) = eviction.filter(|(_, node)| !has_movable_services(*node, &overview)) {
-            let evict =
-                ServiceRequest { verb: Verb::Evict, service: cx.specs[service].id, node: Some(node), force: false };
+            let evict = ServiceRequest {
+                verb: Verb::ResetAfterFault,
+                service: cx.specs[service].id,
+                node: Some(node),
+                force: false,
+            };
             request = request.or(Some((cx.me, evict)));
         }
         for (service, spec) in cx.specs.iter().enumerate() {
@@ -103,7 +107,7 @@ impl Planner {
     }
 
     /// Rule V7: a service that has been stranded for long enough, and the node that has to be evicted for it.
-    fn due_eviction(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> Option<(usize, NodeId)> {
+    fn due_fault_reset(&mut self, overview: &Overview<'_>, cx: &Context<'_>) -> Option<(usize, NodeId)> {
         let mut due = None;
         for service in 0..cx.specs.len() {
             let helps = |node: &NodeId| overview.is_stranded(service, *node) && overview.kept(service, *node).is_none();
@@ -125,7 +129,7 @@ impl Planner {
         let runs = overview.holders(service).iter().any(|node| overview.report(service, node).state == State::Running);
         let window_ms = cx.specs[service].taint_ms(&cx.timing);
         if has_lasted(&mut self.well_since_ms[service], runs && tainted.is_empty(), window_ms, cx) {
-            directive.flags -= Flags::EVICTION_USED;
+            directive.flags -= Flags::FAULT_RESET_USED;
         }
         if self.up_since_ms.is_some_and(|up_ms| cx.now_ms - up_ms >= RESET_FORGOTTEN_MS) {
             directive.flags -= Flags::RESET_USED;

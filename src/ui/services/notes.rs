@@ -7,7 +7,7 @@ use crate::base::directives::Flags;
 use crate::base::service::{Obstacle, OnStuck, State};
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::requests::RequestRefused;
-use crate::cluster::services::{Kept, Spared};
+use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
 use crate::ui::words::services::{remedy, some_nodes};
 use crate::ui::words::{Age, Plain, WithNames};
@@ -61,14 +61,14 @@ fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
                 let taint = Age(row.taint_ms());
                 return write!(f, "It stays there until the disks have worked for {taint}, or until `fence {on}`.");
             }
-            Some(Some(Kept::Holds(other))) => {
+            Some(Some(TaintedNotReset::Holds(other))) => {
                 let other = WithNames(snapshot, other);
                 return write!(f, "{on} is not reset, because {other} would be lost. `fence {on}` does it anyway.");
             }
-            Some(Some(Kept::EvictionUsed)) => {
+            Some(Some(TaintedNotReset::ResetUsed)) => {
                 return write!(f, "{on} is not reset, because another node was. `fence {on}` does it anyway.");
             }
-            Some(Some(Kept::NoHeir)) => "no other node could take over",
+            Some(Some(TaintedNotReset::NoHeir)) => "no other node could take over",
             Some(None) if is_needed_for_quorum(row, node) => "the cluster would lose quorum without it",
             Some(None) => {
                 let (patience, name) = (Age(snapshot.facts.cluster.timing.disk_patience_ms()), row.name());
@@ -215,9 +215,9 @@ pub fn fate(row: &Row<'_>, node: NodeId) -> Fate {
         Fate::Reset
     } else {
         match row.spared(node) {
-            Some(Spared::PlannedStop) => Fate::Asks("this stop is not a failover"),
-            Some(Spared::ResetUsed) => Fate::Asks("a node was already reset for this service"),
-            Some(Spared::HoldsFrozen) => Fate::Asks("it runs a frozen service"),
+            Some(StuckNotReset::PlannedStop) => Fate::Asks("this stop is not a failover"),
+            Some(StuckNotReset::ResetUsed) => Fate::Asks("a node was already reset for this service"),
+            Some(StuckNotReset::HoldsFrozen) => Fate::Asks("it runs a frozen service"),
             None if row.next().is_none() => Fate::Asks("no other node could take over"),
             None => Fate::Reset,
         }

@@ -3,7 +3,7 @@
 use crate::base::directives::{Directive, Flags};
 use crate::base::service::{Obstacle, Order, ServiceReport, State};
 use crate::base::{NodeId, NodeSet};
-use crate::cluster::services::{Kept, Overview, Spared};
+use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::service::Service;
 use crate::ui::facts::{Happening, Snapshot};
@@ -169,7 +169,7 @@ impl<'a> Row<'a> {
     }
 
     /// Why the node is not reset if it cannot stop it.
-    pub fn spared(&self, node: NodeId) -> Option<Spared> {
+    pub fn spared(&self, node: NodeId) -> Option<StuckNotReset> {
         self.current()?.spared(self.index, node)
     }
 
@@ -179,7 +179,7 @@ impl<'a> Row<'a> {
     }
 
     /// `None` if it can run on this tainted node. Otherwise the reason why that node is not evicted, if there is one.
-    pub fn stranded(&self, node: NodeId) -> Option<Option<Kept>> {
+    pub fn stranded(&self, node: NodeId) -> Option<Option<TaintedNotReset>> {
         let overview = self.current().filter(|overview| overview.is_stranded(self.index, node))?;
         Some(overview.kept(self.index, node))
     }

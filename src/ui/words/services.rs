@@ -247,7 +247,7 @@ impl Display for WithNames<'_, ServiceEvent> {
                     on(request.node.unwrap_or(by)),
                     name(request.service)
                 ),
-                Verb::Evict => write!(
+                Verb::ResetAfterFault => write!(
                     f,
                     "ALARM: {} resets itself after a disk fault, so that another node can run service {}.",
                     on(request.node.unwrap_or(by)),

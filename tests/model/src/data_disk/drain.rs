@@ -11,7 +11,7 @@ use crate::state::NODES;
 pub struct Drain {
     pub due: bool,
     writers: [u8; NODES],
-    unnamed: bool,
+    needs_abort_timer: bool,
     left: Keys,
     /// The timer, once it has begun, as the incarnations whose queued writes were all accepted before that. It ends
     /// only after these have landed, which is all that the model knows about time.
@@ -27,7 +27,7 @@ impl Drain {
     fn add_writer(&mut self, key: Key, setup: &Setup) {
         let known = &mut self.writers[usize::from(key.node)];
         if *known != key.incarnation {
-            self.unnamed |= *known != 0 && setup.has(Rule::SecondIncarnation);
+            self.needs_abort_timer |= *known != 0 && setup.has(Rule::SecondIncarnation);
             *known = key.incarnation.max(*known);
             self.restart(setup);
         }
@@ -63,14 +63,14 @@ impl Node {
         if self.gate || (self.is_current && self.knows_release) || !setup.has(rule) {
             return;
         }
-        self.drain.unnamed |= has_base || target.keys != Keys::NONE;
+        self.drain.needs_abort_timer |= has_base || target.keys != Keys::NONE;
         self.drain.restart(setup);
     }
 
     /// `drain::note_keyless_writes`, and the part of `data_answers::take_keys` that concerns aborts.
     pub fn note_read(&mut self, target: &Target, setup: &Setup) {
         let is_unreserved = self.registration == Registration::Verified && target.holder.is_none();
-        self.drain.unnamed |= self.drain.due && is_unreserved && setup.has(Rule::Keyless);
+        self.drain.needs_abort_timer |= self.drain.due && is_unreserved && setup.has(Rule::Keyless);
         for key in target.keys.iter().filter(|_| setup.has(Rule::AbortAgain)) {
             let aborted = &mut self.aborted[usize::from(key.node)];
             if key.incarnation <= *aborted {
@@ -79,7 +79,7 @@ impl Node {
         }
     }
 
-    /// `drain::note_open_disks`.
+    /// `drain::note_writable_disks`.
     pub fn note_open_disk(&mut self, view: &View, target: &Target, setup: &Setup) {
         let mut is_open = target.holder.is_none() && setup.has(Rule::Unreserved);
         for key in target.keys.without(view.members).without(self.drain.left).iter() {
@@ -92,7 +92,7 @@ impl Node {
     /// The incarnations whose writes have landed when the wait of `drain::drain_end_of` is over.
     pub fn waits_for(&self, setup: &Setup) -> Keys {
         let is_aborted = |node: usize| self.aborted[node] >= self.drain.writers[node] || !setup.has(Rule::AnswerOrWait);
-        let has_all_answers = !self.drain.unnamed && (0..NODES).all(is_aborted);
-        self.drain.timer.filter(|_| self.drain.due && !(setup.aborts() && has_all_answers)).unwrap_or_default()
+        let aborts_have_ended = !self.drain.needs_abort_timer && (0..NODES).all(is_aborted);
+        self.drain.timer.filter(|_| self.drain.due && !(setup.aborts() && aborts_have_ended)).unwrap_or_default()
     }
 }

@@ -5,7 +5,7 @@
 pub enum Rule {
     /// The wait follows from views and reads, not from the answer to a PREEMPT (`drain::begin_drain`).
     WaitWithoutReply,
-    /// An abort without an answer is waited for (`drain::has_all_answers`).
+    /// An abort without an answer is waited for (`drain::aborts_have_ended`).
     AnswerOrWait,
     /// LIO's abort is not believed (`data::aborts`).
     DistrustLio,
@@ -25,11 +25,11 @@ pub enum Rule {
     TimerPerTerm,
     /// The abort of one incarnation proves nothing about another one of that node (`data::Drain::add_writer`).
     SecondIncarnation,
-    /// A key that is listed again starts the timer anew (`drain::note_open_disks`).
+    /// A key that is listed again starts the timer anew (`drain::note_writable_disks`).
     ListedAgain,
     /// A key that is listed again needs another abort (`data_answers::take_keys`).
     AbortAgain,
-    /// A missing reservation starts the timer anew (`drain::note_open_disks`).
+    /// A missing reservation starts the timer anew (`drain::note_writable_disks`).
     Unreserved,
     /// No abort finds the writes that a disk without a reservation has accepted (`drain::note_keyless_writes`).
     Keyless,

@@ -148,7 +148,7 @@ impl World {
         let done = amendments.filter(|done| (done.by, done.request.verb, done.request.service) == key).count();
         match request.verb {
             Verb::Conflict if !self.services.meddled => self.fail_service("V4", format!("false alarm: {request:?}")),
-            Verb::Conflict | Verb::Reset | Verb::Evict => {}
+            Verb::Conflict | Verb::Reset | Verb::ResetAfterFault => {}
             _ if done > typed => {
                 self.fail_service("V6", format!("{request:?}: typed {typed} times, done {done} times"))
             }
