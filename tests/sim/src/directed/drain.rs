@@ -126,12 +126,14 @@ pub(super) fn i4_rebooted_member_has_queued_writes_too() {
 
 /// Another initiator has removed the key, so the abort is refused. That says nothing about the victim's writes.
 pub(super) fn i4_refused_abort_is_no_answer() {
-    let (mut world, leader, others) = all_in(Options::calm(2, true));
+    let (mut world, leader, mut others) = all_in(Options::calm(3, true));
+    // The reservation would go with the holder's key, and that is a reason to wait by itself.
+    others.sort_by_key(|node| world.holder(0) == Some(world.key_of(*node)));
     world.power_off(others[0]);
     pause_at(&mut world, leader, preempts);
     world.remove_key(others[0], 0);
     world.resume(leader);
-    check_wait(&mut world, 9 * S, &[leader]);
+    check_wait(&mut world, 9 * S, &[leader, others[1]]);
 }
 
 /// The abort of one incarnation is answered, and that of the same node's next one is not, or the other way round.

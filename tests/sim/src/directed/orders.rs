@@ -511,7 +511,8 @@ pub(super) fn b2_view_after_a_power_cut_has_a_higher_name() {
 /// I3: the reservation is released during a fence. Without one, the victim needs no key to write.
 pub(super) fn i3_disk_without_a_reservation_is_not_proven() {
     let (mut world, leader, others) = all_in(Options::calm(2, true));
-    world.power_off(others[0]);
+    // No wait for queued writes follows a clean leave, so nothing else delays the release.
+    world.leave(others[0]);
     pause_at(&mut world, leader, preempts);
     world.release_reservation(0);
     world.hold(leader, |command| matches!(command, PrCommand::Reserve { .. }));

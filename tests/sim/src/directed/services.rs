@@ -248,6 +248,8 @@ pub(super) fn v3_no_reset_that_would_do_harm() {
     for mut world in [running(&[web(&[2])]), running_in(Options::calm(2, false), &[web(&[2, 1])]), frozen] {
         wedge(&mut world);
         expect_resets(&mut world, 0);
+        let directive = led_by(&world, node(1)).unwrap().directives.of(WEB);
+        assert!(!directive.flags.contains(Flags::RESET_USED), "a reset was ordered");
     }
 }
 

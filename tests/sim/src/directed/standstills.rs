@@ -330,5 +330,8 @@ pub(super) fn f66_coordinator_that_no_view_may_admit_makes_way() {
     world.resume(leader);
     world.run_to(world.now() + S);
     world.lose_no_frames();
+    // The coordinator needs a new term for its next view.
+    world.power_off(acceptors[2]);
+    world.run_to(world.now() + 5 * S);
     check_recovery(world);
 }
