@@ -72,7 +72,7 @@ impl Task {
 pub struct Memory {
     /// It was started or found on this node, and has not been shown to be stopped since.
     pub active: bool,
-    /// When it was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then, or was never
+    /// When a script's daemon was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then, or was never
     /// seen. Unlike the other fields, this one outlasts a stop.
     pub contained_ms: Option<u64>,
     /// Its last start ran without a cgroup.

@@ -42,10 +42,9 @@ impl Properties {
         if path.is_empty() { Ok(None) } else { Cgroup::at(path).map(Some).ok_or_else(unseen) }
     }
 
-    /// Records whether the unit, which is active, has a daemon of its own. If not, only its `ExecStop=` can end it.
-    fn remember_daemon(&self, cx: &Context<'_>) {
-        let has_processes = || matches!(self.cgroup(cx), Ok(Some(cgroup)) if cgroup.is_populated(cx) == Ok(true));
-        cx.remember_contained(self.get("SubState") != "exited" || has_processes());
+    /// True if the unit is not at rest, or has left processes behind.
+    fn is_running(&self, cx: &Context<'_>) -> Result<bool, Fault> {
+        Ok(!self.is_inactive() || self.cgroup(cx)?.map_or(Ok(false), |cgroup| cgroup.is_populated(cx))?)
     }
 
     /// The units with `PartOf=` this one. systemctl quotes a name that has a backslash.
@@ -84,7 +83,8 @@ impl Unit<'_> {
     }
 
     fn show(&self, cx: &Context<'_>) -> Result<Properties, Fault> {
-        let names = "--property=LoadState,ActiveState,SubState,Result,InvocationID,MainPID,ControlGroup,ConsistsOf";
+        let names =
+            "--property=LoadState,ActiveState,RemainAfterExit,Result,InvocationID,MainPID,ControlGroup,ConsistsOf";
         self.systemctl("show", names, cx).map(Properties)
     }
 
@@ -101,11 +101,12 @@ impl Unit<'_> {
         cx.fault(fault, format_args!("{} is {state} (result: {result})", self.0))
     }
 
-    /// Fails if the unit had no process of its own and has failed: its stop command has not ended what it stands for.
+    /// Fails if the unit has failed and needs no process to be active. Its daemon may be anywhere, and only `ExecStop=`
+    /// ends it. That has failed, or was skipped after a failed start (systemd.service(5)).
     fn require_clean_stop(&self, unit: &Properties, cx: &Context<'_>) -> Result<(), Fault> {
-        if unit.get("ActiveState") == "failed" && cx.memory().active && cx.memory().contained_ms.is_none() {
+        if unit.get("ActiveState") == "failed" && unit.get("RemainAfterExit") == "yes" && cx.memory().active {
             let why =
-                format_args!("{0} has failed to stop; stop it by hand, then `systemctl reset-failed {0}`", self.0);
+                format_args!("{0} has failed; stop its daemon by hand, then `systemctl reset-failed {0}`", self.0);
             return Err(cx.fault(Fault::Busy, why));
         }
         Ok(())
@@ -125,16 +126,34 @@ impl Unit<'_> {
         }
         Ok(unit)
     }
+
+    /// Visits this unit, its parts and their parts, each once. A target has all of its processes there.
+    fn with_parts(&self, mut visit: impl FnMut(&Unit<'_>) -> Result<Properties, Fault>) -> Result<(), Fault> {
+        let (mut names, mut next) = (vec![self.0.to_owned()], 0);
+        while let Some(name) = names.get(next) {
+            let parts: Vec<String> = visit(&Unit(name))?.parts().filter(|part| !names.contains(part)).collect();
+            names.extend(parts);
+            next += 1;
+        }
+        Ok(())
+    }
 }
 
 impl Resource for Unit<'_> {
     fn probe(&self, cx: &Context<'_>) -> Result<Outcome, Fault> {
         let unit = self.show(cx)?;
-        if !unit.is_inactive() || unit.cgroup(cx)?.map_or(Ok(false), |cgroup| cgroup.is_populated(cx))? {
-            unit.remember_daemon(cx);
+        let mut is_running = unit.is_running(cx)?;
+        if !is_running && cx.memory().active {
+            // A probe also ends a stop that has failed, so it needs the same proof.
+            self.with_parts(|part| {
+                let shown = part.show(cx)?;
+                is_running |= shown.is_running(cx)?;
+                part.require_clean_stop(&shown, cx).map(|()| shown)
+            })?;
+        }
+        if is_running {
             return Ok(Outcome::Found);
         }
-        self.require_clean_stop(&unit, cx)?;
         match unit.get("LoadState") {
             "loaded" => Ok(Outcome::Done),
             "not-found" => Err(Fault::NotInstalled),
@@ -145,9 +164,14 @@ impl Resource for Unit<'_> {
     fn start(&self, cx: &Context<'_>) -> Result<(), Fault> {
         let owned = fs::create_dir_all(OWNED).and_then(|()| fs::write(self.own_file(), ""));
         owned.map_err(|error| cx.cannot("write in", OWNED, error))?;
+        let was_active = cx.memory().active;
+        // A start that is killed may have started anything.
+        cx.remember(|memory| memory.active = true);
         // systemctl also succeeds if a condition of the unit is not met.
         let started = self.systemctl("start", "--job-mode=replace", cx).and_then(|_| self.check(cx));
         if started.is_err() {
+            // Without `outside`, the stop of the service's mounts proves that nothing of it writes.
+            cx.remember(|memory| memory.active = was_active || cx.task.outside);
             // The daemon's own words are in the journal.
             let unit = format!("_SYSTEMD_UNIT={}", self.0);
             let _ = cx.run(cx.command("journalctl", &["--quiet", "--boot", "--lines=4", "--output=cat", &unit]));
@@ -163,7 +187,6 @@ impl Resource for Unit<'_> {
         if !matches!(unit.get("ActiveState"), "active" | "reloading" | "refreshing") {
             return Err(self.unexpected(Fault::NotRunning, &unit, cx));
         }
-        unit.remember_daemon(cx);
         // The file is not created here: an abandoned check must not undo a stop.
         if let Ok(file) = fs::File::options().write(true).truncate(true).open(self.own_file()) {
             let _ = rustix::io::write(file, format!("{} {}", unit.get("InvocationID"), unit.get("MainPID")).as_bytes());
@@ -180,12 +203,14 @@ impl Resource for Unit<'_> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(cx.cannot("write in", OWNED, error)),
             _ => {}
         }
-        let unit = self.stop_processes(cx)?;
-        // systemctl has not waited for them, and a target has all of its processes there.
-        for part in unit.parts() {
-            Unit(&part).stop_processes(cx)?;
-        }
-        self.require_clean_stop(&unit, cx)?;
+        // systemctl does not wait for the parts. One that has failed does not keep the others from being stopped.
+        let mut clean = Ok(());
+        self.with_parts(|part| {
+            let shown = part.stop_processes(cx)?;
+            clean = clean.and(part.require_clean_stop(&shown, cx));
+            Ok(shown)
+        })?;
+        clean?;
         // Otherwise systemd's own start limit could refuse the next start.
         let _ = self.systemctl("reset-failed", "--quiet", cx);
         Ok(())

@@ -131,22 +131,52 @@ fn a_unit_is_stopped_with_its_parts() {
 }
 
 #[test]
-fn a_unit_without_processes_is_not_stopped_by_a_stop_command_that_fails() {
+fn a_part_of_a_part_is_stopped_and_probed() {
     isolated(|| {
         let rig = web();
-        sh("echo failed >/run/web.service.after; echo SubState=exited >/run/web.service.more");
+        sh("cd /run; echo ConsistsOf=group.service >web.service.more; echo active >inner.service.after
+            echo ConsistsOf=web.service inner.service >group.service.more");
         rig.expect(Start, Done);
-        assert!(rig.expect(Stop, Failed(Busy)).contains("`systemctl reset-failed web.service`"));
-        assert!(!read("/run/calls").contains("reset-failed"));
-        rig.expect(Probe, Failed(Busy));
-
-        // One whose start has failed.
-        rig.assume(false);
+        assert!(rig.expect(Stop, Failed(Busy)).starts_with("inner.service is active"));
+        rig.expect(Probe, Found);
+        sh("rm /run/inner.service.after");
         rig.expect(Stop, Done);
+    });
+}
 
-        let _daemon = process_of("web.service", "HUP");
-        rig.expect(Start, Done);
-        rig.expect(Stop, Done);
+#[test]
+fn a_unit_whose_daemon_may_be_elsewhere_is_not_stopped_by_a_stop_command_that_fails() {
+    isolated(|| {
+        let rig = web();
+        sh("echo ConsistsOf=part.service >/run/web.service.more");
+        // A process in the cgroup need not be the daemon.
+        let _helper = process_of("web.service", "HUP");
+        for unit in ["web.service", "part.service"] {
+            sh(&format!("echo failed >/run/{unit}.after"));
+            rig.expect(Start, Done);
+            rig.expect(Stop, Done);
+
+            sh(&format!("echo RemainAfterExit=yes >>/run/{unit}.more; rm /run/calls"));
+            rig.expect(Start, Done);
+            assert!(rig.expect(Stop, Failed(Busy)).contains(&format!("`systemctl reset-failed {unit}`")));
+            assert!(!read("/run/calls").contains("reset-failed"));
+            rig.expect(Probe, Failed(Busy));
+            sh(&format!("rm /run/{unit}.after; echo inactive >/run/{unit}.state"));
+            rig.expect(Probe, Done);
+        }
+    });
+}
+
+#[test]
+fn a_failed_start_of_such_a_unit_may_have_left_a_daemon_that_no_mount_stops() {
+    isolated(|| {
+        let mut rig = web();
+        sh("printf 'RemainAfterExit=yes\\nActiveState=failed\\n' >/run/web.service.more");
+        for (outside, stop) in [(false, Done), (true, Failed(Busy))] {
+            rig.task.outside = outside;
+            rig.expect(Start, Failed(NotRunning));
+            rig.expect(Stop, stop);
+        }
     });
 }
 
