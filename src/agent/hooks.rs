@@ -337,6 +337,7 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
         | Trace::QdiskSlotLost(_)
         | Trace::StepUnfinished
         | Trace::KeyReturned { .. }
+        | Trace::KeyReturnReported { .. }
         | Trace::ReservationLost { .. }
         | Trace::ForeignKey { .. } => (Kind::Alarm, None),
         _ => return None,

@@ -132,7 +132,9 @@ impl Node {
 
     /// Handles a peer's heartbeat.
     pub(super) fn heartbeat(&mut self, from: NodeId, heartbeat: &Heartbeat, step: &mut Step<'_>) {
+        let told_before = self.returned_keys_told_by(from);
         let echo_sent_ms = self.peers.record_heartbeat(from, heartbeat, step.counters.op);
+        self.adopt_returned_keys(from, told_before, step);
         if let Some(sent_ms) = echo_sent_ms {
             self.renew_by_heartbeat(from, sent_ms);
         }

@@ -8,7 +8,7 @@ use super::data::DataDisk;
 use super::node::Node;
 use super::step::Step;
 use super::trace::Trace;
-use crate::base::{Incarnation, NodeId, Phase, PrKey};
+use crate::base::{Incarnation, NodeId, NodeSet, Phase, PrKey};
 use crate::scsi::PrCommand;
 
 impl Node {
@@ -33,6 +33,21 @@ impl Node {
             }
         }
         self.alarms.returned_keys = seen;
+    }
+
+    /// The nodes that the alarm in this peer's last heartbeat names.
+    pub(super) fn returned_keys_told_by(&self, peer: NodeId) -> NodeSet {
+        self.peers.of(peer).heartbeat.map_or(NodeSet::EMPTY, |heartbeat| heartbeat.returned_keys)
+    }
+
+    /// Takes over a peer's alarm, which would otherwise end with that peer. Only what is new in its heartbeat counts, or
+    /// no node could dismiss the alarm before the others.
+    pub(super) fn adopt_returned_keys(&mut self, peer: NodeId, told_before: NodeSet, step: &mut Step<'_>) {
+        let new = self.returned_keys_told_by(peer).without(told_before).without(self.alarms.returned_keys);
+        if !new.is_empty() {
+            self.alarms.returned_keys = self.alarms.returned_keys.union(new);
+            step.trace(Trace::KeyReturnReported { by: peer, owners: new });
+        }
     }
 
     /// The command that removes such a key. There is one for each audit, so a key that keeps coming back causes no

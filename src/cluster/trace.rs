@@ -132,6 +132,13 @@ pub enum Trace {
         /// The key.
         key: PrKey,
     },
+    /// A peer has the alarm for keys that have come back, and this node has it too now.
+    KeyReturnReported {
+        /// The peer.
+        by: NodeId,
+        /// The nodes whose keys they are.
+        owners: NodeSet,
+    },
     /// A peer runs another configuration, and its votes do not count.
     OtherConfig(NodeId, ConfigStamp),
     /// A configuration is staged. It becomes active once a view is committed with it.

@@ -93,6 +93,12 @@ impl Display for WithNames<'_, Trace> {
                 disk(index),
                 WithNames(snapshot, key)
             ),
+            Trace::KeyReturnReported { by, owners } => write!(
+                f,
+                "ALARM: {} reports that a key of {} has come back after its fence; see `status`.",
+                node(by),
+                nodes(owners)
+            ),
             Trace::ConfigStaged(config) => write!(f, "Configuration {config} is ready to be agreed on."),
             Trace::ConfigTaken(config) => write!(f, "Now running configuration {config}."),
             Trace::ConfigMissing(config) => {
