@@ -69,6 +69,11 @@ pub enum TaintedNotReset {
     Holds(ServiceId),
 }
 
+/// Rule V7: those of the members that may start a service. With one tainted node only that one may, and with two none.
+pub(super) fn may_start(members: NodeSet, tainted: NodeSet) -> NodeSet {
+    members.iter().filter(|node| tainted.is_subset(NodeSet::of(*node))).collect()
+}
+
 impl Overview<'_> {
     /// The index of a service.
     pub fn index(&self, service: ServiceId) -> Option<usize> {
@@ -141,17 +146,20 @@ impl Overview<'_> {
     /// Should the service run, and can it neither do so on this node nor leave it without a fence?
     pub fn is_stranded(&self, service: usize, node: NodeId) -> bool {
         let ServiceReport { tainted, state, obstacle, give_ups, .. } = self.report(service, node);
+        let is_wanted = !self.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
         // The pause after a failure ends for each new attempt.
         let fails = give_ups > 0 && !matches!(state, State::Running | State::Stuck);
-        let is_wanted = !self.directive(service).flags.intersects(Flags::STOPPED | Flags::FROZEN);
-        tainted && is_wanted && (fails || matches!(obstacle, Some(Obstacle::NoDisk | Obstacle::Failed(_))))
+        let is_unfit = matches!(obstacle, Some(Obstacle::NoDisk | Obstacle::Failed(_)));
+        let is_barred = || self.barred(service, node).is_some() || self.rival(service, node).is_some();
+        let may_not_start = || self.holders(service).is_empty() && (is_barred() || self.tainted(service).count() > 1);
+        tainted && is_wanted && (fails || is_unfit || may_not_start())
     }
 
     /// Why the node on which the service is stranded is not reset. `None` if a reset would help.
     pub fn kept(&self, service: usize, node: NodeId) -> Option<TaintedNotReset> {
         let has_heir = |service| {
-            self.best_among(service, self.view.members.without(self.tainted(service).union(NodeSet::of(node))))
-                .is_some()
+            let others = |nodes: NodeSet| nodes.without(NodeSet::of(node));
+            self.best_among(service, may_start(others(self.view.members), others(self.tainted(service)))).is_some()
         };
         let would_be_lost = |other: &usize| {
             let works = self.report(*other, node).state == State::Running && !self.is_stranded(*other, node);

@@ -1,7 +1,7 @@
 //! The coordinator's part: decides where each service runs, and what the next view has to record about it.
 
 use super::context::Context;
-use super::overview::Overview;
+use super::overview::{Overview, may_start};
 use crate::base::directives::{Directive, Flags, ServiceRequest, Verb};
 use crate::base::limits::SERVICES_MAX;
 use crate::base::service::{Obstacle, OnStuck, Order, Plan, State};
@@ -114,7 +114,12 @@ impl Planner {
             let node = cx.resettable.iter().find(helps);
             let has_waited =
                 has_lasted(&mut self.stranded_since_ms[service], node.is_some(), cx.timing.disk_patience_ms(), cx);
-            due = due.or(node.filter(|_| has_waited).map(|node| (service, node)));
+            // A start on working disks gets its time: it may be the recovery of a database.
+            let is_starting = |node: NodeId| {
+                let report = overview.report(service, node);
+                report.state == State::Starting && report.obstacle != Some(Obstacle::NoDisk)
+            };
+            due = due.or(node.filter(|node| has_waited && !is_starting(*node)).map(|node| (service, node)));
         }
         due
     }
@@ -225,10 +230,7 @@ fn resets(service: usize, node: NodeId, lasting_trouble: bool, overview: &Overvi
 fn place(service: usize, evicting: NodeSet, overview: &Overview<'_>) -> Order {
     let stopped = overview.directive(service).flags.contains(Flags::STOPPED);
     let free = !stopped && overview.unsure(service).is_empty();
-    // Rule V7: with one tainted node only that one may start it, and with two none may.
-    let tainted = overview.tainted(service);
-    let allowed = overview.view.members.iter().filter(|node| tainted.is_subset(NodeSet::of(*node)));
-    let candidates = allowed.collect::<NodeSet>().without(evicting);
+    let candidates = may_start(overview.view.members, overview.tainted(service)).without(evicting);
     overview.best_among(service, candidates).filter(|_| free).map_or(Order::Keep, Order::Run)
 }
 

@@ -4,6 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
+use super::super::services::row::rows;
 use super::super::words::mounts::Unfenced;
 use super::super::words::services::some_nodes;
 use super::super::words::{
@@ -142,6 +143,15 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
              risk. Please report it with `events`, then `quorate dismiss`",
             Count(times as usize, "time")
         ))?;
+    }
+    for row in rows(snapshot) {
+        for node in row.tainted().iter().filter(|node| row.stranded(*node).is_some()) {
+            tell(format_args!(
+                "after a disk fault, service {} can neither run on {} nor leave it without a reset. See `services`",
+                row.name(),
+                snapshot.short_name(node).as_str()
+            ))?;
+        }
     }
     for mismatch in snapshot.facts.mismatches {
         tell(format_args!("{}", WithNames(snapshot, *mismatch)))?;

@@ -59,7 +59,10 @@ fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
         let why = match row.stranded(node) {
             None => {
                 let taint = Age(row.taint_ms());
-                return write!(f, "It stays there until the disks have worked for {taint}, or until `fence {on}`.");
+                return write!(
+                    f,
+                    "No other node starts it until the disks have worked for {taint}, or {on} is fenced."
+                );
             }
             Some(Some(TaintedNotReset::Holds(other))) => {
                 let other = WithNames(snapshot, other);
@@ -78,7 +81,7 @@ fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
                 );
             }
         };
-        write!(f, "{on} is not reset, because {why}.")
+        write!(f, "That is no reason to reset {on}, because {why}.")
     });
     tell(format_args!("a disk has failed on {on}, whose last writes may still arrive. {fate}"))
 }

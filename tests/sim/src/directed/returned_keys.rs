@@ -135,3 +135,15 @@ pub(super) fn i5_member_with_an_open_gate_never_unregisters() {
     world.resume(others[0]);
     check_never(&world, others[0], 2 * S, unregisters);
 }
+
+/// Only one node reads the key, and loses power soon after.
+pub(super) fn i4_alarm_outlives_its_witness() {
+    let (mut world, before, victim, members) = after_a_fence(Personality::Spc4);
+    let (witness, other) = (members.iter().next().unwrap(), members.iter().last().unwrap());
+    world.hang_disk(other, 0, world.now() + S);
+    world.restore_target(0, before);
+    world.run_to(world.now() + S);
+    world.power_off(witness);
+    world.run_to(world.now() + 5 * S);
+    assert_eq!(alarm_on(&world, other), NodeSet::of(victim));
+}

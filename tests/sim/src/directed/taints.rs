@@ -44,13 +44,16 @@ pub(super) fn v7_service_leaves_a_dead_path_only_by_a_fence() {
 /// The path fails just before a stop, which succeeds at once. It comes back before the agent would call it dead.
 pub(super) fn v7_stop_on_a_dead_path_hands_nothing_over() {
     for dead_stop in [DeadStop::Reports, DeadStop::Succeeds] {
-        let mut world = writing(dead_stop, &[web(&[2, 3])]);
+        // Two nodes without a quorum disk, so that the owner cannot be reset.
+        let options = Options { dead_stop, slow_writes: 1_000_000, app_every: 50 * MS, ..Options::calm(2, false) };
+        let mut world = running_in(options, &[web(&[2, 1])]);
+        wait(&mut world, 2 * S);
         world.hang_disk(node(2), 0, world.now() + 2 * S);
         world.run_to(world.now() + 200 * MS);
         assert!(world.request_service(node(1), request(Verb::Drain, 2)));
         wait(&mut world, 50 * S);
         assert_eq!(world.holders_of(MOUNT), set(&[]), "the taint has ended early");
-        arrives(&mut world, 3);
+        arrives(&mut world, 1);
         assert_eq!(resets(&world), 0);
     }
 }
@@ -217,4 +220,48 @@ pub(super) fn v7_stop_waits_for_an_answer_of_each_disk() {
         world.release_held(node(2));
         arrives(&mut world, 3);
     }
+}
+
+/// A taint of ten minutes, as by default.
+fn patient(spec: ServiceSpec) -> ServiceSpec {
+    ServiceSpec { restart_window_ms: 600_000, ..spec }
+}
+
+/// The stop for a drain meets a disk fault. The drained node may not start the service again, and no other may either.
+pub(super) fn v7_service_is_not_held_up_by_a_drained_node() {
+    let mut world = writing(DeadStop::Reports, &[patient(web(&[2, 3]))]);
+    world.hang_disk(node(2), 0, world.now() + 2 * S);
+    world.run_to(world.now() + 200 * MS);
+    assert!(world.request_service(node(1), request(Verb::Drain, 2)));
+    fails_over(&mut world);
+    assert_eq!(resets(&world), 1);
+}
+
+/// After an outage of all nodes two services change, so each inherits the taints of both owners.
+pub(super) fn v7_services_are_not_held_up_by_two_taints() {
+    let mut world = running(&[patient(web(&[2, 3])), patient(db(&[3, 2]))]);
+    (1..=3).for_each(|id| world.hang_disk(node(id), 0, world.now() + 7 * S));
+    wait(&mut world, 30 * S);
+    reconfigure(&mut world, |settings| {
+        settings.services.iter_mut().for_each(|spec| spec.resources_digest += 1);
+    });
+    wait(&mut world, 90 * S);
+    assert!([ADDRESS, DB_ADDRESS].iter().all(|address| !world.answering(*address).is_empty()), "a service is down");
+    assert_eq!(resets(&world), 1);
+}
+
+/// After an outage of all nodes the daemon dies, and its first restart fails. The next one takes long, as a recovery does.
+pub(super) fn v7_start_on_working_disks_gets_its_time() {
+    let mut spec = patient(web(&[2, 3]));
+    spec.resources.iter_mut().for_each(|resource| resource.start_ms = 80_000);
+    let mut world = running(&[spec]);
+    (1..=3).for_each(|id| world.hang_disk(node(id), 0, world.now() + 7 * S));
+    wait(&mut world, 10 * S);
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, 4 * S);
+    world.end_resource(DAEMON);
+    wait(&mut world, 4 * S);
+    world.add_defect(Defect::Hangs(Start), set(&[2]), DAEMON, FOREVER);
+    wait(&mut world, 70 * S);
+    assert_eq!(resets(&world), 0, "the node was reset during a start");
+    fails_over(&mut world);
 }
