@@ -95,9 +95,9 @@ impl Display for WithNames<'_, Trace> {
             ),
             Trace::KeyReturnReported { by, owners } => write!(
                 f,
-                "ALARM: {} reports that a key of {} has come back after its fence; see `status`.",
-                node(by),
-                nodes(owners)
+                "ALARM: the key of a fenced node has come back: that of {}, as {} reports. See `status`.",
+                nodes(owners),
+                node(by)
             ),
             Trace::ConfigStaged(config) => write!(f, "Configuration {config} is ready to be agreed on."),
             Trace::ConfigTaken(config) => write!(f, "Now running configuration {config}."),
