@@ -1,10 +1,11 @@
 //! Applications. On every node whose gate has opened they write to the data disks, whatever the agent does.
 
-use quorate::base::{NodeId, ViewId};
+use quorate::base::{NodeId, Phase, ViewId};
 use quorate::cluster::status::Stage;
+use quorate::disk::Standing;
 
 use super::machine::{Machine, Power};
-use super::{DataDisk, Due, Resource, SESSION, World};
+use super::{CLUSTER, DataDisk, Due, Resource, SESSION, World};
 use crate::check::Write;
 use crate::queue::{MS, Micros, S};
 use crate::unit::Nexus;
@@ -13,6 +14,8 @@ use crate::unit::Nexus;
 const WORK_MAX: Micros = 6 * S;
 /// The time after which an NVMe target gives up a frozen host.
 const KEEP_ALIVE_ENDS: Micros = 11 * S;
+/// The time in which a member that is able to has to remove a key that has come back. It needs about a second.
+const REMOVAL_MAX: Micros = 20 * S;
 
 /// A write in flight.
 #[derive(Debug, Clone)]
@@ -48,12 +51,35 @@ impl World {
         if self.machines[node].boot != boot || self.machines[node].power == Power::Off {
             return;
         }
+        self.time_returned_keys();
         // With watchdog fencing, a pause stops only the agent.
         if self.machines[node].power == Power::On || self.options.watchdog.is_some() {
             self.app_write(node);
         }
         let next = self.now + self.rng.between(MS, 2 * self.options.app_every);
         self.queue.push(next, Due::App { node, boot });
+    }
+
+    /// Tracks for how long the members have left a key on a disk that they could have removed.
+    fn time_returned_keys(&mut self) {
+        for disk in 0..self.disks.len() {
+            let is_removable = !self.disks[disk].returned.is_empty()
+                && (0..self.machines.len()).any(|node| self.can_remove_returned_key(node, disk));
+            let since = &mut self.disks[disk].removable_since;
+            *since = is_removable.then(|| since.unwrap_or(self.now));
+        }
+    }
+
+    /// Whether this node works with all its disks, under a released view that condemns a key which is back on this one.
+    fn can_remove_returned_key(&self, node: usize, disk: usize) -> bool {
+        let (machine, DataDisk { target, returned, .. }) = (&self.machines[node], &self.disks[disk]);
+        let Some(status) = self.status(node).filter(|_| machine.power == Power::On && machine.gate_open) else {
+            return false;
+        };
+        let Some((view, Phase::Released)) = status.view else { return false };
+        let mut owners = target.keys().filter(|key| returned.contains(key)).filter_map(|key| key.owner(CLUSTER));
+        status.standing.contains(Standing::REGISTERED | Standing::DATA_OK)
+            && owners.any(|(owner, incarnation)| view.condemns(owner, incarnation))
     }
 
     /// Issues one write under the locks of the node's view, and one that writes back dirty pages.
@@ -143,8 +169,10 @@ impl World {
             self.counters.writes_refused += 1;
             return;
         }
-        let DataDisk { target, returned, unguarded, .. } = &self.disks[disk];
-        let unguarded = *unguarded || target.key_of(nexus).is_some_and(|key| returned.contains(&key));
+        let DataDisk { target, returned, removable_since, unguarded, .. } = &self.disks[disk];
+        let is_overdue = removable_since.is_some_and(|since| self.now > since + REMOVAL_MAX);
+        let has_returned = target.key_of(nexus).is_some_and(|key| returned.contains(&key));
+        let unguarded = *unguarded || (has_returned && !is_overdue);
         // An operator who sets `drain_ms` knows that the disk is faster than that.
         let slowest = self.options.drain_ms.map_or(WORK_MAX, |ms| WORK_MAX.min(u64::from(ms) * MS * 5 / 6));
         let is_slow = self.rng.chance(self.options.slow_writes);

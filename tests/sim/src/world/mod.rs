@@ -127,6 +127,8 @@ struct DataDisk {
     unguarded: bool,
     /// Keys that came back with an earlier state of the target. Until they are removed again, I4 cannot hold.
     returned: Vec<PrKey>,
+    /// Since when some member has been able to remove one of them.
+    removable_since: Option<Micros>,
 }
 
 /// The whole simulation. A clone continues exactly as the original would.
@@ -213,6 +215,7 @@ impl World {
                 paths: vec![Path::default(); nodes],
                 unguarded: false,
                 returned: Vec::new(),
+                removable_since: None,
             })
             .collect();
         let uuid = u128::from(rng.bits()) << 64 | u128::from(rng.bits()) | 1;

@@ -346,6 +346,7 @@ impl World {
         self.tell(|| format!("   disk {disk}: goes back to the keys {:?}", state.keys().collect::<Vec<_>>()));
         let before: Vec<PrKey> = self.disks[disk].target.keys().collect();
         self.disks[disk].returned.extend(state.keys().filter(|key| !before.contains(key)));
+        self.disks[disk].removable_since = None;
         self.disks[disk].unguarded = state.held().is_none();
         self.checker.target_went_back(disk as u8, &before, &state.keys().collect::<Vec<_>>());
         self.disks[disk].target = state;
