@@ -56,6 +56,16 @@ impl Unit {
         Unit { make, model }
     }
 
+    /// Its properties.
+    pub fn make(&self) -> Make {
+        self.make
+    }
+
+    /// Whether its target is LIO.
+    pub fn is_lio(&self) -> bool {
+        self.make.personality == Personality::Lio
+    }
+
     /// All keys, one for each I_T nexus.
     pub fn keys(&self) -> impl Iterator<Item = PrKey> + '_ {
         self.model.registrations().map(|(_, key)| key)

@@ -9,7 +9,6 @@
 use quorate::base::trace::Ring;
 use quorate::base::{ConfigStamp, Incarnation, Phase, Term, ViewId};
 use quorate::cluster::{Boot, Node};
-use quorate::scsi::target::Personality;
 
 use super::machine::{Input, Machine, Power};
 use super::net::Wire;
@@ -32,8 +31,10 @@ impl World {
         if !self.options.late_after_reboot {
             self.nexus_lost(node);
         }
-        if self.options.personality == Personality::Lio && self.options.new_session_at_boot {
-            (0..self.disks.len()).for_each(|disk| self.renew_session(disk, node));
+        for disk in 0..self.disks.len() {
+            if self.disks[disk].target.is_lio() && self.options.new_session_at_boot {
+                self.renew_session(disk, node);
+            }
         }
         let drift = self.options.drift_ppm;
         let rate = self.rng.between(0, 2 * drift) as i64 - drift as i64;

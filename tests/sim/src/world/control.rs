@@ -7,13 +7,14 @@ use quorate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, View};
 use quorate::cluster::Action;
 use quorate::cluster::status::Status;
 use quorate::scsi::PrCommand;
+use quorate::scsi::target::Personality;
 use quorate::wire::Message;
 
 use super::machine::{Input, Power};
-use super::{CLUSTER, Due, SESSION, World};
+use super::{CLUSTER, DataDisk, Due, SESSION, World};
 use crate::qdisk::SECTOR_BYTES;
 use crate::queue::{MS, Micros};
-use crate::unit::Unit;
+use crate::unit::{Make, Unit};
 
 /// A trigger on an action of a node.
 #[derive(Clone)]
@@ -381,6 +382,12 @@ impl World {
     /// The keys and the reservation of a data disk, for `restore_target`.
     pub fn target_state(&self, disk: usize) -> Unit {
         self.disks[disk].target.clone()
+    }
+
+    /// Puts one data disk on LIO, beside those on the SCSI target that the options name. Call it before the first boot.
+    pub fn put_on_lio(&mut self, disk: usize) {
+        let DataDisk { target, nexuses, .. } = &mut self.disks[disk];
+        *target = Unit::new(Make { personality: Personality::Lio, ..target.make() }, nexuses.iter().copied());
     }
 
     /// Power-cycles the target of a data disk.

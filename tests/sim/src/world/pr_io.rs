@@ -225,7 +225,7 @@ impl World {
             self.note_preempt_of_paths(disk, *key);
             let had_returned = self.disks[disk].returned.contains(key);
             // LIO aborts nothing unless the victim held the reservation.
-            if effects.aborts && (self.options.personality != Personality::Lio || holder == Some(*key)) {
+            if effects.aborts && (!self.disks[disk].target.is_lio() || holder == Some(*key)) {
                 self.disks[disk].abort_ends =
                     self.disks[disk].abort_ends.max(self.await_writes(*nexus, disk, had_returned));
             }
