@@ -167,6 +167,20 @@ pub(super) fn i4_each_disk_needs_its_own_answer() {
     check_wait(&mut world, 9 * S, &[leader]);
 }
 
+/// One disk is on an array, whose abort is answered at once, and the other one is on LIO.
+pub(super) fn i4_each_disk_has_the_wait_of_its_own_target() {
+    for lio in [0, 1] {
+        let mut world = World::new(Options { data_disks: 2, ..Options::calm(2, true) });
+        world.put_on_lio(lio);
+        reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2])));
+        let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+        world.power_off(if leader == node(1) { node(2) } else { node(1) });
+        pause_at(&mut world, leader, preempts);
+        world.resume(leader);
+        check_wait(&mut world, 6 * S, &[leader]);
+    }
+}
+
 /// The coordinator reboots and leads again, since the other member has lost the disk. Its REGISTER replaces its earlier
 /// key, so none is left to remove.
 pub(super) fn i4_own_earlier_incarnation_is_waited_for() {
@@ -221,6 +235,29 @@ pub(super) fn i4_key_of_no_member_is_waited_for() {
     }
 }
 
+/// A node leaves with all its writes answered. That says nothing about those of its earlier incarnation.
+pub(super) fn i4_earlier_key_of_a_leaver_is_waited_for() {
+    let (mut world, leader, others) = all_in(Options::calm(2, true).on(Personality::Lio));
+    world.leave(others[0]);
+    pause_at(&mut world, leader, proposes);
+    world.forge_key(others[0], 5, 0);
+    world.resume(leader);
+    check_wait(&mut world, 6 * S, &[leader]);
+}
+
+/// In the middle of the wait a second member reboots. Its key is gone before it is read under the view that evicts it.
+pub(super) fn i4_second_victim_restarts_the_wait() {
+    let (mut world, leader, mut others) = all_in(Options::calm(3, true).on(Personality::Lio));
+    // The reservation must not go with the second key, since that restarts the wait by itself.
+    others.sort_by_key(|node| world.holder(0) != Some(world.key_of(*node)));
+    world.power_off(others[0]);
+    reach(&mut world, "the wait has begun", |world| drains(world, leader));
+    world.run_to(world.now() + 3 * S);
+    world.remove_key(others[1], 0);
+    reboot(&mut world, others[1]);
+    check_wait(&mut world, 6 * S, &[leader, others[1]]);
+}
+
 /// In the middle of the wait the reservation is released, and for a moment the victim can write again.
 pub(super) fn i4_missing_reservation_restarts_the_wait() {
     let (mut world, leader, others) = all_in(Options::calm(2, true).on(Personality::Lio));
@@ -243,6 +280,17 @@ pub(super) fn i4_key_that_is_listed_again_restarts_the_wait() {
     world.resume(victim);
     world.run_to(world.now() + MS);
     assert!(check_release(&mut world, &[leader, other]) > 6 * S, "the wait did not begin anew");
+}
+
+/// The same on the second disk only.
+pub(super) fn i4_key_that_is_listed_again_restarts_the_wait_of_its_disk() {
+    let (mut world, leader, others) = all_in(Options { data_disks: 2, ..Options::calm(2, true) }.on(Personality::Lio));
+    let before = world.target_state(1);
+    world.pause(others[0], false);
+    reach(&mut world, "the wait has begun", |world| drains(world, leader));
+    world.run_to(world.now() + 5 * S);
+    world.restore_target(1, before);
+    check_wait(&mut world, 6 * S, &[leader]);
 }
 
 /// The coordinator hands over in the middle of the wait, and later takes over again. Meanwhile the victim's key was

@@ -40,6 +40,26 @@ pub(super) fn i4_key_that_comes_back_is_removed_with_an_alarm() {
     }
 }
 
+/// The key is back on one of two disks. A minute later its node wakes up and writes.
+pub(super) fn i4_key_that_comes_back_is_removed_from_any_disk() {
+    for disk in [0, 1] {
+        let (mut world, leader, others) = all_in(Options { data_disks: 2, app_every: MS, ..Options::calm(2, true) });
+        let (before, victim, key) = (world.target_state(disk), others[0], world.key_of(others[0]));
+        world.pause(victim, false);
+        reach(&mut world, "the victim is fenced", |world| world.all_in(NodeSet::of(leader)));
+        world.restore_target(disk, before);
+        world.run_to(world.now() + 60 * S);
+        let is_gone = !world.keys(disk).contains(&key);
+        world.cut(&[victim], &[leader], true);
+        world.hang_qdisk(victim, world.now() + S);
+        world.hold(victim, |_| true);
+        world.resume(victim);
+        world.run_to(world.now() + S);
+        holds(&world);
+        assert!(is_gone, "the key is still there");
+    }
+}
+
 pub(super) fn i4_key_that_keeps_coming_back_causes_no_view() {
     let (mut world, before, victim, members) = after_a_fence(Personality::Lio);
     let (view, removed) = (led_by(&world, members.first().unwrap()), world.counters.keys_removed);

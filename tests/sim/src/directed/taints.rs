@@ -1,7 +1,7 @@
 //! Rule V7: a service leaves an owner with a disk fault only after that node is fenced.
 
 use quorate::base::directives::{ServiceRequest, Verb};
-use quorate::base::service::Operation::Start;
+use quorate::base::service::Operation::{Check, Start, Stop};
 use quorate::cluster::services::spec::ServiceSpec;
 
 use super::services::*;
@@ -121,6 +121,75 @@ pub(super) fn v7_no_eviction_that_would_do_harm() {
     }
 }
 
+/// The second service with only its address. No disk fault taints a node for it.
+fn address_on(nodes: &[u8]) -> ServiceSpec {
+    ServiceSpec { nodes: db(nodes).nodes, ..service_spec(DB, DB_ADDRESS..DB_ADDRESS + 1) }
+}
+
+pub(super) fn v7_no_reset_beside_a_service_that_runs_nowhere_else() {
+    let mut world = running(&[web(&[2, 3]), address_on(&[2])]);
+    world.unplug_disk(node(2), 0, true);
+    stays(&mut world, 120 * S);
+    assert_eq!((resets(&world), world.answering(DB_ADDRESS)), (0, set(&[2])));
+}
+
+/// The other service takes seconds for its stop.
+pub(super) fn v7_healthy_service_is_stopped_before_the_reset() {
+    let mut world = running(&[web(&[2, 3]), address_on(&[2, 3])]);
+    world.add_defect(Defect::Slow, set(&[2]), DB_ADDRESS, FOREVER);
+    world.unplug_disk(node(2), 0, true);
+    assert!(world.run_until(60 * S, |world| !world.holders_of(DB_ADDRESS).contains(node(2))), "not reached: its end");
+    assert_eq!(resets(&world), 0, "the reset has ended the healthy service");
+    arrives(&mut world, 3);
+    assert_eq!(resets(&world), 1);
+}
+
+fn disk_patience(world: &World) -> Micros {
+    world.options().timing.disk_patience_ms() * MS
+}
+
+/// Node 2 is without its disk for just long enough to notice.
+fn short_outage(world: &mut World) {
+    for unplugged in [true, false] {
+        world.unplug_disk(node(2), 0, unplugged);
+        wait(world, S);
+    }
+}
+
+/// The disk is back, but every start fails. The attempts between the pauses do not begin the disk patience anew.
+pub(super) fn v7_starts_that_keep_failing_do_not_delay_the_reset() {
+    let mut world = running(&[ServiceSpec { restarts: 0, restart_window_ms: 600_000, ..web(&[2, 3]) }]);
+    short_outage(&mut world);
+    world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, FOREVER);
+    world.end_resource(DAEMON);
+    reach(&mut world, "the service is given up", |world| world.holders_of(GROUP).is_empty());
+    assert!(world.run_until(disk_patience(&world) + 4 * S, |world| resets(world) == 1), "no reset in time");
+    assert!(times(&world, Start, DAEMON).len() > 2, "not reached: further attempts");
+    arrives(&mut world, 3);
+}
+
+/// The owner has lost its link, and its taint ends while the order to reset is on its way. A stop is enough then.
+pub(super) fn v7_order_that_comes_after_the_taint_resets_no_node() {
+    let options = Options { timing: quorate::config::TIMING, ..Options::calm(3, true) };
+    let mut world = running_in(options, &[ServiceSpec { restart_window_ms: 1000, ..web(&[2, 3]) }]);
+    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
+    assert_ne!(leader, node(2), "not reached: a coordinator that is not the owner");
+    world.add_defect(Defect::NoLink, set(&[2]), ADDRESS, FOREVER);
+    let checks = times(&world, Check, ADDRESS).len();
+    reach(&mut world, "the link is checked", |world| times(world, Check, ADDRESS).len() > checks);
+    wait(&mut world, 100 * MS);
+    short_outage(&mut world);
+    pause_at(&mut world, leader, proposes);
+    wait(&mut world, 2 * S);
+    world.resume(leader);
+    reach(&mut world, "the view orders the reset", |world| {
+        let last = led_by(world, leader).and_then(|view| view.directives.last);
+        last.is_some_and(|last| last.request.verb == Verb::ResetAfterFault)
+    });
+    arrives(&mut world, 3);
+    assert_eq!(resets(&world), 0);
+}
+
 /// A disk that fails under every owner resets one node, and not all in turn.
 pub(super) fn v7_disk_that_fails_under_load_resets_one_node() {
     let mut world = running(&[web(&[2, 3, 1])]);
@@ -169,6 +238,44 @@ pub(super) fn v7_taint_counts_from_the_end_of_the_outage() {
     wait(&mut world, 61 * S);
     command(&mut world, Verb::Start, 0);
     check_taint_lasts(&mut world, 20 * S);
+}
+
+/// The outage is over before the service changes its state on node 2. Then the operator sends it to node 3.
+#[track_caller]
+fn check_outage_taints(mut world: World) {
+    assert_eq!(world.holders_of(MOUNT), set(&[2]), "not reached: a mount");
+    short_outage(&mut world);
+    world.repair_resources();
+    command(&mut world, Verb::Stop, 0);
+    command(&mut world, Verb::Drain, 2);
+    reach(&mut world, "stopped", |world| world.holders_of(GROUP).is_empty());
+    command(&mut world, Verb::Start, 0);
+    check_taint_lasts(&mut world, 20 * S);
+}
+
+pub(super) fn v7_outage_during_a_start_taints() {
+    let mut world = booting(Options::calm(3, true), &[web(&[2, 3])]);
+    world.add_defect(Defect::Hangs(Start), set(&[2]), DAEMON, FOREVER);
+    reach(&mut world, "the last start hangs", |world| !world.holders_of(DAEMON).is_empty());
+    check_outage_taints(world);
+}
+
+pub(super) fn v7_outage_under_a_stuck_service_taints() {
+    let mut world = running(&[web(&[2, 3])]);
+    world.add_defect(Defect::Fails(Stop), set(&[2]), MOUNT, FOREVER);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 2 * S);
+    check_outage_taints(world);
+}
+
+pub(super) fn v7_outage_under_a_mount_by_hand_taints() {
+    let mut world = running(&[web(&[2, 3])]);
+    command(&mut world, Verb::Stop, 0);
+    wait(&mut world, 2 * S);
+    world.start_by_hand(node(2), MOUNT);
+    // The next probe finds it.
+    wait(&mut world, 35 * S);
+    check_outage_taints(world);
 }
 
 /// The path of the owner hangs for this long, and meanwhile a configuration removes its service.
