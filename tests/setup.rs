@@ -5,6 +5,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::process::{Command, Stdio};
 
+use quorate::drv::EmuDisk;
+use quorate::scsi::target::Personality;
 use serde_json::Value;
 
 use crate::folder::Folder;
@@ -93,6 +95,39 @@ fn a_disk_that_is_taken_during_the_run_is_kept() {
     machines.run("n1", script);
     machines.expect(&format!("{SETUP} --yes"), 1, &["Make an ext4", "/dev/sdb of n1 holds swap"]);
     assert_eq!(machines.run("n1", "blkid -p -o value -s TYPE /dev/sdb"), "swap\n");
+}
+
+/// An ext4 is no problem for a new plan, which would keep it. The old plan would overwrite it.
+#[test]
+fn a_disk_that_gets_a_file_system_during_the_run_is_kept() {
+    let Some(machines) = Machines::new("a_disk_that_gets_a_file_system_during_the_run_is_kept") else { return };
+    let script = r"printf '#!/bin/sh\nmkfs.ext4 -qFL theirs /dev/sdb\n' >${PATH%%:*}/sync; chmod +x ${PATH%%:*}/sync";
+    machines.run("n1", script);
+    machines.expect(&format!("{SETUP} --yes"), 1, &["The disks are not as the plan expects"]);
+    assert_eq!(machines.run("n1", "blkid -p -o value -s LABEL /dev/sdb"), "theirs\n");
+}
+
+#[test]
+fn a_disk_that_is_a_blank_copy_is_noticed_once_the_original_is_formatted() {
+    let Some(machines) = Machines::new("a_disk_that_is_a_blank_copy_is_noticed_once_the_original_is_formatted") else {
+        return;
+    };
+    // Each machine has its own /etc. The data disk is formatted last, and n3 has a copy of it.
+    for host in ["n1", "n2"] {
+        machines.run(host, "cp --no-dereference /dev/sdb /etc");
+    }
+    machines.run("n3", "cp /dev/sdb /etc && ln -sf /etc/sdb /dev/sdb");
+    machines.expect(&format!("{SETUP} --yes"), 1, &["Make an ext4", "on n3, so these are copies"]);
+    assert_eq!(machines.file("n3"), None, "no further step has run");
+}
+
+#[test]
+fn a_disk_that_cannot_abort_gets_its_setting() {
+    let Some(machines) = Machines::new("a_disk_that_cannot_abort_gets_its_setting") else { return };
+    let disk = EmuDisk::open(&machines.0.0.join("sdb"), 9).unwrap();
+    disk.change(|target| *target = Personality::Tgt.target()).unwrap();
+    machines.expect(&format!("{SETUP} --yes"), 0, &["It is now in the configuration"]);
+    assert!(machines.file("n3").unwrap().contains("abort = \"preferred\""));
 }
 
 #[test]
