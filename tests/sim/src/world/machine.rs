@@ -595,8 +595,8 @@ impl World {
         let is_there = |disk: usize| {
             let has_key = |nexus| self.disks[disk].target.key_of(nexus) == Some(key);
             let mapped = self.nexuses_of(node, disk);
-            let is_hidden =
-                disk == 0 && self.options.paths > 1 && (mapped.is_empty() || !mapped.into_iter().all(has_key));
+            let is_lost = mapped.is_empty() || !mapped.into_iter().all(has_key) || self.has_no_witness(node, key);
+            let is_hidden = disk == 0 && self.options.paths > 1 && is_lost;
             self.keys(disk).contains(&key) && !is_hidden
         };
         let there: Vec<bool> = (0..self.disks.len()).map(is_there).collect();

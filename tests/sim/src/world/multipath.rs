@@ -119,6 +119,16 @@ impl World {
         }
     }
 
+    /// Whether one of several paths lacks the key, and none in the map has answered its last command. The node cannot
+    /// tell that from a fence.
+    pub(super) fn has_no_witness(&self, node: usize, key: PrKey) -> bool {
+        let Some(host) = self.multipath.host(node, 0) else { return false };
+        let is_silent =
+            |index| self.multipath.flights.values().any(|flight| (flight.node, flight.index) == (node, index));
+        host.devices.iter().any(|device| self.disks[0].target.key_of(device.nexus) != Some(key))
+            && host.devices.iter().enumerate().all(|(index, device)| !device.mapped || is_silent(index))
+    }
+
     /// One of them, which works if any does.
     pub(super) fn nexus_of(&self, node: usize, disk: usize) -> Nexus {
         let devices = self.multipath.host(node, disk).into_iter().flat_map(|host| &host.devices);
