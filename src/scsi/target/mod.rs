@@ -169,8 +169,15 @@ impl Target {
             self.forget_keys(|_, _| true);
         }
         self.generation = 0;
+        self.restore_access();
         // A power on clears earlier unit attentions (SAM-5 5.14.3).
         self.nexuses.iter_mut().for_each(|nexus| nexus.attentions = Attention::PowerOn.bit());
+    }
+
+    /// A target that starts gives access to each registration that it restores. LIO does not store whose access it had
+    /// revoked (`__core_scsi3_check_aptpl_registration` in drivers/target/target_core_pr.c).
+    pub fn restore_access(&mut self) {
+        self.nexuses.iter_mut().for_each(|nexus| nexus.has_access = nexus.key.is_some());
     }
 
     /// LOGICAL UNIT RESET: commands are aborted, registrations and reservation remain (SPC-4 5.13.5), and every known nexus gets 29h/03h.

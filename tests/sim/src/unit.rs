@@ -114,6 +114,11 @@ impl Unit {
         self.keys().count() < before
     }
 
+    /// See `Target::restore_access`.
+    pub fn restore_access(&mut self) {
+        self.model.restore_access();
+    }
+
     /// A command of an external tool, which clears its unit attentions first.
     pub fn tool(&mut self, nexus: Nexus, request: impl Into<Request>) -> PrOutcome {
         while self.model.execute(nexus, PrCommand::TestUnitReady) != Ok(PrReply::Good) {}

@@ -202,7 +202,8 @@ impl World {
     }
 
     /// A target restarts, and has lost the latest changes to its reservations.
-    pub(super) fn roll_back_target(&mut self, disk: usize, state: Unit) {
+    pub(super) fn roll_back_target(&mut self, disk: usize, mut state: Unit) {
+        state.restore_access();
         self.lose_queue(disk);
         self.restore_target(disk, state);
         (0..self.machines.len()).for_each(|node| self.attention(disk, node, Attention::PowerOn));
