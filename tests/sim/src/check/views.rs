@@ -349,8 +349,11 @@ impl Checker {
         if own.incarnation != who.1 || term.node != Some(who.0) || term.incarnation != who.1 {
             return;
         }
-        let others = slots.iter().enumerate().filter(|(index, _)| *index != who.0.index()).map(|(_, slot)| slot);
-        let agrees = others.into_iter().all(|slot| match slot {
+        // A node that was removed has no term any more. The reader runs the configuration of its last committed view.
+        let latest = own.accepted.as_ref().and_then(|proposal| self.views.get(&proposal.view.id));
+        let running = latest.map(|known| known.base.filter(|_| known.committed.is_none()).unwrap_or(known.view.config));
+        let nodes = running.map_or(&self.settings, |config| self.settings_of(config)).nodes;
+        let agrees = nodes.without(NodeSet::of(who.0)).iter().all(|node| match &slots[node.index()] {
             SlotRead::Valid(slot) => slot.promised <= term,
             SlotRead::Empty => true,
             SlotRead::Unreadable => false,
