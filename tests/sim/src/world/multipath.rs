@@ -119,14 +119,16 @@ impl World {
         }
     }
 
-    /// Whether one of several paths lacks the key, and none in the map has answered its last command. The node cannot
-    /// tell that from a fence.
+    /// Whether the node cannot tell its state from a fence: a path lacks the key or may have registered it again late,
+    /// and no path that was admitted before is left to answer.
     pub(super) fn has_no_witness(&self, node: usize, key: PrKey) -> bool {
         let Some(host) = self.multipath.host(node, 0) else { return false };
+        let paths = || (0..host.devices.len()).filter_map(|index| Some((index, host.paths.path(index)?)));
         let is_silent =
             |index| self.multipath.flights.values().any(|flight| (flight.node, flight.index) == (node, index));
-        host.devices.iter().any(|device| self.disks[0].target.key_of(device.nexus) != Some(key))
-            && host.devices.iter().enumerate().all(|(index, device)| !device.mapped || is_silent(index))
+        let lacks_key = host.devices.iter().any(|device| self.disks[0].target.key_of(device.nexus) != Some(key));
+        (lacks_key || paths().any(|(_, path)| path.register_is_lost()))
+            && paths().all(|(index, path)| !path.carries_writes() || is_silent(index))
     }
 
     /// One of them, which works if any does.
