@@ -126,7 +126,10 @@ impl DataDisk {
                 step.trace(Trace::Reserved { disk: self.index });
             }
             // The probe for PREEMPT AND ABORT.
-            (PrCommand::PreemptAbort { own, victim }, _) if own == victim => self.probe.abort = Some(true),
+            (PrCommand::PreemptAbort { own, victim }, _) if own == victim => {
+                self.probe.abort = Some(true);
+                self.question_answered(TargetRefusal::NoPreemptAbort);
+            }
             (PrCommand::PreemptAbort { victim, .. } | PrCommand::Preempt { victim, .. }, _) => {
                 return Consequence::Preempted { victim, good: true };
             }
