@@ -136,6 +136,9 @@ fn a_part_of_a_part_is_stopped_and_probed() {
         let rig = web();
         sh("cd /run; echo ConsistsOf=group.service >web.service.more; echo active >inner.service.after
             echo ConsistsOf=web.service inner.service >group.service.more");
+        // A part may run by itself on a node that has never had the unit.
+        sh("echo active >/run/inner.service.state");
+        rig.expect(Probe, Done);
         rig.expect(Start, Done);
         assert!(rig.expect(Stop, Failed(Busy)).starts_with("inner.service is active"));
         rig.expect(Probe, Found);
