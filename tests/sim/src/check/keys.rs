@@ -292,7 +292,10 @@ impl Checker {
         }
         let members =
             |key: PrKey| self.owner(key).is_some_and(|(node, incarnation)| view.has_member(node, incarnation));
-        if let Some(key) = keys.iter().find(|key| !members(**key)) {
+        // If every configured node is a member, a foreign key cannot be that of a victim's machine.
+        let has_all = self.settings_of(view.config).nodes.union(view.victims).is_subset(view.members);
+        let is_harmless = |key: PrKey| members(key) || (has_all && self.owner(key).is_none());
+        if let Some(key) = keys.iter().find(|key| !is_harmless(**key)) {
             return Err(format!("key {key} was still registered"));
         }
         let expected = view.members.without(view.reregister).iter().map(|node| (node, view.incarnations.of(node)));
