@@ -163,6 +163,9 @@ impl Planner {
                 return Decision { order: Order::Keep, request: Some((Verb::Conflict, holder)) };
             }
             Order::Stop
+        } else if found && may_start(NodeSet::of(holder), overview.tainted(service)).is_empty() {
+            // Rule V7: the rest of it must not start while writes of another node may still arrive.
+            Order::Keep
         } else if found && (unwanted || !overview.unsure(service).is_empty()) {
             // Somebody has started it by hand, perhaps for a repair.
             Order::Keep

@@ -353,6 +353,7 @@ macro_rules! each_directed_scenario {
             v7_service_is_not_held_up_by_a_drained_node,
             v7_services_are_not_held_up_by_two_taints,
             v7_start_on_working_disks_gets_its_time,
+            v7_mount_by_hand_does_not_get_around_a_taint,
             v6_restart_happens_once_per_request,
             v5_renamed_outside_service_waits_too,
             v3_new_rival_resets_no_node,

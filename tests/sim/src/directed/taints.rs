@@ -372,3 +372,17 @@ pub(super) fn v7_start_on_working_disks_gets_its_time() {
     assert_eq!(resets(&world), 0, "the node was reset during a start");
     fails_over(&mut world);
 }
+
+/// Somebody mounts the file system by hand on another node. That does not make the cluster start the rest there.
+pub(super) fn v7_mount_by_hand_does_not_get_around_a_taint() {
+    let mut world = running(&[patient(web(&[2, 3]))]);
+    (1..=3).for_each(|id| world.hang_disk(node(id), 0, world.now() + 7 * S));
+    wait(&mut world, 15 * S);
+    carry_out(&mut world, request(Verb::Stop, 0));
+    wait(&mut world, 5 * S);
+    world.start_by_hand(node(3), MOUNT);
+    wait(&mut world, 15 * S);
+    world.request_service(node(1), request(Verb::Start, 0));
+    wait(&mut world, 15 * S);
+    assert_eq!(world.holders_of(DAEMON), set(&[]));
+}
