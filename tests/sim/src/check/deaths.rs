@@ -118,7 +118,7 @@ impl Checker {
                 && !self.views.values().filter(has_it).any(|other| other.is_after(known));
             // Without the qdisk, or with one that lost its contents, cold votes may start a second history (B4). A node
             // admitted by the lower view then learns of the higher one, which does not know it.
-            let other_history = (!known.view.holds_qdisk || self.clock_went_back || self.qdisk_lied)
+            let other_history = (!known.view.holds_qdisk || known.given_up || self.clock_went_back || self.qdisk_lied)
                 && !known.view.has_member(node, incarnation)
                 && highest.is_some_and(|own| own < known.view.id);
             counts && (condemned || other_history)

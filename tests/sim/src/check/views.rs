@@ -40,6 +40,8 @@ pub struct Known {
     pub released: Option<Micros>,
     /// The proposer withdrew the view.
     pub withdrawn: bool,
+    /// An operator gave up the lost slot of its proposer, which may have been the qdisk's only record of it.
+    pub given_up: bool,
     /// The configuration of the view that this one is based on.
     pub base: Option<ConfigStamp>,
     /// The view that this one is based on.
@@ -91,6 +93,7 @@ impl Checker {
             committed: None,
             released: None,
             withdrawn: false,
+            given_up: false,
             base: None,
             parent: None,
             amendment: None,
@@ -143,6 +146,13 @@ impl Checker {
     /// The operator, or a view without the qdisk's votes, adopts this qdisk.
     pub fn qdisk_adopted(&mut self, uuid: u128) {
         self.adopted.insert(uuid);
+    }
+
+    /// An operator has a lost slot replaced by one without promises. A view that this node committed with the qdisk's
+    /// votes is then unknown to the next one with them, as in the gap B4.
+    pub fn slot_given_up(&mut self, node: NodeId) {
+        let recorded = |known: &&mut Known| known.view.holds_qdisk && known.view.coordinator() == Some(node);
+        self.views.values_mut().filter(recorded).for_each(|known| known.given_up = true);
     }
 
     /// A node treats this view as committed.
@@ -216,7 +226,7 @@ impl Checker {
         }
         let newer = |known: &Known| {
             let before = |other: &&Known| other.released.is_some_and(|released| released < known.seen);
-            self.released().filter(before).find(|other| other.view.id > known.view.id)
+            self.released().filter(before).find(|other| other.view.id > known.view.id && !other.given_up)
         };
         // The known gap B4: a view without the configured qdisk, or with another one, is unknown to the next view that
         // has the qdisk, and to its successors. Only the clock orders the two then.

@@ -191,6 +191,7 @@ macro_rules! each_directed_scenario {
             t2_forged_record_prevents_no_start,
             t2_damaged_slot_of_absent_node_is_repaired,
             t2_operator_confirms_owner_of_lost_slot_is_off,
+            t2_view_that_was_given_up_with_a_slot_is_fenced,
             s1_stronger_side_survives,
             s2_side_with_qdisk_survives,
             s3_without_qdisk_no_side_survives,

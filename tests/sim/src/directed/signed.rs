@@ -107,3 +107,22 @@ pub(super) fn t2_operator_gives_up_own_lost_slot() {
     no_resets(&world);
     check_recovery(world);
 }
+
+/// The lost slot was the only record of the last view. The next view has a lower name, and still fences its member.
+pub(super) fn t2_view_that_was_given_up_with_a_slot_is_fenced() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    (1..=4).for_each(|id| world.power_off(node(id)));
+    reach(&mut world, "5 is the only member", |world| world.all_in(set(&[5])));
+    let (last, key) = (led_by(&world, node(5)).unwrap(), world.key_of(node(5)));
+    world.power_off(node(5));
+    world.run_to(world.now() + S);
+    world.rot_slot(node(5));
+    world.power_on(node(1), 0);
+    let lost = |world: &World| world.status_of(node(1)).and_then(|status| status.qdisk).map(|qdisk| qdisk.lost);
+    reach(&mut world, "1 finds the slot lost", |world| lost(world) == Some(set(&[5])));
+    world.acknowledge(node(1), node(5));
+    reach(&mut world, "1 is the only member", |world| world.all_in(set(&[1])));
+    assert!(led_by(&world, node(1)).unwrap().id < last.id, "the last view was known after all");
+    assert!(!world.keys(0).contains(&key), "the member of the last view keeps its key");
+    check_recovery(world);
+}

@@ -400,6 +400,11 @@ impl World {
         if let Input::SpaceWithdrawn(_) = input {
             self.checker.journal_left(who);
         }
+        if let Input::Acknowledge(owner) = input
+            && core.status(now_ms).qdisk.is_some_and(|qdisk| qdisk.lost.contains(owner))
+        {
+            self.checker.slot_given_up(owner);
+        }
         if let Input::PrDone(disk, _, outcome) = &input
             && let Ok(PrReply::Keys { keys, .. }) = &**outcome
         {
