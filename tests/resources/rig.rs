@@ -181,7 +181,7 @@ impl Rig {
         self.begin(operation).expect(want)
     }
 
-    /// The same for an operation that has to wait this long first.
+    /// Like `expect`, for an operation that has to wait this long first.
     #[track_caller]
     pub fn expect_after(&self, least_ms: u64, operation: Operation, want: Outcome) -> String {
         let (begun_ms, lines) = (boottime_ms(), self.expect(operation, want));

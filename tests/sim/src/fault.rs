@@ -327,7 +327,7 @@ impl Fault {
     }
 }
 
-/// What the stop of a resource does while the path to its disk is dead.
+/// The behaviour of a resource's stop while the path to its disk is dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeadStop {
     /// It waits, as long as the initiator queues commands.

@@ -80,7 +80,7 @@ pub struct Options {
     pub lost_answers: u32,
     /// The number of paths from each machine to the first data disk, 1..=4.
     pub paths: u8,
-    /// What the stop of a resource does on a dead path.
+    /// The behaviour of a resource's stop on a dead path.
     pub dead_stop: DeadStop,
     /// The platform whose deviations from SPC-4 the targets show.
     pub personality: Personality,
@@ -208,7 +208,7 @@ impl Options {
         }
     }
 
-    /// The same on this platform, with the abilities that it really has.
+    /// These options on another platform, with the abilities that it really has.
     pub fn on(self, personality: Personality) -> Options {
         let target_aborts = !matches!(personality, Personality::Tgt | Personality::Azure);
         let target_persists = target_aborts && personality != Personality::Nvmet;
@@ -247,7 +247,7 @@ impl Options {
         Options::draw_fenced(seed, Rng::new(seed ^ WATCHDOG_STREAM).below(6) == 0)
     }
 
-    /// The same with this method of fencing.
+    /// Draws the options of a seed with this method of fencing.
     pub(crate) fn draw_fenced(seed: u64, fenced_by_watchdog: bool) -> Options {
         // Each group of options has a random stream of its own, so that a change to one leaves the others as they are.
         let draw = if fenced_by_watchdog { Options::draw_with_watchdogs } else { Options::draw_with_reservations };

@@ -1,4 +1,4 @@
-//! What one incarnation concludes from a read of the disk, and the command that it sends next (`data_answers.rs`,
+//! The conclusions of one incarnation from a read of the disk, and its next command (`data_answers.rs`,
 //! `data_traffic.rs`, `earlier_key.rs` and `fencing::disk_proof` of the core).
 
 use super::drain::Drain;

@@ -97,7 +97,7 @@ impl fmt::Debug for Keys {
 /// The I_T nexus with which a machine comes back from a reboot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Nexus {
-    /// The same one, as with open-iscsi or Fibre Channel. Its REGISTER replaces the earlier key.
+    /// It keeps its nexus, as with open-iscsi or Fibre Channel. Its REGISTER replaces the earlier key.
     Kept,
     /// A new one, as with QEMU's initiator. The earlier key stays.
     Renewed,

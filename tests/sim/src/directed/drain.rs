@@ -282,7 +282,7 @@ pub(super) fn i4_key_that_is_listed_again_restarts_the_wait() {
     assert!(check_release(&mut world, &[leader, other]) > 6 * S, "the wait did not begin anew");
 }
 
-/// The same on the second disk only.
+/// The key is listed again on the second disk only.
 pub(super) fn i4_key_that_is_listed_again_restarts_the_wait_of_its_disk() {
     let (mut world, leader, others) = all_in(Options { data_disks: 2, ..Options::calm(2, true) }.on(Personality::Lio));
     let before = world.target_state(1);

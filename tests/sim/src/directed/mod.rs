@@ -488,7 +488,7 @@ fn pause_at(world: &mut World, node: NodeId, before: impl Fn(&Action) -> bool + 
     reach(world, "about to act", |world| world.is_paused(node));
 }
 
-/// The same, but lets the node continue.
+/// Like `pause_at`, but lets the node continue.
 fn stop(world: &mut World, node: NodeId, before: impl Fn(&Action) -> bool + 'static) {
     pause_at(world, node, before);
     world.resume(node);

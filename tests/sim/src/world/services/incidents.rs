@@ -48,7 +48,7 @@ pub(super) enum Incident {
     Wedge,
     /// The owner's path to the service's disk hangs, or is unplugged.
     DeadPath,
-    /// The same, and the resource ends, so that it is stopped on the dead path.
+    /// The path dies and the resource ends, so that it is stopped on the dead path.
     DeathOnDeadPath,
     StartByHand,
     Shutdown,
