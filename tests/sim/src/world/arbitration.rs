@@ -246,6 +246,7 @@ impl World {
             return;
         }
         self.calm_since = Micros::MAX;
+        self.renew_outdated_images();
         let kinds = [
             Fault::Split,
             Fault::SplitQdiskOneSide,

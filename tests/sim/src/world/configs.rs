@@ -118,6 +118,17 @@ impl World {
         self.tell(|| format!("{node}: new image with configuration {config}"));
     }
 
+    /// Without a qdisk, a node that boots with outdated votes may have quorum on the wrong side of a split
+    /// (docs/limits.md). Operators give such machines a new image.
+    pub(super) fn renew_outdated_images(&mut self) {
+        let last = self.configs.known.len() - 1;
+        for node in 0..self.machines.len() {
+            if !self.options.qdisk && self.image_of(node).0.votes != self.configs.last().settings.votes {
+                self.make_image(node_id(node), last);
+            }
+        }
+    }
+
     fn change(&mut self, settings: &mut Settings) {
         let (nodes, watchdog) = (self.machines.len() as u64, settings.fencing.watchdog.is_some());
         let images = self.settings.clone();
