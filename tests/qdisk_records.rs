@@ -99,6 +99,13 @@ fn a_signed_disk_with_a_damaged_header_is_recognised_by_its_slots() {
     assert_eq!(read(&disk), (Err(HeaderFault::Unsigned), true));
     let at = unit.slot_offset(node(3), 0);
     disk[at..at + RECORD_BYTES].copy_from_slice(&signed_slot(12, uuid));
+    assert_eq!(read(&disk), (Err(HeaderFault::Unsigned), true), "one write may have reached any disk");
+    let at = unit.slot_offset(node(3), 1);
+    disk[at..at + RECORD_BYTES].copy_from_slice(&signed_slot(15, uuid));
+    assert_eq!(read(&disk), (Err(HeaderFault::Unsigned), true), "a path may go astray twice");
+    disk[at..at + RECORD_BYTES].copy_from_slice(&signed_slot(13, uuid + 1));
+    assert_eq!(read(&disk), (Err(HeaderFault::Unsigned), true), "the copies name two disks");
+    disk[at..at + RECORD_BYTES].copy_from_slice(&signed_slot(13, uuid));
     assert_eq!(read(&disk), (Ok(uuid), true));
     disk[..RECORD_BYTES].copy_from_slice(&signed(record));
     assert_eq!(read(&disk), (Ok(uuid), false));

@@ -176,7 +176,7 @@ impl Node {
 
     /// Returns the header if it is that of this cluster's quorum disk. Otherwise the disk is not used.
     fn check_header(&mut self, image: &Image, step: &mut Step<'_>) -> Option<HeaderFacts> {
-        let header = image.header.and_then(|header| match image.header_damaged && self.is_another_disk(image) {
+        let header = image.header.and_then(|header| match image.header_damaged && self.is_wiped(image) {
             true => Err(HeaderFault::NotAQdisk),
             false => Ok(header),
         });
@@ -196,11 +196,9 @@ impl Node {
         }
     }
 
-    /// Is this a blank disk to which nodes have written their slots by mistake? If a signed disk's header is damaged,
-    /// only the slots identify it, and the path may have silently switched to a blank disk. The disk counts as blank if
-    /// a previously seen slot is empty, or at least half of all slots are. Damaged slots prove nothing: the right disk
-    /// may have them too.
-    fn is_another_disk(&self, image: &Image) -> bool {
+    /// Has a disk whose header is damaged lost slots as well? Their promises would be missing unnoticed. It counts as
+    /// wiped if a previously seen slot is empty, or at least half of all slots are. A damaged slot is noticed anyway.
+    fn is_wiped(&self, image: &Image) -> bool {
         let is_empty = |node: NodeId| matches!(image.slots[node.index()], SlotRead::Empty);
         let nodes = self.settings.nodes;
         let empty = nodes.iter().filter(|node| is_empty(*node)).count();

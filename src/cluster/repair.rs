@@ -90,7 +90,9 @@ impl Node {
         if !works || self.would_be_refused() {
             return;
         }
-        let header_due = |since_ms: u64| self.now_ms >= since_ms + HEADER_AFTER_MS;
+        // The header is written right after a read. Later the path may lead to another disk, which would become a twin.
+        let read_now = self.qdisk.good_cycle.is_some_and(|cycle| cycle.at_ms == self.now_ms);
+        let header_due = |since_ms: u64| read_now && self.now_ms >= since_ms + HEADER_AFTER_MS;
         let damaged = self.qdisk.damaged.first().filter(|_| self.qdisk.announces_repair);
         let what = if let Some(node) = damaged {
             self.qdisk.damaged.remove(node);

@@ -15,14 +15,17 @@ use crate::base::{Key, NodeId};
 /// If `bytes` is shorter than `expect.read_len(unit)`.
 pub fn decode_image(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expect) {
     decode_records(image, bytes, unit, expect);
-    find_identity(image);
+    find_identity(image, bytes, unit, expect);
 }
 
-/// If the header of a signed disk is damaged, takes the disk's uuid from its newest slot. The configuration has all other fields of the
-/// header.
-pub fn find_identity(image: &mut Image) {
+/// If the header of a signed disk is damaged, takes the disk's uuid from its slots. The configuration has all other
+/// fields of the header. `image` holds the records of `bytes`.
+///
+/// # Panics
+/// If `bytes` is shorter than `expect.read_len(unit)`.
+pub fn find_identity(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expect) {
     if image.header_damaged
-        && let Some(uuid) = newest_uuid(image.slots.iter().copied())
+        && let Some(uuid) = uuid_without_header(bytes, unit, expect)
     {
         image.header = Ok(HeaderFacts { uuid, adopted: false });
         let on_other_disk = |slot: &&mut SlotRead| slot.valid().is_some_and(|slot| slot.disk != uuid);
@@ -30,19 +33,18 @@ pub fn find_identity(image: &mut Image) {
     }
 }
 
-/// The uuid that [`find_identity`] would find; `None` if the header is intact. It needs no [`Image`], which is too large
-/// for a worker's stack.
+/// The uuid in the newest slot that was written twice in a row ([`slot::consecutive`]); `None` if there is none, or if
+/// the header is intact. It needs no [`Image`], which is too large for a worker's stack.
 ///
 /// # Panics
 /// If `bytes` is shorter than `expect.read_len(unit)`.
 pub fn uuid_without_header(bytes: &[u8], unit: Unit, expect: &Expect) -> Option<u128> {
     let key = expect.key.as_ref().filter(|key| verify(record_at(bytes, 0), Some(key)).is_err())?;
-    let slot = |node| resolve_at(bytes, unit, Owner { cluster: expect.cluster, node }, Some((key, 0)));
-    newest_uuid(expect.nodes.iter().map(slot))
-}
-
-fn newest_uuid(slots: impl Iterator<Item = SlotRead>) -> Option<u128> {
-    let named = slots.filter_map(|read| read.valid().map(|slot| (slot.incarnation, slot.disk)));
+    let slot = |node| {
+        let [copy_a, copy_b] = copies_at(bytes, unit, node);
+        slot::consecutive(copy_a, copy_b, Owner { cluster: expect.cluster, node }, Some((key, 0)))
+    };
+    let named = expect.nodes.iter().filter_map(slot).map(|slot| (slot.incarnation, slot.disk));
     named.filter(|(_, uuid)| *uuid != 0).max_by_key(|(incarnation, _)| *incarnation).map(|(_, uuid)| uuid)
 }
 
@@ -75,9 +77,12 @@ pub fn decode_records(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expe
 /// # Panics
 /// If `bytes` ends before the node's records.
 pub fn resolve_at(bytes: &[u8], unit: Unit, owner: Owner, signed: Option<(&Key, u128)>) -> SlotRead {
-    let copy_a = record_at(bytes, unit.slot_offset(owner.node, 0));
-    let copy_b = record_at(bytes, unit.slot_offset(owner.node, 1));
+    let [copy_a, copy_b] = copies_at(bytes, unit, owner.node);
     slot::resolve(copy_a, copy_b, owner, signed)
+}
+
+fn copies_at(bytes: &[u8], unit: Unit, node: NodeId) -> [&Record; 2] {
+    [0, 1].map(|copy| record_at(bytes, unit.slot_offset(node, copy)))
 }
 
 fn record_at(bytes: &[u8], offset: usize) -> &Record {

@@ -174,7 +174,7 @@ impl Qdisk {
             image.slots[node.index()] = decoded.slots[node.index()];
             image.evictions[node.index()] = decoded.evictions[node.index()];
         }
-        find_identity(image);
+        find_identity(image, bytes, self.unit, &self.expect);
         *reads += 1;
         if reads.is_multiple_of(MEMO_CHECKED_EVERY) {
             decode_image(fresh, bytes, self.unit, &self.expect);

@@ -128,6 +128,8 @@ macro_rules! each_directed_scenario {
             i6_joiner_that_may_be_evicted_opens_no_gate,
             f65_answer_to_an_earlier_report_opens_no_gate,
             f65_coordinator_that_registers_again_needs_a_new_view,
+            f67_foreign_disk_with_stray_slots_is_not_used,
+            f67_header_is_repaired_only_right_after_a_read,
             f31_joiner_that_lost_nothing_gets_no_order,
             f31_coordinator_that_lost_nothing_gets_no_order,
             i8_coordinator_registers_again_last,

@@ -4,6 +4,7 @@
 use quorate::disk::SlotRead;
 
 use super::*;
+use crate::qdisk::Strange;
 
 fn signed(on: &[u8]) -> World {
     let trace = std::env::var_os("SIM_TRACE").is_some();
@@ -124,5 +125,37 @@ pub(super) fn t2_view_that_was_given_up_with_a_slot_is_fenced() {
     reach(&mut world, "1 is the only member", |world| world.all_in(set(&[1])));
     assert!(led_by(&world, node(1)).unwrap().id < last.id, "the last view was known after all");
     assert!(!world.keys(0).contains(&key), "the member of the last view keeps its key");
+    check_recovery(world);
+}
+
+/// F67: every node writes its slot once to a foreign disk before it notices. Those slots do not make it a quorum disk.
+pub(super) fn f67_foreign_disk_with_stray_slots_is_not_used() {
+    for (what, misled) in [(Strange::Blank, set(&[1, 2, 3, 4, 5])), (Strange::Ext4, set(&[2]))] {
+        let mut world = signed(&[1, 2, 3, 4, 5]);
+        world.make_other_qdisk(what, 79);
+        for id in misled.iter() {
+            pause_at(&mut world, id, |action| matches!(action, Action::QdiskWrite { .. }));
+            world.redirect_qdisk(id, true);
+            world.resume(id);
+        }
+        world.run_to(world.now() + 20 * S);
+        let is_refused = |id| world.status_of(id).unwrap().qdisk.unwrap().fault.is_some();
+        assert!(misled.iter().all(is_refused), "{what:?} passes for the quorum disk");
+        assert_eq!(world.counters.repairs, 0, "{what:?} was repaired");
+        check_recovery(world);
+    }
+}
+
+/// F67: between two cycles the path may change, and a header would turn the other disk into a twin.
+pub(super) fn f67_header_is_repaired_only_right_after_a_read() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    (2..=5).for_each(|id| world.power_off(node(id)));
+    for round in 1..=5 {
+        world.forge_record(None, 0, 0);
+        pause_at(&mut world, node(1), |action| matches!(action, Action::QdiskRepair { .. }));
+        assert!(world.now() - world.last_qdisk_read(node(1)) < 20 * MS, "round {round}: the read is old");
+        world.resume(node(1));
+        world.run_to(world.now() + 2 * S);
+    }
     check_recovery(world);
 }

@@ -100,6 +100,8 @@ impl Strange {
             }
             Strange::Sbd => return disk[..8].copy_from_slice(b"SBD_SBD_"),
             Strange::Ext4 => {
+                // Behind its superblock a file system has tables and data, so that no record there is blank.
+                disk[1024..].fill(0xa5);
                 disk[1024 + 56..1024 + 58].copy_from_slice(&0xef53_u16.to_le_bytes());
                 return disk[1024 + 96..1024 + 100].copy_from_slice(&0x40_u32.to_le_bytes());
             }

@@ -5,6 +5,7 @@ use quorate::disk::{Eviction, Slot, SlotRead};
 
 use super::World;
 use crate::qdisk::Strange;
+use crate::queue::Micros;
 use crate::report::Mishap;
 
 impl World {
@@ -60,6 +61,11 @@ impl World {
     /// Redirects a node's path to that other disk, or back.
     pub fn redirect_qdisk(&mut self, node: NodeId, elsewhere: bool) {
         self.redirect_qdisk_paths(Some(node.index()), elsewhere);
+    }
+
+    /// When the node's last completed read began.
+    pub fn last_qdisk_read(&self, node: NodeId) -> Micros {
+        self.machines[node.index()].qdisk_read
     }
 
     /// All bytes of the disk.
