@@ -324,6 +324,21 @@ impl World {
             self.run_to(self.now + 250 * MS);
             self.admit_all();
             self.rescan_lost_paths();
+            if self.now > self.calm_since + 20 * S {
+                self.reboot_rewound_machines();
+            }
+        }
+    }
+
+    /// A restore from a snapshot can go unnoticed: if it is short, or if there is no qdisk and the next echoes are
+    /// lost. The machine reuses the numbers of its reports and orders, and may block a lockspace until an operator
+    /// reboots it (docs/limits.md). One that has to be noticed is left to `check_rewound_members`.
+    fn reboot_rewound_machines(&mut self) {
+        for node in 0..self.machines.len() {
+            let machine = &self.machines[node];
+            if machine.rewound && !(self.options.qdisk && machine.must_go) {
+                self.kill(node, "rebooted after its restore");
+            }
         }
     }
 
