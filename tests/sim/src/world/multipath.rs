@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate::base::{NodeId, PrKey};
-use quorate::scsi::paths::{Job, Output, POLL_MS, Path, Paths};
+use quorate::scsi::paths::{Job, KeyState, Output, POLL_MS, Path, Paths};
 use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply};
 
 use super::machine::Power;
@@ -127,7 +127,7 @@ impl World {
         let is_silent =
             |index| self.multipath.flights.values().any(|flight| (flight.node, flight.index) == (node, index));
         let lacks_key = host.devices.iter().any(|device| self.disks[0].target.key_of(device.nexus) != Some(key));
-        (lacks_key || paths().any(|(_, path)| path.register_is_lost()))
+        (lacks_key || paths().any(|(_, path)| matches!(path.key, KeyState::Sent | KeyState::Landed(_))))
             && paths().all(|(index, path)| !path.carries_writes() || is_silent(index))
     }
 
