@@ -16,10 +16,14 @@ impl Node {
     /// Index of a disk whose reservation is held by a key of an earlier incarnation. Another node has to remove that
     /// key.
     pub(super) fn held_by_earlier_key(&self) -> Option<usize> {
-        self.disks.iter().position(|disk| {
-            let holder = disk.reservation.map(|held| held.key);
-            disk.earlier_keys_of(self.identity()).any(|key| Some(key) == holder)
-        })
+        (0..self.disks.len()).find(|index| self.earlier_key_holds(*index))
+    }
+
+    /// Does a key of an earlier incarnation hold the reservation of this disk?
+    pub(super) fn earlier_key_holds(&self, index: usize) -> bool {
+        let disk = &self.disks[index];
+        let holder = disk.reservation.map(|held| held.key);
+        disk.earlier_keys_of(self.identity()).any(|key| Some(key) == holder)
     }
 
     /// Is this node registered on all data disks, and is it certain that they accept its writes? Only then does it

@@ -146,6 +146,7 @@ impl Node {
         self.note_ordered_keys(view);
         // All coordinators go through the disks in the same order. So if two of them fence each other, the first disk
         // decides.
+        let mut refused = None;
         for disk in 0..self.disks.len() {
             match self.disk_proof(view, disk) {
                 Proof::Done => self.begin_drain(disk, step),
@@ -153,8 +154,18 @@ impl Node {
                     self.self_fence(SelfFence::KeyGone { disk: disk as u8 }, step);
                     return Proof::Wait;
                 }
+                // LIO will refuse it. A successor is refused on the disks that its own earlier key holds, so this node
+                // does all that it can before it steps down. Otherwise they would take turns for every disk.
+                proof @ Proof::Command(_, PrCommand::Preempt { .. })
+                    if self.disks[disk].is_lio() && self.earlier_key_holds(disk) =>
+                {
+                    refused = refused.or(Some(proof));
+                }
                 proof => return proof,
             }
+        }
+        if let Some(proof) = refused {
+            return proof;
         }
         if self.drain_wait().is_some() {
             return Proof::Wait;

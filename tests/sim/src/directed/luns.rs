@@ -201,3 +201,20 @@ pub(super) fn u2_early_keys_are_registered_in_turn() {
     world.run_to(world.now() + world.options().timing.suspect_ms() * MS / 2);
     check_early_keys(&world, 1);
 }
+
+/// F68: the reservations of eight disks alternate between two nodes, and both come back with new sessions.
+pub(super) fn f68_mixed_holders_cost_one_change_of_coordinator() {
+    let trace = std::env::var_os("SIM_TRACE").is_some();
+    let mut world = World::new(Options { data_disks: 8, trace, ..Options::calm(2, false).on(Personality::Lio) });
+    let both = [node(1), node(2)];
+    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
+    for disk in 0..8 {
+        world.reserve_by_hand(both[disk % 2], disk, quorate::scsi::TYPE_WERO);
+    }
+    both.iter().for_each(|node| world.power_off(*node));
+    both.iter().for_each(|node| world.power_on(*node, S));
+    let timeout = Micros::from(world.options().timing.fence_timeout_ms) * MS;
+    let limit = 2 * timeout + 3 * world.options().longest_drain();
+    assert!(world.run_until(limit, |world| world.all_in(set(&[1, 2]))), "the coordinators take turns");
+    check_recovery(world);
+}
