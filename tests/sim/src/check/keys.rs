@@ -248,6 +248,7 @@ impl Checker {
             let view = &known.view;
             view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.lost_disks & 1 << disk != 0
         });
+        self.proofs.entry((who, disk)).or_default().listed = keys.to_vec();
         let state = self.register_state(who, disk);
         state.empty_since = if keys.is_empty() { state.empty_since.or(Some(now)) } else { None };
         state.seen_fenced |= state.done && state.preempted && !ordered && !keys.is_empty() && !keys.contains(&own);
@@ -304,7 +305,10 @@ impl Checker {
             // release long after its proof.
             let opened = self.incarnations.get(&who).and_then(|entry| entry.gate);
             let registered = who == coordinator || opened.is_some_and(|(at, _)| at <= *keys_at);
-            if registered && !keys.contains(&PrKey::new(self.settings.cluster, who.0, who.1)) {
+            // With all nodes present the ports do not matter, and READ KEYS is a proof without a later READ FULL STATUS.
+            let key = PrKey::new(self.settings.cluster, who.0, who.1);
+            let was_read = keys.contains(&key) || (has_all && proof.listed.contains(&key));
+            if registered && !was_read {
                 return Err(format!("the key of member {} was missing", who.0));
             }
         }
