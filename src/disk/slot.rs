@@ -204,10 +204,10 @@ pub fn resolve(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&
 /// The newest copy, if both are valid and come from two consecutive writes. `signed` is as for [`resolve`].
 ///
 /// A node reads the disk between two writes, and stops writing to one that is not its own. So a disk that its path
-/// leads to by mistake gets one copy, and never this pair.
+/// leads to by mistake gets one copy, and never this pair. A new incarnation continues the sequence.
 pub fn consecutive(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&Key, u128)>) -> Option<Slot> {
     let (a, b) = (read_copy(copy_a, 0, owner, signed).ok()?, read_copy(copy_b, 1, owner, signed).ok()?);
-    let is_pair = (a.incarnation, a.disk) == (b.incarnation, b.disk) && a.sequence.abs_diff(b.sequence) == 1;
+    let is_pair = a.disk == b.disk && a.sequence.abs_diff(b.sequence) == 1;
     is_pair.then_some(if a.sequence > b.sequence { a } else { b })
 }
 

@@ -130,6 +130,7 @@ macro_rules! each_directed_scenario {
             f65_coordinator_that_registers_again_needs_a_new_view,
             f67_foreign_disk_with_stray_slots_is_not_used,
             f67_header_is_repaired_only_right_after_a_read,
+            f67_nodes_that_boot_together_need_no_header,
             f68_mixed_holders_cost_one_change_of_coordinator,
             f31_joiner_that_lost_nothing_gets_no_order,
             f31_coordinator_that_lost_nothing_gets_no_order,

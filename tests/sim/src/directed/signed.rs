@@ -159,3 +159,21 @@ pub(super) fn f67_header_is_repaired_only_right_after_a_read() {
     }
     check_recovery(world);
 }
+
+/// F67: the header is damaged, and every slot has one copy of the last boot and one of this.
+pub(super) fn f67_nodes_that_boot_together_need_no_header() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    let all = set(&[1, 2, 3, 4, 5]);
+    world.run_to(world.now() + S);
+    all.iter().for_each(|id| world.power_off(id));
+    world.run_to(world.now() + S);
+    world.forge_record(None, 0, 0);
+    for id in all.iter() {
+        world.power_on(id, 0);
+        stop(&mut world, id, |action| matches!(action, Action::QdiskWrite { .. }));
+        pause_at(&mut world, id, |action| matches!(action, Action::QdiskRead { .. }));
+    }
+    all.iter().for_each(|id| world.resume(id));
+    reach(&mut world, "the header is repaired", |world| world.counters.repairs > 0);
+    check_recovery(world);
+}
