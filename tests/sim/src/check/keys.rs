@@ -135,13 +135,28 @@ impl Checker {
         }
     }
 
-    /// The target executed a REGISTER.
-    pub fn register_landed(&mut self, now: Micros, disk: u8, key: PrKey) {
-        let Some(who) = self.owner(key) else { return };
-        let state = *self.register_state(who, disk);
+    /// The target executed a REGISTER. Returns whether the key counts as one that came back: an earlier state of the
+    /// target has shown it while this ordered REGISTER was on its way, so the fence took that for its arrival.
+    pub fn register_landed(&mut self, now: Micros, disk: u8, key: PrKey) -> bool {
+        let Some(who) = self.owner(key) else { return false };
+        let ordered = self.was_ordered(who, disk);
+        let state = self.register_state(who, disk);
+        if state.preempted && state.came_back && ordered {
+            state.preempted = false;
+            return true;
+        }
         if state.preempted {
             self.fail("I5", now, format!("key {key} is back on disk {disk} after it was preempted"));
         }
+        false
+    }
+
+    /// Whether some view orders this incarnation to register again on this disk.
+    fn was_ordered(&self, who: IncarnationId, disk: u8) -> bool {
+        self.views.values().any(|known| {
+            let view = &known.view;
+            view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.lost_disks & 1 << disk != 0
+        })
     }
 
     /// A target lost all its registrations, or an outside initiator cleared them and left none of its own. The nodes
@@ -244,10 +259,7 @@ impl Checker {
     pub fn keys_shown(&mut self, now: Micros, who: IncarnationId, disk: u8, keys: &[PrKey]) {
         let own = PrKey::new(self.settings.cluster, who.0, who.1);
         // A member that was ordered to register again expects its key to be missing.
-        let ordered = self.views.values().any(|known| {
-            let view = &known.view;
-            view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.lost_disks & 1 << disk != 0
-        });
+        let ordered = self.was_ordered(who, disk);
         self.proofs.entry((who, disk)).or_default().listed = keys.to_vec();
         let state = self.register_state(who, disk);
         state.empty_since = if keys.is_empty() { state.empty_since.or(Some(now)) } else { None };

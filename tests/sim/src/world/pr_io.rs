@@ -214,8 +214,8 @@ impl World {
         if let Some((_, key)) = effects.registered {
             self.tell(|| format!("   disk {disk}: key {key} registered"));
             // A further path may register after a fence. It carries no write then, which I4 verifies.
-            if !self.is_idle_path(node, disk, nexus) {
-                self.checker.register_landed(self.now, index, key);
+            if !self.is_idle_path(node, disk, nexus) && self.checker.register_landed(self.now, index, key) {
+                self.disks[disk].returned.push(key);
             }
         }
         for (nexus, key) in &effects.removed {
