@@ -471,8 +471,9 @@ impl Node {
         let running = self.victims_running(&led);
         let unaborted = self.unaborted_victims(&led);
         let acks = self.unacknowledged(view);
-        if self.settings.watchdog().is_some() && !running.is_empty() {
-            Waiting::Watchdogs { victims: running, left_ms: self.watchdogs_fire_in_ms(&led) }
+        let left_ms = self.watchdogs_fire_in_ms(&led);
+        if self.settings.watchdog().is_some() && !running.is_empty() && left_ms != Some(0) {
+            Waiting::Watchdogs { victims: running, left_ms }
         } else if !unaborted.is_empty() {
             Waiting::Abort(unaborted)
         } else if let Some(wait) = self.drain_wait() {
