@@ -56,7 +56,7 @@ impl Node {
             let since_ms = release.since_ms.max(self.drain_end_ms());
             let late = self.now_ms > since_ms + fence_timeout_ms + self.abort_allowance_ms()
                 && self.unprovable_aborts(&view).is_empty();
-            if (late || self.others_reach_the_disks(&view)) && self.self_fenced.is_none() && !release.was_proven {
+            if (late || self.others_reach_the_disks(&view)) && !self.is_over() && !release.was_proven {
                 step.trace(Trace::CannotFence);
                 self.cannot_fence_until_ms = self.now_ms + fence_timeout_ms;
                 self.step_down(step);
