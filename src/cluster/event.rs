@@ -125,7 +125,7 @@ pub enum System {
 pub type Op = u64;
 
 /// The output of a step. The caller carries out all actions, in order, before the next step.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Send a frame to each of these nodes.
     Send {
@@ -227,7 +227,7 @@ pub enum Action {
 }
 
 /// A damaged quorum disk record, to be rewritten by a node other than its owner.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Repair {
     /// The last known contents of a slot whose owner has stopped writing it.
     Slot(Slot),

@@ -17,7 +17,7 @@ pub const PAUSE_MS_MAX: u32 = 600_000;
 const LEARNING_MS: u64 = 3_600_000;
 
 /// The standstill that a peer is forgiven at present, with the reason.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Forgiven {
     /// `forgive_ms`.
     AsConfigured,

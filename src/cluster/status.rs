@@ -17,7 +17,7 @@ use crate::disk::{DiskError, HeaderFault, Standing};
 use crate::scsi::{Held, PrError, TYPE_WERO};
 
 /// Everything the status commands print.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Status {
     /// This node.
     pub node: NodeId,
@@ -177,7 +177,7 @@ pub enum Waiting {
 }
 
 /// A configured node as this one sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct NodeStatus {
     /// Id.
     pub id: NodeId,
@@ -221,7 +221,7 @@ pub struct NodeStatus {
 }
 
 /// The quorum disk as this node sees it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct QdiskStatus {
     /// Configured votes.
     pub votes: u16,
@@ -250,7 +250,7 @@ pub struct QdiskStatus {
 }
 
 /// A data disk as this node sees it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DataStatus {
     /// It answers in time, and its target was not refused.
     pub usable: bool,

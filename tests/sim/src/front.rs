@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use argh::FromArgs;
@@ -13,8 +13,8 @@ use quorate::scsi::target::Personality;
 use crate::options::{Accident, Fault, Options};
 use crate::overrides::{Nuisance, Overrides, parse_accident, parse_faults, parse_target, parse_without};
 use crate::report::{Counters, Report};
-use crate::run_caught;
 use crate::shrink::Shrink;
+use crate::{digest, directed, run_caught};
 
 /// Prints a line to stdout. A closed pipe is ignored, so that it cannot change the verdict.
 pub fn say(line: fmt::Arguments) {
@@ -59,6 +59,9 @@ struct Arguments {
     /// print the totals as JSON
     #[argh(switch)]
     json: bool,
+    /// print a hash of all that the cores have done, for each directed scenario and each seed
+    #[argh(switch)]
+    digest: bool,
     /// fence by watchdog in every world (by default in one of six)
     #[argh(switch)]
     watchdog: bool,
@@ -133,7 +136,11 @@ pub fn command(name: &str, words: &[&str]) -> ExitCode {
         note(format_args!("sim: --accident excludes --faults, --for, --applies and --watchdog"));
         return ExitCode::from(2);
     }
-    let work = || if let Some(seed) = arguments.seed { one(name, seed, &arguments) } else { many(name, &arguments) };
+    let work = || match arguments.seed {
+        _ if arguments.digest => digests(name, &arguments),
+        Some(seed) => one(name, seed, &arguments),
+        None => many(name, &arguments),
+    };
     // A panic counts as a violation and is reported as one.
     std::panic::set_hook(Box::new(|_| {}));
     let held = std::thread::scope(|scope| {
@@ -205,12 +212,7 @@ fn many(name: &str, arguments: &Arguments) -> bool {
             }
         }
     };
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        for _ in 0..arguments.jobs.unwrap_or(cores) {
-            std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
-        }
-    });
+    on_all_threads(arguments, work);
     let every_world = Overrides { watchdog: arguments.watchdog, services: arguments.services, ..Overrides::default() };
     let mut sums = sums.into_inner().expect("no thread died");
     sums.failed.sort_unstable();
@@ -219,6 +221,39 @@ fn many(name: &str, arguments: &Arguments) -> bool {
         smaller(name, *seed, checker, every_world);
     }
     sums.failed.is_empty()
+}
+
+fn on_all_threads(arguments: &Arguments, work: impl Fn() + Sync) {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for _ in 0..arguments.jobs.unwrap_or(cores) {
+            std::thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, &work).expect("a thread");
+        }
+    });
+}
+
+/// Prints one line for each scenario and seed, as they end. `--seed` leaves the scenarios out.
+fn digests(name: &str, arguments: &Arguments) -> bool {
+    let (scenarios, seeds) = match arguments.seed {
+        Some(seed) => (&[][..], seed..seed + 1),
+        None => (directed::ALL, arguments.from..arguments.from + arguments.seeds),
+    };
+    let (left, held) = (Mutex::new((scenarios.iter(), seeds)), AtomicBool::new(true));
+    let tell = |test: &dyn fmt::Display, (passed, digest): (bool, u64)| {
+        say(format_args!("{test} {digest:016x}{}", if passed { "" } else { " FAILED" }));
+        held.fetch_and(passed, Ordering::Relaxed);
+    };
+    let next_scenario = || left.lock().expect("no thread died").0.next();
+    let next_seed = || left.lock().expect("no thread died").1.next();
+    on_all_threads(arguments, || {
+        while let Some(scenario) = next_scenario() {
+            tell(&scenario.name, digest::of(|| std::panic::catch_unwind(scenario.play).is_ok()));
+        }
+        while let Some(seed) = next_seed() {
+            tell(&seed, digest::of(|| run_caught(options(name, seed, &arguments.overrides())).violation.is_none()));
+        }
+    });
+    held.into_inner()
 }
 
 fn take(seed: u64, report: &Report, arguments: &Arguments, sums: &Mutex<Sums>) {

@@ -15,6 +15,7 @@
 //! | [`world`] | machines, network, disks, faults |
 //! | [`check`] | the checkers |
 //! | [`coverage`] | which inputs of the core the random worlds have drawn |
+//! | [`digest`] | a hash of all that the cores of a run have done |
 //! | [`directed`] | scenarios that steer into the known counterexamples |
 //! | [`unit`] | a data disk: the product's target model behind SCSI bytes, with the quirks of real targets |
 //! | [`device_server`] | the SCSI bytes |
@@ -29,6 +30,7 @@ pub mod check;
 pub mod clock;
 pub mod coverage;
 pub mod device_server;
+pub mod digest;
 pub mod directed;
 pub mod explore;
 pub mod fault;

@@ -33,6 +33,16 @@ fn the_same_seed_gives_the_same_trace() {
 }
 
 #[test]
+fn a_digest_changes_with_the_run_and_with_nothing_else() {
+    let digest = |seed, trace| {
+        let mut world = World::new(Options { seed, trace, ..Options::calm(3, true) });
+        quorate_sim::digest::of(|| world.run_to(5 * S)).1
+    };
+    assert_eq!(digest(1, false), digest(1, true));
+    assert_ne!(digest(1, false), digest(2, false));
+}
+
+#[test]
 fn a_cloned_world_continues_like_the_original() {
     let mut world = World::new(Options { trace: true, ..Options::draw(4) });
     world.run_to(20 * S);

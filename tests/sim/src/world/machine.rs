@@ -423,6 +423,7 @@ impl World {
         {
             self.checker.fail("assert", self.now, format!("n{}: {}", node + 1, crate::panic_text(panic.as_ref())));
         }
+        crate::digest::add_step(core, now_ms, &actions, &machine.log, machine.logged);
         self.counters.steps += 1;
         if !actions.iter().any(|action| matches!(action, Action::SelfFence(_) | Action::Left(_))) {
             self.checker.continues(self.now, who);
