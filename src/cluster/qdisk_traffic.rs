@@ -186,6 +186,11 @@ impl Node {
                 Some(header)
             }
             Err(fault) => {
+                if self.qdisk.header_fault.is_none() && self.qdisk.unread_write {
+                    // The last write may have gone to this other disk. If the next one went there as well, the two
+                    // must not look consecutive (`disk::slot::consecutive`). The parity selects the copy, and stays.
+                    self.qdisk.sequence += 2;
+                }
                 if self.qdisk.header_fault.replace(fault) != Some(fault) {
                     step.trace(Trace::QdiskFault(fault));
                 }

@@ -203,8 +203,9 @@ pub fn resolve(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&
 
 /// The newest copy, if both are valid and come from two consecutive writes. `signed` is as for [`resolve`].
 ///
-/// A node reads the disk between two writes, and stops writing to one that is not its own. So a disk that its path
-/// leads to by mistake gets one copy, and never this pair. A new incarnation continues the sequence.
+/// A node reads the disk between two writes. If it finds one that is not its own, it stops writing, and leaves a gap in
+/// its sequence. So a disk that its path leads to by mistake gets this pair only if the read between the two writes
+/// goes to the right disk again. A new incarnation continues the sequence.
 pub fn consecutive(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&Key, u128)>) -> Option<Slot> {
     let (a, b) = (read_copy(copy_a, 0, owner, signed).ok()?, read_copy(copy_b, 1, owner, signed).ok()?);
     let is_pair = a.disk == b.disk && a.sequence.abs_diff(b.sequence) == 1;

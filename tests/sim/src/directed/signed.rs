@@ -177,3 +177,29 @@ pub(super) fn f67_nodes_that_boot_together_need_no_header() {
     reach(&mut world, "the header is repaired", |world| world.counters.repairs > 0);
     check_recovery(world);
 }
+
+/// F67: the path comes back for one read, and so the next write goes to the foreign disk as well.
+pub(super) fn f67_two_excursions_of_a_path_make_no_twin() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    world.make_other_qdisk(Strange::Ext4, 79);
+    for length in [2 * S, 20 * S] {
+        world.redirect_qdisk(node(2), false);
+        pause_at(&mut world, node(2), |action| matches!(action, Action::QdiskWrite { .. }));
+        world.redirect_qdisk(node(2), true);
+        world.resume(node(2));
+        world.run_to(world.now() + length);
+        assert!(world.status_of(node(2)).unwrap().qdisk.unwrap().fault.is_some(), "it passes for the quorum disk");
+    }
+    check_recovery(world);
+}
+
+/// The header is damaged, and a slot with promises is blank.
+pub(super) fn t2_wiped_disk_is_not_used() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    world.power_off(node(1));
+    reach(&mut world, "1 is evicted", |world| world.all_in(set(&[2, 3, 4, 5])));
+    world.zero_qdisk_up_to(node(1));
+    world.run_to(world.now() + 20 * S);
+    assert!(world.status_of(node(2)).unwrap().qdisk.unwrap().fault.is_some(), "the disk is still used");
+    holds(&world);
+}

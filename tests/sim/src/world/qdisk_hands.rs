@@ -82,4 +82,11 @@ impl World {
     pub fn new_qdisk(&mut self, uuid: u128) {
         self.format_qdisk(uuid, false);
     }
+
+    /// Overwrites the start of the qdisk with zeros, up to the last record of this node.
+    pub fn zero_qdisk_up_to(&mut self, node: NodeId) {
+        let is_later = |offset: &usize| self.qdisk.owner_of(*offset) > Some(node.index());
+        let end = (0..self.qdisk.units()).map(|unit| self.qdisk.offset_of(unit)).find(is_later);
+        self.qdisk.plant((0, vec![0; end.unwrap_or(self.qdisk.bytes())]));
+    }
 }
