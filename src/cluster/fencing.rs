@@ -161,6 +161,9 @@ impl Node {
                 {
                     refused = refused.or(Some(proof));
                 }
+                // A rival must be fenced on the refusing disk first. A machine that has rebooted since is no rival.
+                Proof::Command(_, PrCommand::Preempt { victim, .. } | PrCommand::PreemptAbort { victim, .. })
+                    if refused.is_some() && !self.is_superseded(view, victim) => {}
                 proof => return proof,
             }
         }
@@ -181,6 +184,11 @@ impl Node {
             step.trace(Trace::Proven(view.id));
         }
         Proof::Done
+    }
+
+    /// Does the view know a later incarnation of this key's owner?
+    fn is_superseded(&self, view: &View, key: PrKey) -> bool {
+        key.owner(self.settings.cluster).is_some_and(|(node, incarnation)| incarnation < view.incarnations.of(node))
     }
 
     /// Notes the victims that were ordered to register again, and whose keys the proof has read. That is a fact and not

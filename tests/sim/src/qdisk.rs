@@ -302,6 +302,11 @@ impl Qdisk {
         )
     }
 
+    /// Makes the other disk a copy of this one.
+    pub fn place_copy(&mut self) {
+        self.strange = self.own.clone();
+    }
+
     /// Prepares the foreign disk, for nodes whose paths are then redirected to it.
     pub fn place(&mut self, what: Strange, uuid: u128) {
         let header = self.header_of(uuid, false);

@@ -218,3 +218,20 @@ pub(super) fn f68_mixed_holders_cost_one_change_of_coordinator() {
     assert!(world.run_until(limit, |world| world.all_in(set(&[1, 2]))), "the coordinators take turns");
     check_recovery(world);
 }
+
+/// F68: in a second history, node 1 is refused on the first disk. So it must not fence its rival on the second.
+pub(super) fn f68_first_disk_still_decides_a_race() {
+    let (mut world, ..) = all_in(Options { data_disks: 2, ..Options::calm(2, true).on(Personality::Lio) });
+    world.reserve_by_hand(node(1), 0, quorate::scsi::TYPE_WERO);
+    world.reserve_by_hand(node(2), 1, quorate::scsi::TYPE_WERO);
+    world.run_to(world.now() + 2 * S);
+    world.power_off(node(1));
+    world.cut(&[node(1)], &[node(2)], true);
+    world.copy_qdisk();
+    world.redirect_qdisk(node(1), true);
+    let key = world.key_of(node(2));
+    world.pause(node(2), false);
+    world.power_on(node(1), S);
+    reach(&mut world, "1 leads alone", |world| led_by(world, node(1)).is_some_and(|view| view.members == set(&[1])));
+    assert!(!world.run_until(20 * S, |world| !world.keys(1).contains(&key)), "2 is fenced on the second disk only");
+}

@@ -133,6 +133,7 @@ macro_rules! each_directed_scenario {
             f67_nodes_that_boot_together_need_no_header,
             f67_two_excursions_of_a_path_make_no_twin,
             f68_mixed_holders_cost_one_change_of_coordinator,
+            f68_first_disk_still_decides_a_race,
             f31_joiner_that_lost_nothing_gets_no_order,
             f31_coordinator_that_lost_nothing_gets_no_order,
             i8_coordinator_registers_again_last,

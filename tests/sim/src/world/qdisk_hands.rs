@@ -89,4 +89,10 @@ impl World {
         let end = (0..self.qdisk.units()).map(|unit| self.qdisk.offset_of(unit)).find(is_later);
         self.qdisk.plant((0, vec![0; end.unwrap_or(self.qdisk.bytes())]));
     }
+
+    /// Makes the other disk a copy of the qdisk. Two histories are possible then.
+    pub fn copy_qdisk(&mut self) {
+        self.qdisk.place_copy();
+        self.checker.qdisk_lied = true;
+    }
 }
