@@ -512,8 +512,9 @@ impl World {
     /// Redirects paths to the foreign disk, or back to the cluster's own.
     pub(super) fn redirect_qdisk_paths(&mut self, node: Option<usize>, elsewhere: bool) {
         for path in (0..self.machines.len()).filter(|path| node.is_none_or(|only| only == *path)) {
-            self.qdisk.paths[path].elsewhere = elsewhere;
-            self.slot_damaged(path);
+            if std::mem::replace(&mut self.qdisk.paths[path].elsewhere, elsewhere) || elsewhere {
+                self.slot_damaged(path);
+            }
         }
     }
 
