@@ -23,6 +23,8 @@ pub struct RegisterState {
     pub preempted: bool,
     /// The key was gone, and came back with an earlier state of the target.
     pub came_back: bool,
+    /// Since then its owner has neither read the key nor registered.
+    pub came_back_unseen: bool,
     /// The node has read the keys since and can tell that it was fenced.
     pub seen_fenced: bool,
     /// The PREEMPT came from an initiator outside the cluster.
@@ -141,7 +143,7 @@ impl Checker {
         let Some(who) = self.owner(key) else { return false };
         let ordered = self.was_ordered(who, disk);
         let state = self.register_state(who, disk);
-        if state.preempted && state.came_back && ordered {
+        if std::mem::take(&mut state.came_back_unseen) && state.preempted && ordered {
             state.preempted = false;
             return true;
         }
@@ -188,7 +190,9 @@ impl Checker {
         for key in now {
             let Some(owner) = self.owner(*key) else { continue };
             let state = self.register_state(owner, disk);
-            state.came_back |= state.preempted || !before.contains(key);
+            let came_back = state.preempted || !before.contains(key);
+            state.came_back |= came_back;
+            state.came_back_unseen |= came_back;
             (state.preempted, state.from_outside) = (false, false);
         }
     }
@@ -260,8 +264,9 @@ impl Checker {
         let own = PrKey::new(self.settings.cluster, who.0, who.1);
         // A member that was ordered to register again expects its key to be missing.
         let ordered = self.was_ordered(who, disk);
-        self.proofs.entry((who, disk)).or_default().listed = keys.to_vec();
+        self.proofs.entry((who, disk)).or_default().listed = (now, keys.to_vec());
         let state = self.register_state(who, disk);
+        state.came_back_unseen &= !keys.contains(&own);
         state.empty_since = if keys.is_empty() { state.empty_since.or(Some(now)) } else { None };
         state.seen_fenced |= state.done && state.preempted && !ordered && !keys.is_empty() && !keys.contains(&own);
     }
@@ -319,7 +324,8 @@ impl Checker {
             let registered = who == coordinator || opened.is_some_and(|(at, _)| at <= *keys_at);
             // With all nodes present the ports do not matter, and READ KEYS is a proof without a later READ FULL STATUS.
             let key = PrKey::new(self.settings.cluster, who.0, who.1);
-            let was_read = keys.contains(&key) || (has_all && proof.listed.contains(&key));
+            let (listed_at, listed) = &proof.listed;
+            let was_read = keys.contains(&key) || (has_all && *listed_at >= committed && listed.contains(&key));
             if registered && !was_read {
                 return Err(format!("the key of member {} was missing", who.0));
             }

@@ -89,8 +89,8 @@ pub struct IncarnationRecord {
 pub struct Proof {
     /// READ KEYS: the time of the target's answer, and the keys.
     pub keys: Option<(Micros, Vec<PrKey>)>,
-    /// The last answer to READ KEYS itself.
-    pub listed: Vec<PrKey>,
+    /// The last answer to READ KEYS itself, and when the core got it.
+    pub listed: (Micros, Vec<PrKey>),
     /// READ RESERVATION: the time of the target's answer, and the reservation.
     pub held: Option<(Micros, Option<Held>)>,
 }

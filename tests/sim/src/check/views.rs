@@ -149,9 +149,12 @@ impl Checker {
     }
 
     /// An operator has a lost slot replaced by one without promises. A view that this node committed with the qdisk's
-    /// votes is then unknown to the next one with them, as in the gap B4.
-    pub fn slot_given_up(&mut self, node: NodeId) {
-        let recorded = |known: &&mut Known| known.view.holds_qdisk && known.view.coordinator() == Some(node);
+    /// votes is then unknown to the next one with them, as in the gap B4, unless the other slots show it or a later
+    /// one: `elsewhere` is their highest.
+    pub fn slot_given_up(&mut self, node: NodeId, elsewhere: Option<ViewId>) {
+        let recorded = |Known { view, .. }: &&mut Known| {
+            view.holds_qdisk && view.coordinator() == Some(node) && Some(view.id) > elsewhere
+        };
         self.views.values_mut().filter(recorded).for_each(|known| known.given_up = true);
     }
 

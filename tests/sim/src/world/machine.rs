@@ -403,7 +403,10 @@ impl World {
         if let Input::Acknowledge(owner) = input
             && core.status(now_ms).qdisk.is_some_and(|qdisk| qdisk.lost.contains(owner))
         {
-            self.checker.slot_given_up(owner);
+            let others = (0..usize::from(self.options.nodes)).filter(|other| *other != owner.index());
+            let slots = others.filter_map(|other| self.qdisk.slot(other).valid().copied());
+            let committed = slots.filter(|slot| slot.phase >= Phase::Committed).filter_map(|slot| slot.accepted);
+            self.checker.slot_given_up(owner, committed.map(|held| held.view.id).max());
         }
         if let Input::PrDone(disk, _, outcome) = &input
             && let Ok(PrReply::Keys { keys, .. }) = &**outcome
