@@ -604,7 +604,7 @@ fn the_largest_cluster_fits_into_80_columns() {
                 id: node(id),
                 heard_ms_ago: Some(u64::MAX),
                 longest_silence_ms: u64::MAX,
-                forgiven: quorate::cluster::patience::Forgiven::Learned(u64::MAX),
+                forgiven: quorate::cluster::status::Forgiven::Learned(u64::MAX),
                 ..row.clone()
             })
             .unwrap();

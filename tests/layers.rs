@@ -159,3 +159,48 @@ fn unsafe_code_is_in_one_module() {
         assert_eq!(here, path == "drv/sys.rs" || path.starts_with("drv/sys/"), "src/{path}");
     }
 }
+
+/// The directories of the core, each with the words that its files must not contain.
+const BORDERS: [(&str, &[&str]); 6] = [
+    ("state", &["rules", "policy", "Policy", "State", "Node", "&mut Cx"]),
+    ("rules", &["policy", "Policy", "Node", "Step", "&mut"]),
+    ("policy", &["Node", "&mut State", "&mut Cx", "Action", "Message", "step.push", "step.send", "next_op"]),
+    ("status", &["Node", "&mut"]),
+    ("lockspaces", &["Policy", "Node", "&mut State", "&mut Cx"]),
+    ("services", &["Policy", "Node", "&mut State", "&mut Cx"]),
+];
+
+fn has_word(code: &str, word: &str) -> bool {
+    let is_apart = |c: Option<char>| !c.is_some_and(|c| c.is_alphanumeric() || c == '_');
+    code.match_indices(word)
+        .any(|(at, _)| is_apart(code[..at].chars().next_back()) && is_apart(code[at + word.len()..].chars().next()))
+}
+
+#[test]
+fn the_core_keeps_its_borders() {
+    for (directory, words) in BORDERS {
+        for (path, code) in code_of(&format!("cluster/{directory}")) {
+            words.iter().for_each(|word| assert!(!has_word(&code, word), "src/{path} must not name `{word}`"));
+        }
+    }
+}
+
+#[test]
+fn no_part_of_the_state_names_another() {
+    let parts =
+        ["Acceptor", "Configs", "Departures", "Disks", "Lease", "Member", "Peers", "Proposer", "Qdisk", "Startup"];
+    for (path, code) in code_of("cluster/state").iter().filter(|(path, _)| path != "cluster/state/mod.rs") {
+        let is_own = |part: &str| path.starts_with(&format!("cluster/state/{}", part.to_lowercase()));
+        for import in imports(code) {
+            assert!(parts.iter().all(|part| is_own(part) || !has_word(&import, part)), "src/{path} imports {import}");
+        }
+    }
+}
+
+/// `gate::permit` is the only source of a `GatePermit`, so no other place may emit the action.
+#[test]
+fn one_place_opens_the_gate() {
+    let opens = |(_, code): &(String, String)| code.contains("Action::OpenGate");
+    let files: Vec<String> = code_of("cluster").into_iter().filter(opens).map(|(path, _)| path).collect();
+    assert_eq!(files, ["cluster/node/transitions.rs"]);
+}

@@ -334,7 +334,7 @@ pub struct Settings {
     pub qdisk: Option<QdiskSettings>,
     /// Number of data disks with reservations, at most `DATA_DISKS_MAX`; 0 with watchdog fencing.
     pub data_disks: u8,
-    /// The quorum disk is on the LUN of the first data disk, so that disk's reservation applies to it (see `same_lun`).
+    /// The quorum disk is on the LUN of the first data disk, so that disk's reservation applies to it too.
     pub shares_lun: bool,
     /// Timing.
     pub timing: config::Timing,
@@ -390,6 +390,23 @@ impl Settings {
             wait_for_all: cluster.wait_for_all,
             services: cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect(),
         }
+    }
+
+    /// Can a running node change from these settings to `next`? Nodes, votes and timing may differ, but nothing that is
+    /// tied to a device, a reservation key or an earlier promise.
+    pub fn may_become(&self, next: &Settings, me: NodeId) -> bool {
+        let watchdog = self.fencing.watchdog.is_some();
+        // A watchdog lease depends on every configured node, so changing these needs a reboot.
+        let same_voters = (self.nodes, self.votes, self.timing) == (next.nodes, next.votes, next.timing);
+        next.config_version > self.config_version
+            && next.nodes.contains(me)
+            && self.cluster == next.cluster
+            && self.qdisk.is_some() == next.qdisk.is_some()
+            && self.data_disks == next.data_disks
+            && self.shares_lun == next.shares_lun
+            && self.fencing == next.fencing
+            && self.wait_for_all == next.wait_for_all
+            && (!watchdog || (same_voters && self.qdisk == next.qdisk))
     }
 
     /// Identifies the configuration by all settings that affect decisions, and by its key. Nodes with different stamps

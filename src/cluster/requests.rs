@@ -1,8 +1,7 @@
-//! Types of `operator`: requests, the reasons why they are refused, the record of former members, and the alarms that
-//! wait for `dismiss`.
+//! What an operator is told: why a request is refused, the record of former members, and the alarms that wait for
+//! `dismiss`.
 
 use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
-use crate::wire::EvictionRequest;
 
 /// Size of the departure history. When it is full, the oldest entry is dropped.
 pub const DEPARTURES_MAX: usize = 16;
@@ -79,15 +78,4 @@ pub struct LastingAlarms {
     pub unfinished_steps: u32,
     /// The nodes whose keys have come back after they were fenced. They may have written.
     pub returned_keys: NodeSet,
-}
-
-/// The operator request in progress on this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum OperatorRequest {
-    /// There is none.
-    None,
-    /// Evict a member. The request expires at the given time.
-    Fence(EvictionRequest, u64),
-    /// Leave the cluster.
-    Leave,
 }

@@ -95,3 +95,12 @@ impl<'a> Step<'a> {
         (random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 32) % below.max(1)
     }
 }
+
+#[cfg(test)]
+impl Step<'_> {
+    /// Calls a part of a step, and drops its actions.
+    pub fn of_test<T>(now_ms: u64, part: impl FnOnce(&mut Step<'_>) -> T) -> T {
+        let counters = Counters { op: 0, slot_version: 1, random: 1 };
+        part(&mut Step::new(now_ms, counters, &mut Actions::new(), &mut Ring::new()))
+    }
+}

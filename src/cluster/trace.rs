@@ -204,7 +204,7 @@ pub enum Trace {
     SelfFence(SelfFence),
 }
 
-/// The wait for the writes that are queued in one data disk (see `drain`).
+/// The wait for the writes that are queued in one data disk (see `state::disks::drain`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DrainWait {
     /// The time that is left.

@@ -26,6 +26,11 @@ impl Ballot {
             self.cold.insert(node);
         }
     }
+
+    /// All nodes that agreed.
+    pub fn nodes(&self) -> NodeSet {
+        self.warm.union(self.cold)
+    }
 }
 
 /// The sum of the votes of these nodes.
@@ -55,7 +60,7 @@ pub fn is_quorum(settings: &Settings, ballot: Ballot, first: bool) -> bool {
     let warm = votes_of(settings, ballot.warm);
     let all = warm + votes_of(settings, ballot.cold);
     let voting: NodeSet = settings.nodes.iter().filter(|node| settings.votes[node.index()] > 0).collect();
-    let all_agree = voting.is_subset(ballot.warm.union(ballot.cold));
+    let all_agree = voting.is_subset(ballot.nodes());
     match settings.qdisk {
         Some(qdisk) if ballot.qdisk => all + u32::from(qdisk.votes) >= needed,
         Some(_) => warm >= needed || (all_agree && all >= needed),

@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter};
 
 use crate::base::directives::Verb;
 use crate::base::limits::NAME_BYTES_MAX;
-use crate::cluster::patience::PAUSE_MS_MAX;
+use crate::cluster::PAUSE_MS_MAX;
 
 /// A request argument of at most N bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -58,7 +58,7 @@ pub fn released() -> Status {
             standing: Standing::all().difference(Standing::CANNOT_FENCE),
             score: 2,
             heard_ms_ago: Some(40 * u64::from(id)),
-            forgiven: quorate::cluster::patience::Forgiven::AsConfigured,
+            forgiven: quorate::cluster::status::Forgiven::AsConfigured,
             longest_silence_ms: [0, 412, 398, 3_140, 405][usize::from(id) - 1],
             slot_ms_ago: Some(90 * u64::from(id)),
             returned_keys: NodeSet::EMPTY,

@@ -6,7 +6,7 @@
 //!
 //! [`SpaceCoordinator`] runs on the coordinator and decides. [`Spaces`] runs on every node: it carries out the
 //! coordinator's orders and reports. Both are separate state machines, so that tests can try every ordering of events.
-//! `space_traffic` connects them with the node.
+//! `glue` connects them with the node.
 //!
 //! A *change* gives one lockspace new members, in two steps:
 //!
@@ -22,6 +22,7 @@
 //! while a message about its earlier stay is in flight.
 
 mod coordinator;
+pub(super) mod glue;
 mod spaces;
 
 pub use coordinator::{Orders, SpaceCoordinator, WaitingFor};

@@ -21,6 +21,7 @@
 
 mod context;
 mod exchange;
+pub(super) mod glue;
 mod instance;
 mod overview;
 mod planner;

@@ -166,7 +166,7 @@ impl Paths {
     }
 
     /// On LIO, removing such a key revokes the access of the present registration. The core repairs that for one path
-    /// (`cluster::earlier_key`), so the others wait until the key is gone.
+    /// (`cluster::rules::register`), so the others wait until the key is gone.
     fn has_earlier_key(&self) -> bool {
         self.admission.own.is_some_and(|(own, _)| self.keys.iter().any(|key| key.is_earlier_than(own)))
     }

@@ -6,7 +6,7 @@ use super::super::facts::{Mismatch, Snapshot};
 use super::super::json::Json;
 use super::super::words::{Age, MaybeAge, WithNames};
 use super::super::wrap::Wrap;
-use crate::cluster::patience::Forgiven;
+use crate::cluster::status::Forgiven;
 use crate::cluster::status::NodeStatus;
 use crate::disk::Standing;
 

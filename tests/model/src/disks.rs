@@ -1,4 +1,4 @@
-//! Commands to the disks: the qdisk cycle, registration and audit (`qdisk_traffic.rs`, `data_traffic.rs`).
+//! Commands to the disks: the qdisk cycle, registration and audit (`qdisk::cycle`, `disk::commands`).
 
 use crate::lore::{id, mask};
 use crate::model::{NOBODY, Steps};
@@ -69,7 +69,7 @@ impl Steps<'_> {
         self.emit("writes its slot", node, NOBODY, 0, s);
     }
 
-    /// A fresh check by acceptances (`check::ask_round`).
+    /// A fresh check by acceptances (`release::fresh_check`).
     fn round(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if self.model.is_quorum(node, n.yes_warm, n.yes_cold, false) {
@@ -88,7 +88,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Reads one more slot, or all remaining ones (`qdisk_traffic::qdisk_read`).
+    /// Reads one more slot, or all remaining ones (`storage::on_qdisk_read`).
     fn read_slots(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let others = self.model.all() & !(1 << node) & !n.seen;
@@ -183,13 +183,13 @@ impl Steps<'_> {
         }
     }
 
-    /// `member::ordered_to_register`.
+    /// `Member::is_ordered_to_register`.
     fn orders(&mut self, node: usize, disk: usize) -> bool {
         let n = self.s.nodes[node];
         n.committed != 0 && self.lore.get(n.committed).view.reregisters(id(node), disk)
     }
 
-    /// `member::may_register`, and the command is sent.
+    /// `register::may_register`, and the command is sent.
     fn register(&mut self, node: usize, disk: usize) {
         let n = self.s.nodes[node];
         if n.committed == 0 {
@@ -253,7 +253,7 @@ impl Steps<'_> {
     }
 
     /// A target that lost all registrations returns an empty key list; a fence leaves the key of the node that fenced
-    /// (`data_answers::take_keys`).
+    /// (`answers::take_keys`).
     fn key_is_gone(&mut self, node: usize, disk: usize) {
         let mut s = *self.s;
         if self.s.disks[disk].keys.iter().all(|key| *key == 0) {
@@ -300,7 +300,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Asks an acceptor again about a committed view (`acceptor::accept`).
+    /// Asks an acceptor again about a committed view (`paxos::judge_accept`).
     fn take_again(&mut self, s: &mut State, peer: usize, p: P) -> bool {
         let ballot = self.lore.get(p).term;
         let held = s.nodes[peer];
@@ -320,8 +320,8 @@ impl Steps<'_> {
         true
     }
 
-    /// Whether the node sees a view that excludes it and may be committed (`member::detect_exclusion`,
-    /// `member::poll_membership`).
+    /// Whether the node sees a view that excludes it and may be committed (`exclusion::on_qdisk`,
+    /// `release::poll_membership`).
     pub fn shut_out(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if !self.reads_qdisk(node) {

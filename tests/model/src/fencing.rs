@@ -1,4 +1,4 @@
-//! Fencing, proof, release, and the handshake with joiners (`fencing.rs`, `member::join_answer`).
+//! Fencing, proof, release, and the handshake with joiners (`fencing.rs`, `release::on_join_answer`).
 
 use crate::lore::mask;
 use crate::model::{NOBODY, Steps};
@@ -31,7 +31,7 @@ impl Steps<'_> {
         }
     }
 
-    /// The first disk decides; the others follow (`fencing::disk_proof`).
+    /// The first disk decides; the others follow (`proof::of_disk`).
     fn fence_and_prove(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let entry = self.lore.get(n.committed);
@@ -151,7 +151,7 @@ impl Steps<'_> {
     }
 
     /// A joiner's report, the check and the read of the keys that begin after it, and the reply
-    /// (`joiners::poll_joiners`).
+    /// (`release::poll_joins`).
     fn joiners(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let entry = self.lore.get(n.committed);
@@ -201,7 +201,7 @@ impl Steps<'_> {
         }
     }
 
-    /// `member::join_answer`.
+    /// `release::on_join_answer`.
     fn take_join_answer(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if n.answer == 0 || n.answer != n.committed || self.lore.get(n.answer).term < n.promised {

@@ -1,4 +1,4 @@
-//! How nodes learn of committed views (`member::learn`, `qdisk_traffic::learn_from_slots`).
+//! How nodes learn of committed views (`transitions::learn`, `storage::read_slots`).
 
 use crate::lore::id;
 use crate::model::{NOBODY, Steps};
@@ -42,7 +42,7 @@ impl Steps<'_> {
         }
     }
 
-    /// `member::learn`.
+    /// `transitions::learn`.
     pub fn learn(&mut self, s: &mut State, node: usize, p: P, shown: u8) {
         let entry = self.lore.get(p);
         let n = s.nodes[node];

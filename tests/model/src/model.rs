@@ -326,13 +326,13 @@ impl Steps<'_> {
         counter(seen.max().unwrap_or(0).max(self.s.nodes[node].promised))
     }
 
-    /// `node::Node::registered`.
+    /// `register::is_registered`.
     pub fn registered(&self, s: &State, node: usize) -> bool {
         s.nodes[node].warm != 0
             && s.nodes[node].registration[..self.model.disks].iter().all(|state| *state == reg::DONE)
     }
 
-    /// `quorum::qdisk_adopted`.
+    /// `quorum::qdisk_is_adopted`.
     fn adopted(&mut self, node: usize) -> bool {
         let n = &self.s.nodes[node];
         let uuid = u128::from(n.knows);
@@ -369,12 +369,12 @@ impl Steps<'_> {
         self.qdisk_usable(node) && self.s.low_score & 1 << node == 0 && self.adopted(node)
     }
 
-    /// `quorum::qdisk_adopted`, for other modules.
+    /// `quorum::qdisk_is_adopted`, for other modules.
     pub fn is_adopted(&mut self, node: usize) -> bool {
         self.adopted(node)
     }
 
-    /// The proposal that counts as a base (`acceptor_state::effective`).
+    /// The proposal that counts as a base (`Acceptor::effective`).
     pub fn effective(&mut self, p: P, shown: u8) -> P {
         if p != 0 && shown == phase::WITHDRAWN { self.lore.get(p).base } else { p }
     }
@@ -411,7 +411,7 @@ impl Steps<'_> {
         s.nodes[node] = Node { last: s.nodes[node].last, qdisk_down: s.nodes[node].qdisk_down, ..Node::default() };
     }
 
-    /// Withdraws the outstanding proposal and stops leading (`propose::step_down`).
+    /// Withdraws the outstanding proposal and stops leading (`transitions::step_down`).
     pub fn step_down(&mut self, s: &mut State, node: usize) {
         let outstanding = s.nodes[node].outstanding;
         if outstanding != 0 {
@@ -439,7 +439,7 @@ impl Steps<'_> {
         };
     }
 
-    /// `acceptor::withdraw`.
+    /// `transitions::withdraw`.
     pub fn withdraw(&mut self, s: &mut State, node: usize, p: P) {
         s.remember(p, fate::WITHDRAWN);
         let n = &mut s.nodes[node];
@@ -450,7 +450,7 @@ impl Steps<'_> {
         self.touch(s, node);
     }
 
-    /// Raises the promise (`acceptor::promise_term`).
+    /// Raises the promise (`transitions::promise_term`).
     pub fn promise_term(&mut self, s: &mut State, node: usize, term: u16) {
         if term <= s.nodes[node].promised {
             return;

@@ -1,4 +1,4 @@
-//! A new term and the promises for it (`prepare.rs`, `turn.rs`).
+//! A new term and the promises for it (`prepare.rs`, `policy::election`).
 
 use crate::lore::{LIVES_SHIFT, counter, term};
 use crate::model::{NOBODY, Steps};
@@ -6,7 +6,7 @@ use crate::rules::Rule;
 use crate::state::{cycle, lead, phase};
 
 impl Steps<'_> {
-    /// `turn::maybe_prepare`, without its waiting rules: any node may try at any time, unless the model searches for
+    /// `election::should_prepare`, without its waiting rules: any node may try at any time, unless the model searches for
     /// traps.
     pub fn prepare(&mut self, node: usize) {
         let n = self.s.nodes[node];
@@ -54,8 +54,8 @@ impl Steps<'_> {
         }
     }
 
-    /// Whether the node must wait for a live coordinator (`quorum::living_coordinator`,
-    /// `turn::qdisk_shows_coordinator`).
+    /// Whether the node must wait for a live coordinator (`election::living_coordinator`,
+    /// `partition::qdisk_shows_coordinator`).
     fn waits(&mut self, node: usize) -> bool {
         let n = self.s.nodes[node];
         let seen = self.s.slots.iter().map(|slot| if slot.phase >= phase::COMMITTED { slot.accepted } else { 0 });
@@ -81,7 +81,7 @@ impl Steps<'_> {
         self.model.is_quorum(node, warm, cold, claims)
     }
 
-    /// A node gives a promise, after writing it to its slot (`acceptor::prepare`), and the proposer counts it
+    /// A node gives a promise, after writing it to its slot (`paxos::judge_prepare`), and the proposer counts it
     /// (`prepare::promise`).
     pub fn promises(&mut self, node: usize) {
         let n = self.s.nodes[node];
@@ -114,7 +114,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Phase 1 is complete (`prepare::poll_promises`, `prepare::win_term`).
+    /// Phase 1 is complete (`agree::poll_promises`, `paxos::first_view`).
     pub fn win(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if n.promised != n.term {

@@ -1,4 +1,4 @@
-//! The contents of a new view, and the reasons for it (`next_view::next_view`, `next_view::plan_next_view`).
+//! The contents of a new view, and the reasons for it (`next_view::build`, `agree::poll_plan`).
 
 use quorate::base::View;
 
@@ -8,7 +8,7 @@ use crate::rules::{Property, Rule};
 use crate::state::{NODES, State, cycle, fate, phase};
 
 impl Steps<'_> {
-    /// `next_view::next_view`. `warm` and `qdisk` are the ballot that it relies on.
+    /// `next_view::build`. `warm` and `qdisk` are the ballot that it relies on.
     pub fn propose(&mut self, mut s: State, node: usize, members: u8, warm: u8, qdisk: bool, what: &'static str) {
         if !self.room() {
             self.bounded = true;
@@ -103,7 +103,7 @@ impl Steps<'_> {
         self.emit_with(what, node, NOBODY, p, s, twin.then_some(Property::OneName));
     }
 
-    /// The reasons for another view in the same term (`next_view::plan_next_view`).
+    /// The reasons for another view in the same term (`agree::poll_plan`).
     pub fn next_views(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let entry = match n.committed {

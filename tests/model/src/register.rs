@@ -1,4 +1,4 @@
-//! Agreement on a view: its acceptance, commit and withdrawal (`propose.rs`, `acceptor.rs`).
+//! Agreement on a view: its acceptance, commit and withdrawal (`propose.rs`, `rules::paxos`).
 
 use crate::lore::mask;
 use crate::model::{NOBODY, Steps};
@@ -60,8 +60,8 @@ impl Steps<'_> {
         true
     }
 
-    /// A node accepts, after writing it to its slot, and the proposer counts it (`acceptor::accept`,
-    /// `propose::accepted_by`).
+    /// A node accepts, after writing it to its slot, and the proposer counts it (`paxos::judge_accept`,
+    /// `paxos::may_count`).
     fn acceptances(&mut self, node: usize) {
         let n = self.s.nodes[node];
         for peer in (0..self.model.nodes).filter(|peer| *peer != node) {
@@ -96,7 +96,7 @@ impl Steps<'_> {
         true
     }
 
-    /// There are enough acceptances (`propose::poll_acceptances`).
+    /// There are enough acceptances (`paxos::is_committed`).
     fn commit(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let entry = self.lore.get(n.outstanding);
@@ -143,7 +143,7 @@ impl Steps<'_> {
         }
     }
 
-    /// A node learns that the proposal it accepted was withdrawn (`acceptor::withdrawn_by`).
+    /// A node learns that the proposal it accepted was withdrawn (`transitions::record_withdrawn`).
     fn hears_withdrawals(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if n.phase != phase::ACCEPTED || self.s.fate(n.accepted) != Some(fate::WITHDRAWN) {

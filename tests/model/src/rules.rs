@@ -6,30 +6,30 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Rule {
-    /// A join reply needs a check and a read of the keys that both began after the report (`joiners::poll_joiners`).
+    /// A join reply needs a check and a read of the keys that both began after the report (`release::poll_joins`).
     FreshAnswer,
     /// The missing key of a victim with an unconfirmed order to register does not prove a fence
-    /// (`fencing::prove`).
+    /// (`release::prove`).
     OrderedIsDoubtful,
-    /// Targets that lose reservations are refused (`data::judge_persistence`).
+    /// Targets that lose reservations are refused (`failures::judge_persistence`).
     Persistence,
-    /// A view is released only when all members have stopped older work (`fencing::unacknowledged`).
+    /// A view is released only when all members have stopped older work (`register::unacknowledged`).
     Stop,
     /// An agent that starts in a boot in which the gate has opened resets the machine (`src/agent/gate.rs`).
     BootMarker,
-    /// One REGISTER per incarnation and disk; an unknown result leads to a reset (`data_answers::failed`).
+    /// One REGISTER per incarnation and disk; an unknown result leads to a reset (`failures::failed`).
     OneRegister,
-    /// The check before the fence follows the coordinator's own REGISTER (`fencing::prove`).
+    /// The check before the fence follows the coordinator's own REGISTER (`release::prove`).
     CheckAfterRegister,
-    /// Without the qdisk, epochs and counters grow with incarnations (`next_view::next_epoch`, `prepare::prepare_now`).
+    /// Without the qdisk, epochs and counters grow with incarnations (`next_view::epoch`, `paxos::next_term`).
     LivesInNames,
-    /// A cold acceptance counts only from the incarnation that promised (`propose::accepted_by`).
+    /// A cold acceptance counts only from the incarnation that promised (`paxos::may_count`).
     PromisedLife,
-    /// A new incarnation takes over the contents of its slot (`acceptor::carry_on`).
+    /// A new incarnation takes over the contents of its slot (`transitions::restore`).
     CarryOn,
     /// Not in the core: no new view while a configured qdisk is missing.
     QdiskInEveryView,
-    /// There is a check between proof and release (`fencing::poll_fencing`).
+    /// There is a check between proof and release (`release::poll_release`).
     CheckBeforeRelease,
     /// Views are ordered by term, then epoch (`ViewId`).
     TermFirst,
@@ -39,34 +39,34 @@ pub enum Rule {
     OneConfiguration,
     /// Only an incarnation that no view condemns may join (`View::may_admit`).
     HigherLife,
-    /// RESERVATION CONFLICT on PREEMPT proves nothing (`data_answers::failed`).
+    /// RESERVATION CONFLICT on PREEMPT proves nothing (`failures::failed`).
     ConflictIsNoDefeat,
-    /// A lost reservation is re-established (`data_traffic::next_command`).
+    /// A lost reservation is re-established (`DataDisk::next_command`).
     ReserveAgain,
-    /// Only keys that the coordinator's own committed view condemns are preempted (`fencing::disk_proof`).
+    /// Only keys that the coordinator's own committed view condemns are preempted (`proof::of_disk`).
     OnlyVictims,
-    /// A withdrawn view resets no node (`member::detect_exclusion`).
+    /// A withdrawn view resets no node (`exclusion::on_qdisk`).
     Withdrawn,
-    /// Members of a committed view register before it is released (`member::may_register`).
+    /// Members of a committed view register before it is released (`register::may_register`).
     RegisterWhenCommitted,
-    /// A coordinator that cannot fence yields (`fencing::poll_fencing`).
+    /// A coordinator that cannot fence yields (`release::poll_release`).
     Yield,
-    /// Other nodes wait only for a coordinator with quorum (`turn::qdisk_shows_coordinator`).
+    /// Other nodes wait only for a coordinator with quorum (`partition::qdisk_shows_coordinator`).
     LivingIsQuorate,
-    /// A newly formatted qdisk counts only once it is adopted (`quorum::qdisk_adopted`).
+    /// A newly formatted qdisk counts only once it is adopted (`quorum::qdisk_is_adopted`).
     Adoption,
     /// A slot that was taken over after the node's own promise was counted still contributes to the base
-    /// (`prepare::win_term`).
+    /// (`paxos::first_view`).
     OwnSlotCounts,
-    /// Later cycles of a view count only on the qdisk on which its first phase was won (`quorum::qdisk_confirms`).
+    /// Later cycles of a view count only on the qdisk on which its first phase was won (`Qdisk::confirms_view`).
     SameDisk,
     /// Without the configured qdisk, cold votes count only if all nodes agree (`votes::is_quorum`).
     ColdVotes,
-    /// A slot write that a reservation refuses has failed, so its node cannot claim the qdisk (`qdisk::usable`).
+    /// A slot write that a reservation refuses has failed, so its node cannot claim the qdisk (`Qdisk::is_usable`).
     RefusedIsFailed,
-    /// On one LUN a node that needs the qdisk's votes registers before it is admitted (`same_lun::may_register_early`).
+    /// On one LUN a node that needs the qdisk's votes registers before it is admitted (`register::may_register_early`).
     EarlyRegister,
-    /// It does so only while no cluster runs (`same_lun::no_cluster_runs`).
+    /// It does so only while no cluster runs (`election::should_register_early`).
     EarlyOnlyAlone,
     /// Not in the core, which cannot enforce it: a REGISTER is not executed after one of a later incarnation.
     RegistersInOrder,

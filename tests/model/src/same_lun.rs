@@ -9,7 +9,7 @@ use crate::target;
 /// The data disk whose LUN has the qdisk.
 pub const SHARED_DISK: usize = 0;
 
-/// `same_lun::slot_is_refused`.
+/// `Qdisk::refused_write`.
 pub fn is_refused(s: &State, node: usize) -> bool {
     s.disks[SHARED_DISK].refused & 1 << node != 0
 }
@@ -45,7 +45,7 @@ impl Steps<'_> {
         }
     }
 
-    /// `same_lun::may_register_early`. Whom a node hears and how long it has waited are matters of time, so these
+    /// `register::may_register_early`. Whom a node hears and how long it has waited are matters of time, so these
     /// conditions apply only where nodes keep their turns.
     fn may_register_early(&mut self, node: usize) -> bool {
         let n = self.s.nodes[node];
@@ -58,7 +58,7 @@ impl Steps<'_> {
         !self.model.faults.strict_turns || (needs_qdisk && !(cluster_runs && self.model.has(Rule::EarlyOnlyAlone)))
     }
 
-    /// `same_lun::with_key_on_disk`: these nodes may be admitted before the present view is released.
+    /// `plan::joining`: these nodes may be admitted before the present view is released.
     pub fn with_early_key(&self) -> u8 {
         let keys = self.s.disks[SHARED_DISK].keys;
         let has_key = |node: &usize| self.model.settings.shares_lun && keys[*node] == self.s.nodes[*node].incarnation;

@@ -54,7 +54,7 @@ impl Steps<'_> {
         s
     }
 
-    /// `acceptor::carry_on`.
+    /// `transitions::restore`.
     fn carry_on(&mut self, s: &mut crate::state::State, node: usize) {
         let slot = self.s.slots[node];
         s.nodes[node].unread = 0;

@@ -1,4 +1,4 @@
-//! A node's record of the writes that may be queued (`drain.rs` and `data::Drain` of the core).
+//! A node's record of the writes that may be queued (`drain.rs` and `drain::Drain` of the core).
 
 use super::node::{Node, Registration};
 use super::rules::Rule;
@@ -6,7 +6,7 @@ use super::target::{Key, Keys, Target};
 use super::world::{Setup, View};
 use crate::state::NODES;
 
-/// `data::Drain`.
+/// `drain::Drain`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Drain {
     pub due: bool,
@@ -35,7 +35,7 @@ impl Drain {
 }
 
 impl Node {
-    /// `drain::note_evicted_writers`. `left`: the incarnations whose heartbeats show a leave and no disk fault.
+    /// `drain::note_evicted_writer`. `left`: the incarnations whose heartbeats show a leave and no disk fault.
     pub fn note_evicted_writers(&mut self, old: &View, new: &View, left: Keys, setup: &Setup) {
         for key in old.members.without(new.members).iter() {
             let has_successor = new.members.iter().any(|member| member.node == key.node);
@@ -67,7 +67,7 @@ impl Node {
         self.drain.restart(setup);
     }
 
-    /// `drain::note_keyless_writes`, and the part of `data_answers::take_keys` that concerns aborts.
+    /// `drain::note_keyless_writes`, and the part of `answers::take_keys` that concerns aborts.
     pub fn note_read(&mut self, target: &Target, setup: &Setup) {
         let is_unreserved = self.registration == Registration::Verified && target.holder.is_none();
         self.drain.needs_abort_timer |= self.drain.due && is_unreserved && setup.has(Rule::Keyless);

@@ -1,5 +1,5 @@
-//! The conclusions of one incarnation from a read of the disk, and its next command (`data_answers.rs`,
-//! `data_traffic.rs`, `earlier_key.rs` and `fencing::disk_proof` of the core).
+//! The conclusions of one incarnation from a read of the disk, and its next command (`disk::answers`,
+//! `disk::commands`, `rules::register` and `proof::of_disk` of the core).
 
 use super::drain::Drain;
 use super::rules::Rule;
@@ -7,7 +7,7 @@ use super::target::{Key, Keys, Target};
 use super::world::{Setup, View};
 use crate::state::NODES;
 
-/// `data::Registration`.
+/// `disks::Registration`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Registration {
     Absent,
@@ -105,7 +105,7 @@ impl Node {
         self.view.filter(|_| self.leads && !self.knows_release && self.registration == Registration::Verified)
     }
 
-    /// `earlier_key::can_write_everywhere`.
+    /// `register::can_write_everywhere`.
     pub fn can_write(&self, setup: &Setup) -> bool {
         self.registration == Registration::Verified && (self.has_access || !setup.has(Rule::GateNeedsAccess))
     }
@@ -158,7 +158,7 @@ impl Node {
         reaction.unwrap_or(if reserves { Reaction::Send(Command::Reserve) } else { Reaction::Nothing })
     }
 
-    /// `fencing::prove` and `fencing::disk_proof`. `None` if the proof waits.
+    /// `release::prove` and `proof::of_disk`. `None` if the proof waits.
     fn prove(
         &mut self,
         target: &Target,
@@ -180,7 +180,7 @@ impl Node {
         }
     }
 
-    /// `returned_keys::remove_returned_key`.
+    /// `returned_keys::removal`.
     fn remove_returned_key(&self, target: &Target, is_spared: impl Fn(&Key) -> bool) -> Option<Reaction> {
         let view = self.view.filter(|_| self.knows_release && self.gate)?;
         let key = target.keys.iter().find(|key| view.condemns(*key) && !is_spared(key))?;

@@ -7,15 +7,15 @@ pub enum Rule {
     WaitWithoutReply,
     /// An abort without an answer is waited for (`drain::aborts_have_ended`).
     AnswerOrWait,
-    /// LIO's abort is not believed (`data::aborts`).
+    /// LIO's abort is not believed (`DataDisk::aborts`).
     DistrustLio,
-    /// Every node notes the members that a view evicts (`drain::note_evicted_writers`).
+    /// Every node notes the members that a view evicts (`drain::note_evicted_writer`).
     NoteEvicted,
-    /// A member is noted although its next incarnation is a member too (`drain::note_evicted_writers`).
+    /// A member is noted although its next incarnation is a member too (`drain::note_evicted_writer`).
     NoteRebooted,
-    /// A node notes its own earlier incarnation, whose key its REGISTER may replace (`drain::note_evicted_writers`).
+    /// A node notes its own earlier incarnation, whose key its REGISTER may replace (`drain::note_evicted_writer`).
     NoteOwn,
-    /// A node that leaves after a disk fault is noted (`drain::note_evicted_writers`).
+    /// A node that leaves after a disk fault is noted (`drain::note_evicted_writer`).
     NoteFaultyLeaver,
     /// A coordinator with a shut gate waits if its base was not released (`drain::note_missed_writers`).
     NoteMissed,
@@ -23,34 +23,34 @@ pub enum Rule {
     NoteForgotten,
     /// The timer of an earlier term is void (`drain::note_missed_writers`).
     TimerPerTerm,
-    /// The abort of one incarnation proves nothing about another one of that node (`data::Drain::add_writer`).
+    /// The abort of one incarnation proves nothing about another one of that node (`Drain::add_writer`).
     SecondIncarnation,
     /// A key that is listed again starts the timer anew (`drain::note_writable_disks`).
     ListedAgain,
-    /// A key that is listed again needs another abort (`data_answers::take_keys`).
+    /// A key that is listed again needs another abort (`answers::take_keys`).
     AbortAgain,
     /// A missing reservation starts the timer anew (`drain::note_writable_disks`).
     Unreserved,
     /// No abort finds the writes that a disk without a reservation has accepted (`drain::note_keyless_writes`).
     Keyless,
-    /// A member registers only when its earlier keys are gone (`member::may_register`).
+    /// A member registers only when its earlier keys are gone (`register::may_register`).
     MemberWaits,
-    /// No gate opens on a registration beside an earlier key (`earlier_key::can_write_everywhere`).
+    /// No gate opens on a registration beside an earlier key (`register::can_write_everywhere`).
     GateNeedsAccess,
-    /// Earlier keys are counted by the read before the REGISTER too (`data_answers::succeeded`).
+    /// Earlier keys are counted by the read before the REGISTER too (`answers::succeeded`).
     CountBeforeRegister,
-    /// A registration that has lost its access is made anew (`earlier_key::must_register_again`).
+    /// A registration that has lost its access is made anew (`register::must_register_again`).
     RegisterAgain,
-    /// The coordinator removes its own earlier key before any other (`fencing::disk_proof`).
+    /// The coordinator removes its own earlier key before any other (`proof::of_disk`).
     OwnKeyFirst,
-    /// A node that will register again does not reserve (`data_answers::judge_reservation`,
-    /// `data_traffic::audit_command`).
+    /// A node that will register again does not reserve (`answers::judge_reservation`,
+    /// `DataDisk::audit_command`).
     NoReserveBeside,
-    /// A holder whose REGISTER has replaced its earlier key has lost nothing (`data_answers::judge_reservation`).
+    /// A holder whose REGISTER has replaced its earlier key has lost nothing (`answers::judge_reservation`).
     KeptNexus,
-    /// A member is evicted before an earlier key beside it is removed (`earlier_key::members_beside_earlier_key`).
+    /// A member is evicted before an earlier key beside it is removed (`register::members_beside_earlier_key`).
     EvictBeside,
-    /// A node with an open gate resets if it has lost its access (`data_answers::judge_reservation`).
+    /// A node with an open gate resets if it has lost its access (`answers::judge_reservation`).
     ResetWithoutAccess,
     /// An assumption: on a target that aborts, a coordinator's reboot outlasts the writes under the key that its
     /// REGISTER replaces.

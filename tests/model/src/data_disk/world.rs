@@ -173,7 +173,7 @@ impl World {
         self.running().map(|node| node.key).filter(|key| self.view.is_none_or(|view| !view.condemns(*key))).collect()
     }
 
-    /// `earlier_key::members_beside_earlier_key`, as this node sees them. Every report is heard at once.
+    /// `register::members_beside_earlier_key`, as this node sees them. Every report is heard at once.
     fn beside_earlier_key(&self, by: Key) -> Keys {
         let members = self.nodes[usize::from(by.node)].view.map_or(Keys::NONE, |view| view.members);
         let applies = self.target.is_lio() && self.setup.has(Rule::EvictBeside);
@@ -182,13 +182,13 @@ impl World {
         reported.map(|node| node.key).filter(|key| *key != by && members.contains(*key)).filter(is_beside).collect()
     }
 
-    /// `earlier_key::held_by_earlier_key`, on a target where that matters.
+    /// `Disks::held_by_earlier_key`, on a target where that matters.
     fn is_locked_out(&self, key: Key) -> bool {
         let is_held = self.target.holder.is_some_and(|holder| holder.is_earlier_than(key));
         is_held && self.target.is_lio() && self.setup.nexus == Nexus::Renewed
     }
 
-    /// Would the core commit this view although no message is lost (`next_view::plan_next_view`)?
+    /// Would the core commit this view although no message is lost (`agree::poll_plan`)?
     fn is_needed(&self, leader: Key, members: Keys) -> bool {
         let coordinator = self.running().find(|node| node.is_current && node.leads).map(|node| node.key);
         let is_outdated = self.view.is_none_or(|view| {
@@ -202,7 +202,7 @@ impl World {
         has_turn && members == self.admissible().without(self.beside_earlier_key(leader))
     }
 
-    /// `next_view::next_incarnations`, and the commit.
+    /// `next_view::incarnations`, and the commit.
     fn commit(&mut self, leader: Key, members: Keys) {
         let mut incarnations = self.view.map_or([0; NODES], |base| base.incarnations);
         let is_outsider = |key: &Key| members.iter().all(|member| member.node != key.node);
@@ -217,7 +217,7 @@ impl World {
         self.node(leader).leads = true;
     }
 
-    /// `member::learn`.
+    /// `transitions::learn`.
     fn follow(&mut self, key: Key) {
         let view = self.view.expect("there is a view to follow");
         let node = &mut self.nodes[usize::from(key.node)];
@@ -230,7 +230,7 @@ impl World {
         (node.is_current, node.knows_release, node.leads, node.is_checked) = (true, false, false, false);
     }
 
-    /// `member::record_release`.
+    /// `transitions::record_release`.
     fn hear_release(&mut self, key: Key) {
         let node = self.node(key);
         (node.knows_release, node.is_checked, node.drain) = (true, false, Drain::default());
@@ -331,7 +331,7 @@ impl World {
         view.members.without(acknowledged) == Keys::NONE && self.clone().read(node.key, None) == Ok(Reaction::Proven)
     }
 
-    /// `fencing::open_own_gate`, or the handshake of `joiners::poll_joiners`.
+    /// `gate::permit`, or the handshake of `release::poll_joins`.
     fn may_open_gate(&self, node: &Node) -> bool {
         let is_answered = self.target.keys.contains(node.key) && self.running().any(|it| it.is_current && it.leads);
         let is_ready = node.is_current && node.knows_release && node.can_write(&self.setup);

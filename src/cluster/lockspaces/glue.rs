@@ -1,0 +1,219 @@
+//! Connects the lockspaces with the rest of the core: kernel events, kernel commands, reports and orders.
+
+use heapless::Vec;
+
+use super::{KernelCommand, NodeState, Orders, SpaceCoordinator, SpaceStatus, Spaces, WaitingFor};
+use crate::base::limits::SPACES_MAX;
+use crate::base::{Change, NodeId, NodeSet, SpaceCommand, SpaceError, SpaceName, ViewId};
+use crate::cluster::cx::Cx;
+use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::rules::quorum;
+use crate::cluster::state::State;
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::wire::{Message, SpaceOrder, SpacesPage};
+
+/// The lockspaces of this node's kernel, and the coordinator's part of their changes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Lockspaces {
+    spaces: Spaces,
+    /// View and version of the last report.
+    reported: (ViewId, u32),
+    coordinator: SpaceCoordinator,
+}
+
+/// The part of the node's state on which the lockspaces depend; `None` unless it is a member.
+fn node_state<'a>(cx: &Cx, state: &'a State) -> Option<NodeState<'a>> {
+    Some(NodeState {
+        now_ms: cx.now_ms,
+        me: cx.me(),
+        view: state.member.joined(cx)?,
+        released: state.member.is_released(),
+        quorate: quorum::is_quorate(cx, state),
+        gate_open: state.member.gate_is_open(),
+    })
+}
+
+fn is_member(cx: &Cx, state: &State, node: NodeId) -> bool {
+    state.member.committed().is_some_and(|view| state.peers.is_member_of(cx, view, node))
+}
+
+impl Lockspaces {
+    pub fn new() -> Lockspaces {
+        Lockspaces { spaces: Spaces::new(), reported: (ViewId::ZERO, 0), coordinator: SpaceCoordinator::new() }
+    }
+
+    /// The version of this node's report; 0 if it never had a lockspace.
+    pub fn version(&self) -> u32 {
+        self.spaces.version()
+    }
+
+    /// When a command has to be tried again.
+    pub fn retry_ms(&self, cx: &Cx) -> Option<u64> {
+        self.spaces.retry_ms(cx.now_ms).into_iter().chain(self.coordinator.retry_ms(cx.now_ms)).min()
+    }
+
+    pub fn gate_opened(&mut self) {
+        self.spaces.gate_opened();
+    }
+
+    /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
+    pub fn status(&self, cx: &Cx, state: &State) -> Vec<(SpaceStatus, Option<WaitingFor>), SPACES_MAX> {
+        let node = quorum::led_view(state).and_then(|_| node_state(cx, state));
+        self.spaces
+            .status()
+            .map(|it| (it, node.and_then(|node| self.coordinator.waiting_for(&node, it.name))))
+            .collect()
+    }
+
+    // ---- the kernel --------------------------------------------------------------------------------------------------
+
+    /// The kernel waits to enter a lockspace.
+    pub fn online(&mut self, name: SpaceName, step: &mut Step<'_>) {
+        let known = self.spaces.contains(name);
+        let fits = self.spaces.online(name, step.now_ms);
+        if !known {
+            step.trace(if fits { Trace::SpaceEntering(name) } else { Trace::SpaceRefused(name) });
+        }
+    }
+
+    /// The kernel waits to leave a lockspace. `failed`: its file system has withdrawn and has left a dirty journal.
+    /// Then this node has to reset itself, because the other nodes replay only the journals of fenced nodes. Otherwise
+    /// the next mount here would replay the journal, and write old metadata over newer blocks.
+    pub fn offline(&mut self, name: SpaceName, failed: bool, step: &mut Step<'_>) -> Result<(), SelfFence> {
+        if failed {
+            return Err(SelfFence::JournalLeft(name));
+        }
+        if self.spaces.offline(name, step.now_ms) {
+            step.trace(Trace::SpaceLeaving(name));
+        }
+        Ok(())
+    }
+
+    /// The lockspace no longer exists in the kernel.
+    pub fn gone(&mut self, name: SpaceName, step: &mut Step<'_>) {
+        if self.spaces.gone(name) {
+            step.trace(Trace::SpaceLeft(name));
+        }
+    }
+
+    /// Handles the result of a command to the kernel.
+    pub fn done(&mut self, op: Op, result: Result<(), SpaceError>, step: &mut Step<'_>) {
+        let Some((name, left)) = self.spaces.done(op, result, step.now_ms) else { return };
+        match result {
+            Ok(()) if left => step.trace(Trace::SpaceLeft(name)),
+            Ok(()) => {}
+            Err(error) => step.trace(Trace::SpaceFailed { name, error }),
+        }
+    }
+
+    /// Gives the kernel its next command, and reports changes to the coordinator. On the coordinator, also advances all
+    /// pending changes, except while it proposes its next view.
+    pub fn poll(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
+        let Some(node) = node_state(cx, state) else { return };
+        if quorum::led_view(state).is_some() {
+            self.coordinate(&node, step);
+        }
+        let op = step.counters.op + 1;
+        if let Some(next) = self.spaces.next_command(&node, op) {
+            step.counters.op = op;
+            let (name, command) = match next {
+                KernelCommand::Space(name, command) => (name, command),
+                KernelCommand::Disconnect(cluster, incarnations) => {
+                    return step.push(Action::Disconnect { op, cluster, incarnations });
+                }
+            };
+            match &command {
+                SpaceCommand::Stop => step.trace(Trace::SpaceStopping(name)),
+                SpaceCommand::Start { roster, .. } => {
+                    let change = self.spaces.change_of(name);
+                    step.trace(Trace::SpaceStarting { name, change, members: roster.members });
+                }
+                SpaceCommand::Leave | SpaceCommand::Refuse => {}
+            }
+            step.push(Action::Space { op, name, command });
+            step.progressed = true;
+        }
+        let report = (node.view.id, self.version());
+        if self.version() > 0 && core::mem::replace(&mut self.reported, report) != report {
+            self.send_report(&node, step);
+        }
+    }
+
+    // ---- other nodes -------------------------------------------------------------------------------------------------
+
+    fn coordinate(&mut self, node: &NodeState<'_>, step: &mut Step<'_>) {
+        self.coordinator.follow(node.view.id);
+        match self.version() {
+            0 => self.coordinator.announced(node.me, node.view.id, 0),
+            _ => self.spaces.report(node).for_each(|page| self.coordinator.reported(node.me, &page)),
+        }
+        let mut orders = Orders::new();
+        self.coordinator.poll(node, &mut orders);
+        self.send_orders(&orders, node, step);
+    }
+
+    /// Sends the orders, and executes those addressed to this node.
+    fn send_orders(&mut self, orders: &Orders, node: &NodeState<'_>, step: &mut Step<'_>) {
+        for (to, change, name, order) in orders {
+            if to.contains(node.me) {
+                self.spaces.take_order(node, *change, *name, order);
+                step.progressed = true;
+            }
+            let to = to.without(NodeSet::of(node.me));
+            if !to.is_empty() {
+                step.send(to, Message::SpaceOrder { change: *change, name: *name, order: *order });
+            }
+        }
+    }
+
+    fn send_report(&self, node: &NodeState<'_>, step: &mut Step<'_>) {
+        if let Some(coordinator) = node.view.coordinator().filter(|coordinator| *coordinator != node.me) {
+            self.spaces.report(node).for_each(|page| step.send(NodeSet::of(coordinator), page.into()));
+        }
+    }
+
+    /// Retransmits orders and reports with every heartbeat, because frames may be lost.
+    pub fn repeat(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
+        let Some(node) = node_state(cx, state) else { return };
+        if quorum::led_view(state).is_some() {
+            let mut orders = Orders::new();
+            self.coordinator.repeat(node.view.id, &mut orders);
+            self.send_orders(&orders, &node, step);
+        }
+        if self.version() > 0 {
+            self.send_report(&node, step);
+        }
+    }
+
+    /// Handles a page of a member's report.
+    pub fn reported(&mut self, cx: &Cx, state: &State, from: NodeId, page: &SpacesPage, step: &mut Step<'_>) {
+        if is_member(cx, state, from) {
+            self.coordinator.reported(from, page);
+            step.progressed = true;
+        }
+    }
+
+    /// Records which view the sender of a heartbeat follows, and the version of its report.
+    pub fn announced(&mut self, cx: &Cx, state: &State, from: NodeId, follows: ViewId, version: u32) {
+        if is_member(cx, state, from) {
+            self.coordinator.announced(from, follows, version);
+        }
+    }
+
+    /// Handles an order of the coordinator. Orders of other nodes are ignored.
+    pub fn ordered(
+        &mut self,
+        cx: &Cx,
+        state: &State,
+        from: NodeId,
+        (change, name, order): (Change, SpaceName, &SpaceOrder),
+        step: &mut Step<'_>,
+    ) {
+        let Some(node) = node_state(cx, state) else { return };
+        if node.view.coordinator() == Some(from) && is_member(cx, state, from) && !state.member.is_excluded() {
+            self.spaces.take_order(&node, change, name, order);
+            step.progressed = true;
+        }
+    }
+}

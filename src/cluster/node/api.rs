@@ -1,0 +1,204 @@
+//! The questions that the agent asks between two steps.
+
+use heapless::Vec;
+
+use super::Node;
+use crate::base::directives::ServiceRequest;
+use crate::base::limits::SPACES_MAX;
+use crate::base::{ConfigStamp, Incarnation, NodeId, ServiceId, View};
+use crate::cluster::event::Settings;
+use crate::cluster::lockspaces::{SpaceStatus, WaitingFor};
+use crate::cluster::policy::{flapping, outage, plan};
+use crate::cluster::requests::{Departure, RequestRefused};
+use crate::cluster::rules::{configs, incarnation, lease, proof, quorum};
+use crate::cluster::services::{Overview, ServiceRefused, glue as services};
+use crate::cluster::status::{Status, snapshot};
+use crate::wire::{EvictionRequest, Message};
+
+impl Node {
+    /// A snapshot of the present state.
+    pub fn status(&self, now_ms: u64) -> Status {
+        snapshot::of(&self.cx, &self.state, &self.policy, self.standing(), self.alarms, now_ms)
+    }
+
+    // ---- identity ----------------------------------------------------------------------------------------------------
+
+    /// This node's id.
+    pub fn id(&self) -> NodeId {
+        self.cx.me()
+    }
+
+    /// This incarnation; 0 while it is being chosen.
+    pub fn incarnation(&self) -> Incarnation {
+        self.cx.incarnation
+    }
+
+    /// This incarnation, once it may be announced to peers; 0 until then.
+    pub fn announced_incarnation(&self) -> Incarnation {
+        if self.cx.is_starting() { Incarnation::NONE } else { self.cx.incarnation }
+    }
+
+    /// The highest known incarnation of a node.
+    pub fn known_incarnation(&self, node: NodeId) -> Incarnation {
+        incarnation::known(&self.state, node)
+    }
+
+    /// The answer to a frame of `node` that was refused (see `wire::verifier`), if it needs one. `asks`: the sender has
+    /// no incarnation yet and asks for the highest one that others know.
+    pub fn greeting(&self, now_ms: u64, node: NodeId, asks: bool) -> Option<Message> {
+        incarnation::greeting(&self.cx, &self.state, now_ms, node, asks)
+    }
+
+    // ---- membership --------------------------------------------------------------------------------------------------
+
+    /// The coordinator of the committed view.
+    pub fn coordinator(&self) -> Option<NodeId> {
+        self.state.member.coordinator()
+    }
+
+    /// The committed view if this incarnation is a member, and whether that view is released and has quorum.
+    pub fn followed(&self) -> Option<(&View, bool)> {
+        let view = self.state.member.joined(&self.cx)?;
+        Some((view, self.state.member.is_released() && quorum::is_quorate(&self.cx, &self.state)))
+    }
+
+    /// The last incarnations that were evicted or have left, oldest first.
+    pub fn departures(&self) -> &[Departure] {
+        self.state.departures.all()
+    }
+
+    /// Remaining admission delay for `node`, provided that it stays reachable; 0 if it may join now.
+    pub fn kept_out_ms(&self, node: NodeId) -> u64 {
+        flapping::kept_out_ms(&self.cx, &self.state, node)
+    }
+
+    /// When this node last began to doubt the network to a peer. The agent then runs the heuristics at once. `None` if
+    /// the regular runs suffice.
+    pub fn doubts_since_ms(&self) -> Option<u64> {
+        outage::doubts_since_ms(&self.cx, &self.policy.detector)
+    }
+
+    /// May the watchdog be fed now? Always with reservation fencing, or if this incarnation has not opened its gate.
+    pub fn may_feed_watchdog(&self, now_ms: u64) -> bool {
+        lease::may_feed_watchdog(&self.cx, &self.state, now_ms)
+    }
+
+    /// Start of the watchdog's lease. `None` if it has not begun, or with reservation fencing.
+    pub fn renewed_ms(&self) -> Option<u64> {
+        lease::renewed_ms(&self.cx, &self.state)
+    }
+
+    // ---- operators ---------------------------------------------------------------------------------------------------
+
+    /// May this node request the eviction of `node` now? Returns the incarnation that would be evicted.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn may_fence(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
+        self.policy.requests.may_fence(&self.cx, &self.state, node)
+    }
+
+    /// May this node leave now, so that the remaining members keep quorum?
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn may_leave(&self) -> Result<(), RequestRefused> {
+        self.policy.requests.may_go(&self.cx, &self.state, self.cx.me()).map(|_| ())
+    }
+
+    /// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this
+    /// covers.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn may_acknowledge(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
+        proof::may_confirm_off(&self.cx, &self.state, node)
+    }
+
+    // ---- configurations ----------------------------------------------------------------------------------------------
+
+    /// The core's part of the active configuration.
+    pub fn settings(&self) -> &Settings {
+        &self.cx.settings
+    }
+
+    /// Version and checksum of the staged configuration; `ConfigStamp::NONE` if there is none.
+    pub fn staged_config(&self) -> ConfigStamp {
+        self.state.configs.staged_stamp()
+    }
+
+    /// The active and the staged configuration of a node, according to its last heartbeat.
+    pub fn configs_of(&self, node: NodeId) -> (ConfigStamp, ConfigStamp) {
+        configs::of(&self.cx, &self.state, node)
+    }
+
+    /// The configuration that the agent should fetch: a view on a slot or in a promise names it, or peers run it.
+    pub fn wanted_config(&self) -> Option<ConfigStamp> {
+        plan::wanted_config(&self.cx, &self.state)
+    }
+
+    /// Peers that have a configuration for this node: the wanted one, or if none is wanted, any later one that they
+    /// have staged.
+    pub fn offered_configs(&self) -> impl Iterator<Item = (NodeId, ConfigStamp)> + '_ {
+        plan::offered_configs(&self.cx, &self.state)
+    }
+
+    /// May this configuration be staged now?
+    pub fn may_stage(&self, next: &Settings) -> bool {
+        configs::may_stage(&self.cx, &self.state, next, self.wanted_config() == Some(next.stamp()))
+    }
+
+    /// The answer to a frame of a node that is not in the configuration. `None` unless this node is a member.
+    pub fn removal_notice(&self) -> Option<Message> {
+        configs::removal_notice(&self.cx, &self.state)
+    }
+
+    // ---- lockspaces and services -------------------------------------------------------------------------------------
+
+    /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
+    pub fn spaces_status(&self) -> Vec<(SpaceStatus, Option<WaitingFor>), SPACES_MAX> {
+        self.lockspaces.status(&self.cx, &self.state)
+    }
+
+    /// Until when this node may answer on the addresses and ports of its services (rule V5). Every step may move this
+    /// time, in either direction. The caller withdraws them while it is in the past, also if no step is taken.
+    pub fn service_lease_ms(&self) -> u64 {
+        services::lease_ms(&self.cx, &self.state)
+    }
+
+    /// The services of the cluster; `None` if this node is not a member. Without quorum, the reports of other nodes may
+    /// be outdated.
+    pub fn service_overview(&self) -> Option<Overview<'_>> {
+        services::overview(&self.cx, &self.services)
+    }
+
+    /// The resource of a service that this node is starting or stopping.
+    pub fn busy_resource(&self, service: ServiceId) -> Option<u8> {
+        self.services.busy_resource(service)
+    }
+
+    /// The version of the configuration that defines the resources in `Action::Resource`. It only ever changes to that
+    /// of the active configuration.
+    pub fn supervised_version(&self) -> u32 {
+        self.services.supervised_version()
+    }
+
+    /// True if this node holds no service, and if no service would wait for it after it has left.
+    pub fn services_are_stopped(&self) -> bool {
+        services::are_stopped(&self.cx, &self.state, &self.services)
+    }
+
+    /// The request of this node's operator that no view has carried out yet.
+    pub fn pending_service_request(&self) -> Option<ServiceRequest> {
+        self.services.pending()
+    }
+
+    /// Would this request be accepted? Returns it as it would be carried out. Without quorum only `Stop` is accepted,
+    /// and takes effect on this node alone until quorum returns.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn may_request(&self, request: ServiceRequest) -> Result<ServiceRequest, ServiceRefused> {
+        services::may_request(&self.cx, &self.state, &self.services, request)
+    }
+}

@@ -1,0 +1,291 @@
+//! From a committed view to its release, and to open gates.
+//!
+//! The coordinator goes through these steps: a fresh check that no newer view can exist; the proof that the victims are
+//! fenced; the acknowledgement of each member that it acts on no older view; and another fresh check.
+
+use super::Node;
+use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
+use crate::cluster::event::SelfFence;
+use crate::cluster::policy::election;
+use crate::cluster::rules::proof::Proof;
+use crate::cluster::rules::{exclusion, gate, lease, paxos, proof, quorum, register};
+use crate::cluster::state::proposer::{Announcement, Check, CheckFor, Release};
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::scsi::PrCommand;
+use crate::wire::{EvictionRequest, Message};
+
+impl Node {
+    // ---- the coordinator ---------------------------------------------------------------------------------------------
+
+    /// Drives the view that this node leads towards release; once it is released, answers joining members. Returns the
+    /// next command of the proof, with the index of its data disk.
+    pub(super) fn poll_release(&mut self, step: &mut Step<'_>) -> Option<(usize, PrCommand)> {
+        let view = *quorum::led_view(&self.state)?;
+        if self.state.member.is_released() {
+            self.try_gate(step);
+            self.poll_joins(&view, step);
+            return None;
+        }
+        match self.prove(&view, step) {
+            Proof::Done => self.release(&view, step),
+            Proof::KeyGone(disk) => self.self_fence(SelfFence::KeyGone { disk }, step),
+            _ if !self.cx.is_over() && election::gives_up_fencing(&self.cx, &self.state, &view) => {
+                step.trace(Trace::CannotFence);
+                self.policy.election.yield_fencing(&self.cx);
+                self.step_down(step);
+            }
+            Proof::Command(disk, command) => return Some((disk, command)),
+            Proof::Wait => {}
+        }
+        None
+    }
+
+    /// Advances the proof that the victims of the view are fenced.
+    fn prove(&mut self, view: &View, step: &mut Step<'_>) -> Proof {
+        if !register::is_registered(&self.state) {
+            return Proof::Wait;
+        }
+        self.state.disks.note_writable_disks(&self.cx, view);
+        // The fresh check must follow this node's last REGISTER. Then either the check detects the newer term, or that
+        // term's coordinator sees this node's key and removes it before releasing its view.
+        if !self.fresh_check(view, CheckFor::Fencing, step) {
+            return Proof::Wait;
+        }
+        let Node { cx, state, .. } = self;
+        let release = state.proposer.begin_proof(step.counters.op);
+        state.disks.note_ordered_keys(cx, view, |index| release.keys_after(index));
+        let (keys, fenced) = proof::of_keys(cx, state, view);
+        state.disks.begin_drain(cx, fenced, step);
+        if keys != Proof::Done {
+            return keys;
+        }
+        self.announce_victims(view, step);
+        if proof::late_writers(&self.cx, &self.state, view).is_some() {
+            return Proof::Wait;
+        }
+        if self.state.proposer.proven() {
+            step.trace(Trace::Proven(view.id));
+        }
+        Proof::Done
+    }
+
+    /// With fencing by watchdog: announces the view on the quorum disk, if it has victims that may be running.
+    fn announce_victims(&mut self, view: &View, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        let victims = lease::victims_running(cx, state, view);
+        let next = match state.proposer.release().filter(|_| !victims.is_empty()).map(Release::announcement) {
+            Some(Announcement::Idle) => Announcement::Written { version: step.slot_changed() },
+            Some(Announcement::Written { version }) if state.qdisk.confirms_view(version, view) => {
+                Announcement::Made { at_ms: cx.now_ms }
+            }
+            _ => return,
+        };
+        state.proposer.announce(next);
+        step.progressed = true;
+        if let Some(ms) = lease::watchdogs_fire_in_ms(cx, state, view) {
+            step.trace(Trace::Announced { victims, ms });
+        }
+    }
+
+    /// Releases a view whose victims are proven fenced, once its members have acknowledged it.
+    fn release(&mut self, view: &View, step: &mut Step<'_>) {
+        let acknowledged = register::unacknowledged(&self.cx, &self.state, view).is_empty();
+        if acknowledged && self.fresh_check(view, CheckFor::Release, step) {
+            self.learn(view, Phase::Released, step);
+            step.heartbeat_now = true;
+            step.send(self.state.peers.alive(), Message::Commit { view: *view, phase: Phase::Released });
+            self.try_gate(step);
+        }
+    }
+
+    /// Advances a fresh check of the view that this node leads. True once it has succeeded.
+    fn fresh_check(&mut self, view: &View, which: CheckFor, step: &mut Step<'_>) -> bool {
+        let Node { cx, state, .. } = self;
+        let check = state.proposer.release().expect("only the coordinator checks").check(which);
+        let passed = paxos::check_has_passed(cx, state, view, check);
+        match check {
+            Check::Done => return true,
+            Check::Idle if view.holds_qdisk => state.proposer.check_by_qdisk(which, step.slot_changed()),
+            Check::Idle => {
+                let round = state.proposer.check_by_round(which, cx.me());
+                step.send(
+                    state.peers.alive(),
+                    Message::Accept { round, proposal: paxos::committed_proposal(state, view) },
+                );
+            }
+            Check::Qdisk { .. } | Check::Round { .. } if passed => state.proposer.pass_check(which),
+            Check::Qdisk { .. } | Check::Round { .. } => return false,
+        }
+        step.progressed = true;
+        passed
+    }
+
+    /// Retransmits unanswered fresh checks and unacknowledged commits. Called with every heartbeat.
+    pub(super) fn repeat_checks(&self, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        let Some((view, release)) = quorum::led_view(state).zip(state.proposer.release()) else { return };
+        for check in release.checks() {
+            if let Check::Round { round, ballot } = check {
+                let proposal = paxos::committed_proposal(state, view);
+                step.send(state.peers.alive().without(ballot.nodes()), Message::Accept { round, proposal });
+            }
+        }
+        let missing = register::unacknowledged(cx, state, view).intersection(state.peers.alive());
+        if !missing.is_empty() {
+            step.send(missing, Message::Commit { view: *view, phase: state.member.phase() });
+        }
+    }
+
+    /// A member acknowledges this view.
+    pub(super) fn on_ack(&mut self, from: NodeId, id: ViewId) {
+        self.state.peers.record_ack(from, id);
+        if let Some(release) = self.state.proposer.release().filter(|release| release.id() == id) {
+            self.policy.detector.answer(from, release.since_ms());
+        }
+    }
+
+    /// An operator confirms that the evicted incarnation of this node, and every earlier one, has ended.
+    pub(super) fn confirm_off(&mut self, node: NodeId, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        let Ok(EvictionRequest { incarnation, .. }) = proof::may_confirm_off(cx, state, node) else { return };
+        if state.qdisk.slot_is_lost(cx, node) {
+            // This confirms only that no promise of the node is lost. Its machine does not count as fenced. In case it
+            // runs after all, the slot gets an earlier incarnation, or the node would take it for a clone's.
+            let earlier = Incarnation(incarnation.0 - u32::from(state.peers.is_alive(node)));
+            return state.qdisk.presume_no_promise(cx, node, earlier);
+        }
+        state.member.vouch(node, incarnation);
+        step.trace(Trace::VouchedFor(node, incarnation));
+    }
+
+    // ---- joins -------------------------------------------------------------------------------------------------------
+
+    /// A member reports that it is registered on every disk.
+    pub(super) fn on_registered(&mut self, from: NodeId, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {
+        let ordered = self.state.member.committed().is_some_and(|view| view.reregister.contains(from));
+        // A new nonce stands for a new registration, which a check that has already begun does not cover.
+        if self.state.peers.of(from).report.is_some_and(|last| last.nonce != nonce) {
+            self.state.proposer.postpone_join(from);
+        }
+        self.state.peers.record_report(from, id, nonce, ordered, step.counters.op);
+    }
+
+    /// Answers the reports that have arrived. One fresh check and one read of the keys serve all of them together.
+    fn poll_joins(&mut self, view: &View, step: &mut Step<'_>) {
+        if self.state.proposer.release().and_then(Release::joiners_keys_after).is_none() {
+            let waiting = gate::waiting_members(&self.cx, &self.state, view);
+            if waiting.is_empty() {
+                return;
+            }
+            self.state.proposer.begin_joins(waiting, step.counters.op);
+            self.state.disks.read_keys_after(step.counters.op, |_| true);
+            step.progressed = true;
+        }
+        if !self.fresh_check(view, CheckFor::Joining, step) || !gate::keys_are_read(&self.state) {
+            return;
+        }
+        step.progressed = true;
+        for node in self.state.proposer.end_joins().iter() {
+            let Some(report) = self.state.peers.mark_report_handled(node) else { continue };
+            if gate::may_answer(&self.cx, &self.state, view, node, &report) {
+                // The member opens its gate now. No view is released while its key is missing, even if the heartbeat
+                // that reports the open gate is lost.
+                self.state.peers.record_open_gate(node, step.counters.op);
+                step.send(NodeSet::of(node), Message::JoinAnswer { id: view.id, nonce: report.nonce });
+            }
+        }
+    }
+
+    // ---- a member ----------------------------------------------------------------------------------------------------
+
+    /// Reports to the coordinator that this node is registered, if that is due. Called with every heartbeat.
+    pub(super) fn repeat_report(&mut self, step: &mut Step<'_>) {
+        if let Some((coordinator, id)) = gate::report_is_due(&self.cx, &self.state) {
+            let nonce = self.state.member.report_nonce(step);
+            step.send(NodeSet::of(coordinator), Message::Registered { id, nonce });
+        }
+    }
+
+    /// The coordinator answers that report. After the report had arrived, it made a fresh check and read this node's
+    /// key on every disk.
+    pub(super) fn on_join_answer(&mut self, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {
+        let Some(view) = self.state.member.joined(&self.cx).copied() else { return };
+        if gate::answer_is_current(&self.cx, &self.state, id, nonce) {
+            self.learn(&view, Phase::Released, step);
+            self.try_gate(step);
+        }
+    }
+
+    fn try_gate(&mut self, step: &mut Step<'_>) {
+        if let Some(permit) = gate::permit(&self.cx, &self.state) {
+            self.open_gate(permit, step);
+        }
+    }
+
+    /// Resets this node if it must be considered evicted.
+    pub(super) fn poll_membership(&mut self, step: &mut Step<'_>) {
+        if exclusion::own_slot_is_void(&self.cx, &self.state) {
+            self.state.qdisk.overwrite_own_slot();
+        }
+        if let Some(disk) = exclusion::key_given_up(&self.cx, &self.state) {
+            return self.self_fence(SelfFence::KeyGone { disk }, step);
+        }
+        let Some(pending) = self.state.member.exclusion() else { return };
+        if exclusion::proposer_will_tell(&self.state, pending.id) {
+            self.state.member.lift_exclusion();
+        } else if exclusion::is_final(&self.cx, &self.state, pending) {
+            self.leave_or_self_fence(SelfFence::Excluded(pending.id), pending.id, step);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Term;
+    use crate::cluster::fixture::{DISK, cycle, id, view};
+    use crate::cluster::state::proposer::Proposer;
+
+    #[test]
+    fn a_report_with_a_new_nonce_waits_for_the_next_round() {
+        let mut node = Node::of_test(2);
+        node.state.proposer = Proposer::of_test(ViewId::ZERO, 0);
+        node.state.proposer.begin_joins(NodeSet::of(id(2)), 0);
+        let in_round = [7, 7, 8].map(|nonce| {
+            node.in_step(|node, step| node.on_registered(id(2), ViewId::ZERO, Nonce(nonce), step));
+            node.state.proposer.release().unwrap().joiners_keys_after().is_some()
+        });
+        assert_eq!(in_round, [true, true, false]);
+    }
+
+    #[test]
+    fn a_release_waits_for_the_announcement_and_the_lease() {
+        let (mut node, evicting) = (Node::with_watchdog(), View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) });
+        node.state.proposer = Proposer::of_test(evicting.id, 10_000);
+        let left_ms = |node: &mut Node| {
+            node.in_step(|node, step| node.announce_victims(&evicting, step));
+            match proof::late_writers(&node.cx, &node.state, &evicting) {
+                Some(proof::Late::Watchdogs(_, left_ms)) => left_ms,
+                _ => Some(0),
+            }
+        };
+        assert_eq!(left_ms(&mut node), None);
+        let (version, higher) = (node.counters.slot_version, Term { counter: 9, ..evicting.id.term });
+        node.cx.now_ms = 90_000;
+        for (uuid, good) in [
+            (DISK, None),
+            (DISK, Some(cycle(version - 1, Term::ZERO))),
+            (DISK, Some(cycle(version, higher))),
+            (DISK + 1, Some(cycle(version, Term::ZERO))),
+        ] {
+            node.state.qdisk.pretend(uuid, good);
+            assert_eq!(left_ms(&mut node), None, "not announced: {uuid} {good:?}");
+        }
+        node.state.qdisk.pretend(DISK, Some(cycle(version, Term::ZERO)));
+        for (now_ms, expected_ms) in [(90_000, 15_000), (104_999, 1), (105_000, 0)] {
+            node.cx.now_ms = now_ms;
+            assert_eq!(left_ms(&mut node), Some(expected_ms), "the lease is 15 s, from 90 s");
+        }
+    }
+}

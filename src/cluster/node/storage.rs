@@ -1,0 +1,208 @@
+//! The commands to the data disks and to the quorum disk, and what their answers mean for the other parts.
+
+use super::Node;
+use crate::base::NodeSet;
+use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::policy::election;
+use crate::cluster::rules::{commands, exclusion, lease, quorum, register, returned_keys, standing};
+use crate::cluster::state::disks::{Consequence, SHARED_DISK};
+use crate::cluster::state::qdisk::{Cycle, Own, Written};
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::disk::{DiskError, Eviction, Image, SlotRead};
+use crate::scsi::{PrCommand, PrOutcome};
+
+impl Node {
+    // ---- data disks --------------------------------------------------------------------------------------------------
+
+    /// Sends the next command to each idle data disk. `proof`: the command that the proof of a view needs, with the
+    /// index of its disk.
+    pub(super) fn poll_data_disks(&mut self, proof: Option<(usize, PrCommand)>, step: &mut Step<'_>) {
+        for index in 0..self.state.disks.len() {
+            let Node { cx, state, policy, .. } = self;
+            let early =
+                index == SHARED_DISK && cx.settings.shares_lun && election::should_register_early(cx, state, policy);
+            let proof = proof.filter(|(disk, _)| *disk == index).map(|(_, command)| command);
+            // One permit at a time: an UNREGISTER sent to one disk changes what the next may be sent.
+            let permit = commands::permit(cx, state, index, early, proof);
+            if let Some(consequence) = state.disks.poll(cx, index, permit.as_ref(), step) {
+                self.act_on(index, 0, consequence, step);
+            }
+        }
+    }
+
+    /// Handles the answer of a data disk.
+    pub(super) fn on_disk_answer(&mut self, index: usize, op: Op, outcome: PrOutcome, step: &mut Step<'_>) {
+        if index < self.state.disks.len() {
+            let facts = commands::facts(&self.cx, &self.state, index);
+            let consequence = self.state.disks.answered(index, op, outcome, &facts, step);
+            if self.state.disks[index].was_read_by(op) {
+                self.notice_returned_keys(index, step);
+            }
+            self.act_on(index, op, consequence, step);
+        }
+    }
+
+    /// Raises the alarm for the keys that have come back to this disk. A made-up key has no machine that could write.
+    fn notice_returned_keys(&mut self, index: usize, step: &mut Step<'_>) {
+        for (key, node, incarnation) in returned_keys::on_disk(&self.cx, &self.state, index) {
+            if incarnation.is_plausible() && !self.alarms.returned_keys.contains(node) {
+                self.alarms.returned_keys.insert(node);
+                step.trace(Trace::KeyReturned { disk: index as u8, key });
+                step.heartbeat_now = true;
+            }
+        }
+    }
+
+    /// Applies the consequence of an answer, or of its absence.
+    fn act_on(&mut self, index: usize, op: Op, consequence: Consequence, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        if state.member.gate_is_open() {
+            state.disks.note_failure(index);
+        }
+        match consequence {
+            Consequence::SelfFence(reason) => self.self_fence(reason, step),
+            Consequence::MayWrite if state.qdisk.refused_write().is_some() => state.qdisk.request_cycle(),
+            Consequence::Registered if register::is_registered(state) => {
+                step.slot_changed();
+                step.heartbeat_now = true;
+                step.trace(Trace::Registered);
+            }
+            Consequence::Nothing | Consequence::MayWrite | Consequence::Registered => {}
+            Consequence::Unregistered => {
+                // The node will register again, and a fresh check has to come after its last REGISTER.
+                state.proposer.forget_checks(cx.now_ms);
+                state.member.forget_report();
+                // After the release no check precedes the coordinator's own gate, so it needs a new view.
+                if state.proposer.leading().is_some() && state.member.is_released() {
+                    self.step_down(step);
+                }
+            }
+            Consequence::Preempted { victim, good } => {
+                state.proposer.preempted(index, op);
+                if good {
+                    step.trace(Trace::Preempted { disk: index as u8, key: victim });
+                }
+            }
+        }
+    }
+
+    // ---- the quorum disk ---------------------------------------------------------------------------------------------
+
+    /// Begins the next operation on the quorum disk, if one is due.
+    pub(super) fn poll_qdisk(&mut self, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        if !cx.has_qdisk() {
+            return;
+        }
+        let refused = register::slot_would_be_refused(cx, state);
+        if let Some(op) = state.qdisk.poll(cx, refused, step) {
+            let slot = standing::own_slot(&self.cx, &self.state, self.standing());
+            step.push(Action::QdiskWrite { op, not_after_ms: self.cx.not_after_ms(), slot });
+        } else if let Some(victim) = state.qdisk.next_eviction()
+            && let Some(view) = quorum::led_view(state).filter(|view| !view.members.contains(victim))
+        {
+            let (cluster, incarnation) = (cx.settings.cluster, view.incarnations.of(victim));
+            state.qdisk.write_eviction(cx, Eviction { cluster, victim, incarnation, by: cx.me(), view: view.id }, step);
+        }
+    }
+
+    /// Handles the result of a write. After a refusal on a shared LUN the keys are read at once, and the target has to
+    /// confirm that this I_T nexus is registered.
+    pub(super) fn on_qdisk_written(&mut self, op: Op, result: Result<(), DiskError>, step: &mut Step<'_>) {
+        if self.state.qdisk.written(&self.cx, op, result, step) == Written::Refused && self.cx.settings.shares_lun {
+            self.state.disks.doubt_registration(op, self.cx.now_ms);
+        }
+    }
+
+    /// Handles the result of a read.
+    pub(super) fn on_qdisk_read(&mut self, op: Op, result: Result<&Image, DiskError>, step: &mut Step<'_>) {
+        let Node { cx, state, policy, .. } = self;
+        let Some((image, version)) = state.qdisk.begin_read(cx, op, result, step) else { return };
+        // A changed slot shows the standing of its owner, even if this node's own write was lost.
+        for slot in image.slots.iter().filter_map(SlotRead::valid) {
+            if state.qdisk.slots().of(slot.node).is_some_and(|before| before.sequence != slot.sequence) {
+                state.peers.record_standing(slot.standing, cx.now_ms);
+                policy.detector.running(cx, slot.node);
+            }
+        }
+        let own = &image.slots[cx.me().index()];
+        state.startup.record_own_slot(cx, own, step);
+        if let Some(earlier) = state.qdisk.slot_to_restore(cx, own) {
+            self.restore(earlier, step);
+        }
+        match self.state.qdisk.check_own_slot(&self.cx, own, version, step) {
+            Own::AsExpected => self.read_slots(image, version, step),
+            Own::Missing => {}
+            Own::Clone => self.self_fence(SelfFence::Clone, step),
+        }
+    }
+
+    /// Takes the slots of the other nodes from a read. In a cycle, `version` of this node's was written before.
+    fn read_slots(&mut self, image: &Image, version: Option<u64>, step: &mut Step<'_>) {
+        let cycle = self.state.qdisk.record_slots(&self.cx, image, version);
+        let slots_of = |nodes: NodeSet| nodes.iter().filter_map(|node| image.slots[node.index()].valid());
+        for slot in slots_of(self.cx.others()) {
+            self.state.peers.record_incarnation(slot.node, slot.incarnation);
+            self.state.acceptor.record_counter(slot.promised.counter);
+            self.record_phase(slot.accepted.as_ref(), slot.phase, step);
+        }
+        if let Some(cycle) = cycle {
+            self.end_cycle(cycle, image, step);
+        }
+        step.progressed = true;
+        if !self.cx.has_incarnation() {
+            return;
+        }
+        for slot in slots_of(self.cx.settings.nodes) {
+            slot.accepted.iter().for_each(|held| self.learn(&held.view, slot.phase, step));
+        }
+        let Some(id) = exclusion::on_qdisk(&self.cx, &self.state, image) else {
+            return self.state.member.lift_exclusion();
+        };
+        self.notice_exclusion(id, step);
+        self.state.member.count_exclusion_read();
+    }
+
+    /// Ends a good cycle: this node's slot is on the disk, and everything was read after it.
+    fn end_cycle(&mut self, cycle: Cycle, image: &Image, step: &mut Step<'_>) {
+        let Node { cx, state, .. } = self;
+        state.qdisk.end_cycle(cx, cycle, image, step);
+        let (nodes, at_ms) = lease::evidence_of_cycle(cx, state, &cycle, image);
+        state.lease.renew(nodes, at_ms);
+        if cx.is_starting() {
+            // This incarnation is now visible to peers, so start the wait for them here.
+            cx.started_ms = cx.now_ms;
+            step.heartbeat_now = true;
+        }
+        cx.incarnation_stored = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::fixture::{DISK, id};
+    use crate::disk::HeaderFacts;
+
+    #[test]
+    fn an_answer_from_before_a_new_registration_no_longer_matches() {
+        let mut node = Node::of_test(2);
+        let nonce = node.in_step(|node, step| node.state.member.report_nonce(step));
+        node.in_step(|node, step| node.act_on(0, 1, Consequence::Unregistered, step));
+        assert!(!node.state.member.has_reported(nonce));
+    }
+
+    #[test]
+    fn a_read_renews_the_lease_by_the_readable_slots() {
+        let mut node = Node::with_watchdog();
+        node.state.qdisk.pretend_read(9_000);
+        let mut image = Box::new(Image::empty());
+        image.header = Ok(HeaderFacts { uuid: DISK, adopted: true });
+        image.slots[0] = SlotRead::Valid(standing::own_slot(&node.cx, &node.state, node.standing()));
+        image.slots[1] = SlotRead::Unreadable;
+        node.in_step(|node, step| node.on_qdisk_read(1, Ok(&image), step));
+        assert_eq!(node.state.lease.no_eviction_ms(id(2)), None, "the slot of node 2 is damaged");
+        assert_eq!(node.state.lease.no_eviction_ms(id(3)), Some(9_000), "the first use of the sequence counts");
+    }
+}

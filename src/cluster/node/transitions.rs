@@ -1,0 +1,283 @@
+//! The changes that touch several parts at once. Each is a plain list of calls, whose order matters. No event can come
+//! between two of them.
+
+use super::Node;
+use crate::base::{NodeSet, Phase, Proposal, Term, View, ViewId};
+use crate::cluster::cx::End;
+use crate::cluster::event::{Action, SelfFence};
+use crate::cluster::rules::gate::GatePermit;
+use crate::cluster::rules::{departure, register, standing};
+use crate::cluster::state::member::Learned;
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::disk::{Slot, Standing};
+use crate::wire::{EvictionRequest, Message};
+
+impl Node {
+    // ---- the end of an incarnation -----------------------------------------------------------------------------------
+
+    /// Resets the machine.
+    pub(super) fn self_fence(&mut self, reason: SelfFence, step: &mut Step<'_>) {
+        if !self.cx.is_over() {
+            self.cx.ended = Some(End::SelfFence(reason));
+            step.trace(Trace::SelfFence(reason));
+            step.end_with(Action::SelfFence(reason));
+        }
+    }
+
+    /// Nothing on this machine can write to the shared disks any more. From now on this node begins no command to a
+    /// data disk. The other members remove its key.
+    pub(super) fn begin_to_leave(&mut self, step: &mut Step<'_>) {
+        if self.state.member.leave() {
+            self.policy.requests.cancel();
+            step.heartbeat_now = true;
+            step.trace(Trace::Leaving);
+        }
+    }
+
+    /// A view excludes this node. If it was about to leave, it has now left. Any other node resets itself.
+    pub(super) fn leave_or_self_fence(&mut self, reason: SelfFence, view: ViewId, step: &mut Step<'_>) {
+        if !departure::is_ready_to_leave(&self.state) || self.cx.is_over() {
+            return self.self_fence(reason, step);
+        }
+        self.cx.ended = Some(End::Left(view));
+        step.trace(Trace::Left(view));
+        step.end_with(Action::Left(view));
+    }
+
+    // ---- stalls ------------------------------------------------------------------------------------------------------
+
+    /// This much time has passed since the last step.
+    pub(super) fn was_off_cpu(&mut self, ms: u64, step: &mut Step<'_>) {
+        // `deadline_ms` is never later than the next heartbeat. For any time beyond that, this process was stalled.
+        let stalled_ms = ms.saturating_sub(self.cx.heartbeat_ms());
+        if stalled_ms > 0 {
+            self.state.peers.stood_still(stalled_ms);
+            self.state.disks.stood_still(stalled_ms);
+            self.policy.detector.stood_still(&self.state, stalled_ms);
+            self.services.stood_still(stalled_ms);
+        }
+        // The stall may have begun right after the last step.
+        if self.policy.heartbeats.is_overdue(&self.cx) {
+            self.policy.detector.was_deaf(ms);
+        }
+        // It has missed two disk intervals, or the others may have evicted it.
+        if ms > self.cx.suspect_ms().min(2 * self.cx.disk_interval_ms()) {
+            self.stalled(ms, step);
+        }
+    }
+
+    /// After a long stall the node discards all checks, restarts all waits, and reads the disks again.
+    fn stalled(&mut self, ms: u64, step: &mut Step<'_>) {
+        let Node { cx, state, policy, .. } = self;
+        step.trace(Trace::Stalled { ms });
+        if ms > cx.suspect_ms() {
+            policy.detector.restart_timers(cx, state);
+        }
+        state.qdisk.stalled(cx.now_ms);
+        state.disks.stalled(step.counters.op, cx.now_ms);
+        state.member.stalled(cx.now_ms);
+        state.proposer.forget_checks(cx.now_ms);
+        policy.election.stalled(step);
+        if !cx.has_incarnation() {
+            cx.started_ms = cx.now_ms;
+            state.startup.stalled();
+        }
+    }
+
+    // ---- terms and proposals -----------------------------------------------------------------------------------------
+
+    /// Promises a term, unless a higher one is promised. If this node leads or proposes under a lower term, it steps
+    /// down.
+    pub(super) fn promise_term(&mut self, term: Term, step: &mut Step<'_>) {
+        if term > self.state.acceptor.promised() && term.node != Some(self.cx.me()) {
+            self.step_down(step);
+        }
+        if self.state.acceptor.promise(term) {
+            step.slot_changed();
+        }
+    }
+
+    /// Gives up this node's term. A proposal that is not committed is withdrawn.
+    pub(super) fn step_down(&mut self, step: &mut Step<'_>) {
+        let had_term = !self.state.proposer.is_idle();
+        if let Some(id) = self.state.proposer.resign() {
+            self.withdraw(id, step);
+        }
+        self.policy.election.stepped_down(&self.cx, had_term, step);
+        step.progressed |= had_term;
+    }
+
+    /// Withdraws a proposal of this node that is not committed, and tells the other nodes. The next write of this
+    /// node's slot shows it, too.
+    pub(super) fn withdraw(&mut self, id: ViewId, step: &mut Step<'_>) {
+        self.record_withdrawn(id, step);
+        step.trace(Trace::Withdrawn(id));
+        step.send(self.state.peers.alive(), Message::Withdrawn { id });
+    }
+
+    /// Records a withdrawal. The proposal can no longer be accepted or serve as the base of a view.
+    pub(super) fn record_withdrawn(&mut self, id: ViewId, step: &mut Step<'_>) {
+        if self.state.acceptor.withdraw(id) {
+            step.slot_changed();
+        }
+        self.state.member.withdrawn(id);
+        self.state.configs.withdrawn(id);
+        if self.state.acceptor.record_withdrawn(id) {
+            self.state.proposer.withdrawn(id);
+            step.progressed = true;
+        }
+    }
+
+    /// Records the withdrawal that a slot or a promise shows, if it shows one.
+    pub(super) fn record_phase(&mut self, held: Option<&Proposal>, phase: Phase, step: &mut Step<'_>) {
+        if let Some(held) = held.filter(|_| phase == Phase::Withdrawn) {
+            self.record_withdrawn(held.view.id, step);
+        }
+    }
+
+    /// Restores the promise and the accepted proposal that an earlier incarnation of this node wrote to its slot. This
+    /// incarnation has to keep them.
+    pub(super) fn restore(&mut self, slot: &Slot, step: &mut Step<'_>) {
+        self.state.qdisk.restore(slot);
+        self.record_phase(slot.accepted.as_ref(), slot.phase, step);
+        self.state.acceptor.restore(slot);
+        if self.state.acceptor.promised().node != Some(self.cx.me()) {
+            self.state.proposer.resign();
+        }
+        step.slot_changed();
+    }
+
+    // ---- views -------------------------------------------------------------------------------------------------------
+
+    /// Handles a view that is committed or released. Older views and lower phases are ignored.
+    pub(super) fn learn(&mut self, view: &View, phase: Phase, step: &mut Step<'_>) {
+        match self.state.member.classify(&self.cx, view, phase) {
+            _ if self.cx.is_over() => {}
+            Learned::Old => {}
+            Learned::Released => {
+                self.state.acceptor.learn(view, phase);
+                step.slot_changed();
+                step.progressed = true;
+                self.record_release(view, step);
+            }
+            Learned::Follow => self.follow(view, phase, step),
+            Learned::Evicted => self.leave_or_self_fence(SelfFence::Evicted(view.id), view.id, step),
+            Learned::Overtaken => self.self_fence(SelfFence::Overtaken(view.incarnations.of(self.cx.me())), step),
+        }
+    }
+
+    /// Installs a newer committed view. This node is either a member or still eligible to join.
+    fn follow(&mut self, view: &View, phase: Phase, step: &mut Step<'_>) {
+        let before = self.state.member.committed().copied();
+        self.promise_term(view.id.term, step);
+        self.state.acceptor.learn(view, phase);
+        for gone in before.iter().flat_map(|old| departure::gone(old, view)) {
+            self.record_departure(gone, view);
+        }
+        self.state.disks.follow(before.as_ref(), view);
+        self.activate_config_of(view, step);
+        self.state.member.follow(view);
+        self.policy.election.followed();
+        if view.qdisk_uuid != before.map_or(0, |known| known.qdisk_uuid) {
+            step.trace(Trace::QdiskAdopted);
+        }
+        step.slot_changed();
+        step.progressed = true;
+        step.trace(Trace::Committed(view.id, view.members));
+        if phase == Phase::Released {
+            self.record_release(view, step);
+        }
+        if self.cx.is_member_of(view) {
+            self.become_member(before.as_ref(), view, step);
+        }
+    }
+
+    /// Records a member that the view `new` lacks.
+    fn record_departure(&mut self, gone: EvictionRequest, new: &View) {
+        let Node { cx, state, policy, .. } = self;
+        let reason = departure::reason(cx, state, new, gone, policy.requests.wish(cx));
+        state.departures.record(gone, new.id, reason, cx.now_ms);
+        let is_clean = departure::has_left_cleanly(state, gone);
+        state.disks.note_evicted_writer(cx, gone, is_clean);
+    }
+
+    fn record_release(&mut self, view: &View, step: &mut Step<'_>) {
+        self.state.member.released(view, step.counters.op);
+        self.state.departures.released(self.cx.now_ms);
+        self.state.disks.released(&self.cx, step.counters.op);
+        step.trace(Trace::Released(view.id, view.members));
+    }
+
+    /// The view has this incarnation as a member. It acts on no older one any more, and says so.
+    fn become_member(&mut self, before: Option<&View>, view: &View, step: &mut Step<'_>) {
+        if self.state.member.acknowledge_view() && register::is_registered(&self.state) {
+            step.trace(Trace::Registered);
+        }
+        self.state.disks.take_orders(&self.cx, before, view, step);
+        if let Some(coordinator) = view.coordinator().filter(|coordinator| *coordinator != self.cx.me()) {
+            step.send(NodeSet::of(coordinator), Message::Ack { id: view.id, spaces: self.lockspaces.version() });
+        }
+    }
+
+    /// Records a view that excludes this node and may be committed.
+    pub(super) fn notice_exclusion(&mut self, id: ViewId, step: &mut Step<'_>) {
+        if self.state.member.exclude(id, self.cx.now_ms) {
+            step.trace(Trace::Excluded(id));
+            self.state.qdisk.request_cycle();
+        }
+    }
+
+    /// Opens the gate: the system may use the shared storage from now on.
+    pub(super) fn open_gate(&mut self, permit: GatePermit, step: &mut Step<'_>) {
+        let view = permit.view();
+        self.state.member.open_gate(view, self.cx.now_ms);
+        self.lockspaces.gate_opened();
+        step.slot_changed();
+        step.trace(Trace::GateOpened(view));
+        step.push(Action::OpenGate { view });
+    }
+
+    // ---- configurations ----------------------------------------------------------------------------------------------
+
+    /// Activates the configuration of a committed view if it is staged.
+    fn activate_config_of(&mut self, view: &View, step: &mut Step<'_>) {
+        self.state.configs.forget_promises();
+        if self.state.configs.is_staged(view.config) {
+            // Promises made under the old configuration must not be counted with the new vote weights.
+            if self.state.proposer.preparing().is_some() {
+                self.step_down(step);
+            }
+            self.activate_staged(step);
+        } else if view.config.version > self.cx.config.version {
+            step.trace(Trace::ConfigMissing(view.config));
+        }
+    }
+
+    /// Makes the staged configuration the active one.
+    pub(super) fn activate_staged(&mut self, step: &mut Step<'_>) {
+        let Node { cx, state, policy, .. } = self;
+        let Some((next, config)) = state.configs.take_staged() else { return };
+        for node in cx.settings.nodes.without(next.nodes).iter() {
+            state.peers.forget(node);
+            state.qdisk.forget(node);
+            state.lease.forget(node);
+            policy.detector.forget(node);
+        }
+        (cx.settings, cx.config) = (next, config);
+        // Queued answers would be counted by the old votes. Proposers repeat their requests.
+        state.acceptor.drop_answers();
+        // No peer is lost merely because the new suspect time is shorter.
+        policy.detector.restart_timers(cx, state);
+        policy.election.reconfigured();
+        step.heartbeat_now = true;
+        step.trace(Trace::ConfigTaken(config));
+        step.slot_changed();
+        step.progressed = true;
+    }
+
+    /// This node's state, as its heartbeats and its slot on the quorum disk report it.
+    pub(super) fn standing(&self) -> Standing {
+        standing::of(&self.cx, &self.state, self.policy.election.stance(&self.cx), self.services.has_taint())
+    }
+}

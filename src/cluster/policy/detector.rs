@@ -1,0 +1,301 @@
+//! The failure detector: how long a silent peer still counts as alive (docs/timing.md).
+//!
+//! A peer is alive while it is heard and echoes this node's heartbeats. The configured standstill is always forgiven. A
+//! peer gets longer if it has announced a pause or was seen to need it, but only while it really stands still: the two
+//! sides of a partition must lose each other at about the same time.
+
+use super::requests::Requests;
+use super::silence::{LastHour, LastTwoDays};
+use crate::base::limits::NODES_MAX;
+use crate::base::{NodeId, View};
+use crate::cluster::cx::Cx;
+use crate::cluster::state::State;
+use crate::cluster::state::peers::Echo;
+use crate::cluster::status::Forgiven;
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::config::defaults::FORGIVE_MS;
+
+/// The longest pause that can be announced.
+pub const PAUSE_MS_MAX: u32 = 600_000;
+/// Time that nodes may need to hear each other again once the network works. After some seconds of silence Linux has
+/// dropped their MAC addresses from its ARP cache, and asks for them once a second (`retrans_time_ms` of arp(7)).
+pub(super) const RETURN_MS: u64 = 3_000;
+/// Until it has watched its peers for this long, a node with `forgive_max_ms` forgives at least the default.
+const LEARNING_MS: u64 = 3_600_000;
+
+/// The signs of life of one peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Watch {
+    /// Send time of the newest heartbeat that the peer has echoed, advanced by any local stalls since then so that they
+    /// do not count against the peer.
+    echoed_ms: Option<u64>,
+    /// When its last frame arrived, advanced by any local stalls since then.
+    heard_ms: Option<u64>,
+    /// The times between its frames. They show an admin how close it has come to its eviction.
+    silences: LastHour,
+    /// Those silences in which it did not write to the quorum disk either.
+    standstills: LastTwoDays,
+    /// It has announced that it may stand still until then.
+    pause_until_ms: u64,
+    /// When it was last seen in a standstill that is announced or learned.
+    excused_ms: u64,
+    /// The first and the last of a series of signs that it runs although its echo is overdue.
+    running_ms: Option<(u64, u64)>,
+    /// Since its last frame, a view or an operator has evicted it. It gets no extra time for a pause then.
+    given_up: bool,
+}
+
+impl Watch {
+    const UNKNOWN: Watch = Watch {
+        echoed_ms: None,
+        heard_ms: None,
+        silences: LastHour::NONE,
+        standstills: LastTwoDays::NONE,
+        pause_until_ms: 0,
+        excused_ms: 0,
+        running_ms: None,
+        given_up: false,
+    };
+
+    /// The last moment at which the peer counts as heard unless another frame arrives.
+    fn heard_until_ms(&self, cx: &Cx) -> Option<u64> {
+        Some((self.heard_ms? + cx.settings.timing.silence_ms()).max(self.excused_until_ms(cx)))
+    }
+
+    /// The last moment at which it counts as alive unless it is heard again, and echoes a newer heartbeat.
+    fn alive_until_ms(&self, cx: &Cx) -> Option<u64> {
+        let echoed_until_ms = (self.echoed_ms? + cx.suspect_ms()).max(self.excused_until_ms(cx));
+        Some(self.heard_until_ms(cx)?.min(echoed_until_ms))
+    }
+
+    /// The end of the longer standstill that it is forgiven; 0 if it has none.
+    fn excused_until_ms(&self, cx: &Cx) -> u64 {
+        let learned_until_ms = match (self.learned(cx), self.echoed_ms) {
+            (Forgiven::Learning(ms) | Forgiven::Learned(ms), Some(echoed_ms)) => echoed_ms + ms,
+            _ => 0,
+        };
+        let until_ms = learned_until_ms.max(self.pause_until_ms);
+        if until_ms == 0 || self.given_up {
+            return 0;
+        }
+        let until_ms = until_ms + cx.settings.timing.echo_lag_ms();
+        // The usual limits have expired during the standstill, and the network may return later than the machine.
+        let resumed_ms = self.resumed_ms(cx).filter(|at_ms| *at_ms <= until_ms);
+        let reconnected_ms = resumed_ms.map_or(0, |at_ms| at_ms + cx.suspect_ms().max(RETURN_MS));
+        if self.runs_unheard(cx) { reconnected_ms } else { until_ms.max(reconnected_ms) }
+    }
+
+    /// When a peer that has not echoed yet began to run again. `None` if it has been running all the time.
+    fn resumed_ms(&self, cx: &Cx) -> Option<u64> {
+        let ((first_ms, _), echoed_ms) = self.running_ms.zip(self.echoed_ms)?;
+        Some(first_ms).filter(|at_ms| *at_ms > echoed_ms + sign_lag_ms(cx) + cx.fresh_ms())
+    }
+
+    /// Has it been running for long enough to echo a heartbeat, and not done so?
+    fn runs_unheard(&self, cx: &Cx) -> bool {
+        self.running_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= cx.settings.timing.echo_lag_ms())
+    }
+
+    fn learned(&self, cx: &Cx) -> Forgiven {
+        let timing = &cx.settings.timing;
+        let Some(most_ms) = timing.forgive_max_ms.map(u64::from) else { return Forgiven::AsConfigured };
+        let needed_ms = most_ms.min(2 * self.standstills.longest_ms(cx.now_ms));
+        let at_first_ms = if cx.waited_ms() < LEARNING_MS { most_ms.min(FORGIVE_MS.into()) } else { 0 };
+        match needed_ms.max(at_first_ms) {
+            ms if ms <= timing.standstill_ms() => Forgiven::AsConfigured,
+            ms if ms == needed_ms => Forgiven::Learned(ms),
+            ms => Forgiven::Learning(ms),
+        }
+    }
+}
+
+/// For this long after a peer's last echo, its frames and its slot may still date from before a standstill.
+fn sign_lag_ms(cx: &Cx) -> u64 {
+    cx.settings.timing.echo_lag_ms() / 2 + 2 * cx.disk_interval_ms()
+}
+
+/// The signs of life of all peers.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Detector {
+    watches: [Watch; NODES_MAX],
+}
+
+impl Detector {
+    pub(super) fn new() -> Detector {
+        Detector { watches: [Watch::UNKNOWN; NODES_MAX] }
+    }
+
+    fn of(&self, node: NodeId) -> &Watch {
+        &self.watches[node.index()]
+    }
+
+    fn of_mut(&mut self, node: NodeId) -> &mut Watch {
+        &mut self.watches[node.index()]
+    }
+
+    // ---- verdicts ----------------------------------------------------------------------------------------------------
+
+    /// Is this peer alive now? Also notes that it stands still and is excused for it: no wait for its answer may expire
+    /// meanwhile.
+    pub fn poll(&mut self, cx: &Cx, state: &State, requests: &Requests, node: NodeId) -> bool {
+        let watch = self.of_mut(node);
+        // A request counts only while its sender is alive, so a silent leaver would be lost for its own request, and
+        // alive again without it. Only its next frame takes this decision back.
+        let incarnation = state.peers.of(node).incarnation;
+        let is_evicted = |view: &View| view.condemns(node, incarnation) || requests.evictions(cx, state).contains(node);
+        if watch.excused_until_ms(cx) > 0 && state.member.committed().is_some_and(is_evicted) {
+            watch.given_up = true;
+        }
+        let is_overdue = watch.echoed_ms.is_some_and(|at_ms| cx.now_ms > at_ms + cx.settings.timing.echo_lag_ms());
+        if is_overdue && cx.now_ms <= watch.excused_until_ms(cx) {
+            watch.excused_ms = cx.now_ms;
+        }
+        watch.alive_until_ms(cx) >= Some(cx.now_ms)
+    }
+
+    /// Do this peer's frames arrive, whether or not it hears this node?
+    pub fn is_heard(&self, cx: &Cx, node: NodeId) -> bool {
+        self.heard_until_ms(cx, node) >= Some(cx.now_ms)
+    }
+
+    /// Has this peer echoed a heartbeat of the last half suspect time?
+    pub fn is_punctual(&self, cx: &Cx, node: NodeId) -> bool {
+        self.echoed_ms(node).is_some_and(|at_ms| cx.now_ms <= at_ms + cx.suspect_ms() / 2)
+    }
+
+    /// Has no frame of this peer's session been recorded?
+    pub(super) fn is_new(&self, node: NodeId) -> bool {
+        self.of(node).heard_ms.is_none()
+    }
+
+    pub(super) fn echoed_ms(&self, node: NodeId) -> Option<u64> {
+        self.of(node).echoed_ms
+    }
+
+    pub(super) fn heard_until_ms(&self, cx: &Cx, node: NodeId) -> Option<u64> {
+        self.of(node).heard_until_ms(cx)
+    }
+
+    pub(super) fn alive_until_ms(&self, cx: &Cx, node: NodeId) -> Option<u64> {
+        self.of(node).alive_until_ms(cx)
+    }
+
+    /// For how long after its last echo a peer is excused; 0 if it is not.
+    pub(super) fn excused_for_ms(&self, cx: &Cx, node: NodeId) -> u64 {
+        self.of(node).excused_until_ms(cx).saturating_sub(self.echoed_ms(node).unwrap_or(0))
+    }
+
+    /// For how long a peer has been able to answer a request that was sent at `since_ms`.
+    pub(super) fn answer_overdue_ms(&self, cx: &Cx, node: NodeId, since_ms: u64) -> u64 {
+        cx.now_ms - since_ms.max(self.of(node).excused_ms)
+    }
+
+    /// When the link to this peer comes into doubt: after half the suspect time without an echo.
+    pub(super) fn doubted_at_ms(&self, cx: &Cx, node: NodeId) -> u64 {
+        self.echoed_ms(node).unwrap_or(cx.started_ms) + cx.suspect_ms() / 2
+    }
+
+    /// For `status`: the age of a peer's last echo, its longest silence in the last hour, and what it is forgiven.
+    pub fn report(&self, cx: &Cx, node: NodeId, now_ms: u64) -> (Option<u64>, u64, Forgiven) {
+        let watch = self.of(node);
+        let forgiven = match watch.pause_until_ms.saturating_sub(cx.now_ms) {
+            0 if node == cx.me() => Forgiven::AsConfigured,
+            0 => watch.learned(cx),
+            left_ms => Forgiven::Announced(left_ms),
+        };
+        (watch.echoed_ms.map(|at_ms| now_ms.saturating_sub(at_ms)), watch.silences.longest_ms(now_ms), forgiven)
+    }
+
+    // ---- signs of life -----------------------------------------------------------------------------------------------
+
+    /// The peer has restarted. Only the record of its silences is kept.
+    pub fn begin_session(&mut self, node: NodeId) {
+        let Watch { silences, standstills, .. } = *self.of(node);
+        *self.of_mut(node) = Watch { silences, standstills, ..Watch::UNKNOWN };
+    }
+
+    /// Forgets a node that was removed from the configuration.
+    pub fn forget(&mut self, node: NodeId) {
+        *self.of_mut(node) = Watch::UNKNOWN;
+    }
+
+    /// Records a frame of a peer's present session, and the silence that it ends. `watching_ms`: since when this node
+    /// has been connected to the quorum disk or to a third node. An older silence may be its own.
+    pub fn frame(&mut self, cx: &Cx, state: &State, node: NodeId, watching_ms: Option<u64>, step: &mut Step<'_>) {
+        let (now_ms, timing, until_ms) = (cx.now_ms, &cx.settings.timing, self.heard_until_ms(cx, node));
+        self.running(cx, node);
+        let watch = self.of_mut(node);
+        let before_ms = watch.heard_ms.unwrap_or(now_ms);
+        let stood_still = !watch.runs_unheard(cx) && watching_ms.is_some_and(|since_ms| since_ms <= before_ms);
+        (watch.heard_ms, watch.given_up) = (Some(now_ms), false);
+        let (ms, limit_ms) = (now_ms.saturating_sub(before_ms), until_ms.unwrap_or(0).saturating_sub(before_ms));
+        // A lost peer has its own events.
+        if watch.silences.record(now_ms, ms, timing.silence_ms() / 2) && state.peers.is_alive(node) {
+            step.trace(Trace::Silent { node, ms, limit_ms });
+        }
+        // A standstill that could never be forgiven is no reason to wait longer for a dead node.
+        let forgivable = timing.forgive_max_ms.is_some_and(|most_ms| ms <= u64::from(most_ms + timing.heartbeat_ms));
+        if stood_still && forgivable && watch.pause_until_ms <= before_ms {
+            watch.standstills.record(now_ms, ms, u64::MAX);
+        }
+    }
+
+    /// Records a frame or a changed slot.
+    pub fn running(&mut self, cx: &Cx, node: NodeId) {
+        let (lag_ms, watch) = (sign_lag_ms(cx), self.of_mut(node));
+        if watch.echoed_ms.is_some_and(|at_ms| cx.now_ms > at_ms + lag_ms) {
+            // A host may pause a machine again before it has echoed anything.
+            let series =
+                watch.running_ms.filter(|(_, last_ms)| watch.runs_unheard(cx) || cx.now_ms <= last_ms + lag_ms);
+            watch.running_ms = Some((series.map_or(cx.now_ms, |(first_ms, _)| first_ms), cx.now_ms));
+        }
+    }
+
+    /// Records the echo of a heartbeat. Local stalls, during which it may have been queued, do not count.
+    pub fn echo(&mut self, node: NodeId, echo: Echo) {
+        let (watch, echoed_ms) = (self.of_mut(node), Some(echo.sent_ms + echo.stalled_ms));
+        if watch.echoed_ms < echoed_ms {
+            (watch.echoed_ms, watch.running_ms) = (echoed_ms, None);
+        }
+    }
+
+    /// Records a reply to a message sent at `sent_ms`. It is as good as the echo of a heartbeat.
+    pub fn answer(&mut self, node: NodeId, sent_ms: u64) {
+        let echoed_ms = &mut self.of_mut(node).echoed_ms;
+        *echoed_ms = echoed_ms.map(|before_ms| before_ms.max(sent_ms));
+    }
+
+    /// Records a peer's announcement of a pause within the next `ms`, or with 0 its end.
+    pub fn announcement(&mut self, cx: &Cx, node: NodeId, ms: u32, step: &mut Step<'_>) {
+        let until_ms = &mut self.of_mut(node).pause_until_ms;
+        if ms > 0 && *until_ms <= cx.now_ms {
+            step.trace(Trace::PauseAnnounced(node, ms));
+        }
+        *until_ms = if ms == 0 { cx.now_ms.min(*until_ms) } else { cx.now_ms + u64::from(ms.min(PAUSE_MS_MAX)) };
+    }
+
+    // ---- stalls of this node -----------------------------------------------------------------------------------------
+
+    /// Discounts a local stall of `ms` from the peers' silence. Hosts pause VMs one after another, so this stall and
+    /// the next VM's would otherwise add up.
+    pub fn stood_still(&mut self, state: &State, ms: u64) {
+        for node in state.peers.alive().iter() {
+            let watch = self.of_mut(node);
+            watch.echoed_ms = watch.echoed_ms.map(|at_ms| at_ms + ms);
+        }
+    }
+
+    /// Discounts a time in which this node may have missed frames.
+    pub fn was_deaf(&mut self, ms: u64) {
+        self.watches.iter_mut().flat_map(|watch| &mut watch.heard_ms).for_each(|at_ms| *at_ms += ms);
+    }
+
+    /// Every peer that is alive gets a full suspect time from now.
+    pub fn restart_timers(&mut self, cx: &Cx, state: &State) {
+        for node in state.peers.alive().iter() {
+            let watch = self.of_mut(node);
+            (watch.echoed_ms, watch.heard_ms) = (Some(cx.now_ms), Some(cx.now_ms));
+        }
+    }
+}

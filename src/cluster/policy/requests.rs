@@ -1,0 +1,110 @@
+//! Requests of an operator to evict a member, or to leave.
+//!
+//! A request to evict a member is part of every heartbeat of the node that received it. So it survives lost frames and
+//! a change of the coordinator. It names one incarnation, and cannot evict a later one. A node that leaves requests its
+//! own eviction. Requests only decide which node proposes the next view, and who is a member of it. That view needs the
+//! same quorum as any other, and its victims are fenced and proven in the same way.
+
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::cx::Cx;
+use crate::cluster::requests::RequestRefused;
+use crate::cluster::rules::{departure, quorum};
+use crate::cluster::state::State;
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::wire::EvictionRequest;
+
+/// Timeout of an eviction request.
+const REQUEST_MS: u64 = 30_000;
+
+/// The request of this node's operator.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Requests {
+    /// The member to evict, and when the request expires.
+    fence: Option<(EvictionRequest, u64)>,
+}
+
+impl Requests {
+    /// May this node request the eviction of `node` now? Returns the incarnation that would be evicted.
+    pub fn may_fence(&self, cx: &Cx, state: &State, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
+        if !cx.settings.nodes.contains(node) {
+            return Err(RequestRefused::Unknown);
+        }
+        if node == cx.me() {
+            return Err(RequestRefused::Myself);
+        }
+        self.may_go(cx, state, node)
+    }
+
+    /// The incarnation of this member, if the remaining ones would keep quorum.
+    pub fn may_go(&self, cx: &Cx, state: &State, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
+        if state.member.leaves() {
+            return Err(RequestRefused::Leaving);
+        }
+        if let Some((pending, _)) = self.fence.filter(|(pending, _)| pending.node != node) {
+            return Err(RequestRefused::Pending(pending.node));
+        }
+        let view = state.member.joined(cx).filter(|_| state.member.is_released()).ok_or(RequestRefused::NotReleased)?;
+        if !view.members.contains(node) {
+            return Err(RequestRefused::NotMember);
+        }
+        let (have, need) = (quorum::votes_without(cx, state, view, NodeSet::of(node)), cx.quorum());
+        if have < need {
+            return Err(RequestRefused::Votes { have, need });
+        }
+        Ok(EvictionRequest { node, incarnation: view.incarnations.of(node) })
+    }
+
+    /// Takes a request to evict a member, unless `may_fence` refuses it.
+    pub fn request_fence(&mut self, cx: &Cx, state: &State, node: NodeId, step: &mut Step<'_>) {
+        if let Ok(request) = self.may_fence(cx, state, node) {
+            self.fence = Some((request, cx.now_ms + REQUEST_MS));
+            step.heartbeat_now = true;
+            step.trace(Trace::FenceRequested(node, request.incarnation));
+        }
+    }
+
+    /// Drops the request, because this node leaves.
+    pub fn cancel(&mut self) {
+        self.fence = None;
+    }
+
+    /// Drops the request once it has completed or expired.
+    pub fn poll(&mut self, cx: &Cx, state: &State, step: &mut Step<'_>) {
+        let Some((request, until_ms)) = self.fence else { return };
+        let done = !state.member.committed().is_some_and(|view| view.has_member(request.node, request.incarnation));
+        if done || cx.now_ms >= until_ms {
+            self.fence = None;
+        }
+        if !done && cx.now_ms >= until_ms {
+            step.trace(Trace::FenceNotDone(request.node));
+        }
+    }
+
+    /// The member whose eviction this node's operator wants.
+    pub fn wish(&self, cx: &Cx) -> Option<EvictionRequest> {
+        self.fence.map(|(request, _)| request).filter(|request| request.node != cx.me())
+    }
+
+    /// The members that the next view evicts by request. Requests are taken in the order of their senders' ids, as long
+    /// as the remaining members have quorum. A member that is evicted cannot evict others.
+    pub fn evictions(&self, cx: &Cx, state: &State) -> NodeSet {
+        let Some(view) = state.member.committed() else { return NodeSet::EMPTY };
+        let mut evicted = NodeSet::EMPTY;
+        for by in view.members.intersection(state.peers.hears()).iter() {
+            let request = match by == cx.me() {
+                true => departure::request(cx, state, self.wish(cx)),
+                false => state.peers.of(by).eviction_request(),
+            };
+            let Some(EvictionRequest { node, incarnation }) = request else { continue };
+            if !view.has_member(node, incarnation) || (evicted.contains(by) && node != by) {
+                continue;
+            }
+            let next = evicted.union(NodeSet::of(node));
+            if quorum::votes_without(cx, state, view, next) >= cx.quorum() {
+                evicted = next;
+            }
+        }
+        evicted
+    }
+}

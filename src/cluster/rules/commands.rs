@@ -1,0 +1,46 @@
+//! What a data disk may be sent, and what it needs to know to judge the answer.
+
+use super::{register, returned_keys};
+use crate::cluster::cx::Cx;
+use crate::cluster::state::State;
+use crate::cluster::state::disks::{Facts, Permit, Registration};
+use crate::scsi::PrCommand;
+
+/// The permit for the next command to a disk; `None` if it may get none. `early`: see `register::may_register`.
+/// `proof`: the command that the proof of a view needs on this disk.
+pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<PrCommand>) -> Option<Permit> {
+    let disk = &state.disks[index];
+    // The others remove the key of a node that leaves, and a late REGISTER would bring it back.
+    if state.member.leaves() || !disk.is_ready(cx) {
+        return None;
+    }
+    let fence = || proof.or_else(|| returned_keys::removal(cx, state, index));
+    Some(Permit {
+        register: disk.registration() == Registration::Absent && register::may_register(cx, state, index, early),
+        unregister: register::must_register_again(cx, state, index),
+        gate_open: state.member.gate_is_open(),
+        ports: state.member.works_under_released_view(),
+        // This node may have just unregistered from another disk, to register there again.
+        fence: if register::is_registered(state) { fence() } else { None },
+    })
+}
+
+/// The facts by which the answer of this disk is judged.
+pub fn facts(cx: &Cx, state: &State, index: usize) -> Facts {
+    let members = state.member.committed().into_iter().flat_map(|view| {
+        view.members.iter().filter(|node| *node != cx.me() && state.peers.is_member_of(cx, view, *node))
+    });
+    Facts {
+        own: cx.identity(),
+        starting: cx.is_starting(),
+        warm: state.member.is_warm(),
+        gate_open: state.member.gate_is_open(),
+        in_released_view: state.member.works_under_released_view(),
+        ordered: state.member.is_ordered_to_register(cx, index),
+        members_registered_op: members.filter_map(|node| state.peers.of(node).registered_op).min(),
+        held_by_earlier_key: state.disks.held_by_earlier_key(cx).is_some(),
+        fencing: cx.settings.fencing,
+        interval_ms: cx.disk_interval_ms(),
+        pause_ms: cx.heartbeat_ms(),
+    }
+}

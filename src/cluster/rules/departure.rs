@@ -1,0 +1,63 @@
+//! Members that are missing from the next view: why, and whether they may have left writes behind.
+
+use crate::base::{NodeId, View};
+use crate::cluster::cx::Cx;
+use crate::cluster::requests::DepartureReason;
+use crate::cluster::state::State;
+use crate::disk::Standing;
+use crate::wire::EvictionRequest;
+
+/// Is this node leaving, with no command to a data disk in flight? A late REGISTER would bring back the key that the
+/// others have removed.
+pub fn is_ready_to_leave(state: &State) -> bool {
+    state.member.leaves() && state.disks.are_quiet()
+}
+
+/// The request in this node's heartbeats. `wish`: an operator's request to evict another node. The others take a
+/// request for this node's own eviction as its word that it writes no more.
+pub fn request(cx: &Cx, state: &State, wish: Option<EvictionRequest>) -> Option<EvictionRequest> {
+    let own = EvictionRequest { node: cx.me(), incarnation: cx.incarnation };
+    is_ready_to_leave(state).then_some(own).or(wish.filter(|wish| wish.node != cx.me()))
+}
+
+/// The members of `old` that its successor `new` lacks, those that have rebooted included. Each is given as the request
+/// that would have evicted it.
+pub fn gone(old: &View, new: &View) -> impl Iterator<Item = EvictionRequest> {
+    let members = old.members.iter().map(|node| EvictionRequest { node, incarnation: old.incarnations.of(node) });
+    members.filter(|gone| !new.has_member(gone.node, gone.incarnation))
+}
+
+/// Has this member asked for its own eviction?
+fn has_left(state: &State, gone: EvictionRequest) -> bool {
+    state.peers.of(gone.node).eviction_request() == Some(gone)
+}
+
+/// Has this member left with all its writes answered? After a disk fault it cannot know that.
+pub fn has_left_cleanly(state: &State, gone: EvictionRequest) -> bool {
+    has_left(state, gone) && !state.peers.of(gone.node).standing().contains(Standing::DISK_FAULT)
+}
+
+/// Why this member is not in the view `new`. `own`: the request of this node's operator.
+pub fn reason(
+    cx: &Cx,
+    state: &State,
+    new: &View,
+    gone: EvictionRequest,
+    own: Option<EvictionRequest>,
+) -> DepartureReason {
+    let request_of = |by: NodeId| if by == cx.me() { own } else { state.peers.of(by).eviction_request() };
+    match cx.settings.nodes.iter().find(|by| request_of(*by) == Some(gone)) {
+        _ if has_left(state, gone) => DepartureReason::Left,
+        Some(by) => DepartureReason::Requested(by),
+        None if new.members.contains(gone.node) => DepartureReason::Rebooted,
+        None => DepartureReason::Lost,
+    }
+}
+
+/// Does the new coordinator of a view with this base know all nodes that may have writes queued?
+///
+/// A node with an open gate has missed none: a view is released only when that node has acknowledged it or was fenced.
+/// Any other node knows all writers only of a base that was released.
+pub fn knows_all_writers(state: &State, base: Option<&View>) -> bool {
+    state.member.gate_is_open() || base.is_some_and(|base| state.member.has_released(base))
+}

@@ -1,0 +1,40 @@
+//! What is allowed. These functions change nothing, and they ask nobody's opinion: whatever `policy` answers, the data
+//! is safe as long as they hold. docs/PROTOCOL.md has the argument.
+//!
+//! Each file uses only those above it:
+//!
+//! | file | decides |
+//! |---|---|
+//! | `quorum` | whether the committed view has quorum, and who may count the quorum disk |
+//! | `configs` | under which configuration a node may vote |
+//! | `incarnation` | the number of this boot, and that no clone has it |
+//! | `register` | when a node may put its key on a disk |
+//! | `reregister` | who may do that again, after a target has lost its keys |
+//! | `returned_keys` | which keys may be removed without a view |
+//! | `commands` | from the last three: the permit for the next command to a disk |
+//! | `departure` | who may have left writes behind, and when a node has left |
+//! | `lease` | fencing by watchdog |
+//! | `aborts` | when the abort of a victim's writes has ended |
+//! | `proof` | when the victims of a view are fenced |
+//! | `gate` | when a node may use the shared storage |
+//! | `paxos` | what is promised, accepted and committed |
+//! | `next_view` | the contents of a view |
+//! | `exclusion` | when a node has to consider itself evicted |
+//! | `standing` | what a node says about itself |
+
+pub mod aborts;
+pub mod commands;
+pub mod configs;
+pub mod departure;
+pub mod exclusion;
+pub mod gate;
+pub mod incarnation;
+pub mod lease;
+pub mod next_view;
+pub mod paxos;
+pub mod proof;
+pub mod quorum;
+pub mod register;
+pub mod reregister;
+pub mod returned_keys;
+pub mod standing;

@@ -1,0 +1,113 @@
+//! The contents of the next view. Its members may be anybody's choice. All else follows from them, and from the base.
+
+use super::{configs, incarnation, quorum, reregister};
+use crate::base::{ConfigStamp, Directives, Incarnations, NodeId, NodeSet, View, ViewId};
+use crate::cluster::cx::Cx;
+use crate::cluster::state::State;
+use crate::cluster::state::proposer::Leading;
+use crate::cluster::votes::{Ballot, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
+
+/// The successor of the proposer's base, with those of `wanted` that may be members. `ballot`: the votes that it is
+/// expected to get. `joint`: it changes to the staged configuration. `None` if this node may not be a member itself, or
+/// on epoch overflow.
+pub fn build(
+    cx: &Cx,
+    state: &State,
+    wanted: NodeSet,
+    ballot: Ballot,
+    joint: bool,
+    directives: Directives,
+) -> Option<View> {
+    let leading = state.proposer.leading().expect("only a node that has won a term proposes");
+    let base = leading.base();
+    let config = if joint { state.configs.staged_stamp() } else { cx.config };
+    let members: NodeSet = wanted.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();
+    let incarnations = incarnations(cx, state, base, members);
+    let may_miss = |test| state.configs.by_either(cx, joint, test, ballot);
+    let mut view = View {
+        id: ViewId { term: leading.term(), epoch: epoch(leading, &incarnations, ballot.qdisk)? },
+        members,
+        victims: victims(cx, state, base, members, may_miss(needs_cold_votes_for_view)),
+        reregister: NodeSet::EMPTY,
+        lost_disks: 0,
+        // The quorum may have missed a view that evicted some of these members (see `View::forgotten`).
+        forgotten: match may_miss(needs_cold_votes_for_eviction) {
+            true => members.intersection(ballot.warm),
+            false => base.map_or(NodeSet::EMPTY, |base| base.forgotten).intersection(members),
+        },
+        incarnations,
+        holds_qdisk: ballot.qdisk,
+        qdisk_uuid: qdisk_uuid(cx, state, base, ballot.qdisk),
+        config,
+        config_before: match base {
+            _ if joint => cx.config,
+            // This node booted with a newer configuration than the base's. The members switch to it too; only the new
+            // configuration's votes count.
+            Some(base) if base.config != config => base.config,
+            Some(_) | None => ConfigStamp::NONE,
+        },
+        directives,
+    };
+    if let Some(base) = base {
+        (view.reregister, view.lost_disks) = reregister::order(cx, state, base, &view);
+        let may_admit = |node| base.may_admit(node, view.incarnations.of(node));
+        assert!(members.iter().all(may_admit), "B9: an evicted incarnation never returns");
+    }
+    Some(view).filter(|view| cx.is_member_of(view))
+}
+
+/// May the present incarnation of this node be a member of a view under `config` that follows `base`?
+fn may_join(cx: &Cx, state: &State, base: Option<&View>, node: NodeId, config: ConfigStamp) -> bool {
+    let was_evicted = base.is_some_and(|base| !base.may_admit(node, state.peers.incarnation_of(cx, node)));
+    // A view cannot admit a node that already runs in a later incarnation: it would have to condemn both.
+    !was_evicted && !incarnation::has_later_key(cx, state, node) && configs::has(cx, state, node, config)
+}
+
+/// The incarnations admitted or condemned by the next view or its predecessors.
+fn incarnations(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -> Incarnations {
+    let mut incarnations = base.map_or(Incarnations::NONE, |base| base.incarnations);
+    for node in members.iter() {
+        incarnations.raise(node, state.peers.incarnation_of(cx, node));
+    }
+    // An incarnation that has a key and is not admitted now is condemned.
+    for (node, incarnation) in state.disks.owners(cx) {
+        if !members.contains(node) && incarnation.is_plausible() {
+            incarnations.raise(node, incarnation);
+        }
+    }
+    incarnations
+}
+
+/// The nodes that must be proven fenced before the next view is released. `may_miss_a_view`: its quorum needs cold
+/// votes.
+fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet, may_miss_a_view: bool) -> NodeSet {
+    let mut victims = base.map_or(NodeSet::EMPTY, |base| {
+        // The victims of a released view are fenced.
+        if state.member.has_released(base) { base.members } else { base.members.union(base.victims) }
+    });
+    // Members of a view unknown to this node may still be writing. Reservation keys would identify them, but watchdog
+    // fencing has none, so every node is a potential victim.
+    if cx.uses_watchdog() && (base.is_none() || may_miss_a_view) {
+        victims = cx.settings.nodes;
+    }
+    state.disks.owners(cx).for_each(|(node, _)| victims.insert(node));
+    victims.without(members)
+}
+
+/// The epoch of the next view: higher than that of the base and of every proposal in this term. `None` on overflow.
+fn epoch(leading: &Leading, incarnations: &Incarnations, holds_qdisk: bool) -> Option<u64> {
+    let mut epoch = leading.last_epoch().checked_add(1)?;
+    if !holds_qdisk {
+        // Without the disk a quorum may have forgotten all views, and would use their ids again. Incarnations only
+        // grow, and so does their sum. The low bits keep counting, for `ViewId::number`.
+        let sum: u64 = incarnations.0.iter().map(|incarnation| u64::from(incarnation.0)).sum();
+        epoch = epoch.max((sum << ViewId::NUMBER_BITS) + ViewId { term: leading.term(), epoch }.number());
+    }
+    Some(epoch)
+}
+
+/// The quorum disk that the next view names. Another one is adopted only by a quorum that does not need its votes.
+fn qdisk_uuid(cx: &Cx, state: &State, base: Option<&View>, holds_qdisk: bool) -> u128 {
+    let adopts = !holds_qdisk && state.qdisk.is_usable(cx) && !quorum::qdisk_is_adopted(cx, state);
+    if holds_qdisk || adopts { state.qdisk.uuid() } else { base.map_or(0, |base| base.qdisk_uuid) }
+}

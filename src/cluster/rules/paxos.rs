@@ -1,0 +1,244 @@
+//! The agreement on views (I1, I2): Paxos, with the quorum disk as one more acceptor as in Disk Paxos.
+//!
+//! An acceptor neither promises a term below the one that it has promised, nor accepts a view of such a term. It writes
+//! each answer to its slot before it sends it, so that its next incarnation keeps the promise.
+//!
+//! A proposer first wins a term. The highest view in the promises may have been committed, so its own has to follow
+//! that one. A quorum of promises cannot miss a committed view, because any two quorums overlap.
+
+use super::{configs, quorum};
+use crate::base::{NodeId, NodeSet, Phase, Proposal, Term, View, ViewId};
+use crate::cluster::cx::Cx;
+use crate::cluster::state::State;
+use crate::cluster::state::acceptor::ProposerRequest;
+use crate::cluster::state::proposer::{Check, Poll, Preparing, higher};
+use crate::cluster::votes::{Ballot, is_quorum, needs_cold_votes_for_eviction};
+use crate::disk::Standing;
+use crate::wire::{Heartbeat, Message};
+
+// ---- the acceptor ----------------------------------------------------------------------------------------------------
+
+/// The reaction to a proposer's request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reply {
+    Ignore,
+    Refuse,
+    Grant,
+}
+
+/// Judges the request to promise a term. `welcome`: this node has no objection to a takeover by `from`.
+pub fn judge_prepare(cx: &Cx, state: &State, from: NodeId, term: Term, welcome: bool) -> Reply {
+    if !state.peers.is_senders_term(from, term) || configs::removed(cx, state).is_some() {
+        return Reply::Ignore;
+    }
+    if term < state.acceptor.promised() || !welcome { Reply::Refuse } else { Reply::Grant }
+}
+
+/// Judges the request to accept a view. `welcome`: as for `judge_prepare`; it matters only for a new term.
+pub fn judge_accept(cx: &Cx, state: &State, from: NodeId, view: &View, welcome: bool) -> Reply {
+    let (term, promised) = (view.id.term, state.acceptor.promised());
+    // This node must have the view's configuration, which determines whose votes count.
+    if !state.peers.is_senders_term(from, term) || !configs::can_accept(cx, state, view) {
+        return Reply::Ignore;
+    }
+    if term < promised || (term > promised && !welcome) { Reply::Refuse } else { Reply::Grant }
+}
+
+/// The answer to a request that was granted, now that the slot is written. A higher promise may have come in between.
+pub fn answer(state: &State, request: ProposerRequest, standing: Standing) -> Message {
+    let (acceptor, promised) = (&state.acceptor, state.acceptor.promised());
+    match request {
+        ProposerRequest::Promise(term) if term == promised => {
+            Message::Promise { term, accepted: acceptor.accepted().copied(), phase: acceptor.phase(), standing }
+        }
+        ProposerRequest::Promise(term) => Message::Refuse { term, promised },
+        ProposerRequest::Accept { id, .. } if id.term < promised => Message::Refuse { term: id.term, promised },
+        ProposerRequest::Accept { round, id } => Message::Accepted { round, id, standing },
+    }
+}
+
+// ---- winning a term --------------------------------------------------------------------------------------------------
+
+/// May a node that has no term begin one? Not by the votes of a configuration that is known to be outdated.
+pub fn may_prepare(cx: &Cx, state: &State) -> bool {
+    configs::missing(cx, state).is_none() && configs::removed(cx, state).is_none()
+}
+
+/// A term above all that this node has seen. `None` on overflow, which is unreachable in practice.
+pub fn next_term(cx: &Cx, state: &State) -> Option<Term> {
+    assert!(!cx.is_starting(), "a term names an incarnation that is never used again");
+    let next = state.acceptor.counter_seen().max(state.acceptor.promised().counter).checked_add(1)?;
+    let counter = if quorum::may_claim_qdisk(cx, state) { next } else { next.max(counter_floor(cx, state)) };
+    Some(Term { counter, node: Some(cx.me()), incarnation: cx.incarnation })
+}
+
+/// A term counter above any used before the nodes rebooted. Without a quorum disk those terms may all be forgotten, but
+/// incarnations increase monotonically.
+fn counter_floor(cx: &Cx, state: &State) -> u64 {
+    state.peers.hears().iter().map(|node| u64::from(state.peers.incarnation_of(cx, node).0)).max().unwrap_or(0) << 24
+}
+
+/// Has this node promised a higher term than its own, or does a slot show one?
+pub fn is_superseded(state: &State, term: Term) -> bool {
+    state.acceptor.promised() != term || state.qdisk.shows_higher(term)
+}
+
+/// The promises for the term, with that of the quorum disk.
+pub fn promises(cx: &Cx, state: &State, preparing: &Preparing) -> Ballot {
+    let Poll { version, ballot, .. } = preparing.poll();
+    Ballot { qdisk: quorum::may_claim_qdisk(cx, state) && state.qdisk.confirms(version, preparing.term()), ..ballot }
+}
+
+/// Has a quorum promised the term, this node included, and were the keys on all data disks read since it began?
+pub fn has_won(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot) -> bool {
+    let keys_read = state.disks.were_read_after(preparing.keys_after()) && state.disks.are_usable();
+    // If the base changes to the staged configuration, a quorum of both configurations is needed.
+    let base = preparing.base();
+    let config = base.filter(|base| state.configs.changes_to_staged(cx, base)).map_or(cx.config, |base| base.config);
+    keys_read && ballot.nodes().contains(cx.me()) && state.configs.is_quorum_for(cx, config, ballot, base.is_none())
+}
+
+/// The first view of a term that was won.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FirstView {
+    /// The view that it has to follow.
+    pub base: Option<View>,
+    /// The base changes to the staged configuration, and so does this view.
+    pub joint: bool,
+    /// The nodes that have promised, and that the base allows as members.
+    pub members: NodeSet,
+}
+
+/// Why a node that has won a term may not lead it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NoLead {
+    /// The term was begun with the quorum disk and is won without it. Its counter has to be above this one.
+    CounterBelow(u64),
+    /// This base may have been committed under a configuration that this node lacks.
+    ConfigMissing(View),
+    /// The base changes to a configuration in which the promises are no quorum, or this node leaves.
+    Unfit,
+    /// This base excludes this node.
+    Excluded(ViewId),
+}
+
+/// The first view of a term that `has_won`, unless the highest known view forbids one.
+pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot) -> Result<FirstView, NoLead> {
+    let floor = counter_floor(cx, state);
+    if !ballot.qdisk && preparing.term().counter < floor {
+        return Err(NoLead::CounterBelow(floor));
+    }
+    let base = highest_view(cx, state, preparing);
+    let joint = base.is_some_and(|base| state.configs.changes_to_staged(cx, base));
+    if let Some(ahead) = base.filter(|base| !joint && base.config.version > cx.config.version) {
+        return Err(NoLead::ConfigMissing(*ahead));
+    }
+    let lacks_votes = joint && !state.configs.is_quorum_for(cx, state.configs.staged_stamp(), ballot, false);
+    // The request to leave may have arrived after the term began. Another node will propose.
+    if lacks_votes || state.member.leaves() {
+        return Err(NoLead::Unfit);
+    }
+    if let Some(base) = base.filter(|base| !base.may_admit(cx.me(), cx.incarnation)) {
+        return Err(NoLead::Excluded(base.id));
+    }
+    let may_join = |node: &NodeId| {
+        let incarnation = state.proposer.promised_in(*node);
+        base.is_none_or(|base| base.may_admit(*node, incarnation))
+            && state.peers.incarnation_of(cx, *node) == incarnation
+    };
+    Ok(FirstView { base: base.copied(), joint, members: ballot.nodes().iter().filter(may_join).collect() })
+}
+
+/// The highest view in the promises and on the quorum disk.
+fn highest_view<'a>(cx: &'a Cx, state: &'a State, preparing: &'a Preparing) -> Option<&'a View> {
+    // This node may have read the slot of its earlier incarnation after its own promise was counted.
+    let promised = higher(preparing.base(), state.acceptor.effective_own());
+    // The slots count even if the quorum does not include the disk. Choosing a higher base is always safe.
+    let on_slots = state.qdisk.slots().proposals(cx).map(|(held, phase)| state.acceptor.effective(held, phase));
+    on_slots.fold(promised, higher)
+}
+
+// ---- committing a view -----------------------------------------------------------------------------------------------
+
+/// Does the acceptance of this node count? A cold node that has rebooted since its promise may have forgotten it.
+pub fn may_count(cx: &Cx, state: &State, from: NodeId, warm: bool) -> bool {
+    warm || state.proposer.promised_in(from) == state.peers.incarnation_of(cx, from)
+}
+
+/// The votes that a further proposal of the present term can get.
+pub fn obtainable_votes(cx: &Cx, state: &State) -> Ballot {
+    let mut ballot = Ballot { qdisk: quorum::may_claim_qdisk(cx, state), ..Ballot::default() };
+    for node in state.peers.hears().iter() {
+        let warm = node == cx.me() || state.peers.of(node).is_warm();
+        if may_count(cx, state, node, warm) {
+            ballot.add(node, warm);
+        }
+    }
+    ballot
+}
+
+/// Has a cycle that wrote slot `version` or later confirmed this view, with a score that allows to count the disk?
+fn qdisk_confirms(cx: &Cx, state: &State, view: &View, version: u64) -> bool {
+    cx.score_ok() && state.qdisk.confirms_view(version, view)
+}
+
+/// Has a quorum accepted the proposal?
+pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, poll: &Poll) -> bool {
+    let view = &proposal.view;
+    let ballot = Ballot { qdisk: view.holds_qdisk && qdisk_confirms(cx, state, view, poll.version), ..poll.ballot };
+    let needs_qdisk = view.holds_qdisk && !ballot.qdisk;
+    // If fewer warm nodes accepted than expected, the quorum may need cold votes, and `forgotten` should have named
+    // these members. Such a view is not committed.
+    let unmarked = !view.members.intersection(ballot.warm).is_subset(view.forgotten);
+    let joint = view.config != cx.config;
+    let wrongly_unmarked = unmarked && state.configs.by_either(cx, joint, needs_cold_votes_for_eviction, ballot);
+    !needs_qdisk && !wrongly_unmarked && state.configs.is_quorum_for(cx, view.config, ballot, proposal.base.is_none())
+}
+
+/// Does this fresh check show that the view is still the newest one?
+pub fn check_has_passed(cx: &Cx, state: &State, view: &View, check: Check) -> bool {
+    match check {
+        Check::Idle => false,
+        Check::Qdisk { version } => qdisk_confirms(cx, state, view, version),
+        Check::Round { ballot, .. } => is_quorum(&cx.settings, ballot, false),
+        Check::Done => true,
+    }
+}
+
+/// The committed view as a proposal. The base is unknown if the acceptor holds a later, withdrawn proposal.
+pub fn committed_proposal(state: &State, view: &View) -> Proposal {
+    let held = state.acceptor.accepted().filter(|held| held.view.id == view.id);
+    Proposal { view: *view, base: held.and_then(|held| held.base) }
+}
+
+// ---- lost frames -----------------------------------------------------------------------------------------------------
+
+/// The proposer's last request, and the living peers that have not answered it.
+pub fn unanswered(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
+    let alive = state.peers.alive();
+    let (to, message) = if let Some(preparing) = state.proposer.preparing() {
+        (alive.without(preparing.poll().ballot.nodes()), Message::Prepare { term: preparing.term() })
+    } else if let Some((proposal, round, poll)) = state.proposer.outstanding() {
+        (alive.without(poll.ballot.nodes()), Message::Accept { round: *round, proposal: *proposal })
+    } else {
+        missed_withdrawal(cx, state)?
+    };
+    (!to.is_empty()).then_some((to, message))
+}
+
+/// The withdrawal of the last proposal, for peers that have its configuration staged. If such a peer has missed the
+/// withdrawal, it stages no later configuration.
+fn missed_withdrawal(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
+    state.proposer.leading()?;
+    let held = state.acceptor.accepted().filter(|_| state.acceptor.phase() == Phase::Withdrawn)?;
+    let has_staged = |node: &NodeId| configs::of(cx, state, *node).1 == held.view.config;
+    Some((state.peers.alive().iter().filter(has_staged).collect(), Message::Withdrawn { id: held.view.id }))
+}
+
+/// The committed view for the sender of this heartbeat, if it knows less. This also answers a node that finds itself
+/// excluded by a view and has to learn whether that view was committed.
+pub fn news_for(state: &State, heartbeat: &Heartbeat) -> Option<Message> {
+    let view = state.member.committed()?;
+    let knows_less = (heartbeat.committed, heartbeat.released) < (view.id, state.member.is_released());
+    knows_less.then(|| Message::Commit { view: *view, phase: state.member.phase() })
+}

@@ -1,0 +1,250 @@
+//! When the victims of a committed view are fenced (I3, I4).
+//!
+//! After a fresh check the coordinator removes each key that the view condemns, and reads keys and reservation as
+//! proof, on every data disk (`of_keys`). Then it waits for what a missing key does not stop (`late_writers`).
+//!
+//! A key does not name a machine. With sg_persist, somebody can register a node's path under a key of another cluster.
+//! The node's own key is gone then, as if the node were fenced, but it can still write. So a foreign key blocks every
+//! release, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to no
+//! node, or unless all nodes are members.
+
+use super::{aborts, lease, quorum, register};
+use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
+use crate::cluster::cx::Cx;
+use crate::cluster::requests::RequestRefused;
+use crate::cluster::state::State;
+use crate::cluster::state::disks::DataDisk;
+use crate::cluster::trace::DrainWait;
+use crate::scsi::{Port, PrCommand, Registrant, TYPE_WERO};
+use crate::wire::EvictionRequest;
+
+/// State of the proof that only members have keys, for one disk or for all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Proof {
+    /// Complete.
+    Done,
+    /// The next command, and the index of the data disk to which it is sent.
+    Command(usize, PrCommand),
+    /// Waits for time to pass, for another node, or for the next view.
+    Wait,
+    /// This node's own key is not on this disk.
+    KeyGone(u8),
+}
+
+/// Why a victim may still write although its key is gone, or although there are no keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Late {
+    /// Their watchdogs may not have fired. The time is `None` before they are announced.
+    Watchdogs(NodeSet, Option<u64>),
+    /// The aborts of their writes may still be running.
+    Abort(NodeSet),
+    /// A target may still have their writes queued.
+    Drain(DrainWait),
+    /// A REGISTER that a view has ordered may still be on its way.
+    Register,
+}
+
+/// The state of the proof, and a bit for each disk on which it is complete.
+pub fn of_keys(cx: &Cx, state: &State, view: &View) -> (Proof, u8) {
+    assert!(register::is_registered(state), "only a registered node can fence");
+    let (mut fenced, mut refused) = (0, None);
+    // All coordinators go through the disks in the same order. So if two of them fence each other, the first disk
+    // decides.
+    for (index, disk) in state.disks.iter().enumerate() {
+        match of_disk(cx, state, view, index) {
+            Proof::Done => fenced |= 1 << index,
+            // LIO will refuse it. A successor is refused on the disks that its own earlier key holds, so this node does
+            // all that it can before it steps down. Otherwise they would take turns for every disk.
+            proof @ Proof::Command(_, PrCommand::Preempt { .. })
+                if disk.is_lio() && disk.earlier_key_holds(cx.identity()) =>
+            {
+                refused = refused.or(Some(proof));
+            }
+            // A rival must be fenced on the refusing disk first. A machine that has rebooted since is no rival.
+            Proof::Command(_, PrCommand::Preempt { victim, .. } | PrCommand::PreemptAbort { victim, .. })
+                if refused.is_some() && !is_superseded(cx, view, victim) => {}
+            proof => return (proof, fenced),
+        }
+    }
+    (refused.unwrap_or(Proof::Done), fenced)
+}
+
+/// Does the view know a later incarnation of this key's owner?
+fn is_superseded(cx: &Cx, view: &View, key: PrKey) -> bool {
+    key.owner(cx.settings.cluster).is_some_and(|(node, incarnation)| incarnation < view.incarnations.of(node))
+}
+
+/// The next step of the proof for one data disk. It is done once the keys of all registered members are on the disk and
+/// no others, and a member holds the reservation.
+fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
+    let (disk, cluster) = (&state.disks[index], cx.settings.cluster);
+    let release = state.proposer.release().expect("only the coordinator proves");
+    let command = |command| Proof::Command(index, command);
+    if !disk.was_read_after(release.keys_after(index)) {
+        return command(PrCommand::ReadKeys);
+    }
+    if !disk.lists(cx.own_key()) {
+        // If the target has lost all keys, this node was not fenced. The next view orders the members to register
+        // again.
+        return if disk.has_lost_keys() { Proof::Wait } else { Proof::KeyGone(disk.index()) };
+    }
+    if disk.foreign_key(cluster).is_some() {
+        if disk.ports_are_old() {
+            return command(PrCommand::ReadFullStatus);
+        }
+        if !foreign_keys_are_harmless(cx, state, view, disk) {
+            return Proof::Wait;
+        }
+    }
+    let is_no_member =
+        |key: &PrKey| key.owner(cluster).is_some_and(|(node, incarnation)| !view.has_member(node, incarnation));
+    // On LIO this node has to register again once its own earlier key is gone, which it cannot do as the holder.
+    let first = disk.earlier_keys_of(cx.identity()).next().filter(|_| disk.is_lio());
+    if let Some(victim) = first.or(disk.keys().iter().copied().find(is_no_member)) {
+        // A key that this view does not condemn needs a new view first.
+        let condemned = may_preempt(cx, state, view, victim);
+        return if condemned { command(disk.preempt(cx.own_key(), victim)) } else { Proof::Wait };
+    }
+    if let Some(abort) = aborts::repeated(cx, state, view, disk) {
+        return command(abort);
+    }
+    // A member whose key is missing is evicted by the next view.
+    if !missing_keys(cx, state, view, disk).is_empty() {
+        return Proof::Wait;
+    }
+    if disk.reservation_is_old() {
+        return command(PrCommand::ReadReservation);
+    }
+    let is_ours = |key: PrKey| disk.lists(key) && key.owner(cluster).is_some();
+    match disk.reservation() {
+        None => command(PrCommand::Reserve { key: cx.own_key() }),
+        Some(held) if held.kind == TYPE_WERO && is_ours(held.key) => Proof::Done,
+        Some(_) => Proof::Wait,
+    }
+}
+
+/// Does the view condemn this key, and does no member lose its access with it?
+fn may_preempt(cx: &Cx, state: &State, view: &View, key: PrKey) -> bool {
+    let spared = register::members_beside_earlier_key(cx, state, view);
+    let is_condemned = |(node, incarnation)| view.condemns_key(node, incarnation) && !spared.contains(node);
+    key.owner(cx.settings.cluster).is_some_and(is_condemned)
+}
+
+/// Members whose key was missing from this disk's last READ KEYS although they had already registered or opened their
+/// gate. Excludes members ordered to register again, since their keys will return.
+pub fn missing_keys(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> NodeSet {
+    if disk.has_lost_keys() {
+        return NodeSet::EMPTY;
+    }
+    let ordered = view.reregister.without(view.forgotten).union(NodeSet::of(cx.me()));
+    let missing = |node: &NodeId| {
+        let peer = state.peers.of(*node);
+        let expected = peer.key_expected_after().is_some_and(|op| disk.was_read_after(op));
+        peer.incarnation == view.incarnations.of(*node) && expected && !disk.lists(cx.key_in(view, *node))
+    };
+    view.members.without(ordered).iter().filter(missing).collect()
+}
+
+/// Is it certain that no victim of the view can write through a foreign key on this disk? Also true if all configured
+/// nodes are members: every victim's machine has then rejoined.
+fn foreign_keys_are_harmless(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> bool {
+    let heard_ms = |node| state.peers.of(node).frame_ms;
+    cx.settings.nodes.union(view.victims).is_subset(view.members)
+        || disk.known_ports().is_some_and(|(known, ports)| predate(known, ports, view.victims, heard_ms))
+}
+
+/// Was each of these registrations there while every victim was still heard, on a port that belongs to no node?
+fn predate(
+    known: &[(Registrant, u64)],
+    ports: &[Option<Port>],
+    victims: NodeSet,
+    heard_ms: impl Fn(NodeId) -> Option<u64>,
+) -> bool {
+    known.iter().all(|(one, since_ms)| {
+        let was_heard_since = |node: NodeId| ports[node.index()].is_some() && heard_ms(node) > Some(*since_ms);
+        !ports.contains(&Some(one.port)) && victims.iter().all(was_heard_since)
+    })
+}
+
+/// The first reason why a victim of the view that this node leads may still write, apart from its key.
+pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
+    let (running, left_ms) = (lease::victims_running(cx, state, view), lease::watchdogs_fire_in_ms(cx, state, view));
+    if !running.is_empty() && left_ms != Some(0) {
+        return Some(Late::Watchdogs(running, left_ms));
+    }
+    let unaborted = aborts::unaborted_victims(cx, state, view);
+    if !unaborted.is_empty() {
+        return Some(Late::Abort(unaborted));
+    }
+    if let Some(wait) = state.disks.drain_wait(cx) {
+        return Some(Late::Drain(wait));
+    }
+    expects_registers(state, view).then_some(Late::Register)
+}
+
+/// Could a victim that was ordered to register again still have a REGISTER in flight? If so, a missing key does not
+/// prove it fenced. The victim is fenced once its key was read on each of the affected disks and is gone again, once it
+/// has rebooted, or if an operator vouches for it.
+fn expects_registers(state: &State, view: &View) -> bool {
+    let affected = || state.disks.iter().filter(|disk| view.lost_disks & 1 << disk.index() != 0);
+    let pending = |node| affected().any(|disk| !disk.has_shown_ordered_key(node));
+    let ordered = view.victims.intersection(view.reregister);
+    ordered.iter().any(|node| pending(node) && !aborts::has_ended(state, view, node))
+}
+
+/// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this covers.
+///
+/// Any node accepts the confirmation for the owner of a lost slot on the quorum disk. For a victim only the coordinator
+/// accepts it, and only where no disk can prove the fence: while waiting for watchdogs to fire, or while a REGISTER
+/// that a view ordered, or an abort on NVMe, may still be in flight.
+pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
+    if !cx.settings.nodes.contains(node) {
+        return Err(RequestRefused::Unknown);
+    }
+    if state.qdisk.slot_is_lost(cx, node) {
+        let peer = state.peers.of(node);
+        // The slot may be intact but signed with the key of the peer's configuration.
+        let confirmed = EvictionRequest { node, incarnation: peer.known };
+        return if peer.foreign_config.is_some() { Err(RequestRefused::Runs) } else { Ok(confirmed) };
+    }
+    let Some(view) = quorum::led_view(state) else {
+        return Err(RequestRefused::NotCoordinator(state.member.coordinator().filter(|other| *other != cx.me())));
+    };
+    let incarnation = view.incarnations.of(node);
+    let unprovable = view.victims.intersection(view.reregister).union(aborts::unprovable(state, view));
+    let awaited = unprovable.union(lease::victims_running(cx, state, view)).contains(node);
+    if state.member.is_released() || !awaited || incarnation == Incarnation::NONE {
+        return Err(RequestRefused::NotAwaited);
+    }
+    Ok(EvictionRequest { node, incarnation })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::fixture::id;
+
+    #[test]
+    fn each_condition_alone_makes_a_foreign_key_block_the_release() {
+        // The key was first seen at 100 ms on port 9. Columns: the victim's port, when it was last heard.
+        let table = [
+            (Some(2), Some(101), "harmless"),
+            (Some(9), Some(101), "it is on the victim's port"),
+            (None, Some(101), "the victim's port is unknown"),
+            (Some(2), Some(100), "it appeared after the victim was last heard"),
+            (Some(2), None, "the victim was never heard"),
+        ];
+        for (port, heard_ms, case) in table {
+            let known = [(Registrant { key: PrKey(7), port: Port(9) }, 100)];
+            let harmless = predate(&known, &[None, port.map(Port)], NodeSet::of(id(2)), |_| heard_ms);
+            assert_eq!(harmless, case == "harmless", "{case}");
+        }
+    }
+
+    #[test]
+    fn foreign_keys_whose_ports_were_not_read_block_the_release() {
+        let (cx, view) = (Cx::of_test(2), View { victims: NodeSet::of(id(2)), ..View::of_test() });
+        let state = State::new(&cx);
+        assert!(!foreign_keys_are_harmless(&cx, &state, &view, &state.disks[0]));
+    }
+}

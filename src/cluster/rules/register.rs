@@ -1,0 +1,93 @@
+//! When a node may put its key on a data disk. An incarnation registers once, so a key that was preempted stays away
+//! (I5).
+//!
+//! On LIO a gate opens only on a registration that was made after the last key of an earlier incarnation had gone (see
+//! `state::disks::disk`). docs/PROTOCOL.md, "The key of an earlier incarnation", derives the rules from this.
+//!
+//! The quorum disk may be on the LUN of the first data disk. The reservation then refuses the slot writes of nodes that
+//! are not registered. Such a node goes on reading. If the cluster runs, its coordinator admits the node like one
+//! without a path to the quorum disk. If no cluster runs, nodes may need the quorum disk's votes to form one, so they
+//! may register before they are admitted.
+
+use super::quorum;
+use crate::base::{NodeId, NodeSet, View};
+use crate::cluster::cx::Cx;
+use crate::cluster::state::State;
+use crate::cluster::state::disks::{DataDisk, SHARED_DISK};
+
+/// Is this incarnation a member that is registered on every data disk, and was its key read back?
+pub fn is_registered(state: &State) -> bool {
+    state.member.is_warm() && state.disks.are_registered()
+}
+
+/// Is this node registered on all data disks, and is it certain that they accept its writes? Only then does it report
+/// that it is registered, and open its gate.
+pub fn can_write_everywhere(cx: &Cx, state: &State) -> bool {
+    // If the quorum disk is on the same LUN, a refused slot write shows that the disk does not accept writes, for
+    // example after the session was renewed.
+    let refused = cx.settings.shares_lun && state.qdisk.refused_write().is_some();
+    is_registered(state) && !refused && state.disks.iter().all(|disk| disk.has_access(cx.identity()))
+}
+
+/// Members that have not acknowledged the view: they may still act on an older one.
+pub fn unacknowledged(cx: &Cx, state: &State, view: &View) -> NodeSet {
+    let acked = |node| if node == cx.me() { state.member.acked_view() } else { state.peers.of(node).acked_view };
+    view.members.iter().filter(|node| acked(*node) < view.id).collect()
+}
+
+/// May this node send a REGISTER to this disk now? Members of a committed view may, even before the release, because a
+/// coordinator has to be registered to fence. `early`: it is this node's turn to register without a view.
+pub fn may_register(cx: &Cx, state: &State, index: usize, early: bool) -> bool {
+    let Some(view) = state.member.joined(cx) else {
+        return index == SHARED_DISK && early && may_register_early(cx, state);
+    };
+    let (leads, disk) = (state.proposer.leading().is_some(), &state.disks[index]);
+    // An incarnation registers a second time only if a view orders it, since its key may have been preempted.
+    let allowed = !disk.was_registered() || view.reregisters(cx.me(), index);
+    // On LIO a registration loses its access when the key of an earlier incarnation is removed. The coordinator removes
+    // these keys, so only the coordinator itself registers while one is present.
+    let clean = leads || !disk.has_earlier_key(cx.identity());
+    // After a target has lost all keys, the coordinator registers last. Otherwise a member that does not know of the
+    // order yet would find only the coordinator's key, and conclude that it was fenced.
+    let others_know = !view.reregister.contains(cx.me()) || !leads || unacknowledged(cx, state, view).is_empty();
+    allowed && clean && !state.member.is_excluded() && others_know
+}
+
+/// May this node REGISTER on the shared LUN before a view admits it? Only once, and only if it needs the quorum disk's
+/// votes.
+fn may_register_early(cx: &Cx, state: &State) -> bool {
+    // A starting node without a clock has not stored its incarnation yet, so its next boot could take the same one.
+    let outside =
+        !state.member.is_warm() && !cx.is_starting() && !state.member.is_excluded() && state.proposer.is_idle();
+    let disks_work = state.disks.are_usable() && !state.qdisk.is_foreign();
+    let only_refused = slot_would_be_refused(cx, state) && !state.disks[SHARED_DISK].was_registered();
+    let may_use_votes = quorum::qdisk_is_adopted(cx, state) && cx.score_ok();
+    let needs_votes = quorum::living_are_quorum(cx, state, true, false) && !quorum::could_be_quorate(cx, state);
+    outside && disks_work && only_refused && may_use_votes && needs_votes
+}
+
+/// Would the reservation of the shared LUN refuse the next write to the quorum disk? True if it refused the last one,
+/// unless this node has since registered or the reservation was released.
+pub fn slot_would_be_refused(cx: &Cx, state: &State) -> bool {
+    let Some(op) = state.qdisk.refused_write().filter(|_| cx.settings.shares_lun) else { return false };
+    let disk = &state.disks[SHARED_DISK];
+    !disk.registration().exists() && !disk.is_unreserved_since(op)
+}
+
+/// Must this node unregister from the disk and register again, because its registration has lost its access? That is
+/// safe only while the gate is shut, since nothing was written under the old registration.
+pub fn must_register_again(cx: &Cx, state: &State, index: usize) -> bool {
+    !state.member.gate_is_open() && state.disks[index].has_lost_access(cx.identity())
+}
+
+/// The members whose earlier key has come back beside the key with which they work. Removing it would take their access
+/// away unnoticed, so the next view evicts them.
+pub fn members_beside_earlier_key(cx: &Cx, state: &State, view: &View) -> NodeSet {
+    let is_beside = |node: &NodeId| {
+        let (present, expected) = (cx.key_in(view, *node), state.peers.of(*node).key_expected_after());
+        let reported = |disk: &&DataDisk| expected.is_some_and(|op| disk.was_read_after(op));
+        let mut disks = state.disks.iter().filter(|disk| disk.is_lio()).filter(reported);
+        disks.any(|disk| disk.keys().iter().any(|key| key.is_earlier_than(present)))
+    };
+    view.members.without(NodeSet::of(cx.me())).iter().filter(is_beside).collect()
+}

@@ -1,0 +1,89 @@
+//! What this node says about itself, in its heartbeats and in its slot on the quorum disk.
+
+use super::{incarnation, quorum, register};
+use crate::base::{Incarnation, NodeId, NodeSet};
+use crate::cluster::cx::Cx;
+use crate::cluster::state::State;
+use crate::cluster::state::disks::DataDisk;
+use crate::disk::{Slot, Standing};
+use crate::wire::{Heartbeat, Message};
+
+/// The two bits of a node's standing that are a matter of choice. Both make other nodes take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stance {
+    /// It has failed to fence lately.
+    pub yields: bool,
+    /// It leads and would evict members, but waits for a stronger partition or for the network.
+    pub delays: bool,
+}
+
+/// This node's standing. `has_taint`: a disk has failed under one of its services.
+pub fn of(cx: &Cx, state: &State, stance: Stance, has_taint: bool) -> Standing {
+    let mut standing = Standing::empty();
+    standing.set(Standing::WARM, state.member.is_warm());
+    standing.set(Standing::REGISTERED, register::can_write_everywhere(cx, state));
+    standing.set(Standing::QUORATE, quorum::is_quorate(cx, state) && !stance.delays);
+    standing.set(Standing::CANNOT_FENCE, stance.yields || state.disks.held_by_earlier_key(cx).is_some());
+    standing.set(Standing::QDISK_OK, state.qdisk.is_usable(cx));
+    standing.set(Standing::DATA_OK, state.disks.are_usable());
+    standing.set(Standing::DISK_FAULT, state.disks.iter().any(DataDisk::has_failed) || has_taint);
+    standing.set(Standing::GATE_OPEN, state.member.gate_is_open());
+    standing.set(Standing::SCORE_OK, cx.score_ok());
+    standing.set(Standing::UNANSWERED, !cx.heuristics_passed());
+    standing
+}
+
+/// The contents of this node's slot for the next write.
+pub fn own_slot(cx: &Cx, state: &State, mut standing: Standing) -> Slot {
+    assert!(cx.has_incarnation(), "a clone has no incarnation, and writes nothing");
+    standing.set(Standing::REPAIRS_SLOTS, state.qdisk.announces_repair());
+    Slot {
+        cluster: cx.settings.cluster,
+        node: cx.me(),
+        incarnation: cx.incarnation,
+        nonce: cx.boot.nonce,
+        boot_id: cx.boot.boot_id,
+        sequence: state.qdisk.sequence().0,
+        promised: state.acceptor.promised(),
+        accepted: state.acceptor.accepted().copied(),
+        phase: state.acceptor.phase(),
+        hears: state.peers.hears(),
+        score: cx.score.sum,
+        standing,
+        disk: state.qdisk.signing_uuid(cx),
+    }
+}
+
+/// The part of a heartbeat that is the same for all peers. The caller adds what concerns operators and lockspaces.
+pub fn heartbeat(cx: &Cx, state: &State, standing: Standing) -> Heartbeat {
+    Heartbeat {
+        number: 0,
+        echo: 0,
+        known_incarnation: Incarnation::NONE,
+        promised: state.acceptor.promised(),
+        committed: state.member.committed_id(),
+        released: state.member.is_released(),
+        acked_view: state.member.acked_view(),
+        hears: state.peers.hears(),
+        score: cx.score.sum,
+        standing: standing | Standing::SHORT_HEARTBEATS,
+        config: cx.config,
+        staged: state.configs.staged_stamp(),
+        spaces: 0,
+        eviction_request: None,
+        returned_keys: NodeSet::EMPTY,
+    }
+}
+
+/// The heartbeat for one peer. It echoes the number of the last one from that peer, so a link that works in one
+/// direction only counts as broken on both sides. It has only the two numbers if the peer has echoed number `since` or
+/// a later one, and so knows the rest.
+pub fn heartbeat_for(state: &State, node: NodeId, common: &Heartbeat, since: u32) -> Message {
+    let (peer, known_incarnation) = (state.peers.of(node), incarnation::known(state, node));
+    let echo = peer.heartbeat.map_or(0, |last| last.number);
+    let has_contents = peer.heartbeat.is_some_and(|last| last.echo >= since) && state.peers.is_alive(node);
+    if has_contents && known_incarnation == peer.incarnation && peer.standing().contains(Standing::SHORT_HEARTBEATS) {
+        return Message::ShortHeartbeat { number: common.number, echo };
+    }
+    Message::Heartbeat(Heartbeat { echo, known_incarnation, ..*common })
+}

@@ -1,0 +1,162 @@
+//! Connects the services with the rest of the core, and has the lease under which a node keeps them.
+
+use super::{Context, Effects, Overview, ServiceRefused, Services};
+use crate::base::directives::{ServiceRequest, Verb};
+use crate::base::service::Operation;
+use crate::base::{Directives, NodeId, NodeSet, ServiceId, View};
+use crate::cluster::cx::Cx;
+use crate::cluster::event::{Action, Op, SelfFence};
+use crate::cluster::rules::{lease, quorum};
+use crate::cluster::state::State;
+use crate::cluster::state::disks::DataDisk;
+use crate::cluster::step::Step;
+use crate::cluster::trace::{ServiceEvent, Trace};
+use crate::wire::{Message, ServicesReport};
+
+/// Without quorum, the lease ends this many disk intervals after a READ KEYS was issued that listed the node's key.
+const LEASE_INTERVALS: u64 = 2;
+/// That command was issued before the fence, so the lease of an evicted node has ended this many after the release.
+const TAKEOVER_INTERVALS: u64 = LEASE_INTERVALS + 1;
+
+impl Effects for Step<'_> {
+    fn begin(&mut self, service: ServiceId, resource: u8, operation: Operation, timeout_ms: u32) -> Op {
+        let op = self.next_op();
+        self.push(Action::Resource { op, service, resource, operation, timeout_ms });
+        op
+    }
+
+    fn log(&mut self, event: ServiceEvent) {
+        self.trace(Trace::Service(event));
+    }
+}
+
+/// The part of the node's state on which the services depend. `None` unless this node is a member of a cluster that
+/// has, or had, services.
+fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Context<'a>> {
+    if cx.settings.services.is_empty() && !services.is_in_use() {
+        return None;
+    }
+    let view = state.member.joined(cx).filter(|view| view.config == cx.config)?;
+    let candidates = overview(cx, services).map_or(NodeSet::EMPTY, |overview| overview.reset_candidates());
+    let can_spare = |node: &NodeId| quorum::votes_without(cx, state, view, NodeSet::of(*node)) >= cx.quorum();
+    Some(Context {
+        now_ms: cx.now_ms,
+        me: cx.me(),
+        view,
+        specs: &cx.settings.services,
+        timing: cx.settings.timing,
+        released: state.member.is_released(),
+        quorate: quorum::is_quorate(cx, state),
+        gate_open: state.member.gate_is_open(),
+        disks_ok: state.disks.are_usable(),
+        disks_read_ms: state.disks.iter().map(|disk| disk.own_key_ms().unwrap_or(0)).min().unwrap_or(u64::MAX),
+        leased: cx.now_ms < lease_ms(cx, state),
+        endpoints_free: cx.now_ms >= takeover_ms(cx, state),
+        resettable: candidates.union(NodeSet::of(cx.me())).iter().filter(can_spare).collect(),
+    })
+}
+
+/// Advances plans and services. The error is a reset that a view has ordered.
+pub fn poll(cx: &Cx, state: &State, services: &mut Services, step: &mut Step<'_>) -> Result<(), SelfFence> {
+    let Some(context) = context(cx, state, services) else { return Ok(()) };
+    let before = services.amended(context.view.id);
+    let is_done = services.poll(&context, step)?;
+    step.progressed |= !is_done || services.amended(context.view.id) != before;
+    Ok(())
+}
+
+/// Begins operations on resources, and sends this node's report if it is due.
+pub fn drive(cx: &Cx, state: &State, services: &mut Services, step: &mut Step<'_>) {
+    let Some(context) = context(cx, state, services) else { return };
+    let others = context.view.members.without(NodeSet::of(cx.me()));
+    if let Some(report) = services.drive(&context, step).filter(|_| !others.is_empty()) {
+        step.send(others, Message::Services(report));
+    }
+}
+
+/// Handles the report of a member.
+pub fn reported(
+    cx: &Cx,
+    state: &State,
+    services: &mut Services,
+    from: NodeId,
+    report: &ServicesReport,
+    step: &mut Step<'_>,
+) {
+    if state.member.committed().is_some_and(|view| state.peers.is_member_of(cx, view, from)) {
+        services.reported(from, report, &cx.settings.services, step);
+    }
+}
+
+/// The directives of the successor of `base`.
+pub fn next_directives(cx: &Cx, services: &Services, base: Option<&View>) -> Directives {
+    let base = base.filter(|_| !cx.settings.services.is_empty());
+    base.map_or(Directives::NONE, |base| services.amended(base.id).unwrap_or(base.directives))
+}
+
+/// Until when this node may answer on the addresses and ports of its services (rule V5).
+pub fn lease_ms(cx: &Cx, state: &State) -> u64 {
+    if cx.is_over() {
+        return 0;
+    }
+    let feeds = cx.uses_watchdog() && lease::may_feed_watchdog(cx, state, cx.now_ms);
+    if quorum::is_quorate(cx, state) || feeds {
+        return cx.now_ms + cx.suspect_ms();
+    }
+    // One disk is enough: no view without this node is released while any disk has its key.
+    let read_ms = state.disks.iter().filter_map(DataDisk::own_key_ms).max();
+    read_ms.map_or(0, |read_ms| read_ms + LEASE_INTERVALS * cx.disk_interval_ms())
+}
+
+/// When the leases of all evicted nodes have ended. Those evicted before this node joined were fenced before its gate
+/// opened.
+fn takeover_ms(cx: &Cx, state: &State) -> u64 {
+    let opened_ms = state.member.gate().map_or(0, |(_, at_ms)| at_ms);
+    opened_ms.max(state.departures.last_fence_ms()) + TAKEOVER_INTERVALS * cx.disk_interval_ms()
+}
+
+/// The next end of the lease or takeover of an address. Checks and probes can wait for the next heartbeat.
+pub fn deadline_ms(cx: &Cx, state: &State, services: &Services) -> Option<u64> {
+    let times_ms = services.holds_any().then(|| [takeover_ms(cx, state), lease_ms(cx, state)])?;
+    times_ms.into_iter().filter(|time_ms| *time_ms > cx.now_ms).min()
+}
+
+/// The services of the cluster; `None` if this node is not a member.
+pub fn overview<'a>(cx: &'a Cx, services: &'a Services) -> Option<Overview<'a>> {
+    services.overview(&cx.settings.services).filter(|overview| overview.view.config == cx.config)
+}
+
+/// True if this node holds no service, and if no service would wait for it after it has left. Without quorum the latter
+/// cannot be helped.
+pub fn are_stopped(cx: &Cx, state: &State, services: &Services) -> bool {
+    let recorded = state.member.joined(cx).is_some_and(|view| view.directives.owners().contains(cx.me()));
+    !(services.holds_any() || (recorded && quorum::is_quorate(cx, state) && !cx.settings.services.is_empty()))
+}
+
+/// The request as it would be carried out. Without quorum only `Stop` is accepted.
+pub fn may_request(
+    cx: &Cx,
+    state: &State,
+    services: &Services,
+    request: ServiceRequest,
+) -> Result<ServiceRequest, ServiceRefused> {
+    if cx.settings.services.is_empty() {
+        return Err(ServiceRefused::Unknown);
+    }
+    let overview = overview(cx, services).ok_or(ServiceRefused::NoQuorum)?;
+    match (quorum::is_quorate(cx, state), request.verb) {
+        (false, Verb::Stop) => overview.index(request.service).map(|_| request).ok_or(ServiceRefused::Unknown),
+        (false, _) => Err(ServiceRefused::NoQuorum),
+        (true, _) if services.pending().is_some() => Err(ServiceRefused::Pending),
+        (true, _) => overview.check(request),
+    }
+}
+
+/// Takes an operator's request, unless `may_request` refuses it.
+pub fn request(cx: &Cx, state: &State, services: &mut Services, request: ServiceRequest) {
+    match may_request(cx, state, services, request) {
+        Ok(request) if quorum::is_quorate(cx, state) => services.request(request, cx.now_ms),
+        Ok(request) => services.stop_here(request.service),
+        Err(_) => {}
+    }
+}

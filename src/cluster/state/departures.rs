@@ -1,0 +1,47 @@
+//! The last members that were evicted or have left.
+
+use heapless::Vec;
+
+use crate::base::{NodeId, ViewId};
+use crate::cluster::requests::{DEPARTURES_MAX, Departure, DepartureReason};
+use crate::wire::EvictionRequest;
+
+/// Oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+pub struct Departures {
+    all: Vec<Departure, DEPARTURES_MAX>,
+}
+
+impl Departures {
+    pub fn all(&self) -> &[Departure] {
+        &self.all
+    }
+
+    /// The latest time at which this node learned that an evicted member is fenced; 0 if there was none.
+    pub fn last_fence_ms(&self) -> u64 {
+        let evicted = self.all.iter().filter(|departure| departure.reason != DepartureReason::Left);
+        evicted.filter_map(|departure| departure.released_ms).max().unwrap_or(0)
+    }
+
+    /// Records that the committed view `view` lacks the member `gone`.
+    pub fn record(&mut self, gone: EvictionRequest, view: ViewId, reason: DepartureReason, now_ms: u64) {
+        if self.all.is_full() {
+            self.all.remove(0);
+        }
+        let EvictionRequest { node, incarnation } = gone;
+        let departure =
+            Departure { node, incarnation, view, reason, since_ms: now_ms, released_ms: None, forgiven: false };
+        // Cannot fail: room was just made.
+        let _ = self.all.push(departure);
+    }
+
+    /// The committed view is released, so all members that were evicted until now are fenced.
+    pub fn released(&mut self, now_ms: u64) {
+        self.all.iter_mut().for_each(|departure| _ = departure.released_ms.get_or_insert(now_ms));
+    }
+
+    /// An operator admits this node in spite of its failures.
+    pub fn forgive(&mut self, node: NodeId) {
+        self.all.iter_mut().filter(|gone| gone.node == node).for_each(|gone| gone.forgiven = true);
+    }
+}

@@ -1,0 +1,453 @@
+//! The proposer: the promises for a new term, the proposal under vote, and the progress of the committed view towards
+//! its release.
+//!
+//! A *fresh check* proves that no quorum had promised a higher term when the check began. If the view holds the quorum
+//! disk, a cycle on the disk shows that. Otherwise a quorum has to accept the view once more.
+
+use crate::base::limits::DATA_DISKS_MAX;
+use crate::base::{Incarnation, Incarnations, NodeId, NodeSet, Proposal, Term, View, ViewId};
+use crate::cluster::event::Op;
+use crate::cluster::votes::Ballot;
+
+/// This node as a proposer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Proposer {
+    role: Role,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Role {
+    /// It follows a coordinator, or waits until it may propose.
+    Idle,
+    /// Phase 1: it has asked for promises of a new term.
+    Preparing(Preparing),
+    /// A quorum has promised its term. All further views of this term need phase 2 only.
+    Leading(Leading),
+}
+
+/// One request to all acceptors, and the answers to it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Poll {
+    /// When it was first sent.
+    pub since_ms: u64,
+    /// The first version of this node's slot that contains the term or the proposal.
+    pub version: u64,
+    /// The nodes that agreed.
+    pub ballot: Ballot,
+}
+
+/// Phase 1: the promises for one term.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Preparing {
+    term: Term,
+    poll: Poll,
+    /// Only a READ KEYS issued after this operation counts for this term.
+    keys_after: Op,
+    /// The incarnation in which each node promised; 0 if it did not.
+    incarnations: Incarnations,
+    base: Option<View>,
+    base_withdrawn: bool,
+}
+
+impl Preparing {
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    pub fn poll(&self) -> Poll {
+        self.poll
+    }
+
+    /// Only a READ KEYS issued after this operation counts for this term.
+    pub fn keys_after(&self) -> Op {
+        self.keys_after
+    }
+
+    /// The highest view in the promises. The new view has to follow it.
+    pub fn base(&self) -> Option<&View> {
+        self.base.as_ref()
+    }
+
+    /// Was that view withdrawn after a promise had shown it?
+    pub fn has_lost_its_base(&self) -> bool {
+        self.base_withdrawn
+    }
+}
+
+/// Phase 2: the views of a term that was won.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Leading {
+    term: Term,
+    /// As in `Preparing`.
+    incarnations: Incarnations,
+    base: Option<View>,
+    /// Highest epoch proposed in this term. The epoch of a withdrawn proposal is not used again.
+    epoch: u64,
+    /// Number of the last round of `Message::Accept`.
+    round: u32,
+    /// The proposal that is neither committed nor withdrawn, with its round. Only acceptances of that round count.
+    outstanding: Option<(Proposal, u32, Poll)>,
+    /// Number of proposals withdrawn since the last committed one.
+    failures: u32,
+    release: Release,
+}
+
+impl Leading {
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// The view that the next one follows.
+    pub fn base(&self) -> Option<&View> {
+        self.base.as_ref()
+    }
+
+    /// The highest epoch of the base and of all proposals in this term.
+    pub fn last_epoch(&self) -> u64 {
+        self.base().map_or(0, |base| base.id.epoch).max(self.epoch)
+    }
+}
+
+/// Progress from the commit of a view to its release, and the joins after that.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Release {
+    id: ViewId,
+    since_ms: u64,
+    /// Indexed by `CheckFor`.
+    checks: [Check; 3],
+    /// Per data disk: only a READ KEYS issued after this operation counts as proof. `None` before the first check.
+    keys_after: Option<[Op; DATA_DISKS_MAX]>,
+    announcement: Announcement,
+    was_proven: bool,
+    /// The members whose reports are answered together, and the last operation before their round began.
+    joiners: (NodeSet, Op),
+}
+
+impl Release {
+    fn new(id: ViewId, now_ms: u64) -> Release {
+        Release {
+            id,
+            since_ms: now_ms,
+            checks: [Check::Idle; 3],
+            keys_after: None,
+            announcement: Announcement::Idle,
+            was_proven: false,
+            joiners: (NodeSet::EMPTY, 0),
+        }
+    }
+
+    /// The last view that this node has committed in its term.
+    pub fn id(&self) -> ViewId {
+        self.id
+    }
+
+    /// When the view was committed, or the checks were last discarded.
+    pub fn since_ms(&self) -> u64 {
+        self.since_ms
+    }
+
+    pub fn check(&self, which: CheckFor) -> Check {
+        self.checks[which as usize]
+    }
+
+    pub fn checks(&self) -> [Check; 3] {
+        self.checks
+    }
+
+    /// Only a READ KEYS issued after this operation counts as proof on this disk.
+    pub fn keys_after(&self, index: usize) -> Op {
+        self.keys_after.expect("B1: the proof follows a fresh check")[index]
+    }
+
+    pub fn announcement(&self) -> Announcement {
+        self.announcement
+    }
+
+    /// Was the view proven on every disk at least once?
+    pub fn was_proven(&self) -> bool {
+        self.was_proven
+    }
+
+    /// While members wait for an answer: only a READ KEYS issued after this operation counts for them.
+    pub fn joiners_keys_after(&self) -> Option<Op> {
+        let (nodes, keys_after) = self.joiners;
+        (!nodes.is_empty()).then_some(keys_after)
+    }
+}
+
+/// The purpose of a fresh check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CheckFor {
+    /// Between this node's last REGISTER and the first PREEMPT.
+    Fencing,
+    /// Between the proof and the release.
+    Release,
+    /// Between the reports of members and the answers that open their gates.
+    Joining,
+}
+
+/// A fresh check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Check {
+    /// Not begun.
+    Idle,
+    /// Waits for a cycle of the quorum disk that writes this version of this node's slot, or a later one.
+    Qdisk { version: u64 },
+    /// Waits until a quorum has accepted the view once more, in this round.
+    Round { round: u32, ballot: Ballot },
+    /// Successful.
+    Done,
+}
+
+/// With fencing by watchdog: the publication of a view's victims on the quorum disk (see `rules::lease`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Announcement {
+    /// Not begun.
+    Idle,
+    /// Waits for a cycle of the quorum disk that writes this version of this node's slot, or a later one.
+    Written { version: u64 },
+    /// Every read of the quorum disk after this time shows it.
+    Made { at_ms: u64 },
+}
+
+impl Proposer {
+    pub fn new() -> Proposer {
+        Proposer { role: Role::Idle }
+    }
+
+    /// The term that this node asks for or leads.
+    pub fn term(&self) -> Option<Term> {
+        self.preparing().map(Preparing::term).or(self.leading().map(Leading::term))
+    }
+
+    pub fn is_idle(&self) -> bool {
+        matches!(self.role, Role::Idle)
+    }
+
+    pub fn preparing(&self) -> Option<&Preparing> {
+        if let Role::Preparing(preparing) = &self.role { Some(preparing) } else { None }
+    }
+
+    pub fn leading(&self) -> Option<&Leading> {
+        if let Role::Leading(leading) = &self.role { Some(leading) } else { None }
+    }
+
+    fn leading_mut(&mut self) -> &mut Leading {
+        let Role::Leading(leading) = &mut self.role else { panic!("only a node that has won a term leads") };
+        leading
+    }
+
+    /// The incarnation in which a node has promised this node's term; 0 if it has not.
+    pub fn promised_in(&self, node: NodeId) -> Incarnation {
+        match &self.role {
+            Role::Idle => Incarnation::NONE,
+            Role::Preparing(Preparing { incarnations, .. }) | Role::Leading(Leading { incarnations, .. }) => {
+                incarnations.of(node)
+            }
+        }
+    }
+
+    /// The proposal that is neither committed nor withdrawn, its round, and the acceptances.
+    pub fn outstanding(&self) -> Option<&(Proposal, u32, Poll)> {
+        self.leading()?.outstanding.as_ref()
+    }
+
+    /// The progress of the last view that this node has committed.
+    pub fn release(&self) -> Option<&Release> {
+        Some(&self.leading()?.release)
+    }
+
+    /// Gives up the term. Returns the proposal that has to be withdrawn.
+    pub fn resign(&mut self) -> Option<ViewId> {
+        let outstanding = self.outstanding().map(|(proposal, ..)| proposal.view.id);
+        self.role = Role::Idle;
+        outstanding
+    }
+
+    // ---- phase 1 -----------------------------------------------------------------------------------------------------
+
+    /// Begins a term. `version`: the first version of this node's slot that contains it.
+    pub fn begin(&mut self, term: Term, version: u64, keys_after: Op, now_ms: u64) {
+        assert!(self.term() < Some(term), "a node's terms grow");
+        assert!(self.outstanding().is_none(), "a proposal is committed or withdrawn before the next term");
+        let (poll, incarnations) = (Poll { since_ms: now_ms, version, ballot: Ballot::default() }, Incarnations::NONE);
+        let preparing = Preparing { term, poll, keys_after, incarnations, base: None, base_withdrawn: false };
+        self.role = Role::Preparing(preparing);
+    }
+
+    /// Counts a promise that shows the view `shown`. Returns when it was first asked for; `None` if this node does not
+    /// ask for that term.
+    pub fn promised(
+        &mut self,
+        term: Term,
+        (from, incarnation): (NodeId, Incarnation),
+        warm: bool,
+        shown: Option<&View>,
+    ) -> Option<u64> {
+        let Role::Preparing(preparing) = &mut self.role else { return None };
+        if preparing.term != term {
+            return None;
+        }
+        preparing.poll.ballot.add(from, warm);
+        preparing.incarnations.0[from.index()] = incarnation;
+        preparing.base = higher(preparing.base.as_ref(), shown).copied();
+        Some(preparing.poll.since_ms)
+    }
+
+    /// A view was withdrawn, and so is no base.
+    pub fn withdrawn(&mut self, id: ViewId) {
+        if let Role::Preparing(preparing) = &mut self.role {
+            preparing.base_withdrawn |= preparing.base.is_some_and(|base| base.id == id);
+        }
+    }
+
+    /// A quorum has promised the term. Its first view follows `base`.
+    pub fn win(&mut self, base: Option<View>, now_ms: u64) {
+        let Preparing { term, incarnations, .. } = *self.preparing().expect("a term is won by its promises");
+        let release = Release::new(ViewId::ZERO, now_ms);
+        let leading = Leading { term, incarnations, base, epoch: 0, round: 0, outstanding: None, failures: 0, release };
+        self.role = Role::Leading(leading);
+    }
+
+    // ---- phase 2 -----------------------------------------------------------------------------------------------------
+
+    /// Puts a proposal to the vote, and returns its round. `version`: the first version of this node's slot that
+    /// contains it.
+    pub fn propose(&mut self, proposal: &Proposal, version: u64, now_ms: u64) -> u32 {
+        let (leading, id) = (self.leading_mut(), proposal.view.id);
+        assert!(leading.outstanding.is_none(), "one proposal at a time");
+        assert!(id.term == leading.term && id.epoch > leading.last_epoch(), "I1: no two views have one name");
+        leading.epoch = id.epoch;
+        leading.round += 1;
+        let poll = Poll { since_ms: now_ms, version, ballot: Ballot::default() };
+        leading.outstanding = Some((*proposal, leading.round, poll));
+        leading.round
+    }
+
+    /// Counts an acceptance of the proposal. Returns when it was first asked for; `None` if it is of another round.
+    pub fn accepted(&mut self, from: NodeId, warm: bool, round: u32, id: ViewId) -> Option<u64> {
+        let outstanding = self.leading_mut().outstanding.as_mut();
+        let (.., poll) = outstanding.filter(|(proposal, asked, _)| *asked == round && proposal.view.id == id)?;
+        poll.ballot.add(from, warm);
+        Some(poll.since_ms)
+    }
+
+    /// The proposal is committed, and the base of the next one.
+    pub fn commit(&mut self, now_ms: u64) {
+        let leading = self.leading_mut();
+        let (Proposal { view, .. }, ..) = leading.outstanding.take().expect("a proposal is committed once");
+        (leading.failures, leading.base, leading.release) = (0, Some(view), Release::new(view.id, now_ms));
+    }
+
+    /// The proposal is withdrawn. Returns how many were since the last committed one.
+    pub fn fail(&mut self) -> u32 {
+        let leading = self.leading_mut();
+        leading.outstanding = None;
+        leading.failures += 1;
+        leading.failures
+    }
+
+    // ---- fresh checks ------------------------------------------------------------------------------------------------
+
+    /// Begins a check by a cycle that writes this version of this node's slot.
+    pub fn check_by_qdisk(&mut self, which: CheckFor, version: u64) {
+        self.leading_mut().release.checks[which as usize] = Check::Qdisk { version };
+    }
+
+    /// Begins a check by a new round of acceptances, and returns its number.
+    pub fn check_by_round(&mut self, which: CheckFor, me: NodeId) -> u32 {
+        let leading = self.leading_mut();
+        leading.round += 1;
+        let ballot = Ballot { warm: NodeSet::of(me), ..Ballot::default() };
+        leading.release.checks[which as usize] = Check::Round { round: leading.round, ballot };
+        leading.round
+    }
+
+    /// Counts an acceptance for a check. False if none has that round.
+    pub fn accepted_again(&mut self, from: NodeId, warm: bool, of_round: u32, id: ViewId) -> bool {
+        let release = &mut self.leading_mut().release;
+        let ballot = release.checks.iter_mut().find_map(|check| match check {
+            Check::Round { round, ballot } if *round == of_round && release.id == id => Some(ballot),
+            _ => None,
+        });
+        ballot.map(|ballot| ballot.add(from, warm)).is_some()
+    }
+
+    pub fn pass_check(&mut self, which: CheckFor) {
+        self.leading_mut().release.checks[which as usize] = Check::Done;
+    }
+
+    /// Restarts the proof and all checks. A long stall and an UNREGISTER of this node both invalidate earlier results.
+    pub fn forget_checks(&mut self, now_ms: u64) {
+        if let Role::Leading(leading) = &mut self.role {
+            leading.release = Release::new(leading.release.id, now_ms);
+        }
+    }
+
+    // ---- from the commit to the release ------------------------------------------------------------------------------
+
+    /// Begins the proof, unless it has begun. Keys that were read up to the operation `op` do not count.
+    pub fn begin_proof(&mut self, op: Op) -> &Release {
+        let release = &mut self.leading_mut().release;
+        release.keys_after.get_or_insert([op; DATA_DISKS_MAX]);
+        release
+    }
+
+    /// The PREEMPT `op` has returned. Even if it failed, the keys have to be read again, and the proof starts again.
+    pub fn preempted(&mut self, index: usize, op: Op) {
+        let Role::Leading(Leading { release, .. }) = &mut self.role else { return };
+        if let Some(keys_after) = &mut release.keys_after {
+            keys_after[index] = keys_after[index].max(op);
+        }
+        release.checks[CheckFor::Release as usize] = Check::Idle;
+    }
+
+    pub fn announce(&mut self, announcement: Announcement) {
+        self.leading_mut().release.announcement = announcement;
+    }
+
+    /// The proof is complete. True the first time.
+    pub fn proven(&mut self) -> bool {
+        !core::mem::replace(&mut self.leading_mut().release.was_proven, true)
+    }
+
+    // ---- joins -------------------------------------------------------------------------------------------------------
+
+    /// Begins to answer the reports of these members, with a new check and with keys that are read after `keys_after`.
+    pub fn begin_joins(&mut self, nodes: NodeSet, keys_after: Op) {
+        let release = &mut self.leading_mut().release;
+        (release.joiners, release.checks[CheckFor::Joining as usize]) = ((nodes, keys_after), Check::Idle);
+    }
+
+    /// Leaves a member to the next round.
+    pub fn postpone_join(&mut self, node: NodeId) {
+        if let Role::Leading(leading) = &mut self.role {
+            leading.release.joiners.0.remove(node);
+        }
+    }
+
+    /// Ends the round, and returns its members.
+    pub fn end_joins(&mut self) -> NodeSet {
+        core::mem::take(&mut self.leading_mut().release.joiners.0)
+    }
+}
+
+/// The higher of two views.
+pub fn higher<'a>(one: Option<&'a View>, other: Option<&'a View>) -> Option<&'a View> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(if other.id > one.id { other } else { one }),
+        (one, other) => one.or(other),
+    }
+}
+
+#[cfg(test)]
+impl Proposer {
+    /// The coordinator of this committed view.
+    pub fn of_test(id: ViewId, now_ms: u64) -> Proposer {
+        let mut proposer = Proposer::new();
+        proposer.begin(id.term, 0, 0, now_ms);
+        proposer.win(None, now_ms);
+        proposer.leading_mut().release.id = id;
+        proposer
+    }
+}

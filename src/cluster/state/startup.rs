@@ -1,0 +1,141 @@
+//! What a starting node has found out about a clone: another machine that already runs with this node's id.
+//!
+//! The running machine stays a member; the starting one neither chooses an incarnation nor writes to a shared disk.
+//! There are two signs of a clone: peers report recent frames from this node, or its quorum disk slot keeps changing.
+//! Both also occur briefly after a reset of this machine, so they must persist for `CLONE_PROOF_MS` to prove a clone.
+
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::cx::Cx;
+use crate::cluster::step::Step;
+use crate::cluster::trace::Trace;
+use crate::disk::SlotRead;
+
+/// How long the signs must persist to prove a clone. Delayed frames and writes from before a reset have all arrived by
+/// then.
+const CLONE_PROOF_MS: u64 = 15_000;
+
+/// The answers that this node has got since it started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Startup {
+    /// Times of the first and the last sign of a clone in an uninterrupted series.
+    signs_ms: Option<(u64, u64)>,
+    /// A member has reported that it gets no heartbeats from another machine with this node's id.
+    peer_hears_none: bool,
+    /// Until this time, the machine last heard under this node's id may be merely paused rather than off.
+    may_be_paused_until_ms: u64,
+    /// The nodes from which a frame has arrived.
+    heard: NodeSet,
+    /// This process was stalled, so the frames of `heard` may be old.
+    was_stalled: bool,
+    /// Sequence of this node's slot as last read.
+    slot_sequence: Option<u64>,
+}
+
+impl Startup {
+    /// Is this machine a proven clone? If so, it stays out of the cluster until its next boot. Otherwise it would
+    /// replace the original as soon as that reboots.
+    pub fn clone_proven(&self) -> bool {
+        self.signs_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= CLONE_PROOF_MS)
+    }
+
+    /// Does another machine seem to run as this node right now?
+    pub fn clone_suspected(&self, cx: &Cx) -> bool {
+        let recent = self.signs_ms.is_some_and(|(_, last_ms)| cx.now_ms <= last_ms + cx.suspect_ms());
+        recent || self.clone_proven()
+    }
+
+    /// Could the machine that was last heard under this node's id be merely paused?
+    pub fn original_may_be_paused(&self, cx: &Cx) -> bool {
+        cx.now_ms < self.may_be_paused_until_ms
+    }
+
+    /// Has a member reported that it hears no other machine with this node's id?
+    pub fn peer_hears_no_clone(&self) -> bool {
+        self.peer_hears_none
+    }
+
+    /// Did the last read show a valid slot of this node?
+    pub fn has_seen_own_slot(&self) -> bool {
+        self.slot_sequence.is_some()
+    }
+
+    pub fn has_heard_any(&self) -> bool {
+        !self.heard.is_empty()
+    }
+
+    /// Has a recent frame of every other node arrived?
+    pub fn has_heard_all(&self, cx: &Cx) -> bool {
+        cx.others().is_subset(self.heard) && !self.was_stalled
+    }
+
+    /// Records a frame of a peer. True if it is the first one.
+    pub fn record_frame(&mut self, from: NodeId) -> bool {
+        let is_first = !self.heard.contains(from);
+        self.heard.insert(from);
+        is_first
+    }
+
+    /// Records a member's report of how long ago it last heard this node; `None` if never.
+    pub fn record_greeting(&mut self, cx: &Cx, heard_ms_ago: Option<u32>, step: &mut Step<'_>) {
+        let heard_ms = heard_ms_ago.and_then(|ago_ms| cx.now_ms.checked_sub(ago_ms.into()));
+        match heard_ms.filter(|heard_ms| *heard_ms > cx.started_ms) {
+            Some(heard_ms) => self.record_sign(cx, heard_ms, step),
+            // A clone sends in every heartbeat interval, so by now the member would have heard it, unless it is paused.
+            None => {
+                let reported_ms = heard_ms_ago.filter(|_| !self.was_stalled).map_or(0, u64::from);
+                self.peer_hears_none |= reported_ms.max(cx.waited_ms()) >= cx.inquiry_ms();
+            }
+        }
+        if let Some(ago_ms) = heard_ms_ago {
+            // Allow time for a paused machine to resume and be heard, and for this one to query the peers again.
+            let silence_ms = cx.settings.timing.standstill_ms() + 2 * cx.inquiry_ms();
+            let until_ms = (cx.now_ms + silence_ms).saturating_sub(ago_ms.into());
+            self.may_be_paused_until_ms = self.may_be_paused_until_ms.max(until_ms);
+        }
+    }
+
+    /// Records a read of this node's slot. Before this node has an incarnation, only a clone can change the slot.
+    pub fn record_own_slot(&mut self, cx: &Cx, own: &SlotRead, step: &mut Step<'_>) {
+        if cx.has_incarnation() {
+            return;
+        }
+        let sequence = own.valid().map(|slot| slot.sequence);
+        if self.slot_sequence.is_some() && sequence.is_some() && sequence != self.slot_sequence {
+            self.record_sign(cx, cx.now_ms, step);
+        }
+        self.slot_sequence = sequence;
+    }
+
+    fn record_sign(&mut self, cx: &Cx, at_ms: u64, step: &mut Step<'_>) {
+        // A longer gap than this begins a new series. A single late sign proves nothing: a peer that was stalled may
+        // take an old frame for a new one.
+        let gap_ms = cx.suspect_ms();
+        let continues =
+            |(first_ms, last_ms): &(u64, u64)| (first_ms.saturating_sub(gap_ms)..=last_ms + gap_ms).contains(&at_ms);
+        let (first_ms, last_ms) = self.signs_ms.filter(continues).unwrap_or((at_ms, at_ms));
+        let was_proven = self.clone_proven();
+        self.signs_ms = Some((first_ms.min(at_ms), last_ms.max(at_ms)));
+        if !was_proven && self.clone_proven() {
+            step.trace(Trace::CloneNode(cx.me()));
+        }
+    }
+
+    /// Forgets all signs: the answers that arrive after a stall belong to greetings from before it.
+    pub fn stalled(&mut self) {
+        *self = Startup { heard: self.heard, was_stalled: true, ..Startup::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn signs_with_a_long_gap_prove_no_clone() {
+        let (cx, mut startup) = (Cx::of_test(2), Startup::default());
+        for at_ms in [100, 100 + CLONE_PROOF_MS] {
+            Step::of_test(0, |step| startup.record_sign(&cx, at_ms, step));
+        }
+        assert!(!startup.clone_proven());
+    }
+}

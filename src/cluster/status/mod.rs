@@ -1,0 +1,292 @@
+//! A snapshot of the core's state for the console, the socket and tests. It includes the reason why the node waits.
+
+pub(super) mod snapshot;
+mod waiting;
+
+use heapless::Vec;
+
+use super::event::SelfFence;
+pub use super::event::TargetRefusal;
+use super::requests::{LastingAlarms, RequestRefused};
+use super::trace::DrainWait;
+use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
+use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
+use crate::disk::{DiskError, HeaderFault, Standing};
+use crate::scsi::{Held, PrError};
+
+/// Everything the status commands print.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Status {
+    /// This node.
+    pub node: NodeId,
+    /// Its incarnation; 0 while it is being chosen.
+    pub incarnation: Incarnation,
+    /// Its stage.
+    pub stage: Stage,
+    /// The highest committed view known, and whether it is released.
+    pub view: Option<(View, Phase)>,
+    /// Highest term promised.
+    pub promised: Term,
+    /// This node's configuration.
+    pub config: ConfigStamp,
+    /// Votes of all configured nodes and of the quorum disk.
+    pub expected_votes: u32,
+    /// Votes needed: half of the expected votes, plus one.
+    pub quorum: u32,
+    /// Votes present now: those of living members, and those of the quorum disk if they count.
+    pub total_votes: u32,
+    /// Votes of the quorum disk; `None` if there is none, or if its votes do not count now.
+    pub qdisk_votes: Option<u16>,
+    /// Votes of this node.
+    pub node_votes: u16,
+    /// Does the view have quorum now?
+    pub quorate: bool,
+    /// This node's standing.
+    pub standing: Standing,
+    /// This node's score.
+    pub score: u16,
+    /// Age of the watchdog lease (see `rules::lease`); `None` with reservation fencing.
+    pub renewed_ms_ago: Option<u64>,
+    /// The first condition that the node is waiting for, if any.
+    pub waiting_for: Waiting,
+    /// The alarms that wait for an operator of this node.
+    pub alarms: LastingAlarms,
+    /// Every configured node.
+    pub nodes: Vec<NodeStatus, NODES_MAX>,
+    /// The quorum disk, if one is configured.
+    pub qdisk: Option<QdiskStatus>,
+    /// The data disks.
+    pub disks: Vec<DataStatus, DATA_DISKS_MAX>,
+    /// The view under which the gate was opened; `None` if it is shut.
+    pub gate_open: Option<ViewId>,
+    /// Why the node resets its machine, if it does.
+    pub self_fence: Option<SelfFence>,
+}
+
+/// The stages of a node, from start to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Stage {
+    /// Chooses its incarnation: reads the disks, and asks its peers.
+    Starting,
+    /// Waits to be admitted to a view.
+    Joining,
+    /// Member of a committed view that is not released yet.
+    Committed,
+    /// Member of a released view.
+    Released,
+    /// Member of a view that has lost quorum.
+    Blocked,
+    /// A view excludes the node, which has yet to learn whether that view was committed.
+    Excluded,
+    /// Resets its machine.
+    Fenced,
+    /// Was asked to leave, and waits for a view without it.
+    Leaving,
+    /// Has left.
+    Left,
+}
+
+/// The first thing that a node waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Waiting {
+    /// Nothing: all is well.
+    Nothing,
+    /// The first reads and the first heartbeats.
+    Startup,
+    /// The clock is not set, and this node's earlier incarnations could not be read from a quorum disk.
+    Clock,
+    /// More votes.
+    Votes {
+        /// Votes present.
+        have: u32,
+        /// Votes needed.
+        need: u32,
+    },
+    /// The named node, which coordinates or may propose a view. It has to admit this one, or release its view.
+    Coordinator(NodeId),
+    /// The network to these nodes. The quorum disk shows them alive, so they are not evicted yet.
+    Network(NodeSet),
+    /// Another machine runs as this node.
+    Copy,
+    /// More votes. The named node has some, but it runs another configuration.
+    OtherConfig {
+        /// The node.
+        node: NodeId,
+        /// Its configuration.
+        theirs: ConfigStamp,
+        /// This node's configuration.
+        ours: ConfigStamp,
+    },
+    /// The adoption of the quorum disk. All nodes have to start, or the disk is formatted with
+    /// `quorate qdisk format --adopt`.
+    QdiskAdoption,
+    /// The quorum disk's votes: a reservation refuses the writes of this node's slot.
+    SlotRefused,
+    /// This configuration, which a view names and this node does not have.
+    Config(ConfigStamp),
+    /// An operator: this configuration is active, and this node is not part of it.
+    Removed(ConfigStamp),
+    /// A data disk does not answer.
+    DataDisk {
+        /// Its index.
+        disk: u8,
+    },
+    /// A target was refused.
+    TargetRefused {
+        /// Disk index.
+        disk: u8,
+        /// Why.
+        why: TargetRefusal,
+    },
+    /// The removal of another cluster's key from a data disk. The key is never preempted automatically.
+    ForeignKey {
+        /// Disk index.
+        disk: u8,
+        /// The key.
+        key: PrKey,
+    },
+    /// The proof that these victims are fenced.
+    Fencing(NodeSet),
+    /// The time that a target gets for the writes that it had accepted from evicted nodes.
+    Drain(DrainWait),
+    /// The end of these victims' writes on an NVMe disk.
+    Abort(NodeSet),
+    /// The time at which the watchdogs of all victims must have fired.
+    Watchdogs {
+        /// The victims.
+        victims: NodeSet,
+        /// Time until all of them must have fired; `None` before the victims are announced on the quorum disk.
+        left_ms: Option<u64>,
+    },
+    /// Another node, which has to remove the key of this node's earlier incarnation. That key holds the reservation, so
+    /// LIO refuses commands of this node.
+    EarlierKey {
+        /// Disk index.
+        disk: u8,
+    },
+    /// The acknowledgement of the view by these members.
+    Acks(NodeSet),
+    /// The proof that only members can write to the data disks.
+    Proof,
+    /// The registration of this node's key.
+    Registering,
+    /// The coordinator's answer to this node's report that it is registered.
+    JoinAnswer,
+}
+
+/// The standstill that a peer is forgiven at present, with the reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Forgiven {
+    /// `forgive_ms`.
+    AsConfigured,
+    /// This many ms, because this node has not watched it for long.
+    Learning(u64),
+    /// This many ms, because of an earlier standstill.
+    Learned(u64),
+    /// Any standstill within this many ms from now.
+    Announced(u64),
+}
+
+/// A configured node as this one sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct NodeStatus {
+    /// Id.
+    pub id: NodeId,
+    /// Configured votes.
+    pub votes: u16,
+    /// Member of the committed view.
+    pub member: bool,
+    /// Heartbeats pass in both directions, and the node runs the same configuration.
+    pub alive: bool,
+    /// The configuration in its last heartbeat.
+    pub config: ConfigStamp,
+    /// The configuration that it has staged; `ConfigStamp::NONE` if none.
+    pub staged: ConfigStamp,
+    /// Its configuration, if it is reachable and its configuration differs from this node's.
+    pub other_config: Option<ConfigStamp>,
+    /// Latest incarnation heard.
+    pub incarnation: Incarnation,
+    /// The standing in its last heartbeat.
+    pub standing: Standing,
+    /// The score in its last heartbeat.
+    pub score: u16,
+    /// Age of the newest heartbeat of this node that it has echoed; `None` if it has echoed none.
+    pub heard_ms_ago: Option<u64>,
+    /// Its longest silence in the last hour; 0 for this node.
+    pub longest_silence_ms: u64,
+    /// The standstill that it is forgiven.
+    pub forgiven: Forgiven,
+    /// Age of the last change of its slot on the quorum disk. For this node: age of the last good cycle. `None` if
+    /// there was none.
+    pub slot_ms_ago: Option<u64>,
+    /// The fenced nodes whose keys it has seen come back, until its operator dismisses that.
+    pub returned_keys: NodeSet,
+    /// Evicted, and not yet proven fenced.
+    pub victim: bool,
+    /// Why an operator may not evict it now. For this node: why it may not leave.
+    pub fence_refused: Option<RequestRefused>,
+    /// Why an operator may not confirm now that it is off.
+    pub ack_refused: Option<RequestRefused>,
+    /// Remaining admission delay after repeated failures; 0 if it may join now.
+    pub kept_out_ms: u64,
+}
+
+/// The quorum disk as this node sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct QdiskStatus {
+    /// Configured votes.
+    pub votes: u16,
+    /// It works, and is this cluster's disk.
+    pub usable: bool,
+    /// Age of the last good cycle, even if there were errors since.
+    pub good_ms_ago: Option<u64>,
+    /// Duration of the last good cycle.
+    pub cycle_ms: u64,
+    /// Why the header does not match this cluster's quorum disk.
+    pub fault: Option<HeaderFault>,
+    /// An operation is overdue and has not returned.
+    pub hung: bool,
+    /// The last error, until the next good cycle.
+    pub error: Option<DiskError>,
+    /// The quorum disk is on the LUN of the first data disk.
+    pub shares_lun: bool,
+    /// Its uuid; 0 if it was not read yet.
+    pub uuid: u128,
+    /// The cluster, or the operator who formatted the disk, has adopted this uuid.
+    pub adopted: bool,
+    /// Number of operations that failed since the start.
+    pub errors: u32,
+    /// Nodes whose slots are damaged, with no cached copy on this node.
+    pub lost: NodeSet,
+}
+
+/// A data disk as this node sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct DataStatus {
+    /// It answers in time, and its target was not refused.
+    pub usable: bool,
+    /// A command is overdue and has not returned.
+    pub hung: bool,
+    /// This node's key is on it.
+    pub registered: bool,
+    /// The registered keys as last read.
+    pub keys: Vec<PrKey, KEYS_MAX>,
+    /// PRGENERATION as last read.
+    pub generation: u32,
+    /// The reservation as last read.
+    pub reservation: Option<Held>,
+    /// Age of the last READ KEYS.
+    pub read_ms_ago: Option<u64>,
+    /// The target supports PREEMPT AND ABORT; `None` until probed.
+    pub abort: Option<bool>,
+    /// The target is LIO, whose abort is not used.
+    pub lio: bool,
+    /// The time that every fence waits for the writes in its queue.
+    pub drain_ms: u32,
+    /// The target keeps registrations over a power loss; `None` until probed.
+    pub persist: Option<bool>,
+    /// Why the target is refused, if it is.
+    pub refused: Option<TargetRefusal>,
+    /// The last error, until the next good answer.
+    pub error: Option<PrError>,
+}

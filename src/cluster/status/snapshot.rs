@@ -1,0 +1,100 @@
+//! Collects a `Status`.
+
+use super::{Forgiven, NodeStatus, Stage, Status, waiting};
+use crate::base::{NodeId, NodeSet};
+use crate::cluster::cx::{Cx, End};
+use crate::cluster::policy::{Policy, flapping};
+use crate::cluster::requests::LastingAlarms;
+use crate::cluster::rules::{configs, lease, proof, quorum};
+use crate::cluster::state::State;
+use crate::cluster::votes;
+use crate::disk::Standing;
+
+/// The status at `now_ms`. `standing`: as in this node's heartbeats.
+pub fn of(cx: &Cx, state: &State, policy: &Policy, standing: Standing, alarms: LastingAlarms, now_ms: u64) -> Status {
+    let now_ms = now_ms.max(cx.now_ms);
+    let (total_votes, qdisk_counts) = quorum::present_votes(cx, state);
+    let of_node = |node| match node_status(cx, state, policy, node, now_ms) {
+        peer if node != cx.me() => peer,
+        own => NodeStatus {
+            alive: true,
+            standing,
+            score: cx.score.sum,
+            forgiven: match policy.heartbeats.pause_left_ms(cx) {
+                0 => Forgiven::AsConfigured,
+                left_ms => Forgiven::Announced(left_ms),
+            },
+            slot_ms_ago: state.qdisk.last_good_ms().map(|at_ms| now_ms.saturating_sub(at_ms)),
+            returned_keys: alarms.returned_keys,
+            fence_refused: policy.requests.may_go(cx, state, node).err(),
+            ..own
+        },
+    };
+    Status {
+        node: cx.me(),
+        incarnation: cx.incarnation,
+        stage: stage(cx, state),
+        view: state.member.committed().map(|view| (*view, state.member.phase())),
+        promised: state.acceptor.promised(),
+        config: cx.config,
+        expected_votes: votes::expected(&cx.settings),
+        quorum: cx.quorum(),
+        total_votes,
+        qdisk_votes: cx.settings.qdisk.filter(|_| qdisk_counts).map(|qdisk| qdisk.votes),
+        node_votes: cx.settings.votes[cx.me().index()],
+        quorate: quorum::is_quorate(cx, state),
+        standing,
+        score: cx.score.sum,
+        renewed_ms_ago: lease::renewed_ms(cx, state).map(|at_ms| now_ms.saturating_sub(at_ms)),
+        waiting_for: waiting::reason(cx, state, policy),
+        alarms,
+        nodes: cx.settings.nodes.iter().map(of_node).collect(),
+        qdisk: state.qdisk.status(cx, quorum::qdisk_is_adopted(cx, state), now_ms),
+        disks: state.disks.iter().map(|disk| disk.status(cx, now_ms)).collect(),
+        gate_open: state.member.gate().map(|(view, _)| view),
+        self_fence: if let Some(End::SelfFence(reason)) = cx.ended { Some(reason) } else { None },
+    }
+}
+
+fn stage(cx: &Cx, state: &State) -> Stage {
+    match cx.ended {
+        Some(End::SelfFence(_)) => Stage::Fenced,
+        Some(End::Left(_)) => Stage::Left,
+        None if state.member.leaves() => Stage::Leaving,
+        None if cx.is_starting() => Stage::Starting,
+        None if state.member.is_excluded() => Stage::Excluded,
+        None if state.member.joined(cx).is_none() => Stage::Joining,
+        None if !quorum::is_quorate(cx, state) => Stage::Blocked,
+        None if state.member.is_released() => Stage::Released,
+        None => Stage::Committed,
+    }
+}
+
+/// A node as its peers see it.
+fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u64) -> NodeStatus {
+    let (peer, alive, view) = (state.peers.of(node), state.peers.is_alive(node), state.member.committed());
+    let member = view.is_some_and(|view| state.peers.is_member_of(cx, view, node));
+    let (config, staged) = configs::of(cx, state, node);
+    let (heard_ms_ago, longest_silence_ms, forgiven) = policy.detector.report(cx, node, now_ms);
+    NodeStatus {
+        id: node,
+        votes: cx.settings.votes[node.index()],
+        member,
+        alive,
+        config,
+        staged,
+        other_config: peer.foreign_config.filter(|_| policy.detector.is_heard(cx, node)),
+        incarnation: state.peers.incarnation_of(cx, node),
+        standing: peer.standing(),
+        score: peer.heartbeat.map_or(0, |last| last.score),
+        heard_ms_ago,
+        longest_silence_ms,
+        forgiven,
+        slot_ms_ago: state.qdisk.slots().changed_ms(node).map(|at_ms| now_ms.saturating_sub(at_ms)),
+        returned_keys: if alive { peer.returned_keys() } else { NodeSet::EMPTY },
+        ack_refused: proof::may_confirm_off(cx, state, node).err(),
+        kept_out_ms: if alive && !member { flapping::kept_out_ms(cx, state, node) } else { 0 },
+        fence_refused: policy.requests.may_fence(cx, state, node).err(),
+        victim: !state.member.is_released() && view.is_some_and(|view| view.victims.contains(node)),
+    }
+}
