@@ -187,9 +187,14 @@ impl World {
             }
             return;
         }
-        let snapshot = Box::new((self.now, machine.clone()));
+        let snapshot = Box::new((self.now, Machine { slot_in_snapshot: self.slot_sequence(node), ..machine.clone() }));
         self.tell(|| format!("n{}: snapshot", node + 1));
         self.queue.push(back, Due::Restore(snapshot));
+    }
+
+    /// The sequence of a node's slot on the qdisk; 0 if it has none.
+    fn slot_sequence(&self, node: usize) -> u64 {
+        self.qdisk.slot(node).valid().map_or(0, |slot| slot.sequence)
     }
 
     /// Restores the machine's memory. The disks, the peers and the time of day have moved on.
@@ -202,8 +207,11 @@ impl World {
         then.rewound = now.rewound || now.incarnation_id() != who || now.said != then.said;
         // The restore must be detected if peers or disks have seen later actions of this machine. Within a heartbeat or
         // two nobody can tell, and if the machine has made no promise since the snapshot, none can be lost.
-        let noted =
-            self.now - taken >= REWIND_NOTED && now.heard != then.heard && now.highest_word() > then.present_word();
+        // The qdisk shows it only if a new write has landed since. The first one may repeat a write that had failed.
+        let noted = self.now - taken >= REWIND_NOTED
+            && now.heard != then.heard
+            && now.highest_word() > then.present_word()
+            && self.slot_sequence(node) > then.slot_in_snapshot + 1;
         // An earlier restore does not count if the slot that would reveal it has been lost.
         then.must_go = (then.must_go || now.incarnation_id() != who || noted) && now.slot_lost <= taken;
         then.slot_lost = now.slot_lost;

@@ -127,6 +127,8 @@ pub(super) struct Machine {
     pub rewound: bool,
     /// A peer or a disk has seen a later state, so the machine must reset or be evicted.
     pub must_go: bool,
+    /// In a snapshot: the sequence of the machine's slot on the qdisk when it was taken.
+    pub slot_in_snapshot: u64,
     /// When the contents of the machine's slot were last destroyed.
     pub slot_lost: Micros,
     /// The slot that the node wrote last, if the node may not yet rely on it.
@@ -184,6 +186,7 @@ impl Machine {
             word: None,
             rewound: false,
             must_go: false,
+            slot_in_snapshot: 0,
             slot_lost: 0,
             unconfirmed_slot: None,
             qdisk_read: 0,
