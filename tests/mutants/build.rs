@@ -3,6 +3,8 @@
 //! An expression `X` becomes `(if crate::mutant::on(N) { MUTANT } else { X })`, a statement the same without the
 //! parentheses. A snippet that does not occur exactly once is an error, so a change to the core shows at once which
 //! mutants refer to it.
+//!
+//! The answers of `cluster::policy` get a switch as well: see random_policy.rs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -153,8 +155,41 @@ fn copy(root: &Path, path: &str, out: &Path, edits: &BTreeMap<&str, Vec<(usize, 
             }
             None => source,
         };
+        let text = if path.starts_with("src/cluster/policy/") { randomize(&path, &text) } else { text };
         fs::write(out.join(&path), text).expect("the output folder can be written");
     }
+}
+
+/// Passes the result of each `pub fn` in a file of the policy through `random::answer`.
+fn randomize(path: &str, source: &str) -> String {
+    if path.ends_with("/mod.rs") {
+        println!("cargo::rerun-if-changed=random_policy.rs");
+        let file = fs::canonicalize("random_policy.rs").expect("random_policy.rs is beside this file");
+        return format!("{source}\n#[path = {file:?}]\nmod random;\n");
+    }
+    let (mut text, mut rest) = (String::new(), source);
+    while let Some(at) = rest.find("pub fn ") {
+        let open = at + rest[at..].find('{').expect("a function has a body");
+        let indent = &rest[rest[..at].rfind('\n').map_or(0, |end| end + 1)..at];
+        let end =
+            open + rest[open..].find(&format!("\n{indent}}}\n")).expect("rustfmt puts it there") + indent.len() + 2;
+        let (signature, body) = (&rest[at..open], &rest[open..end]);
+        text.push_str(&rest[..open]);
+        // An iterator is made of other answers.
+        match signature.split_once(" -> ").filter(|(_, result)| !result.starts_with("impl Iterator")) {
+            None => text.push_str(body),
+            Some((_, result)) => {
+                let site = signature.split('(').next();
+                let about = ["node", "from"].into_iter().find(|name| signature.contains(&format!("{name}: NodeId")));
+                let about = about.map_or("None".to_string(), |name| format!("Some({name})"));
+                let site = format!("{path} {}", site.unwrap_or_default());
+                write!(text, "{{ super::random::answer(cx, {site:?}, {about}, (|| -> {result} {body})()) }}")
+                    .expect("strings take everything");
+            }
+        }
+        rest = &rest[end..];
+    }
+    text + rest
 }
 
 /// Finds the snippet, ignoring white space. In the snippet, `«...»` marks the part to be replaced.

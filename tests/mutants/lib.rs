@@ -10,7 +10,7 @@ include!(concat!(env!("OUT_DIR"), "/modules.rs"));
 pub mod mutant {
     //! The switch.
 
-    use core::sync::atomic::{AtomicU16, Ordering};
+    use core::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
     /// An entry of table.txt.
     #[derive(Debug)]
@@ -38,6 +38,17 @@ pub mod mutant {
     /// Enables the mutant with this index for the whole process; `None` restores the original core.
     pub fn switch(index: Option<usize>) {
         ON.store(index.map_or(0, |index| index as u16 + 1), Ordering::SeqCst);
+    }
+
+    static RANDOM_POLICY: AtomicBool = AtomicBool::new(false);
+
+    /// Lets `cluster::policy` answer at random from now on, in the whole process.
+    pub fn randomize_policy() {
+        RANDOM_POLICY.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn policy_is_random() -> bool {
+        RANDOM_POLICY.load(Ordering::Relaxed)
     }
 
     /// Whether this switch is on. Relaxed ordering suffices, because nothing runs while the switch is changed.

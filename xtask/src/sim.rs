@@ -43,6 +43,10 @@ fn program(mut words: Vec<String>) -> (&'static str, Vec<String>) {
         words[..end].rotate_right(end - one);
         return ("quorate-mutants", words);
     }
+    if let Some(at) = words.iter().position(|word| word == "--random-policy") {
+        words[..=at].rotate_right(1);
+        return ("quorate-mutants", words);
+    }
     ("quorate-sim", words)
 }
 
@@ -63,6 +67,7 @@ mod tests {
             split("--seed 4 --mutant x --trace"),
             ("quorate-mutants", "--mutant x --seed 4 --trace".to_string())
         );
+        assert_eq!(split("--seed 4 --random-policy"), ("quorate-mutants", "--random-policy --seed 4".to_string()));
         assert_eq!(split("--seed 4 --mutant"), ("quorate-mutants", "--mutant --seed 4".to_string()));
     }
 }

@@ -33,7 +33,10 @@ pub fn note(line: fmt::Arguments) {
     \x20               run each until a checker detects it, for at most\n\
     \x20               N seeds (default 400)\n\
     --mutant NAME ...\n\
-    \x20               any of the above with this one on")]
+    \x20               any of the above with this one on\n\
+    With a policy that answers at random (tests/mutants/random_policy.rs):\n\
+    --random-policy ...\n\
+    \x20               any of the above, with --only-safety")]
 struct Arguments {
     /// number of seeds to run (default 200)
     #[argh(option, default = "200")]
@@ -62,6 +65,9 @@ struct Arguments {
     /// print a hash of all that the cores have done, for each directed scenario and each seed
     #[argh(switch)]
     digest: bool,
+    /// check only what protects data: nodes may be reset, and need not come back
+    #[argh(switch)]
+    only_safety: bool,
     /// fence by watchdog in every world (by default in one of six)
     #[argh(switch)]
     watchdog: bool,
@@ -154,6 +160,7 @@ impl Arguments {
     fn overrides(&self) -> Overrides {
         Overrides {
             chance: self.chance,
+            only_safety: self.only_safety,
             accident: self.accident,
             watchdog: self.watchdog,
             nodes: self.nodes,
@@ -213,7 +220,8 @@ fn many(name: &str, arguments: &Arguments) -> bool {
         }
     };
     on_all_threads(arguments, work);
-    let every_world = Overrides { watchdog: arguments.watchdog, services: arguments.services, ..Overrides::default() };
+    let Arguments { watchdog, services, only_safety, .. } = *arguments;
+    let every_world = Overrides { watchdog, services, only_safety, ..Overrides::default() };
     let mut sums = sums.into_inner().expect("no thread died");
     sums.failed.sort_unstable();
     tell_sums(&sums, begun.elapsed().as_secs_f64(), arguments.json);
@@ -313,7 +321,7 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --accident copy --watchdog --target lio --paths 2 --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+        let given = "--chance 7 --only-safety --accident copy --watchdog --target lio --paths 2 --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let words: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");

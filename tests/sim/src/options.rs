@@ -137,6 +137,8 @@ pub struct Options {
     pub app_every: Micros,
     /// Operators change the configuration of the running cluster.
     pub applies: bool,
+    /// Check only what protects data (see `Checker::only_safety`), and end the run with the faults.
+    pub only_safety: bool,
     /// Record a readable trace.
     pub trace: bool,
 }
@@ -194,6 +196,7 @@ impl Options {
             no_wall_clock: false,
             late_after_reboot: false,
             app_every: 300 * MS,
+            only_safety: false,
             trace: false,
             applies: false,
         }

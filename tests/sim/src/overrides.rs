@@ -62,6 +62,8 @@ pub const NUISANCES: [Nuisance; 22] = [
 pub struct Overrides {
     /// Draw the events of the run from this seed.
     pub chance: Option<u64>,
+    /// Check only what protects data.
+    pub only_safety: bool,
     /// Play this accident in a healthy world.
     pub accident: Option<Accident>,
     /// Fence by watchdog.
@@ -99,6 +101,7 @@ impl Overrides {
             None => Options::draw(seed),
         };
         options.seed = self.chance.unwrap_or(seed);
+        options.only_safety = self.only_safety;
         options.nodes = self.nodes.unwrap_or(options.nodes);
         options.data_disks = self.disks.unwrap_or(options.data_disks);
         options.lockspaces = self.lockspaces.unwrap_or(options.lockspaces);
@@ -146,6 +149,9 @@ impl fmt::Display for Overrides {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(chance) = self.chance {
             write!(f, " --chance {chance}")?;
+        }
+        if self.only_safety {
+            f.write_str(" --only-safety")?;
         }
         if let Some(accident) = self.accident {
             write!(f, " --accident {}", fault_name(accident))?;

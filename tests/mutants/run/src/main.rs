@@ -5,6 +5,7 @@
 //! | `--seeds N` | give up on a mutant after N seeds (default 400) |
 //! | `--only NAME,...` | run only these mutants |
 //! | `--mutant NAME ...` | like `cargo xtask sim ...`, with this mutant enabled |
+//! | `--random-policy ...` | like `cargo xtask sim --only-safety ...`, with a policy that answers at random |
 //!
 //! killers.txt names the test that killed each mutant before, which is tried first. `REWRITE=1` updates that file.
 //!
@@ -35,6 +36,13 @@ fn main() -> ExitCode {
         && first == "--mutant"
     {
         return with_one_on(name, rest);
+    }
+    if let [first, rest @ ..] = &words[..]
+        && first == "--random-policy"
+    {
+        mutant::randomize_policy();
+        let rest = rest.iter().map(String::as_str).filter(|word| *word != "--only-safety");
+        return front::command("cargo xtask sim --random-policy", &rest.chain(["--only-safety"]).collect::<Vec<_>>());
     }
     let mut seeds = 400;
     let mut only = None;

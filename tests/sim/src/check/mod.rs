@@ -103,6 +103,8 @@ pub struct Checker {
     /// The qdisk acknowledged a write that it did not perform, or returned old contents. From then on only the
     /// invariants that rest on the data disks are checked.
     pub qdisk_lied: bool,
+    /// Only the rules that protect data are checked.
+    pub only_safety: bool,
     /// A machine was restored from a snapshot: the names and promises of nodes are no longer checked.
     pub went_back: bool,
     /// A wall clock was set back: view names and incarnations that are distinguished only by clocks may repeat.
@@ -143,6 +145,7 @@ impl Checker {
         Checker {
             violation: None,
             qdisk_lied: false,
+            only_safety: false,
             went_back: false,
             clock_went_back: false,
             settings,
@@ -220,6 +223,9 @@ impl Checker {
         // of the disks are not.
         const REWOUND: [&str; 7] = ["I4", "DATA", "FRAME", "CLONE", "L1", "busy", "assert"];
         let exempt = self.qdisk_lied && EXEMPT.contains(&checker) || self.went_back && !REWOUND.contains(&checker);
+        // Progress, needless resets, and the rules of services that depend on time or on the verdict that a peer lives.
+        const NOT_SAFETY: [&str; 9] = ["L1", "L2", "busy", "I8", "CLONE", "LEAVE", "V3", "V5", "V7"];
+        let exempt = exempt || self.only_safety && NOT_SAFETY.contains(&checker);
         if self.violation.is_none() && !exempt {
             self.violation = Some(Violation { checker, at, text });
         }

@@ -258,6 +258,7 @@ impl World {
             rng,
             options,
         };
+        world.checker.only_safety = world.options.only_safety;
         if world.options.qdisk_adopted {
             world.checker.qdisk_adopted(uuid);
         }
@@ -299,6 +300,9 @@ impl World {
     pub fn play(mut self) -> Report {
         let end = self.options.faults_for;
         self.run_to(end);
+        if self.options.only_safety {
+            return self.finish();
+        }
         self.heal();
         let healed = self.now;
         let bound = self.now + self.options.heal_within + 10 * S;
