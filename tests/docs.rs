@@ -108,6 +108,28 @@ fn named_identifiers_exist() {
     assert_none("no such identifiers", missing);
 }
 
+/// Each numbered rule ends with its function and its mutant.
+#[test]
+fn the_rules_of_the_protocol_name_real_functions_and_mutants() {
+    let text = fs::read_to_string("docs/PROTOCOL.md").unwrap();
+    assert!(text.lines().count() <= 550, "details belong in docs/protocol/");
+    let mutants = fs::read_to_string("tests/mutants/table.txt").unwrap();
+    let state = files("src/cluster/state", "rs");
+    let rules: Vec<&str> = text.split("\n- **R").skip(1).map(|rest| rest.split("\n\n").next().unwrap()).collect();
+    assert!(rules.len() > 20, "the rules were not found");
+    for (index, rule) in rules.into_iter().enumerate() {
+        assert!(rule.starts_with(&format!("{}** ", index + 1)), "out of order: R{rule}");
+        let [_, mutant, _, function, ..] = rule.rsplit('`').collect::<Vec<_>>()[..] else { panic!("R{rule}") };
+        let (owner, name) = function.split_once("::").unwrap();
+        let defines =
+            |code: &str| [format!("fn {name}("), format!("fn {name}<")].iter().any(|head| code.contains(head));
+        let in_rules = fs::read_to_string(format!("src/cluster/rules/{owner}.rs")).is_ok_and(|code| defines(&code));
+        let in_state = state.iter().any(|(_, code)| code.contains(&format!("impl {owner} ")) && defines(code));
+        assert!(in_rules || in_state, "no function {function}");
+        assert!(mutants.contains(&format!("\nmutant {mutant}\n")), "no mutant {mutant}");
+    }
+}
+
 /// Every reason that `status` can show has a row with a remedy.
 #[test]
 fn troubleshooting_explains_every_reason() {

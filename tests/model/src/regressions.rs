@@ -1,4 +1,4 @@
-//! The counterexamples of docs/PROTOCOL.md, each with the rule that prevents it. Without the rule the search must find
+//! The counterexamples of docs/protocol/counterexamples.md, each with the rule that prevents it. Without the rule the search must find
 //! the counterexample, and with the rule it must not.
 
 use crate::lore::Lore;
@@ -23,7 +23,7 @@ pub enum Change {
 
 /// A counterexample.
 pub struct Regression {
-    /// The name in docs/PROTOCOL.md.
+    /// The name in that document.
     pub name: &'static str,
     /// The failure.
     pub what: &'static str,

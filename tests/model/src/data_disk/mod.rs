@@ -3,7 +3,7 @@
 //!
 //! Views are given, as one history: at any time a node that the latest view does not condemn may commit the next one,
 //! with any such nodes as members. The others learn of it late or never, so they miss views and releases. The rules of
-//! the core are written a second time, and each can be disabled. docs/PROTOCOL.md, "The model of a data disk", has the
+//! the core are written a second time, and each can be disabled. docs/model.md, "The model of a data disk", has the
 //! assumptions.
 
 mod drain;

@@ -59,7 +59,7 @@ impl Checker {
             return self.fail("LOCKS", now, text);
         }
         let stay = (*name, *who, roster.stays.of(who.0));
-        // A clock that was set back may give an incarnation number twice (docs/PROTOCOL.md, "Limits").
+        // A clock that was set back may give an incarnation number twice (docs/PROTOCOL.md, section 2).
         if self.locks.stays.insert(stay, *instance).is_some_and(|before| before != *instance) && !self.clock_went_back {
             let text = format!("two stays of {} in {name} have the same number", who.0);
             return self.fail("LOCKS", now, text);

@@ -184,6 +184,9 @@ fn tell(world: &World, all: NodeSet) -> String {
 
 /// All nodes reach the qdisk and all scores are good. More votes win, then the side of the coordinator, then the lowest
 /// node id.
+///
+/// F32: A partition silences many at one moment, and their echoes run out one after the other: the coordinator of the
+/// weaker side evicted those that it missed first, while it counted the rest as its own side.
 pub(super) fn s1_stronger_side_survives() {
     play(
         "
@@ -286,6 +289,9 @@ pub(super) fn s4_score_ranks_but_never_resets() {
 }
 
 /// A cut in one direction counts as a cut: no node stays with a side that does not hear it.
+///
+/// F34: A coordinator that is heard and hears no other node was followed by the stronger side while it gave that side a
+/// head start, and then evicted it whole.
 pub(super) fn s5_one_way_cuts_end_like_others() {
     play(
         "

@@ -320,6 +320,9 @@ pub(super) fn f50_lone_holder_waits_for_another_node() {
 /// As in F50, but the coordinator that registered alongside the key of its earlier incarnation leaves the fence to
 /// another node, which removes that earlier key. The new registration loses write access with it, so the node must
 /// remove it and register again.
+///
+/// F51: The same for a coordinator that registered beside the key of its earlier incarnation, and left the fence to
+/// another node.
 pub(super) fn f51_registration_without_access_is_renewed() {
     let options = Options { personality: Personality::Lio, ..Options::calm(3, true) };
     let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..options });
@@ -341,6 +344,9 @@ pub(super) fn f51_registration_without_access_is_renewed() {
 
 /// After a power cut of all nodes on LIO, an operator releases the reservation and another node takes it. Whichever key
 /// had held it before, and whether or not sessions keep their names, no node may lose its access or reset.
+///
+/// F63: On LIO a member lost its access when an operator released the reservation. It stayed a member, although the
+/// shared LUN refused its slot and its data.
 pub(super) fn f53_release_by_hand_costs_no_node_its_access() {
     for seed in 0..24 {
         let (new_session_at_boot, shares_lun, unreserved) = (seed % 2 == 0, seed / 2 % 2 == 0, seed / 4 % 2 == 0);

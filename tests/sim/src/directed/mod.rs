@@ -63,7 +63,7 @@ use watchdog::*;
 
 /// A directed scenario.
 pub struct Scenario {
-    /// The name of its test. It begins with the number of the counterexample in docs/PROTOCOL.md.
+    /// The name of its test. It begins with the number of its invariant, counterexample or fault.
     pub name: &'static str,
     /// Runs the scenario. Panics if an invariant is violated or the situation is not reached.
     pub play: fn(),

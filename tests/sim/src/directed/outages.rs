@@ -138,6 +138,9 @@ pub(super) fn e4_node_without_its_disk_is_not_dead() {
 }
 
 /// Each kind of accident, across many cluster configurations.
+///
+/// F57: A copy whose disks were attached late, or whose original was paused for a moment, chose an incarnation, and the
+/// original reset.
 pub(super) fn e5_accidents_reset_no_node() {
     Accident::ALL.into_iter().for_each(check_accident);
 }
@@ -164,6 +167,9 @@ pub(super) fn e6_bouncing_disk_path_evicts_no_node() {
 }
 
 /// After a long silence one node reaches the router before the others. They get `ISOLATION_MS` to follow, and no more.
+///
+/// F58: After an outage of all, the first node whose switch port returned, or whose disk path returned twice, evicted
+/// the others.
 pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
     for (nodes, first, others_follow) in [(2, 1, true), (2, 2, true), (3, 1, true), (5, 4, true), (3, 2, false)] {
         let mut world = World::new(behind_a_switch(nodes));
@@ -186,6 +192,9 @@ pub(super) fn e7_switch_that_returns_port_by_port_resets_no_node() {
 }
 
 /// The network recovers when some peers have timed out and others have not yet.
+///
+/// F60: A switch was silent for about one suspect time. The coordinator lost one peer, heard the others just in time,
+/// and evicted that one.
 pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
     for (qdisk, seed) in [true, false].into_iter().flat_map(|qdisk| (1..=6).map(move |seed| (qdisk, seed))) {
         let mut formed =
@@ -216,6 +225,9 @@ pub(super) fn e8_silence_of_one_suspect_time_resets_no_node() {
 
 /// The strongest of three partitions has waited for the network. Its coordinator then evicts the others, and no member
 /// competes with it.
+///
+/// F61: A member noticed its isolation only when its turn had come, and then proposed before the grace period and its
+/// coordinator's wait were over.
 pub(super) fn e9_coordinator_acts_first_after_a_wait() {
     for seed in 1..=8 {
         let mut world = World::new(Options { seed, ..behind_a_switch(7) });

@@ -1,5 +1,5 @@
 //! The node's own slot and the quorum disk as a whole: the rule "The own slot over reboots", and counterexamples B7 and
-//! D4 in docs/PROTOCOL.md.
+//! D4 in docs/protocol/counterexamples.md.
 
 use quorate::base::{ClusterId, Nonce, Phase, Term, ViewId};
 use quorate::disk::{Eviction, SlotRead};
@@ -72,6 +72,8 @@ pub(super) fn q1_promise_not_on_disk_may_be_lost() {
 
 /// B7: while a slot write is overdue, no other command is sent to the disk, and no node resets because of it. Once
 /// executed, the late write is the newest copy, and the next write must not overwrite it.
+///
+/// F6: A slot write that was late but good was repeated over its own copy, which held the newest ballot.
 pub(super) fn q2_no_command_while_slot_write_is_overdue() {
     let mut world = together(3);
     let late = node(2);
@@ -224,6 +226,8 @@ pub(super) fn q7_new_disk_counts_once_adopted() {
 
 /// An eviction block cites a view of a dead node that was never proposed. The block is only a hint: the proposer's own
 /// slot does not contain the view, and the victim must continue.
+///
+/// F8: An eviction block alone reset its victim, although its writer's slot refuted it.
 pub(super) fn q8_eviction_block_alone_resets_no_node() {
     let mut world = together(3);
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
@@ -252,6 +256,9 @@ pub(super) fn q8_eviction_block_alone_resets_no_node() {
 /// Between a write and the following read, a path is redirected to another disk of the cluster, which holds the slot of
 /// an earlier incarnation. The node continues from that slot. When the path is restored, the node must recognise its
 /// own earlier writes.
+///
+/// F7: A path that led to another disk and back took the slot's sequence back, and the node took its own writes for a
+/// clone's.
 pub(super) fn q9_redirected_path_is_no_clone() {
     let mut world = together(2);
     let misled = node(2);
