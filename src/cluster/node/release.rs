@@ -106,16 +106,16 @@ impl Node {
         let passed = paxos::check_has_passed(cx, state, view, check);
         match check {
             Check::Done => return true,
-            Check::Idle if view.holds_qdisk => state.proposer.check_by_qdisk(which, step.slot_changed()),
             Check::Idle => {
-                let round = state.proposer.check_by_round(which, cx.me());
-                step.send(
-                    state.peers.alive(),
-                    Message::Accept { round, proposal: paxos::committed_proposal(state, view) },
-                );
+                let (version, asks_nodes) =
+                    (view.holds_qdisk.then(|| step.slot_changed()), paxos::check_needs_nodes(cx, view));
+                if let Some(round) = state.proposer.begin_check(which, cx.me(), version, asks_nodes) {
+                    let proposal = paxos::committed_proposal(state, view);
+                    step.send(state.peers.alive(), Message::Accept { round, proposal });
+                }
             }
-            Check::Qdisk { .. } | Check::Round { .. } if passed => state.proposer.pass_check(which),
-            Check::Qdisk { .. } | Check::Round { .. } => return false,
+            Check::Pending { .. } if passed => state.proposer.pass_check(which),
+            Check::Pending { .. } => return false,
         }
         step.progressed = true;
         passed
@@ -126,7 +126,7 @@ impl Node {
         let Node { cx, state, .. } = self;
         let Some((view, release)) = quorum::led_view(state).zip(state.proposer.release()) else { return };
         for check in release.checks() {
-            if let Check::Round { round, ballot } = check {
+            if let Check::Pending { round: Some(round), ballot, .. } = check {
                 let proposal = paxos::committed_proposal(state, view);
                 step.send(state.peers.alive().without(ballot.nodes()), Message::Accept { round, proposal });
             }

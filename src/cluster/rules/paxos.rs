@@ -195,12 +195,21 @@ pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, poll: &Poll) ->
     !needs_qdisk && !wrongly_unmarked && state.configs.is_quorum_for(cx, view.config, ballot, proposal.base.is_none())
 }
 
+/// Does a fresh check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a quorum
+/// with this node. Otherwise the others may have won a term without either of the two.
+pub fn check_needs_nodes(cx: &Cx, view: &View) -> bool {
+    let alone = Ballot { warm: NodeSet::of(cx.me()), cold: NodeSet::EMPTY, qdisk: true };
+    !view.holds_qdisk || !is_quorum(&cx.settings, alone, false)
+}
+
 /// Does this fresh check show that the view is still the newest one?
 pub fn check_has_passed(cx: &Cx, state: &State, view: &View, check: Check) -> bool {
     match check {
         Check::Idle => false,
-        Check::Qdisk { version } => qdisk_confirms(cx, state, view, version),
-        Check::Round { ballot, .. } => is_quorum(&cx.settings, ballot, false),
+        Check::Pending { version, ballot, .. } => {
+            let qdisk = version.is_some_and(|version| qdisk_confirms(cx, state, view, version));
+            qdisk == view.holds_qdisk && is_quorum(&cx.settings, Ballot { qdisk, ..ballot }, false)
+        }
         Check::Done => true,
     }
 }

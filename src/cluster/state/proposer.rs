@@ -1,8 +1,8 @@
 //! The proposer: the promises for a new term, the proposal under vote, and the progress of the committed view towards
 //! its release.
 //!
-//! A *fresh check* proves that no quorum had promised a higher term when the check began. If the view holds the quorum
-//! disk, a cycle on the disk shows that. Otherwise a quorum has to accept the view once more.
+//! A *fresh check* proves that no quorum had promised a higher term when the check began. For that a quorum has to
+//! confirm the view once more: the quorum disk by a cycle, and other nodes by a round of acceptances.
 
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{Incarnation, Incarnations, NodeId, NodeSet, Proposal, Term, View, ViewId};
@@ -191,10 +191,15 @@ pub enum CheckFor {
 pub enum Check {
     /// Not begun.
     Idle,
-    /// Waits for a cycle of the quorum disk that writes this version of this node's slot, or a later one.
-    Qdisk { version: u64 },
-    /// Waits until a quorum has accepted the view once more, in this round.
-    Round { round: u32, ballot: Ballot },
+    /// Waits for a quorum.
+    Pending {
+        /// If the view holds the quorum disk: a cycle has to write this version of this node's slot, or a later one.
+        version: Option<u64>,
+        /// If other nodes are asked: only their acceptances of this round count.
+        round: Option<u32>,
+        /// This node, and those that have accepted.
+        ballot: Ballot,
+    },
     /// Successful.
     Done,
 }
@@ -349,25 +354,21 @@ impl Proposer {
 
     // ---- fresh checks ------------------------------------------------------------------------------------------------
 
-    /// Begins a check by a cycle that writes this version of this node's slot.
-    pub fn check_by_qdisk(&mut self, which: CheckFor, version: u64) {
-        self.leading_mut().release.checks[which as usize] = Check::Qdisk { version };
-    }
-
-    /// Begins a check by a new round of acceptances, and returns its number.
-    pub fn check_by_round(&mut self, which: CheckFor, me: NodeId) -> u32 {
+    /// Begins a check. `version`: see `Check::Pending`. Returns the number of its round if it `asks_nodes`.
+    pub fn begin_check(&mut self, which: CheckFor, me: NodeId, version: Option<u64>, asks_nodes: bool) -> Option<u32> {
         let leading = self.leading_mut();
-        leading.round += 1;
-        let ballot = Ballot { warm: NodeSet::of(me), ..Ballot::default() };
-        leading.release.checks[which as usize] = Check::Round { round: leading.round, ballot };
-        leading.round
+        leading.round += u32::from(asks_nodes);
+        let (round, ballot) =
+            (asks_nodes.then_some(leading.round), Ballot { warm: NodeSet::of(me), ..Ballot::default() });
+        leading.release.checks[which as usize] = Check::Pending { version, round, ballot };
+        round
     }
 
     /// Counts an acceptance for a check. False if none has that round.
     pub fn accepted_again(&mut self, from: NodeId, warm: bool, of_round: u32, id: ViewId) -> bool {
         let release = &mut self.leading_mut().release;
         let ballot = release.checks.iter_mut().find_map(|check| match check {
-            Check::Round { round, ballot } if *round == of_round && release.id == id => Some(ballot),
+            Check::Pending { round, ballot, .. } if *round == Some(of_round) && release.id == id => Some(ballot),
             _ => None,
         });
         ballot.map(|ballot| ballot.add(from, warm)).is_some()

@@ -215,3 +215,23 @@ pub(super) fn b1_check_follows_the_last_register() {
     assert_eq!(world.counters.keys_removed, removed, "a key was removed without a check");
     check_recovery(world);
 }
+
+/// B10: the quorum disk has one vote, so the other nodes evict the coordinator without it. The coordinator's REGISTER
+/// lands afterwards. The disk shows no higher term, and every key belongs to a member of its old view.
+pub(super) fn b10_check_asks_the_nodes_that_outvote_the_qdisk() {
+    let trace = std::env::var_os("SIM_TRACE").is_some();
+    let mut world = World::new(Options { qdisk_votes: Some(1), trace, ..Options::calm(4, true) });
+    let others = [node(2), node(3), node(4)];
+    world.hold(node(1), register);
+    reach(&mut world, "1 leads, its REGISTER in flight", |world| world.holds_some(node(1)));
+    assert!(led_by(&world, node(1)).is_some_and(|view| view.holds_qdisk && view.members == set(&[1, 2, 3, 4])));
+    world.run_to(world.now() + 500 * MS);
+    world.pause(node(1), false);
+    world.cut(&[node(1)], &others, true);
+    others.iter().for_each(|other| world.unplug_qdisk(*other, true));
+    reach(&mut world, "the others go on", |world| world.all_in(set(&[2, 3, 4])));
+    world.release_held(node(1));
+    world.resume(node(1));
+    assert!(!world.run_until(5 * S, |world| world.gate_open(node(1))), "the evicted coordinator opens its gate");
+    holds(&world);
+}

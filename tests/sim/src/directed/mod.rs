@@ -86,6 +86,7 @@ macro_rules! each_directed_scenario {
             b1_superseded_coordinator_preempts_no_successor,
             b1_check_follows_the_last_register,
             b3_new_incarnation_keeps_slot_contents,
+            b10_check_asks_the_nodes_that_outvote_the_qdisk,
             c1_preempt_of_missing_key_is_no_eviction,
             c3_only_condemned_keys_are_preempted,
             c3_unknown_key_is_condemned_and_then_removed,
