@@ -197,7 +197,7 @@ fn no_part_of_the_state_names_another() {
     }
 }
 
-/// `gate::permit` is the only source of a `GatePermit`, so no other place may emit the action.
+/// `rules::gate` is the only source of a `GatePermit`, so no other place may emit the action.
 #[test]
 fn one_place_opens_the_gate() {
     let opens = |(_, code): &(String, String)| code.contains("Action::OpenGate");

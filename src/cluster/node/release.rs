@@ -23,7 +23,7 @@ impl Node {
     pub(super) fn poll_release(&mut self, step: &mut Step<'_>) -> Option<(usize, PrCommand)> {
         let view = *quorum::led_view(&self.state)?;
         if self.state.member.is_released() {
-            self.try_gate(step);
+            self.open_own_gate(step);
             self.poll_joins(&view, step);
             return None;
         }
@@ -95,7 +95,13 @@ impl Node {
             self.learn(view, Phase::Released, step);
             step.heartbeat_now = true;
             step.send(self.state.peers.alive(), Message::Commit { view: *view, phase: Phase::Released });
-            self.try_gate(step);
+            self.open_own_gate(step);
+        }
+    }
+
+    fn open_own_gate(&mut self, step: &mut Step<'_>) {
+        if let Some(permit) = gate::of_coordinator(&self.cx, &self.state) {
+            self.open_gate(permit, step);
         }
     }
 
@@ -213,12 +219,8 @@ impl Node {
         let Some(view) = self.state.member.joined(&self.cx).copied() else { return };
         if gate::answer_is_current(&self.cx, &self.state, id, nonce) {
             self.learn(&view, Phase::Released, step);
-            self.try_gate(step);
         }
-    }
-
-    fn try_gate(&mut self, step: &mut Step<'_>) {
-        if let Some(permit) = gate::permit(&self.cx, &self.state) {
+        if let Some(permit) = gate::of_member(&self.cx, &self.state, id, nonce) {
             self.open_gate(permit, step);
         }
     }

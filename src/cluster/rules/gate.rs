@@ -4,14 +4,14 @@
 //! coordinator then makes a fresh check and reads the keys on all disks before it answers. Its earlier knowledge may be
 //! outdated: another coordinator may have evicted the member since the release.
 
-use super::{lease, register};
+use super::{lease, quorum, register};
 use crate::base::{NodeId, NodeSet, Nonce, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::peers::Report;
 use crate::cluster::state::proposer::Release;
 
-/// The permission to open the gate. Only `permit` makes one.
+/// The permission to open the gate. Only this file can make one.
 #[derive(Debug)]
 pub struct GatePermit(ViewId);
 
@@ -22,9 +22,18 @@ impl GatePermit {
     }
 }
 
-/// The permit, if the gate is shut and this node is a registered member of a released view. The caller has released
-/// that view itself, or has a current answer of the coordinator.
-pub fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
+/// The permit of the coordinator. It has released the view itself, after checks that followed its own REGISTER.
+pub fn of_coordinator(cx: &Cx, state: &State) -> Option<GatePermit> {
+    quorum::led_view(state).and_then(|_| permit(cx, state))
+}
+
+/// The permit of any other member, by this answer of the coordinator.
+pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<GatePermit> {
+    permit(cx, state).filter(|_| answer_is_current(cx, state, id, nonce))
+}
+
+/// What both need: the gate is shut, and this node is a registered member of a released view.
+fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     let view = state.member.joined(cx).filter(|_| state.member.is_released() && !state.member.gate_is_open())?;
     (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))
 }
