@@ -164,7 +164,21 @@ fn unsafe_code_is_in_one_module() {
 const BORDERS: [(&str, &[&str]); 6] = [
     ("state", &["rules", "policy", "Policy", "State", "Node", "&mut Cx"]),
     ("rules", &["policy", "Policy", "Node", "Step", "&mut"]),
-    ("policy", &["Node", "&mut State", "&mut Cx", "Action", "Message", "step.push", "step.send", "next_op"]),
+    (
+        "policy",
+        &[
+            "Node",
+            "&mut State",
+            "&mut Cx",
+            "Action",
+            "Message",
+            "step.push",
+            "step.send",
+            "step.counters",
+            "step.routine",
+            "next_op",
+        ],
+    ),
     ("status", &["Node", "&mut"]),
     ("lockspaces", &["Policy", "Node", "&mut State", "&mut Cx"]),
     ("services", &["Policy", "Node", "&mut State", "&mut Cx"]),

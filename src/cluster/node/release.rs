@@ -158,7 +158,7 @@ impl Node {
         if state.qdisk.slot_is_lost(cx, node) {
             // This confirms only that no promise of the node is lost. Its machine does not count as fenced. In case it
             // runs after all, the slot gets an earlier incarnation, or the node would take it for a clone's.
-            let earlier = Incarnation(incarnation.0 - u32::from(state.peers.is_alive(node)));
+            let earlier = Incarnation(incarnation.0.saturating_sub(state.peers.is_alive(node).into()));
             return state.qdisk.presume_no_promise(cx, node, earlier);
         }
         state.member.vouch(node, incarnation);

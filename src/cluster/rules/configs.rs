@@ -89,10 +89,13 @@ pub fn knows_a_view(cx: &Cx, state: &State) -> bool {
 }
 
 /// May the staged configuration become active without a view that this node follows? It may if a view shows that it is
-/// active elsewhere, or if the node wants to form a cluster with it (`founders`).
+/// active elsewhere, or if the node wants to form a cluster with a peer that runs it (`founders`).
 pub fn may_activate(cx: &Cx, state: &State, founders: Option<ConfigStamp>) -> bool {
     let active = named(cx, state).into_iter().chain(state.configs.in_promises()).map(|named| named.active);
-    active.chain(founders.filter(|_| !knows_a_view(cx, state))).any(|config| state.configs.is_staged(config))
+    let is_run = |config: &ConfigStamp| cx.others().iter().any(|peer| of(cx, state, peer).0 == *config);
+    active
+        .chain(founders.filter(is_run).filter(|_| !knows_a_view(cx, state)))
+        .any(|config| state.configs.is_staged(config))
 }
 
 /// The votes for a view that changes from `view` to the staged configuration. `None` if that has to wait: it must not

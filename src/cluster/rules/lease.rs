@@ -88,13 +88,11 @@ pub fn heartbeat_is_evidence(cx: &Cx, state: &State, from: NodeId) -> bool {
 ///
 /// A victim that is heard in a later incarnation has rebooted, so the evicted one writes no more. That holds only while
 /// its gate is shut, because a view that is unknown here may have admitted the later incarnation. So its heartbeat has
-/// to be recent, and this is the one rule that takes `Peers::alive` as evidence. If the view names no incarnation of a
-/// victim, a reboot proves nothing.
+/// to be recent. If the view names no incarnation of a victim, a reboot proves nothing.
 pub fn victims_running(cx: &Cx, state: &State, view: &View) -> NodeSet {
     let rebooted = |node: NodeId| {
         let (evicted, peer) = (view.incarnations.of(node), state.peers.of(node));
-        let standing = peer.heartbeat.filter(|_| state.peers.is_alive(node)).map(|heartbeat| heartbeat.standing);
-        let gate_shut = standing.is_some_and(|standing| !standing.contains(Standing::GATE_OPEN));
+        let gate_shut = peer.has_echoed_within(cx, cx.suspect_ms()) && !peer.standing().contains(Standing::GATE_OPEN);
         evicted != Incarnation::NONE && peer.incarnation > evicted && gate_shut
     };
     let victims = if cx.uses_watchdog() { view.victims } else { NodeSet::EMPTY };
@@ -205,16 +203,18 @@ mod tests {
     #[test]
     fn only_a_later_incarnation_with_its_gate_shut_is_a_reboot() {
         let mut evicting = View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) };
-        let running = |incarnation: u32, alive: bool, standing: Standing, evicting: &View| {
+        let running = |incarnation: u32, recent: bool, standing: Standing, evicting: &View| {
             let (cx, mut state) = member();
             state.peers.open(id(3), Incarnation(incarnation), Nonce(2), 0);
-            state.peers.record_heartbeat(id(3), &heartbeat(evicting.id, standing), 0);
-            state.peers.set_alive(id(3), alive, 0);
+            let mut echo = heartbeat(evicting.id, standing);
+            state.peers.number_heartbeat(&mut echo, if recent { cx.now_ms } else { 0 });
+            state.peers.record_heartbeat(id(3), &echo, 0);
+            state.peers.set_alive(id(3), true, 0);
             !victims_running(&cx, &state, evicting).is_empty()
         };
         assert!(running(5, true, Standing::empty(), &evicting), "the same incarnation");
         assert!(!running(6, true, Standing::empty(), &evicting));
-        assert!(running(6, false, Standing::empty(), &evicting), "not heard both ways");
+        assert!(running(6, false, Standing::empty(), &evicting), "its heartbeat is old, although it counts as alive");
         assert!(running(6, true, Standing::GATE_OPEN, &evicting), "another view has admitted it");
         evicting.incarnations = crate::base::Incarnations::NONE;
         assert!(running(6, true, Standing::empty(), &evicting), "the view names no incarnation of node 3");

@@ -21,7 +21,10 @@ pub fn build(
     let leading = state.proposer.leading().expect("only a node that has won a term proposes");
     let base = leading.base();
     let config = if joint { state.configs.staged_stamp() } else { cx.config };
-    let members: NodeSet = wanted.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();
+    // `ballot` says which nodes are warm, and so which have to be named in `forgotten`. It knows only those that have
+    // promised or are alive.
+    let known = wanted.intersection(ballot.nodes().union(state.peers.hears()));
+    let members: NodeSet = known.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();
     let incarnations = incarnations(cx, state, base, members);
     let may_miss = |test| state.configs.by_either(cx, joint, test, ballot);
     let mut view = View {

@@ -68,14 +68,16 @@ pub fn may_prepare(cx: &Cx, state: &State) -> bool {
 pub fn next_term(cx: &Cx, state: &State) -> Option<Term> {
     assert!(!cx.is_starting(), "a term names an incarnation that is never used again");
     let next = state.acceptor.counter_seen().max(state.acceptor.promised().counter).checked_add(1)?;
-    let counter = if quorum::may_claim_qdisk(cx, state) { next } else { next.max(counter_floor(cx, state)) };
+    let counter =
+        if quorum::may_claim_qdisk(cx, state) { next } else { next.max(counter_floor(cx, state, NodeSet::EMPTY)) };
     Some(Term { counter, node: Some(cx.me()), incarnation: cx.incarnation })
 }
 
-/// A term counter above any used before the nodes rebooted. Without a quorum disk those terms may all be forgotten, but
-/// incarnations increase monotonically.
-fn counter_floor(cx: &Cx, state: &State) -> u64 {
-    state.peers.hears().iter().map(|node| u64::from(state.peers.incarnation_of(cx, node).0)).max().unwrap_or(0) << 24
+/// A term counter above any that the living nodes, or those that have `promised`, used before they rebooted. Without a
+/// quorum disk those terms may all be forgotten, but incarnations increase monotonically.
+fn counter_floor(cx: &Cx, state: &State, promised: NodeSet) -> u64 {
+    let nodes = state.peers.hears().union(promised).iter();
+    nodes.map(|node| u64::from(state.peers.incarnation_of(cx, node).0)).max().unwrap_or(0) << 24
 }
 
 /// Has this node promised a higher term than its own, or does a slot show one?
@@ -124,7 +126,7 @@ pub enum NoLead {
 
 /// The first view of a term that `has_won`, unless the highest known view forbids one.
 pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot) -> Result<FirstView, NoLead> {
-    let floor = counter_floor(cx, state);
+    let floor = counter_floor(cx, state, ballot.nodes());
     if !ballot.qdisk && preparing.term().counter < floor {
         return Err(NoLead::CounterBelow(floor));
     }
