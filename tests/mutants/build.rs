@@ -24,6 +24,7 @@ struct Mutant {
     also: Vec<String>,
     watchdog: bool,
     applies: bool,
+    random_policy: bool,
     edits: Vec<Edit>,
 }
 
@@ -108,7 +109,8 @@ fn parse(table: &str) -> Vec<Mutant> {
             match value {
                 "watchdog" => mutant.watchdog = true,
                 "applies" => mutant.applies = true,
-                _ => fail("`worlds` must be `watchdog` or `applies`"),
+                "random-policy" => mutant.random_policy = true,
+                _ => fail("`worlds` must be `watchdog`, `applies` or `random-policy`"),
             }
             continue;
         }
@@ -167,6 +169,9 @@ fn randomize(path: &str, source: &str) -> String {
         let file = fs::canonicalize("random_policy.rs").expect("random_policy.rs is beside this file");
         return format!("{source}\n#[path = {file:?}]\nmod random;\n");
     }
+    let is_hidden = |line: &str| line.trim().starts_with("pub") && line.contains(" fn ") && !line.contains("pub fn ");
+    let hidden = source.lines().find(|line| is_hidden(line) && !line.contains("pub(super) fn "));
+    assert!(hidden.is_none(), "{path}: only a plain `pub fn` can answer at random: {hidden:?}");
     let (mut text, mut rest) = (String::new(), source);
     while let Some(at) = rest.find("pub fn ") {
         let open = at + rest[at..].find('{').expect("a function has a body");
@@ -255,7 +260,7 @@ fn render(source: &str, from: usize, end: usize, edits: &[Placed]) -> String {
 
 fn list(mutants: &[Mutant]) -> String {
     let mut text = "/// Every entry of table.txt, in its order.\npub const ALL: &[Mutant] = &[\n".to_string();
-    for Mutant { name, rule, says, redundant, covered_by, also, watchdog, applies, edits } in mutants {
+    for Mutant { name, rule, says, redundant, covered_by, also, watchdog, applies, random_policy, edits } in mutants {
         assert!(
             !edits.is_empty() && !rule.is_empty() && !says.is_empty(),
             "table.txt: `{name}` lacks `rule`, `says` or `find`"
@@ -268,7 +273,7 @@ fn list(mutants: &[Mutant]) -> String {
         );
         writeln!(
             text,
-            "Mutant {{ name: {name:?}, rule: {rule:?}, says: {says:?}, redundant: {redundant:?}, also: &{also:?}, watchdog: {watchdog}, applies: {applies} }},"
+            "Mutant {{ name: {name:?}, rule: {rule:?}, says: {says:?}, redundant: {redundant:?}, also: &{also:?}, watchdog: {watchdog}, applies: {applies}, random_policy: {random_policy} }},"
         )
         .expect("strings take everything");
     }

@@ -29,6 +29,8 @@ pub mod mutant {
         pub watchdog: bool,
         /// Runs in clusters whose configuration changes.
         pub applies: bool,
+        /// Runs with a random policy: the real one never needs the rule.
+        pub random_policy: bool,
     }
 
     include!(concat!(env!("OUT_DIR"), "/table.rs"));
@@ -42,9 +44,9 @@ pub mod mutant {
 
     static RANDOM_POLICY: AtomicBool = AtomicBool::new(false);
 
-    /// Lets `cluster::policy` answer at random from now on, in the whole process.
-    pub fn randomize_policy() {
-        RANDOM_POLICY.store(true, Ordering::SeqCst);
+    /// Lets `cluster::policy` answer at random in the whole process, or honestly again.
+    pub fn randomize_policy(random: bool) {
+        RANDOM_POLICY.store(random, Ordering::SeqCst);
     }
 
     pub(crate) fn policy_is_random() -> bool {

@@ -99,7 +99,7 @@ impl Lie for Option<NodeId> {
     }
 }
 
-/// A stamp cannot be guessed.
+/// The rules take only a stamp that a peer runs, so a lie can only withhold it.
 impl Lie for Option<ConfigStamp> {
     fn lie(self, cx: &Cx, dice: &mut Dice) -> Option<ConfigStamp> {
         dice.coin().then_some(cx.config)

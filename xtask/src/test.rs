@@ -13,6 +13,7 @@ use crate::{build, deb, debian, demo, paths, process};
 
 /// Simulated clusters: a minute or two on two cores.
 const SEEDS: &str = "500";
+const POLICY_SEEDS: &str = "100";
 /// Splits of five agents, one of each form; a hundred are a matter of ten minutes.
 const SPLITS: &str = "3";
 /// Models of some seconds; `cargo xtask model` explores them all, and brings the counterexamples back.
@@ -34,7 +35,7 @@ const MODELS: [&str; 11] = [
 #[derive(FromArgs)]
 #[argh(subcommand, name = "test")]
 pub struct Test {
-    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, model, binary, loopback, page, play, vm)
+    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, policy, model, binary, loopback, page, play, vm)
     #[argh(positional)]
     parts: Vec<String>,
 }
@@ -45,7 +46,7 @@ struct Part {
     run: fn() -> Result<()>,
 }
 
-const PARTS: [Part; 14] = [
+const PARTS: [Part; 15] = [
     Part { name: "packages", what: "the Debian packages that the tests need", run: packages },
     Part { name: "format", what: "rustfmt changes nothing", run: format },
     Part { name: "lint", what: "clippy finds nothing", run: lint },
@@ -54,6 +55,7 @@ const PARTS: [Part; 14] = [
     Part { name: "sim", what: "simulated clusters keep every invariant; other ones for each commit", run: sim },
     Part { name: "explore", what: "one deviation at every output of small clusters", run: explore },
     Part { name: "mutants", what: "each rule of the core is removed in turn, and a test fails", run: mutants },
+    Part { name: "policy", what: "data stays safe while the core's policy answers at random", run: policy },
     Part { name: "model", what: "every state of a few small models", run: model },
     Part { name: "binary", what: "the size of the static binary; lintian on the packages", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
@@ -154,6 +156,10 @@ fn explore() -> Result<()> {
 
 fn mutants() -> Result<()> {
     this(&["sim", "--mutants"])
+}
+
+fn policy() -> Result<()> {
+    this(&["sim", "--random-policy", "--seeds", POLICY_SEEDS])
 }
 
 fn model() -> Result<()> {

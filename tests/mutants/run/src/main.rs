@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     if let [first, rest @ ..] = &words[..]
         && first == "--random-policy"
     {
-        mutant::randomize_policy();
+        mutant::randomize_policy(true);
         let rest = rest.iter().map(String::as_str).filter(|word| *word != "--only-safety");
         return front::command("cargo xtask sim --random-policy", &rest.chain(["--only-safety"]).collect::<Vec<_>>());
     }
@@ -81,6 +81,7 @@ fn main() -> ExitCode {
         let seeds = if mutant.redundant.is_some() && only.is_none() { seeds.min(REDUNDANT_SEEDS) } else { seeds };
         let candidates = play::candidates(mutant, seeds);
         mutant::switch(Some(index));
+        mutant::randomize_policy(mutant.random_policy);
         let known = killers.remove(mutant.name);
         let kill = play::first_kill(mutant, known.as_slice()).or_else(|| play::first_kill(mutant, &candidates));
         killers.extend(kill.as_ref().map(|kill| (mutant.name.to_string(), kill.test)));
@@ -109,6 +110,7 @@ fn with_one_on(name: &str, words: &[String]) -> ExitCode {
         return ExitCode::from(2);
     };
     mutant::switch(Some(index));
+    mutant::randomize_policy(mutant::ALL[index].random_policy);
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     front::command(&format!("cargo xtask sim --mutant {name}"), &words)
 }

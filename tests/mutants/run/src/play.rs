@@ -69,8 +69,9 @@ pub struct Kill {
 /// draws another world after every change to the simulator.
 pub fn candidates(mutant: &Mutant, seeds: u64) -> Vec<Test> {
     let prefix = format!("{}_", mutant.rule.to_lowercase());
-    let mut tests: Vec<Test> =
-        (0..directed::ALL.len()).map(Test::Scenario).chain((1..=seeds).map(Test::Seed)).collect();
+    // A scenario steers by the real policy.
+    let scenarios = if mutant.random_policy { 0 } else { directed::ALL.len() };
+    let mut tests: Vec<Test> = (0..scenarios).map(Test::Scenario).chain((1..=seeds).map(Test::Seed)).collect();
     tests.sort_by_key(|test| !matches!(*test, Test::Scenario(index) if directed::ALL[index].name.starts_with(&prefix)));
     tests
 }
@@ -109,7 +110,7 @@ fn failing_checker(mutant: &Mutant, test: Test) -> Option<String> {
     match test {
         Test::Seed(seed) => {
             let overrides = Overrides { watchdog: mutant.watchdog, applies: mutant.applies, ..Overrides::default() };
-            let options = Some(Options { services: 0, ..overrides.options(seed) })
+            let options = Some(Options { services: 0, only_safety: mutant.random_policy, ..overrides.options(seed) })
                 .filter(|options| options.nodes <= NODES_MAX)?;
             Some(run_caught(options).violation?.checker.into())
         }

@@ -178,7 +178,7 @@ impl World {
             (wishes.stopped, "it was stopped"),
         ];
         if let Some((_, text)) = rules.into_iter().find(|(broken, _)| *broken) {
-            self.fail_service("V7", format!("n{} is evicted for {service:?}, although {text}", node + 1));
+            self.fail_service("I8", format!("n{} is evicted for {service:?}, although {text}", node + 1));
         }
     }
 
