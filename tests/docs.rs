@@ -82,7 +82,7 @@ fn named_files_exist() {
     assert_none("no such files", missing);
 }
 
-/// `proof::of_disk` requires a file or directory `fencing` that contains the word `proof`, or a file with both
+/// `proof::of_disk` requires a file or directory `proof` that contains the word `of_disk`, or a file with both
 /// words.
 #[test]
 fn named_identifiers_exist() {

@@ -8,8 +8,9 @@
 //! | `policy` | who acts, and when | its own timers |
 //! | `node` | the wiring: it asks `policy`, then `rules`, and applies the result | everything |
 //!
-//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules`, then `node::transitions`. Neither `policy` nor
-//! `status` matters for that. `lockspaces`, `services` and `plocks` are machines of their own that follow the views.
+//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules` and `votes` for the conditions, `node::release`
+//! for their order, and `state::disks` for the registration and the drain. Neither `policy` nor `status` matters for
+//! that. `lockspaces`, `services` and `plocks` are machines of their own that follow the views.
 //!
 //! Terms used in all modules (docs/PROTOCOL.md has the others):
 //!

@@ -9,7 +9,7 @@ use crate::cluster::rules::paxos::{FirstView, NoLead, Reply};
 use crate::cluster::rules::{configs, departure, next_view, paxos, quorum};
 use crate::cluster::services::glue as services;
 use crate::cluster::state::acceptor::{Acceptance, ProposerRequest};
-use crate::cluster::state::proposer::{Leading, Poll, Preparing};
+use crate::cluster::state::proposer::{Leading, Preparing, Tally};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::cluster::votes::{Ballot, is_quorum};
@@ -106,8 +106,8 @@ impl Node {
             self.step_down(step);
         } else if let Some(preparing) = state.proposer.preparing().cloned() {
             self.poll_promises(&preparing, step);
-        } else if let Some((proposal, _, poll)) = state.proposer.outstanding().copied() {
-            self.poll_acceptances(&proposal, &poll, step);
+        } else if let Some((proposal, _, tally)) = state.proposer.outstanding().copied() {
+            self.poll_acceptances(&proposal, &tally, step);
         } else {
             self.poll_plan(step);
         }
@@ -150,7 +150,7 @@ impl Node {
         let shown = held.and_then(|(held, phase)| state.acceptor.effective(held, phase));
         state.acceptor.record_counter(held.map_or(0, |(held, _)| held.view.id.term.counter));
         let (by, warm) = ((from, state.peers.incarnation_of(cx, from)), standing.contains(Standing::WARM));
-        let Some(asked_ms) = state.proposer.promised(term, by, warm, shown) else { return };
+        let Some(asked_ms) = state.proposer.count_promise(term, by, warm, shown) else { return };
         policy.detector.answer(from, asked_ms);
         if standing.contains(Standing::GATE_OPEN) {
             state.peers.record_open_gate(from, step.counters.op);
@@ -176,11 +176,11 @@ impl Node {
             return self.send_prepare(step);
         }
         let Node { cx, state, policy, .. } = self;
-        let poll = Poll { ballot: paxos::promises(cx, state, preparing), ..preparing.poll() };
-        let is_enough = election::has_enough_promises(cx, state, policy, &poll, step);
-        if is_enough && paxos::has_won(cx, state, preparing, poll.ballot) {
-            self.win_term(preparing, poll.ballot, step);
-        } else if election::gives_up_term(cx, state, policy, &poll) {
+        let tally = Tally { ballot: paxos::promises(cx, state, preparing), ..preparing.tally() };
+        let is_enough = election::has_enough_promises(cx, state, policy, &tally, step);
+        if is_enough && paxos::has_won(cx, state, preparing, tally.ballot) {
+            self.win_term(preparing, tally.ballot, step);
+        } else if election::gives_up_term(cx, state, policy, &tally) {
             self.step_down(step);
         }
     }
@@ -263,19 +263,19 @@ impl Node {
         if state.proposer.leading().map(Leading::term) != Some(id.term) || !paxos::may_count(cx, state, from, warm) {
             return;
         }
-        if let Some(asked_ms) = state.proposer.accepted(from, warm, round, id) {
+        if let Some(asked_ms) = state.proposer.count_acceptance(from, warm, round, id) {
             policy.detector.answer(from, asked_ms);
             step.progressed = true;
         }
-        step.progressed |= state.proposer.accepted_again(from, warm, round, id);
+        step.progressed |= state.proposer.count_check_acceptance(from, warm, round, id);
     }
 
     /// Commits the proposal once a quorum has accepted it, or withdraws it after a while.
-    fn poll_acceptances(&mut self, proposal: &Proposal, poll: &Poll, step: &mut Step<'_>) {
+    fn poll_acceptances(&mut self, proposal: &Proposal, tally: &Tally, step: &mut Step<'_>) {
         let id = proposal.view.id;
-        if paxos::is_committed(&self.cx, &self.state, proposal, poll) {
+        if paxos::is_committed(&self.cx, &self.state, proposal, tally) {
             self.commit(proposal, step);
-        } else if election::gives_up_proposal(&self.cx, &self.state, poll) {
+        } else if election::gives_up_proposal(&self.cx, &self.state, tally) {
             let failures = self.state.proposer.fail();
             self.withdraw(id, step);
             // A term whose first view has failed has no view to lead.

@@ -230,7 +230,7 @@ impl Node {
         if !self.cx.has_incarnation()
             && let Some(chosen) = incarnation::choose(&self.cx, &self.state)
         {
-            // This incarnation is now visible to peers, so start the wait for them here.
+            // With a clock, peers see this incarnation from now on, so the wait for them starts here.
             (self.cx.incarnation, self.cx.started_ms) = (chosen, self.cx.now_ms);
             (step.heartbeat_now, step.progressed) = (true, true);
             step.trace(Trace::Started(chosen));

@@ -5,7 +5,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `transitions` | the changes that touch several parts at once |
+//! | `transitions` | the changes of state that several files share |
 //! | `release` | from a committed view to its release and to open gates |
 //! | `agree` | promises, proposals and commits |
 //! | `storage` | the commands to the disks, and their answers |
@@ -182,7 +182,7 @@ impl Node {
             state.qdisk.deadline_ms(cx),
             self.lockspaces.retry_ms(cx),
             services::deadline_ms(cx, state, &self.services),
-            state.disks.iter().filter(|_| !state.member.leaves()).filter_map(|disk| disk.deadline_ms(cx)).min(),
+            state.disks.iter().filter(|_| !state.member.is_leaving()).filter_map(|disk| disk.deadline_ms(cx)).min(),
         ];
         let deadline_ms = timers.into_iter().flatten().fold(heartbeats::deadline_ms(cx, state, &self.policy), u64::min);
         // Never now or in the past, or the caller would spin.

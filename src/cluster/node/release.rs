@@ -64,7 +64,7 @@ impl Node {
         if proof::late_writers(&self.cx, &self.state, view).is_some() {
             return Proof::Wait;
         }
-        if self.state.proposer.proven() {
+        if self.state.proposer.mark_proven() {
             step.trace(Trace::Proven(view.id));
         }
         Proof::Done
@@ -151,7 +151,7 @@ impl Node {
         }
     }
 
-    /// An operator confirms that the evicted incarnation of this node, and every earlier one, has ended.
+    /// An operator confirms that a machine is off: the owner of a lost slot, or a victim.
     pub(super) fn confirm_off(&mut self, node: NodeId, step: &mut Step<'_>) {
         let Node { cx, state, .. } = self;
         let Ok(EvictionRequest { incarnation, .. }) = proof::may_confirm_off(cx, state, node) else { return };

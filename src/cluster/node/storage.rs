@@ -79,7 +79,7 @@ impl Node {
                 }
             }
             Consequence::Preempted { victim, good } => {
-                state.proposer.preempted(index, op);
+                state.proposer.record_preempt(index, op);
                 if good {
                     step.trace(Trace::Preempted { disk: index as u8, key: victim });
                 }

@@ -1,4 +1,4 @@
-//! The changes that touch several parts at once. Each is a plain list of calls, whose order matters. No event can come
+//! The changes of state that several files share. Each is a plain list of calls, whose order matters. No event can come
 //! between two of them.
 
 use super::Node;
@@ -28,7 +28,7 @@ impl Node {
     /// Nothing on this machine can write to the shared disks any more. From now on this node begins no command to a
     /// data disk. The other members remove its key.
     pub(super) fn begin_to_leave(&mut self, step: &mut Step<'_>) {
-        if self.state.member.leave() {
+        if self.state.member.begin_to_leave() {
             self.policy.requests.cancel();
             step.heartbeat_now = true;
             step.trace(Trace::Leaving);

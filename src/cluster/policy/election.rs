@@ -10,7 +10,7 @@ use crate::cluster::rules::standing::Stance;
 use crate::cluster::rules::{aborts, paxos, quorum, standing};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
-use crate::cluster::state::proposer::Poll;
+use crate::cluster::state::proposer::Tally;
 use crate::cluster::step::Step;
 use crate::disk::Standing;
 
@@ -136,7 +136,7 @@ pub fn follows_another(cx: &Cx, state: &State, policy: &Policy, from: NodeId) ->
 /// Is there no living coordinator, and is it this node's turn?
 pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut Step<'_>) -> bool {
     let evictions = policy.requests.evictions(cx, state);
-    let is_on_its_way_out = state.member.leaves() || evictions.contains(cx.me()) || state.member.is_excluded();
+    let is_on_its_way_out = state.member.is_leaving() || evictions.contains(cx.me()) || state.member.is_excluded();
     if is_on_its_way_out || living_coordinator(cx, state, policy).is_some() {
         policy.election.leaderless_since_ms = None;
         return false;
@@ -249,33 +249,33 @@ pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &
 
 /// For how long the living peers that have not promised have been able to, beyond the time that they get. A member that
 /// does not promise is evicted, so that is the full suspect time for which it may stay silent.
-fn promises_overdue_ms(cx: &Cx, state: &State, policy: &Policy, poll: &Poll) -> Option<u64> {
-    let unanswered = state.peers.alive().without(poll.ballot.nodes());
-    let waited_ms = unanswered.iter().map(|node| policy.detector.answer_overdue_ms(cx, node, poll.since_ms)).min();
+fn promises_overdue_ms(cx: &Cx, state: &State, policy: &Policy, tally: &Tally) -> Option<u64> {
+    let unanswered = state.peers.alive().without(tally.ballot.nodes());
+    let waited_ms = unanswered.iter().map(|node| policy.detector.answer_overdue_ms(cx, node, tally.since_ms)).min();
     let patience_ms = cx.suspect_ms() + state.qdisk.slot_lag_ms(cx);
-    waited_ms.unwrap_or(cx.now_ms - poll.since_ms).checked_sub(patience_ms)
+    waited_ms.unwrap_or(cx.now_ms - tally.since_ms).checked_sub(patience_ms)
 }
 
-/// Should this node go on with the promises that it has, if they are a quorum? `poll` has that of the quorum disk too.
-pub fn has_enough_promises(cx: &Cx, state: &State, policy: &mut Policy, poll: &Poll, step: &mut Step<'_>) -> bool {
+/// Should this node go on with the promises that it has, if they are a quorum? `tally` has that of the quorum disk too.
+pub fn has_enough_promises(cx: &Cx, state: &State, policy: &mut Policy, tally: &Tally, step: &mut Step<'_>) -> bool {
     // The missing nodes may have turned out to be the stronger partition, or the network may have failed since.
-    let since_ms = policy.election.leaderless_since_ms.unwrap_or(poll.since_ms);
-    let may_go_on_without = promises_overdue_ms(cx, state, policy, poll).is_some()
+    let since_ms = policy.election.leaderless_since_ms.unwrap_or(tally.since_ms);
+    let may_go_on_without = promises_overdue_ms(cx, state, policy, tally).is_some()
         && !partition::must_give_head_start(cx, state, &policy.outage, since_ms, step);
     let isolated = policy.outage.poll_isolation(cx, state, &policy.detector, since_ms);
-    let qdisk_answered = poll.ballot.qdisk || !quorum::may_claim_qdisk(cx, state);
-    let all_promised = qdisk_answered && state.peers.alive().is_subset(poll.ballot.nodes());
+    let qdisk_answered = tally.ballot.qdisk || !quorum::may_claim_qdisk(cx, state);
+    let all_promised = qdisk_answered && state.peers.alive().is_subset(tally.ballot.nodes());
     !isolated && (all_promised || may_go_on_without)
 }
 
 /// Has this node waited long enough for a quorum of promises?
-pub fn gives_up_term(cx: &Cx, state: &State, policy: &Policy, poll: &Poll) -> bool {
-    promises_overdue_ms(cx, state, policy, poll) >= Some(cx.suspect_ms())
+pub fn gives_up_term(cx: &Cx, state: &State, policy: &Policy, tally: &Tally) -> bool {
+    promises_overdue_ms(cx, state, policy, tally) >= Some(cx.suspect_ms())
 }
 
 /// Has it waited long enough for a quorum of acceptances?
-pub fn gives_up_proposal(cx: &Cx, state: &State, poll: &Poll) -> bool {
-    cx.now_ms - poll.since_ms >= cx.suspect_ms() * 2 + state.qdisk.slot_lag_ms(cx)
+pub fn gives_up_proposal(cx: &Cx, state: &State, tally: &Tally) -> bool {
+    cx.now_ms - tally.since_ms >= cx.suspect_ms() * 2 + state.qdisk.slot_lag_ms(cx)
 }
 
 /// Should another node try to fence the victims of this view?

@@ -87,7 +87,7 @@ impl Heartbeats {
     // ---- reminders ---------------------------------------------------------------------------------------------------
 
     /// When to send the next sign of life to a peer that may be about to lose this node. Without it a network that
-    /// returns in time would carry nothing until the next heartbeat (O4).
+    /// returns in time would carry nothing until the next heartbeat.
     fn reminder_ms(&self, cx: &Cx, detector: &Detector, node: NodeId) -> Option<u64> {
         let timing = &cx.settings.timing;
         let echoed_ms = detector.echoed_ms(node).filter(|_| timing.silence_ms() < timing.suspect_ms())?;

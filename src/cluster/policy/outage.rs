@@ -139,7 +139,7 @@ impl Outage {
     /// partition waits until its heuristics have passed since the silence began. If the silent nodes have more votes
     /// than the partition, it also waits for `ISOLATION_MS`. Silent nodes whose own heuristics fail are not counted.
     pub(super) fn poll_isolation(&mut self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {
-        if !state.qdisk.is_usable(cx) || quorum::has_warm_majority(cx, state) {
+        if !state.qdisk.is_usable(cx) || quorum::is_quorum_without_qdisk(cx, state) {
             return false;
         }
         let silent = self.alive_on_disk_only(cx, state);

@@ -43,17 +43,17 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
     }
     // A coordinator that leaves, or is to be evicted, proposes no further view. The others learn this from heartbeats,
     // and one of them takes over.
-    if lost.contains(cx.me()) || state.member.leaves() {
+    if lost.contains(cx.me()) || state.member.is_leaving() {
         return Next::Stay;
     }
     let waits = !lost.is_empty() && !election::may_evict_now(cx, state, policy, step);
     if waits { Next::Stay } else { Next::Members { members, lost } }
 }
 
-/// The members that are heard, and that nothing else speaks against.
+/// The members that are alive, and that nothing else speaks against.
 fn staying(cx: &Cx, state: &State, policy: &Policy, view: &View) -> NodeSet {
-    let heard = view.members.intersection(state.peers.hears());
-    let present: NodeSet = heard.iter().filter(|node| state.peers.is_member_of(cx, view, *node)).collect();
+    let alive = view.members.intersection(state.peers.hears());
+    let present: NodeSet = alive.iter().filter(|node| state.peers.is_member_of(cx, view, *node)).collect();
     present.without(unfit_members(cx, state, policy, view).union(policy.requests.evictions(cx, state)))
 }
 
@@ -96,7 +96,7 @@ fn has_unknown_keys(cx: &Cx, state: &State, view: &View, next_members: NodeSet) 
 /// Has the quorum disk become usable, or unusable, since the view was proposed?
 fn qdisk_has_changed(cx: &Cx, state: &State, view: &View) -> bool {
     let (qdisk, released, may_claim) = (&state.qdisk, state.member.is_released(), quorum::may_claim_qdisk(cx, state));
-    let has_majority = || quorum::has_warm_majority(cx, state);
+    let has_majority = || quorum::is_quorum_without_qdisk(cx, state);
     // With a disk that takes seconds to answer, these proposals would fail one after the other, and meanwhile no node
     // could join.
     let gained = !view.holds_qdisk && may_claim && qdisk.cycle_took_ms() <= cx.suspect_ms();

@@ -38,7 +38,7 @@ impl Requests {
 
     /// The incarnation of this member, if the remaining ones would keep quorum.
     pub fn may_go(&self, cx: &Cx, state: &State, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
-        if state.member.leaves() {
+        if state.member.is_leaving() {
             return Err(RequestRefused::Leaving);
         }
         if let Some((pending, _)) = self.fence.filter(|(pending, _)| pending.node != node) {

@@ -11,7 +11,7 @@ use crate::scsi::PrCommand;
 pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<PrCommand>) -> Option<Permit> {
     let disk = &state.disks[index];
     // The others remove the key of a node that leaves, and a late REGISTER would bring it back.
-    if state.member.leaves() || !disk.is_ready(cx) {
+    if state.member.is_leaving() || !disk.is_ready(cx) {
         return None;
     }
     let fence = || proof.or_else(|| returned_keys::removal(cx, state, index));

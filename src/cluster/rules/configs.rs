@@ -103,7 +103,7 @@ pub fn may_activate(cx: &Cx, state: &State, founders: Option<ConfigStamp>) -> bo
 pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Ballot> {
     let (configs, next) = (&state.configs, state.configs.staged()?);
     let undisturbed = state.member.is_released()
-        && !state.member.leaves()
+        && !state.member.is_leaving()
         && view.reregister.is_empty()
         && quorum::is_quorate(cx, state);
     if !undisturbed || !all_can_follow(cx, state, view, next) {
@@ -115,8 +115,8 @@ pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Ballot> {
     (!needs_cold_votes && configs.is_quorum_for(cx, configs.staged_stamp(), ballot, false)).then_some(ballot)
 }
 
-/// Are all members heard, do they remain in the configuration `next`, and have they staged it? And are the nodes that
-/// it removes neither heard nor registered on a data disk?
+/// Are all members alive, do they remain in the configuration `next`, and have they staged it? And are the nodes that
+/// it removes neither alive nor registered on a data disk?
 fn all_can_follow(cx: &Cx, state: &State, view: &View, next: &Settings) -> bool {
     let ready = |node: NodeId| of(cx, state, node) == of(cx, state, cx.me());
     let (hears, removed) = (state.peers.hears(), cx.settings.nodes.without(next.nodes));

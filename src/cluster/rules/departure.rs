@@ -10,7 +10,7 @@ use crate::wire::EvictionRequest;
 /// Is this node leaving, with no command to a data disk in flight? A late REGISTER would bring back the key that the
 /// others have removed.
 pub fn is_ready_to_leave(state: &State) -> bool {
-    state.member.leaves() && state.disks.are_quiet()
+    state.member.is_leaving() && state.disks.are_quiet()
 }
 
 /// The request in this node's heartbeats. `wish`: an operator's request to evict another node. The others take a

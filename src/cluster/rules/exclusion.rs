@@ -34,7 +34,7 @@ fn proposer_moved_on(state: &State, id: ViewId) -> bool {
     proposer_slot(state, id).is_some_and(|slot| slot.accepted.as_ref().is_some_and(other))
 }
 
-/// Is the proposer of this view heard? Then it will report whether the view was committed or withdrawn. A later
+/// Is the proposer of this view alive? Then it will report whether the view was committed or withdrawn. A later
 /// incarnation of the proposer does not know.
 pub fn proposer_will_tell(state: &State, id: ViewId) -> bool {
     let proposer = id.term.node.filter(|node| state.peers.is_alive(*node));
@@ -55,7 +55,7 @@ pub fn is_final(cx: &Cx, state: &State, exclusion: PendingExclusion) -> bool {
 pub fn key_given_up(cx: &Cx, state: &State) -> Option<u8> {
     let is_late = |since_ms: u64| cx.now_ms - since_ms > cx.fence_timeout_ms();
     let disk = state.disks.iter().find(|disk| disk.own_key_lost_ms().is_some_and(is_late));
-    disk.filter(|_| !state.member.leaves()).map(DataDisk::index)
+    disk.filter(|_| !state.member.is_leaving()).map(DataDisk::index)
 }
 
 /// Is this node's unreadable slot void? A view that was committed without the quorum disk supersedes every promise in
@@ -86,7 +86,7 @@ mod tests {
         cx.now_ms = 10 * cx.fence_timeout_ms();
         state.disks.first_mut().pretend_loss(0);
         assert_eq!(key_given_up(&cx, &state), Some(0));
-        state.member.leave();
+        state.member.begin_to_leave();
         assert_eq!(key_given_up(&cx, &state), None);
     }
 }

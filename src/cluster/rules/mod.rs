@@ -1,5 +1,5 @@
-//! What is allowed. These functions change nothing, and they ask nobody's opinion: whatever `policy` answers, the data
-//! is safe as long as they hold. docs/PROTOCOL.md has the argument.
+//! What is allowed. These functions change nothing, and cannot name `policy`. Some read which peers count as alive, but
+//! only to choose whom to ask, wait for, or admit. docs/PROTOCOL.md has the argument why the data is safe.
 //!
 //! Each file uses only those above it:
 //!
@@ -11,7 +11,7 @@
 //! | `register` | when a node may put its key on a disk |
 //! | `reregister` | who may do that again, after a target has lost its keys |
 //! | `returned_keys` | which keys may be removed without a view |
-//! | `commands` | from the last three: the permit for the next command to a disk |
+//! | `commands` | the permit for the next command to a disk |
 //! | `departure` | who may have left writes behind, and when a node has left |
 //! | `lease` | fencing by watchdog |
 //! | `aborts` | when the abort of a victim's writes has ended |

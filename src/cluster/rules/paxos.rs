@@ -11,7 +11,7 @@ use crate::base::{NodeId, NodeSet, Phase, Proposal, Term, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::acceptor::ProposerRequest;
-use crate::cluster::state::proposer::{Check, Poll, Preparing, higher};
+use crate::cluster::state::proposer::{Check, Preparing, Tally, higher};
 use crate::cluster::votes::{Ballot, is_quorum, needs_cold_votes_for_eviction};
 use crate::disk::Standing;
 use crate::wire::{Heartbeat, Message};
@@ -87,7 +87,7 @@ pub fn is_superseded(state: &State, term: Term) -> bool {
 
 /// The promises for the term, with that of the quorum disk.
 pub fn promises(cx: &Cx, state: &State, preparing: &Preparing) -> Ballot {
-    let Poll { version, ballot, .. } = preparing.poll();
+    let Tally { version, ballot, .. } = preparing.tally();
     Ballot { qdisk: quorum::may_claim_qdisk(cx, state) && state.qdisk.confirms(version, preparing.term()), ..ballot }
 }
 
@@ -137,7 +137,7 @@ pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot)
     }
     let lacks_votes = joint && !state.configs.is_quorum_for(cx, state.configs.staged_stamp(), ballot, false);
     // The request to leave may have arrived after the term began. Another node will propose.
-    if lacks_votes || state.member.leaves() {
+    if lacks_votes || state.member.is_leaving() {
         return Err(NoLead::Unfit);
     }
     if let Some(base) = base.filter(|base| !base.may_admit(cx.me(), cx.incarnation)) {
@@ -185,16 +185,16 @@ fn qdisk_confirms(cx: &Cx, state: &State, view: &View, version: u64) -> bool {
 }
 
 /// Has a quorum accepted the proposal?
-pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, poll: &Poll) -> bool {
+pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, tally: &Tally) -> bool {
     let view = &proposal.view;
-    let ballot = Ballot { qdisk: view.holds_qdisk && qdisk_confirms(cx, state, view, poll.version), ..poll.ballot };
-    let needs_qdisk = view.holds_qdisk && !ballot.qdisk;
-    // If fewer warm nodes accepted than expected, the quorum may need cold votes, and `forgotten` should have named
-    // these members. Such a view is not committed.
+    let ballot = Ballot { qdisk: view.holds_qdisk && qdisk_confirms(cx, state, view, tally.version), ..tally.ballot };
+    let lacks_qdisk = view.holds_qdisk && !ballot.qdisk;
+    // A quorum that needs cold votes may have missed an eviction, so `View::forgotten` must name every warm member. If
+    // the proposer expected more warm votes and named none, the view is not committed.
     let unmarked = !view.members.intersection(ballot.warm).is_subset(view.forgotten);
     let joint = view.config != cx.config;
-    let wrongly_unmarked = unmarked && state.configs.by_either(cx, joint, needs_cold_votes_for_eviction, ballot);
-    !needs_qdisk && !wrongly_unmarked && state.configs.is_quorum_for(cx, view.config, ballot, proposal.base.is_none())
+    let forgets_a_member = unmarked && state.configs.by_either(cx, joint, needs_cold_votes_for_eviction, ballot);
+    !lacks_qdisk && !forgets_a_member && state.configs.is_quorum_for(cx, view.config, ballot, proposal.base.is_none())
 }
 
 /// Does a fresh check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a quorum
@@ -228,9 +228,9 @@ pub fn committed_proposal(state: &State, view: &View) -> Proposal {
 pub fn unanswered(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
     let alive = state.peers.alive();
     let (to, message) = if let Some(preparing) = state.proposer.preparing() {
-        (alive.without(preparing.poll().ballot.nodes()), Message::Prepare { term: preparing.term() })
-    } else if let Some((proposal, round, poll)) = state.proposer.outstanding() {
-        (alive.without(poll.ballot.nodes()), Message::Accept { round: *round, proposal: *proposal })
+        (alive.without(preparing.tally().ballot.nodes()), Message::Prepare { term: preparing.term() })
+    } else if let Some((proposal, round, tally)) = state.proposer.outstanding() {
+        (alive.without(tally.ballot.nodes()), Message::Accept { round: *round, proposal: *proposal })
     } else {
         missed_withdrawal(cx, state)?
     };

@@ -45,7 +45,7 @@ pub fn present_votes(cx: &Cx, state: &State) -> (u32, bool) {
     (cx.votes(view.members.intersection(state.peers.hears()), qdisk), qdisk)
 }
 
-/// Does the coordinator count the quorum disk's votes, and is it heard? Then this node counts them, too.
+/// Does the coordinator count the quorum disk's votes, and is it alive? Then this node counts them, too.
 fn qdisk_counts_through(cx: &Cx, state: &State, view: &View) -> bool {
     let counts = Standing::QUORATE | Standing::QDISK_OK | Standing::SCORE_OK;
     match view.coordinator() {
@@ -74,7 +74,7 @@ pub fn could_be_quorate(cx: &Cx, state: &State) -> bool {
 }
 
 /// Are the living nodes a quorum without the quorum disk? Only such a quorum may adopt another disk.
-pub fn has_warm_majority(cx: &Cx, state: &State) -> bool {
+pub fn is_quorum_without_qdisk(cx: &Cx, state: &State) -> bool {
     living_are_quorum(cx, state, false, false)
 }
 

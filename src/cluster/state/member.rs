@@ -1,7 +1,7 @@
 //! This node as a member: the committed view that it follows, its gate, and the ways out of the cluster.
 //!
 //! A view that was only seen on a slot or in a promise may still be withdrawn. If it excludes this node, the exclusion
-//! is *pending*: the node does nothing more, and resets itself only after a wait for the withdrawal.
+//! is *pending*: the node neither proposes nor registers, and resets itself only after a wait for the withdrawal.
 
 use crate::base::{Incarnation, Incarnations, NodeId, Nonce, Phase, View, ViewId};
 use crate::cluster::cx::Cx;
@@ -253,12 +253,12 @@ impl Member {
     // ---- operators ---------------------------------------------------------------------------------------------------
 
     /// Is this node leaving the cluster?
-    pub fn leaves(&self) -> bool {
+    pub fn is_leaving(&self) -> bool {
         self.leaves
     }
 
     /// This node leaves from now on. False if it did already.
-    pub fn leave(&mut self) -> bool {
+    pub fn begin_to_leave(&mut self) -> bool {
         !core::mem::replace(&mut self.leaves, true)
     }
 

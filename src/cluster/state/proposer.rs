@@ -27,7 +27,7 @@ enum Role {
 
 /// One request to all acceptors, and the answers to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Poll {
+pub struct Tally {
     /// When it was first sent.
     pub since_ms: u64,
     /// The first version of this node's slot that contains the term or the proposal.
@@ -40,7 +40,7 @@ pub struct Poll {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Preparing {
     term: Term,
-    poll: Poll,
+    tally: Tally,
     /// Only a READ KEYS issued after this operation counts for this term.
     keys_after: Op,
     /// The incarnation in which each node promised; 0 if it did not.
@@ -54,8 +54,8 @@ impl Preparing {
         self.term
     }
 
-    pub fn poll(&self) -> Poll {
-        self.poll
+    pub fn tally(&self) -> Tally {
+        self.tally
     }
 
     /// Only a READ KEYS issued after this operation counts for this term.
@@ -86,7 +86,7 @@ pub struct Leading {
     /// Number of the last round of `Message::Accept`.
     round: u32,
     /// The proposal that is neither committed nor withdrawn, with its round. Only acceptances of that round count.
-    outstanding: Option<(Proposal, u32, Poll)>,
+    outstanding: Option<(Proposal, u32, Tally)>,
     /// Number of proposals withdrawn since the last committed one.
     failures: u32,
     release: Release,
@@ -115,7 +115,7 @@ pub struct Release {
     since_ms: u64,
     /// Indexed by `CheckFor`.
     checks: [Check; 3],
-    /// Per data disk: only a READ KEYS issued after this operation counts as proof. `None` before the first check.
+    /// Per data disk: only a READ KEYS issued after this operation counts as proof. `None` until the check has passed.
     keys_after: Option<[Op; DATA_DISKS_MAX]>,
     announcement: Announcement,
     was_proven: bool,
@@ -136,7 +136,7 @@ impl Release {
         }
     }
 
-    /// The last view that this node has committed in its term.
+    /// The last view that this node has committed in its term; `ViewId::ZERO` before the first.
     pub fn id(&self) -> ViewId {
         self.id
     }
@@ -253,7 +253,7 @@ impl Proposer {
     }
 
     /// The proposal that is neither committed nor withdrawn, its round, and the acceptances.
-    pub fn outstanding(&self) -> Option<&(Proposal, u32, Poll)> {
+    pub fn outstanding(&self) -> Option<&(Proposal, u32, Tally)> {
         self.leading()?.outstanding.as_ref()
     }
 
@@ -275,14 +275,15 @@ impl Proposer {
     pub fn begin(&mut self, term: Term, version: u64, keys_after: Op, now_ms: u64) {
         assert!(self.term() < Some(term), "a node's terms grow");
         assert!(self.outstanding().is_none(), "a proposal is committed or withdrawn before the next term");
-        let (poll, incarnations) = (Poll { since_ms: now_ms, version, ballot: Ballot::default() }, Incarnations::NONE);
-        let preparing = Preparing { term, poll, keys_after, incarnations, base: None, base_withdrawn: false };
+        let (tally, incarnations) =
+            (Tally { since_ms: now_ms, version, ballot: Ballot::default() }, Incarnations::NONE);
+        let preparing = Preparing { term, tally, keys_after, incarnations, base: None, base_withdrawn: false };
         self.role = Role::Preparing(preparing);
     }
 
     /// Counts a promise that shows the view `shown`. Returns when it was first asked for; `None` if this node does not
     /// ask for that term.
-    pub fn promised(
+    pub fn count_promise(
         &mut self,
         term: Term,
         (from, incarnation): (NodeId, Incarnation),
@@ -293,10 +294,10 @@ impl Proposer {
         if preparing.term != term {
             return None;
         }
-        preparing.poll.ballot.add(from, warm);
+        preparing.tally.ballot.add(from, warm);
         preparing.incarnations.0[from.index()] = incarnation;
         preparing.base = higher(preparing.base.as_ref(), shown).copied();
-        Some(preparing.poll.since_ms)
+        Some(preparing.tally.since_ms)
     }
 
     /// A view was withdrawn, and so is no base.
@@ -324,17 +325,17 @@ impl Proposer {
         assert!(id.term == leading.term && id.epoch > leading.last_epoch(), "I1: no two views have one name");
         leading.epoch = id.epoch;
         leading.round += 1;
-        let poll = Poll { since_ms: now_ms, version, ballot: Ballot::default() };
-        leading.outstanding = Some((*proposal, leading.round, poll));
+        let tally = Tally { since_ms: now_ms, version, ballot: Ballot::default() };
+        leading.outstanding = Some((*proposal, leading.round, tally));
         leading.round
     }
 
     /// Counts an acceptance of the proposal. Returns when it was first asked for; `None` if it is of another round.
-    pub fn accepted(&mut self, from: NodeId, warm: bool, round: u32, id: ViewId) -> Option<u64> {
+    pub fn count_acceptance(&mut self, from: NodeId, warm: bool, round: u32, id: ViewId) -> Option<u64> {
         let outstanding = self.leading_mut().outstanding.as_mut();
-        let (.., poll) = outstanding.filter(|(proposal, asked, _)| *asked == round && proposal.view.id == id)?;
-        poll.ballot.add(from, warm);
-        Some(poll.since_ms)
+        let (.., tally) = outstanding.filter(|(proposal, asked, _)| *asked == round && proposal.view.id == id)?;
+        tally.ballot.add(from, warm);
+        Some(tally.since_ms)
     }
 
     /// The proposal is committed, and the base of the next one.
@@ -365,7 +366,7 @@ impl Proposer {
     }
 
     /// Counts an acceptance for a check. False if none has that round.
-    pub fn accepted_again(&mut self, from: NodeId, warm: bool, of_round: u32, id: ViewId) -> bool {
+    pub fn count_check_acceptance(&mut self, from: NodeId, warm: bool, of_round: u32, id: ViewId) -> bool {
         let release = &mut self.leading_mut().release;
         let ballot = release.checks.iter_mut().find_map(|check| match check {
             Check::Pending { round, ballot, .. } if *round == Some(of_round) && release.id == id => Some(ballot),
@@ -395,7 +396,7 @@ impl Proposer {
     }
 
     /// The PREEMPT `op` has returned. Even if it failed, the keys have to be read again, and the proof starts again.
-    pub fn preempted(&mut self, index: usize, op: Op) {
+    pub fn record_preempt(&mut self, index: usize, op: Op) {
         let Role::Leading(Leading { release, .. }) = &mut self.role else { return };
         if let Some(keys_after) = &mut release.keys_after {
             keys_after[index] = keys_after[index].max(op);
@@ -408,7 +409,7 @@ impl Proposer {
     }
 
     /// The proof is complete. True the first time.
-    pub fn proven(&mut self) -> bool {
+    pub fn mark_proven(&mut self) -> bool {
         !core::mem::replace(&mut self.leading_mut().release.was_proven, true)
     }
 

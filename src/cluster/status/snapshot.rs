@@ -60,7 +60,7 @@ fn stage(cx: &Cx, state: &State) -> Stage {
     match cx.ended {
         Some(End::SelfFence(_)) => Stage::Fenced,
         Some(End::Left(_)) => Stage::Left,
-        None if state.member.leaves() => Stage::Leaving,
+        None if state.member.is_leaving() => Stage::Leaving,
         None if cx.is_starting() => Stage::Starting,
         None if state.member.is_excluded() => Stage::Excluded,
         None if state.member.joined(cx).is_none() => Stage::Joining,

@@ -138,7 +138,7 @@ impl Disks {
     /// or it has not begun.
     fn drain_end_of(&self, cx: &Cx, disk: &DataDisk) -> Option<(u64, bool)> {
         let since_ms = self.drain.since_ms[usize::from(disk.index())].filter(|_| self.drain.due)?;
-        let unanswered = disk.aborts() && !self.drain.aborts_have_ended(disk);
+        let unanswered = disk.abort_ends_writes() && !self.drain.aborts_have_ended(disk);
         let abort_ms = if unanswered { disk.slow_abort().map_or(ABORT_MS, |slow| slow.within_ms) } else { 0 };
         Some((since_ms + u64::from(disk.drain_ms(cx).max(abort_ms)), unanswered))
     }

@@ -7,7 +7,7 @@ pub enum Rule {
     WaitWithoutReply,
     /// An abort without an answer is waited for (`drain::aborts_have_ended`).
     AnswerOrWait,
-    /// LIO's abort is not believed (`DataDisk::aborts`).
+    /// LIO's abort is not believed (`DataDisk::abort_ends_writes`).
     DistrustLio,
     /// Every node notes the members that a view evicts (`drain::note_evicted_writer`).
     NoteEvicted,

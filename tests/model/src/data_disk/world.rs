@@ -31,8 +31,8 @@ impl Setup {
         self.without != Some(rule)
     }
 
-    /// `DataDisk::aborts`.
-    pub(super) fn aborts(&self) -> bool {
+    /// `DataDisk::abort_ends_writes`.
+    pub(super) fn abort_ends_writes(&self) -> bool {
         self.personality == Personality::Spc4 || !self.has(Rule::DistrustLio)
     }
 }

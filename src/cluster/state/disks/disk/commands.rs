@@ -48,7 +48,11 @@ impl DataDisk {
 
     /// The command that removes a key from this disk.
     pub fn preempt(&self, own: PrKey, victim: PrKey) -> PrCommand {
-        if self.aborts() { PrCommand::PreemptAbort { own, victim } } else { PrCommand::Preempt { own, victim } }
+        if self.abort_ends_writes() {
+            PrCommand::PreemptAbort { own, victim }
+        } else {
+            PrCommand::Preempt { own, victim }
+        }
     }
 
     /// Requests another READ KEYS, with a higher operation number than `op`.

@@ -313,12 +313,12 @@ impl DataDisk {
 
     /// Does a PREEMPT AND ABORT end a victim's queued writes here? On LIO it ends none unless the victim holds the
     /// reservation. Then it hangs if the victim is dead, and costs its sender the session (docs/targets.md).
-    pub fn aborts(&self) -> bool {
-        self.has_abort() && !self.is_lio()
+    pub fn abort_ends_writes(&self) -> bool {
+        self.supports_abort() && !self.is_lio()
     }
 
     /// Does the target accept PREEMPT AND ABORT?
-    pub fn has_abort(&self) -> bool {
+    pub fn supports_abort(&self) -> bool {
         self.probe.abort == Some(true)
     }
 
@@ -329,7 +329,7 @@ impl DataDisk {
 
     /// The time that a fence waits for the writes in this disk's queue even if all answers arrive.
     pub(super) fn drain_ms(&self, cx: &Cx) -> u32 {
-        cx.settings.fencing.drain_ms.unwrap_or(if self.aborts() { 0 } else { DRAIN_MS })
+        cx.settings.fencing.drain_ms.unwrap_or(if self.abort_ends_writes() { 0 } else { DRAIN_MS })
     }
 
     // ---- keys and reservation ----------------------------------------------------------------------------------------
