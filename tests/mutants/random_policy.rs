@@ -14,9 +14,13 @@ use crate::cluster::rules::standing::Stance;
 use crate::cluster::status::Forgiven;
 use crate::wire::EvictionRequest;
 
+/// These make a node send frames. If they lied, each frame would cause several more, without end. Frames that are
+/// lost, late or repeated are the business of the simulated network.
+const HONEST: [&str; 2] = ["heartbeats.rs pub fn is_due", "heartbeats.rs pub fn take_reminders"];
+
 /// The answer of the function `site` about the node `about`.
 pub fn answer<T: Lie>(cx: &Cx, site: &str, about: Option<NodeId>, honest: T) -> T {
-    if !crate::mutant::policy_is_random() {
+    if !crate::mutant::policy_is_random() || HONEST.iter().any(|name| site.ends_with(name)) {
         return honest;
     }
     let share_of_liars = Dice::of(cx.boot.random).pick(&[1, 2, 4, 16]);

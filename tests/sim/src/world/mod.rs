@@ -396,9 +396,15 @@ impl World {
         }
     }
 
+    /// Where `busy` is not checked, nodes may contend as fast as the network lets them. Such a run is cut short.
+    fn is_exhausted(&self) -> bool {
+        const STEPS_MAX: u64 = 200_000;
+        self.options.only_safety && self.counters.steps > STEPS_MAX
+    }
+
     /// Runs until this time or the first violation.
     pub fn run_to(&mut self, until: Micros) {
-        while self.checker.violation.is_none() && !self.is_stopped() {
+        while self.checker.violation.is_none() && !self.is_stopped() && !self.is_exhausted() {
             let Some((at, due)) = self.queue.pop_until(until) else {
                 self.now = self.now.max(until);
                 return;
