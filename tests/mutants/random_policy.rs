@@ -23,7 +23,7 @@ pub fn answer<T: Lie>(cx: &Cx, site: &str, about: Option<NodeId>, honest: T) -> 
     if !crate::mutant::policy_is_random() || HONEST.iter().any(|name| site.ends_with(name)) {
         return honest;
     }
-    let share_of_liars = Dice::of(cx.boot.random).pick(&[1, 2, 4, 16]);
+    let share_of_liars = Dice::of(cx.boot.random).pick(&[1, 4, 16, 16, 32, 64]);
     let mut of_site = Dice::of((cx.boot.random, site));
     if of_site.below(share_of_liars) != 0 {
         return honest;

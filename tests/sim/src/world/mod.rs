@@ -398,8 +398,8 @@ impl World {
 
     /// Where `busy` is not checked, nodes may contend as fast as the network lets them. Such a run is cut short.
     fn is_exhausted(&self) -> bool {
-        const STEPS_MAX: u64 = 200_000;
-        self.options.only_safety && self.counters.steps > STEPS_MAX
+        const EVENTS_MAX: u64 = 150_000;
+        self.options.only_safety && self.counters.events > EVENTS_MAX
     }
 
     /// Runs until this time or the first violation.
