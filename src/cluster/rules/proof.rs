@@ -150,7 +150,7 @@ pub fn missing_keys(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> Nod
 fn foreign_keys_are_harmless(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> bool {
     let heard_ms = |node| state.peers.of(node).frame_ms;
     cx.settings.nodes.union(view.victims).is_subset(view.members)
-        || disk.known_ports().is_some_and(|(known, ports)| predate(known, ports, view.victims, heard_ms))
+        || disk.known_foreign().is_some_and(|known| predate(known, disk.ports(), view.victims, heard_ms))
 }
 
 /// Was each of these registrations there while every victim was still heard, on a port that belongs to no node?

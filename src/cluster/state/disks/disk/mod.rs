@@ -267,7 +267,7 @@ impl DataDisk {
         self.index
     }
 
-    // ---- does it work? -----------------------------------------------------------------------------------------------
+    // ---- does it work? ----------------------------------------------------------------------------------------------
 
     /// Does the disk answer, and may it be used?
     pub fn is_usable(&self) -> bool {
@@ -304,7 +304,7 @@ impl DataDisk {
         self.refused.or(other.map(|held| TargetRefusal::OtherReservation(held.kind)))
     }
 
-    // ---- the target --------------------------------------------------------------------------------------------------
+    // ---- the target -------------------------------------------------------------------------------------------------
 
     /// Is the target known to be LIO?
     pub fn is_lio(&self) -> bool {
@@ -332,7 +332,7 @@ impl DataDisk {
         cx.settings.fencing.drain_ms.unwrap_or(if self.abort_ends_writes() { 0 } else { DRAIN_MS })
     }
 
-    // ---- keys and reservation ----------------------------------------------------------------------------------------
+    // ---- keys and reservation ---------------------------------------------------------------------------------------
 
     /// The keys as last read.
     pub fn keys(&self) -> &[PrKey] {
@@ -387,7 +387,7 @@ impl DataDisk {
         self.reservation_op == op && self.reservation.is_none()
     }
 
-    // ---- this node's keys --------------------------------------------------------------------------------------------
+    // ---- this node's keys -------------------------------------------------------------------------------------------
 
     pub fn registration(&self) -> Registration {
         self.own.registration
@@ -450,7 +450,7 @@ impl DataDisk {
         known && !self.has_access(own) && self.count_earlier_keys(own) < self.own.earlier_keys
     }
 
-    // ---- commands of fenced nodes ------------------------------------------------------------------------------------
+    // ---- commands of fenced nodes -----------------------------------------------------------------------------------
 
     /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last release.
     pub fn aborts_begun(&self) -> NodeSet {
@@ -488,7 +488,7 @@ impl DataDisk {
         self.quiesce.ordered_keys_read = self.quiesce.ordered_keys_read.intersection(victims);
     }
 
-    // ---- keys of other clusters --------------------------------------------------------------------------------------
+    // ---- keys of other clusters -------------------------------------------------------------------------------------
 
     /// A key that belongs to another cluster.
     pub fn foreign_key(&self, cluster: ClusterId) -> Option<PrKey> {
@@ -500,10 +500,15 @@ impl DataDisk {
         self.foreign.op < self.keys_op
     }
 
-    /// The foreign registrations, each with the time when it was first seen, and the initiator port of each node. Both
-    /// date from when no node had to be fenced. `None` if the disk has other foreign registrations now.
-    pub fn known_ports(&self) -> Option<(&[(Registrant, u64)], &[Option<Port>])> {
-        self.foreign.all_known.then_some((&self.foreign.known, &self.foreign.ports))
+    /// The foreign registrations, each with the time when it was first seen, from when no node had to be fenced.
+    /// `None` if the disk has other foreign registrations now.
+    pub fn known_foreign(&self) -> Option<&[(Registrant, u64)]> {
+        self.foreign.all_known.then_some(&self.foreign.known)
+    }
+
+    /// The initiator port of each node, from the same time as `known_foreign`.
+    pub fn ports(&self) -> &[Option<Port>] {
+        &self.foreign.ports
     }
 
     /// The disk for `status`.
