@@ -66,7 +66,7 @@ impl Lockspaces {
             .collect()
     }
 
-    // ---- the kernel --------------------------------------------------------------------------------------------------
+    // ---- the kernel -------------------------------------------------------------------------------------------------
 
     /// The kernel waits to enter a lockspace.
     pub fn online(&mut self, name: SpaceName, step: &mut Step<'_>) {
@@ -140,7 +140,7 @@ impl Lockspaces {
         }
     }
 
-    // ---- other nodes -------------------------------------------------------------------------------------------------
+    // ---- other nodes ------------------------------------------------------------------------------------------------
 
     fn coordinate(&mut self, node: &NodeState<'_>, step: &mut Step<'_>) {
         self.coordinator.follow(node.view.id);

@@ -17,7 +17,7 @@ use crate::disk::Standing;
 use crate::wire::Message;
 
 impl Node {
-    // ---- the acceptor ------------------------------------------------------------------------------------------------
+    // ---- the acceptor -----------------------------------------------------------------------------------------------
 
     /// Phase 1: a proposer asks for the promise of a term.
     pub(super) fn on_prepare(&mut self, from: NodeId, term: Term, step: &mut Step<'_>) {
@@ -84,7 +84,7 @@ impl Node {
         }
     }
 
-    // ---- the proposer ------------------------------------------------------------------------------------------------
+    // ---- the proposer -----------------------------------------------------------------------------------------------
 
     /// Takes the next step towards a view: requests promises, proposes, commits, or plans the next view.
     pub(super) fn poll_proposer(&mut self, step: &mut Step<'_>) {

@@ -21,7 +21,7 @@ impl Node {
         snapshot::of(&self.cx, &self.state, &self.policy, self.standing(), self.alarms, now_ms)
     }
 
-    // ---- identity ----------------------------------------------------------------------------------------------------
+    // ---- identity ---------------------------------------------------------------------------------------------------
 
     /// This node's id.
     pub fn id(&self) -> NodeId {
@@ -49,7 +49,7 @@ impl Node {
         incarnation::greeting(&self.cx, &self.state, now_ms, node, asks)
     }
 
-    // ---- membership --------------------------------------------------------------------------------------------------
+    // ---- membership -------------------------------------------------------------------------------------------------
 
     /// The coordinator of the committed view.
     pub fn coordinator(&self) -> Option<NodeId> {
@@ -88,7 +88,7 @@ impl Node {
         lease::renewed_ms(&self.cx, &self.state)
     }
 
-    // ---- operators ---------------------------------------------------------------------------------------------------
+    // ---- operators --------------------------------------------------------------------------------------------------
 
     /// May this node request the eviction of `node` now? Returns the incarnation that would be evicted.
     ///
@@ -115,7 +115,7 @@ impl Node {
         proof::may_confirm_off(&self.cx, &self.state, node)
     }
 
-    // ---- configurations ----------------------------------------------------------------------------------------------
+    // ---- configurations ---------------------------------------------------------------------------------------------
 
     /// The core's part of the active configuration.
     pub fn settings(&self) -> &Settings {
@@ -153,7 +153,7 @@ impl Node {
         configs::removal_notice(&self.cx, &self.state)
     }
 
-    // ---- lockspaces and services -------------------------------------------------------------------------------------
+    // ---- lockspaces and services ------------------------------------------------------------------------------------
 
     /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
     pub fn spaces_status(&self) -> Vec<(SpaceStatus, Option<WaitingFor>), SPACES_MAX> {

@@ -98,7 +98,7 @@ impl Node {
         }
     }
 
-    // ---- heartbeats --------------------------------------------------------------------------------------------------
+    // ---- heartbeats -------------------------------------------------------------------------------------------------
 
     /// Handles a heartbeat that repeats the peer's last one.
     fn on_short_heartbeat(&mut self, from: NodeId, number: u32, echo: u32, step: &mut Step<'_>) {
@@ -224,7 +224,7 @@ impl Node {
         }
     }
 
-    // ---- incarnations ------------------------------------------------------------------------------------------------
+    // ---- incarnations -----------------------------------------------------------------------------------------------
 
     pub(super) fn choose_incarnation(&mut self, step: &mut Step<'_>) {
         if !self.cx.has_incarnation()
@@ -252,7 +252,7 @@ impl Node {
         self.state.peers.record_twin(&self.cx, from, incarnation);
     }
 
-    // ---- configurations ----------------------------------------------------------------------------------------------
+    // ---- configurations ---------------------------------------------------------------------------------------------
 
     /// Stages a configuration that the agent has verified.
     pub(super) fn stage_config(&mut self, next: &Settings, step: &mut Step<'_>) {

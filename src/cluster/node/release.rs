@@ -16,7 +16,7 @@ use crate::scsi::PrCommand;
 use crate::wire::{EvictionRequest, Message};
 
 impl Node {
-    // ---- the coordinator ---------------------------------------------------------------------------------------------
+    // ---- the coordinator --------------------------------------------------------------------------------------------
 
     /// Drives the view that this node leads towards release; once it is released, answers joining members. Returns the
     /// next command of the proof, with the index of its data disk.
@@ -165,7 +165,7 @@ impl Node {
         step.trace(Trace::VouchedFor(node, incarnation));
     }
 
-    // ---- joins -------------------------------------------------------------------------------------------------------
+    // ---- joins ------------------------------------------------------------------------------------------------------
 
     /// A member reports that it is registered on every disk.
     pub(super) fn on_registered(&mut self, from: NodeId, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {
@@ -203,7 +203,7 @@ impl Node {
         }
     }
 
-    // ---- a member ----------------------------------------------------------------------------------------------------
+    // ---- a member ---------------------------------------------------------------------------------------------------
 
     /// Reports to the coordinator that this node is registered, if that is due. Called with every heartbeat.
     pub(super) fn repeat_report(&mut self, step: &mut Step<'_>) {

@@ -13,7 +13,7 @@ use crate::disk::{DiskError, Eviction, Image, SlotRead};
 use crate::scsi::{PrCommand, PrOutcome};
 
 impl Node {
-    // ---- data disks --------------------------------------------------------------------------------------------------
+    // ---- data disks -------------------------------------------------------------------------------------------------
 
     /// Sends the next command to each idle data disk. `proof`: the command that the proof of a view needs, with the
     /// index of its disk.
@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    // ---- the quorum disk ---------------------------------------------------------------------------------------------
+    // ---- the quorum disk --------------------------------------------------------------------------------------------
 
     /// Begins the next operation on the quorum disk, if one is due.
     pub(super) fn poll_qdisk(&mut self, step: &mut Step<'_>) {

@@ -14,7 +14,7 @@ use crate::disk::{Slot, Standing};
 use crate::wire::{EvictionRequest, Message};
 
 impl Node {
-    // ---- the end of an incarnation -----------------------------------------------------------------------------------
+    // ---- the end of an incarnation ----------------------------------------------------------------------------------
 
     /// Resets the machine.
     pub(super) fn self_fence(&mut self, reason: SelfFence, step: &mut Step<'_>) {
@@ -45,7 +45,7 @@ impl Node {
         step.end_with(Action::Left(view));
     }
 
-    // ---- stalls ------------------------------------------------------------------------------------------------------
+    // ---- stalls -----------------------------------------------------------------------------------------------------
 
     /// This much time has passed since the last step.
     pub(super) fn was_off_cpu(&mut self, ms: u64, step: &mut Step<'_>) {
@@ -85,7 +85,7 @@ impl Node {
         }
     }
 
-    // ---- terms and proposals -----------------------------------------------------------------------------------------
+    // ---- terms and proposals ----------------------------------------------------------------------------------------
 
     /// Promises a term, unless a higher one is promised. If this node leads or proposes under a lower term, it steps
     /// down.
@@ -148,7 +148,7 @@ impl Node {
         step.slot_changed();
     }
 
-    // ---- views -------------------------------------------------------------------------------------------------------
+    // ---- views ------------------------------------------------------------------------------------------------------
 
     /// Handles a view that is committed or released. Older views and lower phases are ignored.
     pub(super) fn learn(&mut self, view: &View, phase: Phase, step: &mut Step<'_>) {
@@ -238,7 +238,7 @@ impl Node {
         step.push(Action::OpenGate { view });
     }
 
-    // ---- configurations ----------------------------------------------------------------------------------------------
+    // ---- configurations ---------------------------------------------------------------------------------------------
 
     /// Activates the configuration of a committed view if it is staged.
     fn activate_config_of(&mut self, view: &View, step: &mut Step<'_>) {

@@ -134,7 +134,7 @@ impl Detector {
         &mut self.watches[node.index()]
     }
 
-    // ---- verdicts ----------------------------------------------------------------------------------------------------
+    // ---- verdicts ---------------------------------------------------------------------------------------------------
 
     /// Is this peer alive now? Also notes that it stands still and is excused for it: no wait for its answer may expire
     /// meanwhile.
@@ -207,7 +207,7 @@ impl Detector {
         (watch.echoed_ms.map(|at_ms| now_ms.saturating_sub(at_ms)), watch.silences.longest_ms(now_ms), forgiven)
     }
 
-    // ---- signs of life -----------------------------------------------------------------------------------------------
+    // ---- signs of life ----------------------------------------------------------------------------------------------
 
     /// The peer has restarted. Only the record of its silences is kept.
     pub fn begin_session(&mut self, node: NodeId) {
@@ -275,7 +275,7 @@ impl Detector {
         *until_ms = if ms == 0 { cx.now_ms.min(*until_ms) } else { cx.now_ms + u64::from(ms.min(PAUSE_MS_MAX)) };
     }
 
-    // ---- stalls of this node -----------------------------------------------------------------------------------------
+    // ---- stalls of this node ----------------------------------------------------------------------------------------
 
     /// Discounts a local stall of `ms` from the peers' silence. Hosts pause VMs one after another, so this stall and
     /// the next VM's would otherwise add up.

@@ -103,7 +103,7 @@ impl Election {
     }
 }
 
-// ---- whom to follow --------------------------------------------------------------------------------------------------
+// ---- whom to follow -------------------------------------------------------------------------------------------------
 
 /// The coordinator of the committed view, if it has quorum and can fence. Otherwise another node may take over. It is
 /// enough that this node hears the coordinator. If the coordinator does not hear this node, it may evict it.
@@ -131,7 +131,7 @@ pub fn follows_another(cx: &Cx, state: &State, policy: &Policy, from: NodeId) ->
     living_coordinator(cx, state, policy).is_some_and(|coordinator| coordinator != from && lasts(coordinator))
 }
 
-// ---- when to propose -------------------------------------------------------------------------------------------------
+// ---- when to propose ------------------------------------------------------------------------------------------------
 
 /// Is there no living coordinator, and is it this node's turn?
 pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut Step<'_>) -> bool {
@@ -245,7 +245,7 @@ pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &
     !waits
 }
 
-// ---- how long to wait ------------------------------------------------------------------------------------------------
+// ---- how long to wait -----------------------------------------------------------------------------------------------
 
 /// For how long the living peers that have not promised have been able to, beyond the time that they get. A member that
 /// does not promise is evicted, so that is the full suspect time for which it may stay silent.

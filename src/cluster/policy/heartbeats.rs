@@ -66,7 +66,7 @@ impl Heartbeats {
         }
     }
 
-    // ---- pauses ------------------------------------------------------------------------------------------------------
+    // ---- pauses -----------------------------------------------------------------------------------------------------
 
     /// This node may stand still within the next `ms`. Replaces an earlier announcement.
     pub fn announce_pause(&mut self, cx: &Cx, ms: u32) {
@@ -84,7 +84,7 @@ impl Heartbeats {
         cx.now_ms < self.announced_until_ms
     }
 
-    // ---- reminders ---------------------------------------------------------------------------------------------------
+    // ---- reminders --------------------------------------------------------------------------------------------------
 
     /// When to send the next sign of life to a peer that may be about to lose this node. Without it a network that
     /// returns in time would carry nothing until the next heartbeat.

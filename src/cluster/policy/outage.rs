@@ -46,7 +46,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    // ---- what happened -----------------------------------------------------------------------------------------------
+    // ---- what happened ----------------------------------------------------------------------------------------------
 
     /// Tracks since when this node has been able to use the quorum disk, and to claim its votes.
     pub fn poll(&mut self, cx: &Cx, state: &State) {
@@ -96,7 +96,7 @@ impl Outage {
         }
     }
 
-    // ---- what follows ------------------------------------------------------------------------------------------------
+    // ---- what follows -----------------------------------------------------------------------------------------------
 
     /// Since when this node has been connected to the quorum disk, or to a node other than `node`.
     pub fn watching_since_ms(&self, cx: &Cx, state: &State, node: NodeId) -> Option<u64> {

@@ -120,7 +120,7 @@ fn reregister_order_has_changed(cx: &Cx, state: &State, view: &View) -> bool {
     more || (state.member.is_released() && is_complete)
 }
 
-// ---- configurations --------------------------------------------------------------------------------------------------
+// ---- configurations -------------------------------------------------------------------------------------------------
 
 /// A newer configuration run by peers with which this node could form a cluster.
 ///

@@ -1,9 +1,9 @@
 //! The proof of a fence on disks whose aborts take time (`scsi::SlowAbort`).
 //!
 //! There a victim's key is gone at once, but its writes can land until the PREEMPT AND ABORT has ended. So the
-//! coordinator needs an answer to an abort of its own. If the first answer was lost, or went to another coordinator, the
-//! next abort finds no key and is refused. A target that answers aborts in order proves by that refusal that the first
-//! has ended. On any other target the view waits for the victim's reboot, or for an operator.
+//! coordinator needs an answer to an abort of its own. If the first answer was lost, or went to another coordinator,
+//! the next abort finds no key and is refused. A target that answers aborts in order proves by that refusal that the
+//! first has ended. On any other target the view waits for the victim's reboot, or for an operator.
 //!
 //! `state::disks::drain` has the timers that apply to every kind of target.
 

@@ -38,7 +38,7 @@ fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))
 }
 
-// ---- a member --------------------------------------------------------------------------------------------------------
+// ---- a member -------------------------------------------------------------------------------------------------------
 
 /// The coordinator to which this node has to report that it is registered, and the view. It does so while its gate is
 /// shut or the view orders it to register again.
@@ -57,7 +57,7 @@ pub fn answer_is_current(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> bo
     current && state.member.has_reported(nonce) && register::can_write_everywhere(cx, state)
 }
 
-// ---- the coordinator -------------------------------------------------------------------------------------------------
+// ---- the coordinator ------------------------------------------------------------------------------------------------
 
 /// The members whose reports under this view have not been handled.
 pub fn waiting_members(cx: &Cx, state: &State, view: &View) -> NodeSet {

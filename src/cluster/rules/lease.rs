@@ -31,7 +31,7 @@ use crate::cluster::state::proposer::Announcement;
 use crate::cluster::state::qdisk::Cycle;
 use crate::disk::{Image, Standing};
 
-// ---- the node --------------------------------------------------------------------------------------------------------
+// ---- the node -------------------------------------------------------------------------------------------------------
 
 /// May the watchdog be fed now? Always with reservation fencing, or if this incarnation has not opened its gate.
 pub fn may_feed_watchdog(cx: &Cx, state: &State, now_ms: u64) -> bool {
@@ -82,7 +82,7 @@ pub fn heartbeat_is_evidence(cx: &Cx, state: &State, from: NodeId) -> bool {
     remembers && peer.heartbeat.is_some_and(|heartbeat| heartbeat.committed <= view.id)
 }
 
-// ---- the coordinator -------------------------------------------------------------------------------------------------
+// ---- the coordinator ------------------------------------------------------------------------------------------------
 
 /// Victims whose watchdogs have to fire, because they may still write to the data disks.
 ///

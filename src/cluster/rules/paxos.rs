@@ -16,7 +16,7 @@ use crate::cluster::votes::{Ballot, is_quorum, needs_cold_votes_for_eviction};
 use crate::disk::Standing;
 use crate::wire::{Heartbeat, Message};
 
-// ---- the acceptor ----------------------------------------------------------------------------------------------------
+// ---- the acceptor ---------------------------------------------------------------------------------------------------
 
 /// The reaction to a proposer's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub fn answer(state: &State, request: ProposerRequest, standing: Standing) -> Me
     }
 }
 
-// ---- winning a term --------------------------------------------------------------------------------------------------
+// ---- winning a term -------------------------------------------------------------------------------------------------
 
 /// May a node that has no term begin one? Not by the votes of a configuration that is known to be outdated.
 pub fn may_prepare(cx: &Cx, state: &State) -> bool {
@@ -160,7 +160,7 @@ fn highest_view<'a>(cx: &'a Cx, state: &'a State, preparing: &'a Preparing) -> O
     on_slots.fold(promised, higher)
 }
 
-// ---- committing a view -----------------------------------------------------------------------------------------------
+// ---- committing a view ----------------------------------------------------------------------------------------------
 
 /// Does the acceptance of this node count? A cold node that has rebooted since its promise may have forgotten it.
 pub fn may_count(cx: &Cx, state: &State, from: NodeId, warm: bool) -> bool {
@@ -222,7 +222,7 @@ pub fn committed_proposal(state: &State, view: &View) -> Proposal {
     Proposal { view: *view, base: held.and_then(|held| held.base) }
 }
 
-// ---- lost frames -----------------------------------------------------------------------------------------------------
+// ---- lost frames ----------------------------------------------------------------------------------------------------
 
 /// The proposer's last request, and the living peers that have not answered it.
 pub fn unanswered(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {

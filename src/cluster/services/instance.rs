@@ -186,7 +186,7 @@ impl Instance {
         }
     }
 
-    // ---- disk faults -------------------------------------------------------------------------------------------------
+    // ---- disk faults ------------------------------------------------------------------------------------------------
 
     pub fn is_tainted(&self) -> bool {
         self.fault_ms.is_some()
@@ -205,7 +205,7 @@ impl Instance {
         (has_stopped && self.spec.may_write() && !self.is_tainted()).then_some(self.stopped_ms)
     }
 
-    // ---- requests and duties -----------------------------------------------------------------------------------------
+    // ---- requests and duties ----------------------------------------------------------------------------------------
 
     /// Handles an operator's request about this service, which a view has carried out.
     pub fn requested(&mut self, request: ServiceRequest, cx: &Context<'_>, effects: &mut dyn Effects) {
@@ -286,7 +286,7 @@ impl Instance {
         }
     }
 
-    // ---- operations --------------------------------------------------------------------------------------------------
+    // ---- operations -------------------------------------------------------------------------------------------------
 
     /// Begins the next operation if one is due. `urgent`: a placement may depend on this node's probes.
     pub fn drive(

@@ -43,7 +43,7 @@ impl Configs {
         Configs { staged: None, in_promises: None, removed_by: ConfigStamp::NONE }
     }
 
-    // ---- the staged configuration ------------------------------------------------------------------------------------
+    // ---- the staged configuration -----------------------------------------------------------------------------------
 
     pub fn staged(&self) -> Option<&Settings> {
         self.staged.as_ref().map(|(settings, _)| settings)
@@ -83,7 +83,7 @@ impl Configs {
         self.staged.take().inspect(|_| self.forget_promises())
     }
 
-    // ---- joint quorums -----------------------------------------------------------------------------------------------
+    // ---- joint quorums ----------------------------------------------------------------------------------------------
 
     /// Does `test` hold under the active configuration or, for a `joint` view, under the staged one?
     pub fn by_either(&self, cx: &Cx, joint: bool, test: fn(&Settings, Ballot) -> bool, ballot: Ballot) -> bool {
@@ -98,7 +98,7 @@ impl Configs {
         known && is_quorum(&cx.settings, ballot, first) && next.is_none_or(|next| is_quorum(next, ballot, first))
     }
 
-    // ---- configurations that this node lacks -------------------------------------------------------------------------
+    // ---- configurations that this node lacks ------------------------------------------------------------------------
 
     pub fn in_promises(&self) -> Option<NamedConfigs> {
         self.in_promises.map(|(_, named)| named)

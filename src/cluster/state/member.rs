@@ -76,7 +76,7 @@ impl Member {
         }
     }
 
-    // ---- the committed view ------------------------------------------------------------------------------------------
+    // ---- the committed view -----------------------------------------------------------------------------------------
 
     /// The highest committed view that this node knows.
     pub fn committed(&self) -> Option<&View> {
@@ -166,7 +166,7 @@ impl Member {
         core::mem::replace(&mut self.was_quorate, quorate) != quorate
     }
 
-    // ---- the gate ----------------------------------------------------------------------------------------------------
+    // ---- the gate ---------------------------------------------------------------------------------------------------
 
     pub fn gate_is_open(&self) -> bool {
         self.gate.is_some()
@@ -206,7 +206,7 @@ impl Member {
         self.report_nonce = Nonce(0);
     }
 
-    // ---- exclusion ---------------------------------------------------------------------------------------------------
+    // ---- exclusion --------------------------------------------------------------------------------------------------
 
     pub fn exclusion(&self) -> Option<PendingExclusion> {
         self.exclusion
@@ -250,7 +250,7 @@ impl Member {
         self.exclusion.iter_mut().for_each(|exclusion| (exclusion.since_ms, exclusion.reads) = (now_ms, 0));
     }
 
-    // ---- operators ---------------------------------------------------------------------------------------------------
+    // ---- operators --------------------------------------------------------------------------------------------------
 
     /// Is this node leaving the cluster?
     pub fn is_leaving(&self) -> bool {

@@ -200,7 +200,7 @@ impl Peers {
         self.quorate_shown_ms
     }
 
-    // ---- who is alive ------------------------------------------------------------------------------------------------
+    // ---- who is alive -----------------------------------------------------------------------------------------------
 
     /// Peers that are alive: heartbeats pass in both directions, and they run the same configuration.
     pub fn alive(&self) -> NodeSet {
@@ -236,7 +236,7 @@ impl Peers {
         self.alive.remove(node);
     }
 
-    // ---- heartbeats of this node -------------------------------------------------------------------------------------
+    // ---- heartbeats of this node ------------------------------------------------------------------------------------
 
     /// Numbers a heartbeat that is sent now. Returns the number of the first one with the same contents.
     pub fn number_heartbeat(&mut self, heartbeat: &mut Heartbeat, now_ms: u64) -> u32 {
@@ -262,7 +262,7 @@ impl Peers {
         self.stalled_ms += ms;
     }
 
-    // ---- statements of a peer ----------------------------------------------------------------------------------------
+    // ---- statements of a peer ---------------------------------------------------------------------------------------
 
     /// Finds the session of a frame. A newer incarnation begins a new one.
     pub fn open(&mut self, node: NodeId, incarnation: Incarnation, nonce: Nonce, now_ms: u64) -> Session {

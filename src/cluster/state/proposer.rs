@@ -269,7 +269,7 @@ impl Proposer {
         outstanding
     }
 
-    // ---- phase 1 -----------------------------------------------------------------------------------------------------
+    // ---- phase 1 ----------------------------------------------------------------------------------------------------
 
     /// Begins a term. `version`: the first version of this node's slot that contains it.
     pub fn begin(&mut self, term: Term, version: u64, keys_after: Op, now_ms: u64) {
@@ -315,7 +315,7 @@ impl Proposer {
         self.role = Role::Leading(leading);
     }
 
-    // ---- phase 2 -----------------------------------------------------------------------------------------------------
+    // ---- phase 2 ----------------------------------------------------------------------------------------------------
 
     /// Puts a proposal to the vote, and returns its round. `version`: the first version of this node's slot that
     /// contains it.
@@ -353,7 +353,7 @@ impl Proposer {
         leading.failures
     }
 
-    // ---- fresh checks ------------------------------------------------------------------------------------------------
+    // ---- fresh checks -----------------------------------------------------------------------------------------------
 
     /// Begins a check. `version`: see `Check::Pending`. Returns the number of its round if it `asks_nodes`.
     pub fn begin_check(&mut self, which: CheckFor, me: NodeId, version: Option<u64>, asks_nodes: bool) -> Option<u32> {
@@ -386,7 +386,7 @@ impl Proposer {
         }
     }
 
-    // ---- from the commit to the release ------------------------------------------------------------------------------
+    // ---- from the commit to the release -----------------------------------------------------------------------------
 
     /// Begins the proof, unless it has begun. Keys that were read up to the operation `op` do not count.
     pub fn begin_proof(&mut self, op: Op) -> &Release {
@@ -413,7 +413,7 @@ impl Proposer {
         !core::mem::replace(&mut self.leading_mut().release.was_proven, true)
     }
 
-    // ---- joins -------------------------------------------------------------------------------------------------------
+    // ---- joins ------------------------------------------------------------------------------------------------------
 
     /// Begins to answer the reports of these members, with a new check and with keys that are read after `keys_after`.
     pub fn begin_joins(&mut self, nodes: NodeSet, keys_after: Op) {

@@ -120,7 +120,7 @@ impl Disks {
         self.all.iter_mut().for_each(|disk| disk.stalled(op, now_ms));
     }
 
-    // ---- views -------------------------------------------------------------------------------------------------------
+    // ---- views ------------------------------------------------------------------------------------------------------
 
     /// This node proposes `view`. It takes over victims from the view of another term, whose coordinator may have begun
     /// to abort them.

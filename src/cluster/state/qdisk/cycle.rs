@@ -149,7 +149,7 @@ impl Qdisk {
         Written::Refused
     }
 
-    // ---- a read ------------------------------------------------------------------------------------------------------
+    // ---- a read -----------------------------------------------------------------------------------------------------
 
     /// Handles the result of a read. If it shows this cluster's disk in time, returns it with the version of this
     /// node's slot that the cycle has written.

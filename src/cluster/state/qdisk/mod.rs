@@ -159,7 +159,7 @@ impl Qdisk {
         }
     }
 
-    // ---- does it work? -----------------------------------------------------------------------------------------------
+    // ---- does it work? ----------------------------------------------------------------------------------------------
 
     /// Is this the cluster's disk, and has a recent cycle been good?
     pub fn is_usable(&self, cx: &Cx) -> bool {
@@ -209,7 +209,7 @@ impl Qdisk {
         (cx.has_qdisk() && self.in_flight.is_none()).then_some(self.next_ms)
     }
 
-    // ---- what it shows -----------------------------------------------------------------------------------------------
+    // ---- what it shows ----------------------------------------------------------------------------------------------
 
     /// The identity of the disk; 0 until it was read.
     pub fn uuid(&self) -> u128 {
@@ -251,7 +251,7 @@ impl Qdisk {
         self.good_cycle.is_some_and(|cycle| cycle.promised > term)
     }
 
-    // ---- this node's slot --------------------------------------------------------------------------------------------
+    // ---- this node's slot -------------------------------------------------------------------------------------------
 
     /// Were the promises of the earlier incarnation restored, or given up?
     pub fn own_slot_is_writable(&self) -> bool {
@@ -309,7 +309,7 @@ impl Qdisk {
         (self.own.access, self.cycle_requested) = (Access::Writable, true);
     }
 
-    // ---- other changes -----------------------------------------------------------------------------------------------
+    // ---- other changes ----------------------------------------------------------------------------------------------
 
     /// Begins a cycle as soon as possible.
     pub fn request_cycle(&mut self) {

@@ -12,7 +12,7 @@ use crate::scsi::{PrCommand, PrError};
 const UNANSWERED_MAX: u8 = 3;
 
 impl DataDisk {
-    // ---- target capabilities -----------------------------------------------------------------------------------------
+    // ---- target capabilities ----------------------------------------------------------------------------------------
 
     pub(super) fn judge_persistence(&mut self, facts: &Facts, step: &mut Step<'_>) {
         if self.probe.persist == Some(false) && facts.fencing.persist == Demand::Required {
@@ -58,7 +58,7 @@ impl DataDisk {
         self.refused.take_if(|refusal| *refusal == why);
     }
 
-    // ---- failed commands ---------------------------------------------------------------------------------------------
+    // ---- failed commands --------------------------------------------------------------------------------------------
 
     pub(super) fn failed(
         &mut self,
