@@ -93,6 +93,9 @@ impl Node {
     pub fn waits_for(&self, setup: &Setup) -> Keys {
         let is_aborted = |node: usize| self.aborted[node] >= self.drain.writers[node] || !setup.has(Rule::AnswerOrWait);
         let aborts_have_ended = !self.drain.needs_abort_timer && (0..NODES).all(is_aborted);
-        self.drain.timer.filter(|_| self.drain.due && !(setup.aborts() && aborts_have_ended)).unwrap_or_default()
+        self.drain
+            .timer
+            .filter(|_| self.drain.due && !(setup.abort_ends_writes() && aborts_have_ended))
+            .unwrap_or_default()
     }
 }

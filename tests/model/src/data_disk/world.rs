@@ -272,7 +272,7 @@ impl World {
                     return;
                 }
                 node.drain.due |= !self.setup.has(Rule::WaitWithoutReply);
-                if self.setup.aborts() {
+                if self.setup.abort_ends_writes() {
                     let aborted = &mut node.aborted[usize::from(victim.node)];
                     *aborted = victim.incarnation.max(*aborted);
                     let is_ended = |writer: &Key| ends_writes && target.share_nexus(*writer, victim);
@@ -285,7 +285,7 @@ impl World {
     fn release(&mut self, key: Key) {
         let node = *self.node(key);
         self.queued = self.queued.without(node.waits_for(&self.setup));
-        if self.setup.aborts() && self.setup.has(Rule::RebootOutlastsWrites) {
+        if self.setup.abort_ends_writes() && self.setup.has(Rule::RebootOutlastsWrites) {
             self.queued = self.queued.without(node.replaced);
         }
         self.fenced = self.fenced.union(self.view.expect("it leads one").condemned());
