@@ -194,7 +194,10 @@ fn has_word(code: &str, word: &str) -> bool {
 fn the_core_keeps_its_borders() {
     for (directory, words) in BORDERS {
         for (path, code) in code_of(&format!("cluster/{directory}")) {
-            words.iter().for_each(|word| assert!(!has_word(&code, word), "src/{path} must not name `{word}`"));
+            // state/mod.rs defines `State`, which its parts must not name.
+            for word in words.iter().filter(|word| (path.as_str(), **word) != ("cluster/state/mod.rs", "State")) {
+                assert!(!has_word(&code, word), "src/{path} must not name `{word}`");
+            }
         }
     }
 }
