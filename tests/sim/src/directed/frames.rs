@@ -197,6 +197,30 @@ pub(super) fn t1_starting_node_learns_its_incarnation() {
     check_recovery(world);
 }
 
+/// An incarnation without a network showed only on its slot. The next one has a clock that was set back, and cannot
+/// read the qdisk. Its peers must tell it what they read there.
+pub(super) fn t1_peers_tell_an_incarnation_from_its_slot() {
+    let mut world = World::new(Options { trace: std::env::var_os("SIM_TRACE").is_some(), ..Options::calm(3, true) });
+    reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
+    let first = world.key_of(node(3));
+    world.power_off(node(3));
+    reach(&mut world, "1 and 2 continue", |world| world.all_in(set(&[1, 2])));
+    world.cut(&[node(3)], &[node(1), node(2)], true);
+    world.power_on(node(3), 0);
+    world.run_to(world.now() + 20 * S);
+    let second = world.key_of(node(3));
+    assert!(second > first, "the second incarnation has not begun");
+    world.power_off(node(3));
+    world.cut(&[node(3)], &[node(1), node(2)], false);
+    world.unplug_qdisk(node(3), true);
+    world.set_clock_back(node(3), 3_600);
+    world.power_on(node(3), 0);
+    world.run_to(world.now() + 20 * S);
+    assert!(world.key_of(node(3)) > second && resets(&world) == 0);
+    world.unplug_qdisk(node(3), false);
+    check_recovery(world);
+}
+
 /// A machine whose clock was set back boots while it is cut off, so no peer can tell it its earlier incarnation. To the
 /// others its frames are outdated. They have to tell it, or it could never join.
 pub(super) fn t1_node_with_lower_incarnation_is_told() {

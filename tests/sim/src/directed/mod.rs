@@ -274,6 +274,7 @@ macro_rules! each_directed_scenario {
             t1_replayed_dead_coordinator_is_evicted,
             t1_replay_is_not_amplified,
             t1_starting_node_learns_its_incarnation,
+            t1_peers_tell_an_incarnation_from_its_slot,
             t1_node_with_lower_incarnation_is_told,
             t1_unacquainted_nodes_hear_each_other_soon,
             t1_restored_earlier_incarnation_is_told,
