@@ -7,7 +7,7 @@ use super::{Policy, outage, partition};
 use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::rules::standing::Stance;
-use crate::cluster::rules::{aborts, paxos, quorum, standing};
+use crate::cluster::rules::{aborts, paxos, quorum, register, standing};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::state::proposer::Tally;
@@ -220,14 +220,11 @@ fn waits_for_others(cx: &Cx, state: &State) -> bool {
     !state.member.is_warm() && (incomplete || !ready)
 }
 
-/// Is it this node's turn to register on the LUN of the quorum disk without a view? Only if it has found no quorate
-/// node, there or on the network, for a full I/O timeout; better-ranked nodes come first. The coordinator of a running
-/// cluster would preempt the key, and this node would reset and register again in an endless loop.
+/// Is it this node's turn to register on the LUN of the quorum disk without a view? Better-ranked nodes come first.
 pub fn should_register_early(cx: &Cx, state: &State, policy: &Policy) -> bool {
-    let Some((first_ms, last_ms)) = state.qdisk.read_ms().filter(|_| !state.member.is_warm()) else { return false };
-    let calm_ms = cx.now_ms - first_ms.max(cx.started_ms).max(state.peers.quorate_shown_ms());
+    let Some(calm_ms) = register::calm_ms(cx, state).filter(|_| !state.member.is_warm()) else { return false };
     let is_turn = |rank: u64| calm_ms > cx.io_timeout_ms() + rank * cx.suspect_ms();
-    cx.now_ms - last_ms <= cx.fresh_ms() && !waits_for_others(cx, state) && rank(cx, state, policy).is_some_and(is_turn)
+    !waits_for_others(cx, state) && rank(cx, state, policy).is_some_and(is_turn)
 }
 
 /// May the coordinator evict the lost members now? It waits while more members may be about to be lost, while its own

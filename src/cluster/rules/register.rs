@@ -53,8 +53,9 @@ pub fn may_register(cx: &Cx, state: &State, index: usize, early: bool) -> bool {
     allowed && clean && !state.member.is_excluded() && others_know
 }
 
-/// May this node REGISTER on the shared LUN before a view admits it? Only once, and only if it needs the quorum disk's
-/// votes.
+/// May this node REGISTER on the shared LUN before a view admits it? Only once, only if it needs the quorum disk's
+/// votes, and only if no cluster runs. A running cluster would preempt the key, and this node would reset and register
+/// again in an endless loop.
 fn may_register_early(cx: &Cx, state: &State) -> bool {
     // A starting node without a clock has not stored its incarnation yet, so its next boot could take the same one.
     let outside =
@@ -63,7 +64,16 @@ fn may_register_early(cx: &Cx, state: &State) -> bool {
     let only_refused = slot_would_be_refused(cx, state) && !state.disks[SHARED_DISK].was_registered();
     let may_use_votes = quorum::qdisk_is_adopted(cx, state) && cx.score_ok();
     let needs_votes = quorum::living_are_quorum(cx, state, true, false) && !quorum::could_be_quorate(cx, state);
-    outside && disks_work && only_refused && may_use_votes && needs_votes
+    let no_cluster_runs = calm_ms(cx, state).is_some_and(|calm_ms| calm_ms > cx.io_timeout_ms());
+    outside && disks_work && only_refused && may_use_votes && needs_votes && no_cluster_runs
+}
+
+/// For how long this node has found no quorate node, on the quorum disk or on the network. `None` without a fresh read
+/// of the disk.
+pub fn calm_ms(cx: &Cx, state: &State) -> Option<u64> {
+    let (first_ms, last_ms) = state.qdisk.read_ms()?;
+    let since_ms = first_ms.max(cx.started_ms).max(state.peers.quorate_shown_ms());
+    (cx.now_ms - last_ms <= cx.fresh_ms()).then_some(cx.now_ms - since_ms)
 }
 
 /// Would the reservation of the shared LUN refuse the next write to the quorum disk? True if it refused the last one,
