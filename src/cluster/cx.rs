@@ -1,4 +1,4 @@
-//! What every part of the core may read: the time, this node's identity, and the active configuration.
+//! The context that every part of the core may read: the time, this node's identity, and the active configuration.
 
 use super::event::{Boot, Score, SelfFence, Settings};
 use super::votes;

@@ -1,4 +1,4 @@
-//! What an operator is told: why a request is refused, the record of former members, and the alarms that wait for
+//! Answers for an operator: why a request is refused, the record of former members, and the alarms that wait for
 //! `dismiss`.
 
 use crate::base::{Incarnation, NodeId, NodeSet, ViewId};

@@ -35,7 +35,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// What this node tells the others.
+    /// The stance that this node reports to its peers.
     pub fn stance(&self, cx: &Cx) -> Stance {
         Stance { yields: cx.now_ms < self.cannot_fence_until_ms, delays: self.delays_evictions }
     }

@@ -1,4 +1,4 @@
-//! Who acts, and when. A bug here may cost time or a node, but never data.
+//! The policy decides who acts, and when. A bug here may cost time or a node, but never data.
 //!
 //! These parts read `State` and cannot change it. They send nothing. `node` asks them what to try, and `rules` decide
 //! whether that is allowed. The simulator shows this with worlds in which every `pub fn` here answers at random; what

@@ -11,7 +11,7 @@ use crate::cluster::state::State;
 use crate::cluster::state::proposer::Release;
 use crate::cluster::step::Step;
 
-/// What the coordinator should propose.
+/// The coordinator's next proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// Nothing.

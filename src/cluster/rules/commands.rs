@@ -1,4 +1,4 @@
-//! What a data disk may be sent, and what it needs to know to judge the answer.
+//! The commands that a data disk may be sent, and the facts by which their answers are judged.
 
 use super::{register, returned_keys};
 use crate::cluster::cx::Cx;

@@ -32,7 +32,7 @@ pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<Gat
     permit(cx, state).filter(|_| answer_is_current(cx, state, id, nonce))
 }
 
-/// What both need: the gate is shut, and this node is a registered member of a released view.
+/// Both permits require that the gate is shut, and this node is a registered member of a released view.
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     let view = state.member.joined(cx).filter(|_| state.member.is_released() && !state.member.gate_is_open())?;
     (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))

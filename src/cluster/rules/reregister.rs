@@ -1,4 +1,4 @@
-//! Who may register again after a target has lost all keys.
+//! Orders to register again after a target has lost all keys.
 //!
 //! A missing key normally means that its owner was fenced, and a node never registers twice. So a view has to name the
 //! members that may, and on which disks (`View::reregister`, `View::lost_disks`).

@@ -1,4 +1,4 @@
-//! What this node says about itself, in its heartbeats and in its slot on the quorum disk.
+//! This node's reports about itself, in its heartbeats and in its slot on the quorum disk.
 
 use super::{incarnation, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet};

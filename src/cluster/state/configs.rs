@@ -26,7 +26,7 @@ impl NamedConfigs {
     }
 }
 
-/// What this node knows of later configurations.
+/// The later configurations that this node knows of.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Configs {
     /// The configuration that becomes active once a view is committed under it.

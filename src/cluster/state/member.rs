@@ -44,7 +44,7 @@ pub struct PendingExclusion {
     pub reads: u32,
 }
 
-/// What a committed view means for this node.
+/// The effect of a committed view on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Learned {
     /// Nothing: the node knows as much already.

@@ -1,4 +1,4 @@
-//! What each other node has said over the network, and the heartbeats that this node has sent.
+//! The last reports of each peer over the network, and the heartbeats that this node has sent.
 //!
 //! A *session* is one run of a peer's agent, identified by incarnation and nonce. When the peer restarts, all state of
 //! its previous session is discarded.

@@ -1,4 +1,4 @@
-//! What a starting node has found out about a clone: another machine that already runs with this node's id.
+//! A starting node's evidence of a clone: another machine that already runs with this node's id.
 //!
 //! The running machine stays a member; the starting one neither chooses an incarnation nor writes to a shared disk.
 //! There are two signs of a clone: peers report recent frames from this node, or its quorum disk slot keeps changing.

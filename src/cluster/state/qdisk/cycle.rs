@@ -21,7 +21,7 @@ pub enum Written {
     Refused,
 }
 
-/// What a read shows of this node's own slot.
+/// The state of this node's own slot in a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Own {
     /// The rest of the read counts.

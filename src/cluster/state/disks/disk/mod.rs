@@ -115,7 +115,7 @@ struct OwnKey {
     refused_once: bool,
 }
 
-/// What is known of the commands of fenced nodes that may still be inside the target. It outlives a term.
+/// A record of the commands of fenced nodes that may still be inside the target. It outlives a term.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Quiesce {
     /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last release.
