@@ -47,6 +47,16 @@ impl Lio<'_> {
         self.shell("sync")
     }
 
+    /// Keeps a copy of the APTPL files for `restore_aptpl_files`.
+    pub fn copy_aptpl_files(&self) -> Result<()> {
+        self.shell("cp -r /etc/target/pr /etc/target/old")
+    }
+
+    /// Leaves that copy on the disk, until the next reservation command.
+    pub fn restore_aptpl_files(&self) -> Result<()> {
+        self.shell("cp /etc/target/old/aptpl_* /etc/target/pr; sync")
+    }
+
     /// Leaves empty APTPL files on the disk, until the next reservation command.
     pub fn empty_aptpl_files(&self) -> Result<()> {
         self.shell("truncate -s 0 /etc/target/pr/aptpl_*; sync")

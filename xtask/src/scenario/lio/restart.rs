@@ -25,7 +25,8 @@ pub enum Trial {
     KeysStay,
     /// The nodes return with the ISIDs that QEMU's initiator draws.
     NewIsids,
-    /// The power goes before the file system has written the fence to the disk. LIO starts with the keys from before.
+    /// The APTPL file is the one from before the fence. The harness puts it back, in place of a power cut before the
+    /// file system has written the new one: such a cut may also leave the file empty.
     OldKeys,
     /// The APTPL file is empty. The harness does that, in place of a power cut between its truncation and its write.
     NoKeys,
@@ -85,6 +86,7 @@ fn play(story: &mut Story, watch: &Watch<'_>, trial: Trial) -> Result<()> {
     if trial != Trial::NoAcls {
         lio.save_acls()?;
     }
+    lio.copy_aptpl_files()?;
     lio.sync()?;
     let victim = fence_holder(story, watch)?;
     let others = watch.but(&[victim.node]);
@@ -144,8 +146,8 @@ fn restart(story: &Story, watch: &Watch<'_>, trial: Trial) -> Result<Registratio
     let shut_out = || set_paths(lab, &watch.ids(), Path::Cut);
     match trial {
         Trial::KeysStay | Trial::NewIsids | Trial::NoAcls => lio.sync()?,
-        Trial::OldKeys => {}
         // A member's next REGISTER would write the file again.
+        Trial::OldKeys => shut_out().and_then(|()| lio.restore_aptpl_files())?,
         Trial::NoKeys => shut_out().and_then(|()| lio.empty_aptpl_files())?,
     }
     lio.kill();
