@@ -48,18 +48,6 @@ fn every_key_survives_show() {
     assert_eq!(text::cluster(&shown.replace("(set)", &"ab".repeat(32))), Ok(cluster(EVERY_KEY)), "{shown}");
 }
 
-#[test]
-fn only_services_need_the_new_format() {
-    for (services, key, format) in
-        [("", None, 6), ("", Some([9; 32]), 7), (EVERY_KEY, None, 8), (EVERY_KEY, Some([9; 32]), 8)]
-    {
-        let mut cluster = cluster(services);
-        cluster.qdisk.as_mut().unwrap().signing_key = key;
-        let bytes = encoded(&cluster);
-        assert_eq!((bytes[4], blob::decode(&bytes)), (format, Ok(cluster)));
-    }
-}
-
 /// With a correct checksum, altered services are either refused or as valid as those from a file.
 #[test]
 fn every_byte_of_the_services_is_validated() {

@@ -97,7 +97,6 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("registered", Message::Registered { id, nonce }),
         ("join-answer", Message::JoinAnswer { id, nonce }),
         ("withdrawn", Message::Withdrawn { id }),
-        ("spaces", SpacesPage { view: id, version: 9, index: 0, count: 1, spaces: spaces() }.into()),
         ("space-stop", Message::SpaceOrder { change: change(4), name: storage, order: SpaceOrder::Stop }),
         ("space-start", Message::SpaceOrder { change: change(4), name: storage, order: start() }),
         ("plock-ask", Message::PlockRequests { term: term(4, 2), batch: 6, items: plock_items(), heard: 2 }),
@@ -115,7 +114,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("removed", Message::Removed { config: ConfigStamp { version: 8, digest: 0x8765_4321 } }),
         ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
         ("services", services()),
-        ("spaces-page", SpacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() }.into()),
+        ("spaces", Message::Spaces(SpacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() })),
         ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
         ("alive", Message::Alive { pause_ms: 30_000 }),
     ]
@@ -223,7 +222,7 @@ fn spaces_max() -> Message {
             failed: u32::MAX,
         })
     });
-    SpacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, spaces }.into()
+    Message::Spaces(SpacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, spaces })
 }
 
 #[test]
@@ -334,7 +333,7 @@ fn refused_frames_are_counted_by_reason() {
         (good[..HEAD_BYTES + TAG_BYTES].to_vec(), Refusal::Length),
         (vec![0; FRAME_BYTES_MAX + 1], Refusal::Length),
         (with(0, b'X'), Refusal::Magic),
-        (with(3, 1), Refusal::Version),
+        (with(3, 2), Refusal::Version),
         (with(4, 0), Refusal::Cluster),
         (with(7, 3), Refusal::Receiver),
         (with(6, 1), Refusal::Own),

@@ -1,10 +1,10 @@
 //! Directives: the decisions about services that must outlive a coordinator, such as an operator's `stop`. They are
 //! part of the view, so they are agreed and stored like the membership (rule V6).
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::limits::SERVICES_MAX;
-use super::{NodeId, NodeSet, ServiceId};
+use super::{NodeId, NodeSet, ServiceId, serde_array};
 
 /// The kinds of requests. The numbers are those on the quorum disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -131,9 +131,17 @@ pub struct Directives {
 const UNUSED: (ServiceId, Directive) = (ServiceId::NONE, Directive::NONE);
 const ENTRY_BYTES: usize = 5;
 
-impl Default for Directives {
-    fn default() -> Directives {
-        Directives::NONE
+/// A frame carries the same bytes as a slot.
+impl Serialize for Directives {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde_array::serialize(&self.encode(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Directives {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Directives, D::Error> {
+        let bytes = serde_array::deserialize(deserializer)?;
+        Directives::decode(&bytes).ok_or_else(|| de::Error::custom("invalid directives"))
     }
 }
 

@@ -117,9 +117,7 @@ pub struct View {
     /// The previous configuration while this view changes from it to `config`; a quorum of both is needed then. `NONE` if `config` is
     /// already active.
     pub config_before: ConfigStamp,
-    /// Decisions about services that outlive a coordinator. A frame carries them behind its message, and only if there
-    /// are any (`wire::envelope`).
-    #[serde(skip)]
+    /// Decisions about services that outlive a coordinator.
     pub directives: Directives,
 }
 

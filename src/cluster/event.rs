@@ -426,7 +426,8 @@ impl Settings {
             wait_for_all,
             services,
         } = self;
-        let (qdisk_votes, min_score) = qdisk.map_or((0, 0), |qdisk| (qdisk.votes, qdisk.min_score));
+        let (qdisk_votes, min_score, qdisk_key_check) =
+            qdisk.map_or((0, 0, 0), |qdisk| (qdisk.votes, qdisk.min_score, qdisk.key_check));
         let demand = |demand: config::Demand| u32::from(demand == config::Demand::Required);
         let numbers = [
             u32::from(cluster.0),
@@ -434,6 +435,7 @@ impl Settings {
             u32::from(qdisk.is_some()),
             u32::from(qdisk_votes),
             u32::from(min_score),
+            qdisk_key_check,
             u32::from(*data_disks),
             u32::from(*shares_lun),
             u32::from(*wait_for_all),
@@ -452,10 +454,6 @@ impl Settings {
         numbers.iter().for_each(|number| digest.update(&number.to_le_bytes()));
         timing.each(&mut |number| digest.update(&number.to_le_bytes()));
         fencing.iter().for_each(|number| digest.update(&number.to_le_bytes()));
-        // Included only for a signed disk, to keep the digest compatible with earlier releases.
-        if let Some(key_check) = qdisk.map(|qdisk| qdisk.key_check).filter(|key_check| *key_check != 0) {
-            digest.update(&key_check.to_le_bytes());
-        }
         services.iter().for_each(|service| digest.update(&service.digest.to_le_bytes()));
         ConfigStamp { version: *config_version, digest: digest.finalize() }
     }

@@ -6,7 +6,7 @@
 //! | 4..6 | format version, little-endian |
 //! | 6..8 | zero |
 //! | 8..12 | length of the payload, little-endian |
-//! | 12..12+n | postcard of [`Cluster`]; in format 7 followed by the key that signs the quorum disk; in format 8 by that key as an `Option`, and the services; in format 9 by `forgive_ms` and `forgive_max_ms`, and then as in format 8 |
+//! | 12..12+n | postcard of [`Cluster`] |
 //! | 12+n..16+n | CRC-32C of everything before it, little-endian |
 //!
 //! Bytes after that are ignored, since a blob can be in a padded file.
@@ -19,14 +19,8 @@ use crate::base::limits::BLOB_BYTES_MAX;
 
 /// First bytes of every blob.
 pub const MAGIC: [u8; 4] = *b"QRTC";
-/// Incremented when [`Cluster`] changes: postcard is not self-describing.
-pub const VERSION: u16 = 6;
-/// Format that includes a quorum disk signing key. Releases without signing support reject it but still read `VERSION`.
-pub const VERSION_SIGNED: u16 = 7;
-/// Format that includes services. It is written only if there are any, so that older releases read all other configurations.
-pub const VERSION_SERVICES: u16 = 8;
-/// Format that includes the forgiven standstill. It is written only if that is set.
-pub const VERSION_FORGIVE: u16 = 9;
+/// The format; see docs/formats.md. Postcard is not self-describing, so any change of [`Cluster`] is a new one.
+pub const VERSION: u16 = 1;
 
 const HEAD: usize = 12;
 const TAIL: usize = 4;
@@ -67,7 +61,7 @@ impl fmt::Display for BlobError {
             ),
             BlobError::Version(found) => write!(
                 f,
-                "the compiled configuration has format {found}, and this version reads {VERSION} to {VERSION_FORGIVE}; compile it with the version that the nodes run"
+                "the compiled configuration has format {found}, and this version reads {VERSION}; compile it with the version that the nodes run"
             ),
             BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); rebuild the image"),
             BlobError::Payload => f.write_str(
@@ -95,26 +89,9 @@ pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], B
         return Err(BlobError::Full);
     }
     let room = buffer.len() - TAIL;
-    let mut length = postcard::to_slice(cluster, &mut buffer[HEAD..room]).map_err(|_| BlobError::Full)?.len();
-    let key = cluster.qdisk.as_ref().and_then(|qdisk| qdisk.signing_key.as_ref());
-    let forgive = [cluster.timing.forgive_ms, cluster.timing.forgive_max_ms];
-    // Two `Option<u32>` of up to 6 bytes, and the tag of the key's `Option`.
-    let mut scratch = [0; 13];
-    let (version, tag): (_, &[u8]) = match (cluster.services.is_empty(), key) {
-        _ if forgive != [None; 2] => {
-            (VERSION_FORGIVE, postcard::to_slice(&(forgive, key.is_some()), &mut scratch).map_err(|_| BlobError::Full)?)
-        }
-        (true, None) => (VERSION, &[]),
-        (true, Some(_)) => (VERSION_SIGNED, &[]),
-        (false, None) => (VERSION_SERVICES, &[0]),
-        (false, Some(_)) => (VERSION_SERVICES, &[1]),
-    };
-    for part in [tag, key.map_or(&[], |key| key), cluster.services.packed()] {
-        buffer[HEAD + length..room].get_mut(..part.len()).ok_or(BlobError::Full)?.copy_from_slice(part);
-        length += part.len();
-    }
+    let length = postcard::to_slice(cluster, &mut buffer[HEAD..room]).map_err(|_| BlobError::Full)?.len();
     buffer[..4].copy_from_slice(&MAGIC);
-    buffer[4..6].copy_from_slice(&version.to_le_bytes());
+    buffer[4..6].copy_from_slice(&VERSION.to_le_bytes());
     buffer[6..8].fill(0);
     buffer[8..12].copy_from_slice(&(length as u32).to_le_bytes());
     let end = HEAD + length;
@@ -133,7 +110,7 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
         return Err(if text { BlobError::Text } else { BlobError::Magic });
     }
     let version = u16::from_le_bytes([head[4], head[5]]);
-    if !(VERSION..=VERSION_FORGIVE).contains(&version) {
+    if version != VERSION {
         return Err(BlobError::Version(version));
     }
     let length = u32::from_le_bytes([head[8], head[9], head[10], head[11]]) as usize;
@@ -145,30 +122,9 @@ pub fn decode(bytes: &[u8]) -> Result<Cluster, BlobError> {
     if CRC32C.checksum(&bytes[..end]).to_le_bytes() != tail {
         return Err(BlobError::Crc);
     }
-    let (mut cluster, behind): (Cluster, _) =
-        postcard::take_from_bytes(&bytes[HEAD..end]).map_err(|_| BlobError::Payload)?;
-    extensions(&mut cluster, version, behind).ok_or(BlobError::Payload)?;
+    let Ok((cluster, [])) = postcard::take_from_bytes(&bytes[HEAD..end]) else { return Err(BlobError::Payload) };
     accept(&cluster)?;
     Ok(cluster)
-}
-
-/// Reads the parts that formats 7 to 9 have added.
-fn extensions(cluster: &mut Cluster, version: u16, bytes: &[u8]) -> Option<()> {
-    let (key, services) = match version {
-        VERSION => return Some(()),
-        VERSION_SIGNED => (Some(bytes.try_into().ok()?), &[][..]),
-        VERSION_FORGIVE => {
-            let ((forgive, key), services) = postcard::take_from_bytes(bytes).ok()?;
-            [cluster.timing.forgive_ms, cluster.timing.forgive_max_ms] =
-                Some(forgive).filter(|both: &[_; 2]| *both != [None; 2])?;
-            (key, services)
-        }
-        _ => postcard::take_from_bytes(bytes).ok().filter(|(_, services)| !services.is_empty())?,
-    };
-    if key.is_some() {
-        cluster.qdisk.as_mut()?.signing_key = key;
-    }
-    cluster.services.load(services).then_some(())
 }
 
 /// Checks the configuration, and that the nodes are sorted.

@@ -103,15 +103,8 @@ pub struct Kinds(u32);
 impl Kinds {
     /// The empty set.
     pub const NONE: Kinds = Kinds(0);
-    /// All events. It has only the bits that releases without services know, so that they can read it.
-    pub const ALL: Kinds = Kinds(Kind::ServiceStarted.bit() - 1);
-    const EVERY_BIT: u32 = (1 << Kind::ALL.len()) - 1;
-
-    /// The set as it is stored: a list of every event becomes `ALL`.
-    #[must_use]
-    pub const fn canonical(self) -> Kinds {
-        if self.0 == Kinds::EVERY_BIT { Kinds::ALL } else { self }
-    }
+    /// All events.
+    pub const ALL: Kinds = Kinds((1 << Kind::ALL.len()) - 1);
 
     /// Adds an event.
     #[must_use]
@@ -121,7 +114,7 @@ impl Kinds {
 
     /// Is the event in the set?
     pub const fn has(self, kind: Kind) -> bool {
-        self.0 & kind.bit() != 0 || self.0 == Kinds::ALL.0
+        self.0 & kind.bit() != 0
     }
 
     /// The events, in the order of `Kind::ALL`.
@@ -150,7 +143,7 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
             report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the line for all events, or write some of {Words}"));
         }
         // Unknown event bits can only come from a blob.
-        if hook.on.0 >= Kinds::EVERY_BIT {
+        if hook.on.0 > Kinds::ALL.0 {
             report.note(refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not know"; "compile it with the version that the nodes run"));
         }
         report.note(program::check(&format_args!("hook[{at}].program"), &hook.command));
@@ -162,18 +155,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_events_keep_the_bytes_that_releases_without_services_wrote() {
-        assert_eq!(postcard::to_slice(&Kinds::ALL, &mut [0; 8]).unwrap(), [0xff, 0x7f]);
-        assert!(Kinds::ALL.iter().eq(Kind::ALL));
-    }
-
-    #[test]
     fn every_kind_has_a_bit_of_its_own() {
         let all = Kind::ALL.into_iter().fold(Kinds::NONE, |kinds, kind| {
             assert_ne!(kinds.with(kind), kinds, "{}", kind.word());
             kinds.with(kind)
         });
-        assert_eq!(all.canonical(), Kinds::ALL);
+        assert_eq!(all, Kinds::ALL);
         assert!(all.iter().eq(Kind::ALL));
         assert!(Kinds::NONE.with(Kind::Alarm).iter().eq([Kind::Alarm]));
     }

@@ -193,14 +193,13 @@ impl<T: Setting, const N: usize> Setting for Vec<T, N> {
 /// Only the meaning, the field and its type are required. A default can use the fields before it. `= NAME` after the name of the struct
 /// also defines a constant with all defaults.
 ///
-/// The compiled configuration contains the fields in this order and is not self-describing, so a new key needs a new `blob::VERSION`.
+/// The compiled configuration contains the fields in this order and is not self-describing, so a new key is a new format (docs/formats.md).
 macro_rules! table {
     (
         $(#[$attribute:meta])*
         pub struct $table:ident $(= $constant:ident)?, $place:literal {
             $(
                 $(#[doc = $meaning:literal])+
-                $(#[serde($serde:ident)])?
                 $field:ident $(as $name:literal)? : $type:ty $(= $default:expr $(=> $words:literal)?)? $(, $least:literal ..= $most:expr)?;
             )*
         }
@@ -210,7 +209,6 @@ macro_rules! table {
         pub struct $table {
             $(
                 $(#[doc = $meaning])+
-                $(#[serde($serde)])?
                 pub $field: $type,
             )*
         }

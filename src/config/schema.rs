@@ -367,7 +367,7 @@ impl Read for Kinds {
             };
             kinds = kinds.with(kind);
         }
-        Ok(Some(kinds.canonical()))
+        Ok(Some(kinds))
     }
 }
 

@@ -53,8 +53,6 @@ table! {
         /// Access to this node's consoles and to the agent's socket. No vote depends on it.
         console: Console = Console::OPEN;
         /// Services that fail over.
-        // Stored last in the blob.
-        #[serde(skip)]
         services as "service": Services;
     }
 }
@@ -91,8 +89,6 @@ table! {
         /// Tests that a node's score is made of.
         heuristics as "heuristic": Vec<Heuristic, HEURISTICS_MAX>;
         /// Key that signs every record on the disk, 64 hex digits, not the cluster's key; see "A signed quorum disk".
-        // Stored last in the blob.
-        #[serde(skip)]
         signing_key: Option<[u8; 32]>;
     }
 }
@@ -192,11 +188,8 @@ table! {
     #[derive(Copy, Hash)]
     pub struct Timing = TIMING, "timing" {
         /// A node that stands still or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
-        // Stored after the tables in the blob, like the next key.
-        #[serde(skip)]
         forgive_ms: Option<u32> = None => "3000", 150..=45000;
         /// A node that was seen to stand still is forgiven longer, up to this time.
-        #[serde(skip)]
         forgive_max_ms: Option<u32> = None => "none", 150..=120000;
         /// Time between two heartbeats.
         heartbeat_ms: u32 = defaults::heartbeat_ms(forgive_ms) => "200; `forgive_ms / 15`, within 20 to 500", 20..=5000;

@@ -117,10 +117,8 @@ bitflags::bitflags! {
         const UNANSWERED = 1 << 8;
         /// The node is about to rewrite the damaged slots of other nodes. Set on the quorum disk only.
         const REPAIRS_SLOTS = 1 << 9;
-        /// Its release understands `Message::ShortHeartbeat`. Set in heartbeats only.
-        const SHORT_HEARTBEATS = 1 << 10;
         /// A data disk has failed since its gate opened, so writes that it has given up may still reach the disk.
-        const DISK_FAULT = 1 << 11;
+        const DISK_FAULT = 1 << 10;
     }
 }
 

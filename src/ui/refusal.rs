@@ -65,12 +65,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
         Request::ExpectPause(_) if snapshot.facts.cluster.fencing.watchdog.is_some() => Some(Refusal::WatchdogFences),
-        Request::ExpectPause(_) => {
-            let mut peers = status.nodes.iter().filter(|node| node.alive && node.id != status.node);
-            // Both messages came with the same release.
-            peers.any(|node| !node.standing.contains(Standing::SHORT_HEARTBEATS)).then_some(Refusal::EarlierRelease)
-        }
-        Request::Apply(_) | Request::Dismiss => None,
+        Request::ExpectPause(_) | Request::Apply(_) | Request::Dismiss => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
     }
 }
@@ -210,8 +205,6 @@ pub enum Refusal {
     NotInit,
     /// A pause cannot be forgiven, because watchdogs fence.
     WatchdogFences,
-    /// A peer would not understand the request.
-    EarlierRelease,
     /// The configuration has no such node.
     NoNode,
     /// The core's reason.
@@ -238,7 +231,6 @@ impl Display for Refusal {
                 f.write_str("this agent is emulated and has no machine to reset. Stop its process instead.")
             }
             Refusal::WatchdogFences => f.write_str("this cluster fences by watchdogs, and a pause may outlast them. Use `leave` before it."),
-Refusal::EarlierRelease => f.write_str("another node runs an earlier release. Upgrade it first."),
             Refusal::NotInit => f.write_str(
                 "the operating system shuts this machine down: use `systemctl reboot` or `systemctl poweroff` in a \
                  shell. `reboot now` on this console resets it, as by a power cut.",

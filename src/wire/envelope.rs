@@ -11,7 +11,6 @@
 //! | 20..28 | receiver's nonce as known to the sender; 0 if unknown |
 //! | 28..36 | sequence |
 //! | 36.. | the message, postcard |
-//! | then | the directives of each view in the message, unless none has any; so releases without services can read it |
 //! | the last 32 | HMAC-SHA-256 over everything before it |
 //!
 //! Numbers are little-endian. The signature is not truncated, because even the largest frame has room for all 32 bytes.
@@ -22,14 +21,12 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::Message;
 pub use crate::base::key::TAG_BYTES;
 use crate::base::limits::{FRAME_BYTES_MAX, NODES_MAX};
-use crate::base::{ClusterId, Directives, Incarnation, Key, NodeId, Nonce};
+use crate::base::{ClusterId, Incarnation, Key, NodeId, Nonce};
 
 /// First bytes of every frame.
 pub const MAGIC: &[u8; 3] = b"QRM";
-/// The frame format. 2: heartbeats and acknowledgements cover lockspaces. 3: heartbeats contain the staged configuration and eviction
-/// requests, and views the previous configuration. 4: the configuration digest covers the key, which is encrypted in the transferred
-/// pieces.
-pub const VERSION: u8 = 4;
+/// The frame format; see docs/formats.md.
+pub const VERSION: u8 = 1;
 /// Bytes before the message.
 pub const HEAD_BYTES: usize = 36;
 /// Largest encoded message in bytes.
@@ -87,34 +84,16 @@ pub fn seal(key: &Key, envelope: &Envelope, message: &Message, frame: &mut [u8; 
         sequence: envelope.sequence.into(),
     };
     frame[..HEAD_BYTES].copy_from_slice(head.as_bytes());
-    let end = HEAD_BYTES + encode(message, &mut frame[HEAD_BYTES..HEAD_BYTES + MESSAGE_BYTES_MAX]);
+    let room = &mut frame[HEAD_BYTES..HEAD_BYTES + MESSAGE_BYTES_MAX];
+    let end = HEAD_BYTES + postcard::to_slice(message, room).expect("the largest message fits a frame").len();
     let tag = key.tag(&[&frame[..end]]);
     frame[end..end + TAG_BYTES].copy_from_slice(&tag);
     end + TAG_BYTES
 }
 
-/// Writes a message and its directives; returns their length.
-fn encode(message: &Message, bytes: &mut [u8]) -> usize {
-    let mut length = postcard::to_slice(message, bytes).expect("the largest message fits a frame").len();
-    let mut message = *message;
-    if message.views_mut().any(|view| view.directives != Directives::NONE) {
-        for view in message.views_mut() {
-            bytes[length..length + Directives::BYTES].copy_from_slice(&view.directives.encode());
-            length += Directives::BYTES;
-        }
-    }
-    length
-}
-
-/// The inverse of `encode`. `None` if the bytes are malformed, or if some are left over.
+/// Decodes the message of a frame. `None` if the bytes are malformed, or if some are left over.
 pub(super) fn decode(bytes: &[u8]) -> Option<Message> {
-    let (mut message, mut rest) = postcard::take_from_bytes::<Message>(bytes).ok()?;
-    if !rest.is_empty() {
-        for view in message.views_mut() {
-            let (directives, behind) = rest.split_first_chunk()?;
-            (view.directives, rest) = (Directives::decode(directives)?, behind);
-        }
-    }
+    let (message, rest) = postcard::take_from_bytes(bytes).ok()?;
     rest.is_empty().then_some(message)
 }
 

@@ -13,7 +13,7 @@ use crate::disk::Standing;
 
 /// All messages. The envelope contains the sender, its incarnation and the nonces of both nodes.
 ///
-/// Add new variants at the end. The previous release refuses them and still decodes all others.
+/// The encoding is not self-describing, so any change here is a new format (docs/formats.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// Sent periodically to every configured peer.
@@ -90,16 +90,8 @@ pub enum Message {
         /// The proposal.
         id: ViewId,
     },
-    /// To the coordinator: the state of the sender's lockspaces, if it fits into one frame. Repeated with every heartbeat.
-    Spaces {
-        /// The committed view that the sender follows. It no longer starts changes from older views.
-        view: ViewId,
-        /// The version of this state, as in the sender's heartbeats.
-        version: u32,
-        /// Every lockspace that the sender is in, is joining or is leaving.
-        #[serde(with = "serde_array")]
-        spaces: [Option<SpaceReport>; PAGE_SPACES_MAX],
-    },
+    /// To the coordinator: the state of the sender's lockspaces, in one or more pages. Repeated with every heartbeat.
+    Spaces(SpacesPage),
     /// From the coordinator: one step of a lockspace change. Repeated until the reports show it done.
     SpaceOrder {
         /// The change.
@@ -170,8 +162,6 @@ pub enum Message {
     },
     /// To all members: the state of the sender's services. Sent when it changes, and repeated.
     Services(ServicesReport),
-    /// Takes the place of `Spaces` if the report needs several frames.
-    SpacesPage(SpacesPage),
     /// A heartbeat whose other fields are those of one that the receiver has echoed.
     ShortHeartbeat {
         /// See `Heartbeat::number`.
@@ -184,20 +174,6 @@ pub enum Message {
         /// The sender may stand still at any time until this many ms from now.
         pause_ms: u32,
     },
-}
-
-impl Message {
-    /// The views that the message contains, in their order on the wire.
-    pub(super) fn views_mut(&mut self) -> impl Iterator<Item = &mut View> {
-        let views = match self {
-            Message::Promise { accepted: Some(proposal), .. } | Message::Accept { proposal, .. } => {
-                [Some(&mut proposal.view), proposal.base.as_mut()]
-            }
-            Message::Commit { view, .. } => [Some(view), None],
-            _ => [None, None],
-        };
-        views.into_iter().flatten()
-    }
 }
 
 /// A member's report on all services. The coordinator's report also publishes its plan.
@@ -223,9 +199,9 @@ const _: () = assert!(BLOB_BYTES_MAX <= u16::MAX as usize);
 /// One frame's share of a member's report on its lockspaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SpacesPage {
-    /// The committed view that the sender follows.
+    /// The committed view that the sender follows. It no longer starts changes from older views.
     pub view: ViewId,
-    /// The version of the report. Only pages of one view and version belong together.
+    /// The version of the report, as in the sender's heartbeats. Only pages of one view and version belong together.
     pub version: u32,
     /// The position of this page, from 0.
     pub index: u8,
@@ -234,16 +210,6 @@ pub struct SpacesPage {
     /// The lockspaces on this page.
     #[serde(with = "serde_array")]
     pub spaces: [Option<SpaceReport>; PAGE_SPACES_MAX],
-}
-
-impl From<SpacesPage> for Message {
-    /// Releases without pages can read a report of one page, and never take a part of a longer one for the whole.
-    fn from(page: SpacesPage) -> Message {
-        match page {
-            SpacesPage { view, version, count: 1, spaces, .. } => Message::Spaces { view, version, spaces },
-            _ => Message::SpacesPage(page),
-        }
-    }
 }
 
 /// The state of one lockspace on one node.

@@ -91,11 +91,7 @@ impl fmt::Display for Message {
             Message::Registered { id, nonce } => write!(f, "registered {id} nonce {:016x}", nonce.0),
             Message::JoinAnswer { id, nonce } => write!(f, "join-answer {id} nonce {:016x}", nonce.0),
             Message::Withdrawn { id } => write!(f, "withdrawn {id}"),
-            Message::Spaces { view, version, spaces } => {
-                write!(f, "spaces {version} under {view}")?;
-                spaces.iter().flatten().try_for_each(|space| SpaceText(space).fmt(f))
-            }
-            Message::SpacesPage(SpacesPage { view, version, index, count, spaces }) => {
+            Message::Spaces(SpacesPage { view, version, index, count, spaces }) => {
                 write!(f, "spaces {version} under {view} page {index} of {count}")?;
                 spaces.iter().flatten().try_for_each(|space| SpaceText(space).fmt(f))
             }

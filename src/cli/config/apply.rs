@@ -48,8 +48,7 @@ impl ConfigCommand {
                     return Err((Exit::Config, format!("{}: {why}", path.display())));
                 }
                 tell_differences(&running, cluster);
-                // An agent of an earlier release has no services, and does not know the query.
-                let present = if running.services.is_empty() { String::new() } else { self.fetch("services json")? };
+                let present = self.fetch("services json")?;
                 preview(&running, cluster, &present).iter().for_each(say);
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);

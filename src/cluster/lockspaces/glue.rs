@@ -169,7 +169,7 @@ impl Lockspaces {
 
     fn send_report(&self, node: &NodeState<'_>, step: &mut Step<'_>) {
         if let Some(coordinator) = node.view.coordinator().filter(|coordinator| *coordinator != node.me) {
-            self.spaces.report(node).for_each(|page| step.send(NodeSet::of(coordinator), page.into()));
+            self.spaces.report(node).for_each(|page| step.send(NodeSet::of(coordinator), Message::Spaces(page)));
         }
     }
 

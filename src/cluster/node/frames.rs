@@ -10,7 +10,7 @@ use crate::cluster::services::glue as services;
 use crate::cluster::state::peers::Session;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::wire::{Heartbeat, Message, SpacesPage};
+use crate::wire::{Heartbeat, Message};
 
 /// The question of a node without an incarnation.
 const INQUIRY: Message = Message::Greeting { known_incarnation: Incarnation::NONE, heard_ms_ago: None };
@@ -79,10 +79,7 @@ impl Node {
             }
             Message::Registered { id, nonce } => self.on_registered(from, id, nonce, step),
             Message::JoinAnswer { id, nonce } => self.on_join_answer(id, nonce, step),
-            Message::Spaces { view, version, spaces } => {
-                lockspaces.reported(cx, state, from, &SpacesPage { view, version, index: 0, count: 1, spaces }, step)
-            }
-            Message::SpacesPage(page) => lockspaces.reported(cx, state, from, &page, step),
+            Message::Spaces(page) => lockspaces.reported(cx, state, from, &page, step),
             Message::SpaceOrder { change, name, order } => {
                 lockspaces.ordered(cx, state, from, (change, name, &order), step)
             }

@@ -66,7 +66,7 @@ pub fn heartbeat(cx: &Cx, state: &State, standing: Standing) -> Heartbeat {
         acked_view: state.member.acked_view(),
         hears: state.peers.hears(),
         score: cx.score.sum,
-        standing: standing | Standing::SHORT_HEARTBEATS,
+        standing,
         config: cx.config,
         staged: state.configs.staged_stamp(),
         spaces: 0,
@@ -82,7 +82,7 @@ pub fn heartbeat_for(state: &State, node: NodeId, common: &Heartbeat, since: u32
     let (peer, known_incarnation) = (state.peers.of(node), incarnation::known(state, node));
     let echo = peer.heartbeat.map_or(0, |last| last.number);
     let has_contents = peer.heartbeat.is_some_and(|last| last.echo >= since) && state.peers.is_alive(node);
-    if has_contents && known_incarnation == peer.incarnation && peer.standing().contains(Standing::SHORT_HEARTBEATS) {
+    if has_contents && known_incarnation == peer.incarnation {
         return Message::ShortHeartbeat { number: common.number, echo };
     }
     Message::Heartbeat(Heartbeat { echo, known_incarnation, ..*common })

@@ -21,8 +21,20 @@ use crate::base::{CRC32C, ServiceId};
 pub const PREFERRED_MAX: usize = 16;
 
 /// The services of a configuration, packed: unpacked they would take 60 KiB in each copy of it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(try_from = "Vec<u8, SERVICES_BYTES_MAX>")]
 pub struct Services(Vec<u8, SERVICES_BYTES_MAX>);
+
+impl TryFrom<Vec<u8, SERVICES_BYTES_MAX>> for Services {
+    type Error = &'static str;
+
+    /// Accepts only bytes that [`Services::push`] makes.
+    fn try_from(packed: Vec<u8, SERVICES_BYTES_MAX>) -> Result<Services, Self::Error> {
+        let mut services = Services::NONE;
+        let is_exact = unpack(&packed).all(|service| services.push(&service)) && services.0 == packed;
+        if is_exact { Ok(services) } else { Err("invalid services") }
+    }
+}
 
 impl Services {
     /// No services.
@@ -33,16 +45,6 @@ impl Services {
         let mut bytes = [0; size_of::<Service>()];
         let packed = postcard::to_slice(service, &mut bytes);
         self.iter().count() < SERVICES_MAX && packed.is_ok_and(|packed| self.0.extend_from_slice(packed).is_ok())
-    }
-
-    /// The packed services, as the compiled configuration carries them.
-    pub(super) fn packed(&self) -> &[u8] {
-        &self.0
-    }
-
-    /// Fills an empty list from a compiled configuration. False unless [`Services::push`] makes exactly these bytes.
-    pub(super) fn load(&mut self, packed: &[u8]) -> bool {
-        unpack(packed).all(|service| self.push(&service)) && self.0 == packed
     }
 
     /// True if there is no service.

@@ -12,15 +12,13 @@ use crate::record::crc;
 
 const HEAD: usize = 12;
 
-/// Decodes the bytes as a blob, then as the payload of a well-formed one of each format.
+/// Decodes the bytes as a blob, then as the payload of a well-formed one.
 pub fn blob(bytes: &[u8]) {
     read(bytes);
-    for version in blob::VERSION..=blob::VERSION_SERVICES {
-        let length = (bytes.len() as u32).to_le_bytes();
-        let mut whole = [&blob::MAGIC[..], &version.to_le_bytes(), &[0, 0], &length, bytes].concat();
-        whole.extend(crc(&whole));
-        read(&whole);
-    }
+    let length = (bytes.len() as u32).to_le_bytes();
+    let mut whole = [&blob::MAGIC[..], &blob::VERSION.to_le_bytes(), &[0, 0], &length, bytes].concat();
+    whole.extend(crc(&whole));
+    read(&whole);
 }
 
 fn read(bytes: &[u8]) {

@@ -188,7 +188,7 @@ fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
             let (version, spaces) = (u32::from(input.u8()), values::space_reports(input));
             // High versions come in pages, also in impossible ones.
             let (index, count) = if version < 128 { (0, 1) } else { (input.below(10), input.below(10)) };
-            driver.hear(peer, &quorate::wire::SpacesPage { view, version, index, count, spaces }.into());
+            driver.hear(peer, &Message::Spaces(quorate::wire::SpacesPage { view, version, index, count, spaces }));
         }
     }
 }
