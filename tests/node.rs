@@ -350,10 +350,6 @@ impl World {
                 }
                 self.coming.push_back((back_ms, id, Coming::Written(*op, Ok(()))));
             }
-            Action::EvictionWrite { op, eviction, .. } => {
-                self.image.evictions[eviction.victim.index()] = Some(*eviction);
-                self.coming.push_back((back_ms, id, Coming::Written(*op, Ok(()))));
-            }
             Action::QdiskRead { op, .. } => {
                 self.coming.push_back((back_ms, id, Coming::Read(*op, self.image.clone())));
             }

@@ -80,11 +80,9 @@ fn format_write_and_read_back() {
         for written in [slot(1, 6), slot(1, 7), slot(64, 3)] {
             driver.write_slot(&written).unwrap();
         }
-        driver.write_eviction(&eviction(2)).unwrap();
         driver.read_image(&mut image).unwrap();
         assert_eq!(image.slots[0], SlotRead::Valid(slot(1, 7)));
         assert_eq!(image.slots[63], SlotRead::Valid(slot(64, 3)));
-        assert_eq!(image.evictions[1], Some(eviction(2)));
         // Both copies are at the offsets of the layout.
         let unit = Unit::of_sector(sector).unwrap();
         let content = fs::read(&disk.0).unwrap();
@@ -224,10 +222,10 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
 
 #[test]
 fn unsuitable_disks_are_refused() {
-    let small = Disk::new("small", 193 * 1024 - 512);
+    let small = Disk::new("small", 129 * 1024 - 512);
     let error = format(&small.wanted(512), |_| true).unwrap_err();
-    assert!(matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 197_632, .. })), "{error}");
-    let fits = Disk::new("fits", 193 * 1024);
+    assert!(matches!(error, FormatError::Unfit(_, BlockError::TooSmall { need: 132_096, .. })), "{error}");
+    let fits = Disk::new("fits", 129 * 1024);
     assert!(format(&fits.wanted(4096), |_| true).is_err());
     assert!(format(&fits.wanted(512), |_| true).is_ok());
     let odd = format(&Disk::new("odd", DISK_BYTES).wanted(520), |_| true).unwrap_err();

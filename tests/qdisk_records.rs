@@ -5,9 +5,7 @@ use quorate::base::{ClusterId, Incarnation, Key, Nonce, Phase, Proposal, Term};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, RecordError, sign, verify};
 use quorate::disk::slot::{Owner, decode, encode, resolve};
-use quorate::disk::{
-    Header, HeaderFacts, HeaderFault, Image, SlotRead, Standing, Unit, decode_image, eviction, header,
-};
+use quorate::disk::{Header, HeaderFacts, HeaderFault, Image, SlotRead, Standing, Unit, decode_image, header};
 
 const BLANK: Record = [0; RECORD_BYTES];
 
@@ -36,8 +34,6 @@ fn golden_records() {
         &mut record,
     );
     golden("slot-directives", &record);
-    eviction::encode(&samples::eviction(4), &mut record);
-    golden("eviction", &record);
     header::encode(&samples::header(), unit(512), &mut record);
     golden("header", &record);
     header::encode(&Header { adopted: true, ..samples::header() }, unit(4096), &mut record);
@@ -218,8 +214,7 @@ fn a_misdirected_write_is_refused() {
     let other = Owner { cluster: ClusterId(9), node: node(3) };
     assert_eq!(decode(&record, other, 0), Err(RecordError::OtherCluster(CLUSTER)));
     let mut record = BLANK;
-    eviction::encode(&samples::eviction(4), &mut record);
-    assert_eq!(eviction::decode(&record, home(5)), Err(RecordError::Misdirected { want: (node(5), 2), got: (4, 2) }));
+    header::encode(&samples::header(), unit(512), &mut record);
     assert_eq!(decode(&record, home(4), 0), Err(RecordError::Magic));
 }
 
@@ -265,7 +260,7 @@ fn impossible_values_are_refused_with_their_field() {
         (48, &[2], "promised"),
         (60, &[65], "term"),
         (61, &[1], "reserved"),
-        (796, &[13], "directives"),
+        (448, &[13], "directives"),
         (900, &[32], "directives"),
         (901, &[65], "directives"),
         (980, &[1], "reserved"),
@@ -326,8 +321,6 @@ fn an_image_contains_only_configured_nodes() {
         put(unit.slot_offset(node(2), 0), &slot_record(1, 6));
         put(unit.slot_offset(node(3), 0), &slot_record(1, 6));
         put(unit.slot_offset(node(9), 0), &slot_record(9, 6));
-        eviction::encode(&samples::eviction(3), &mut record);
-        put(unit.eviction_offset(node(3)), &record);
         let expect = expect(nodes(&[1, 2, 3, 5]));
         let mut image = Image::empty();
         // Decoding has to replace old contents of the image.
@@ -338,8 +331,6 @@ fn an_image_contains_only_configured_nodes() {
         assert_eq!(image.slots[1], SlotRead::Valid(slot(2, 5)));
         assert_eq!(image.slots[2], SlotRead::Unreadable);
         assert!(image.slots[3..].iter().all(|slot| *slot == SlotRead::Empty));
-        assert_eq!(image.evictions[2], Some(samples::eviction(3)));
-        assert_eq!(image.evictions.iter().flatten().count(), 1);
     }
 }
 

@@ -146,9 +146,6 @@ fn show_describes_every_slot() {
     disk.write(&far);
     disk.write(&fresh);
     disk.put(Unit::SMALLEST.slot_offset(node(3), 0), b"rot");
-    let mut evicted = [0; 1024];
-    quorate::disk::eviction::encode(&eviction(1), &mut evicted);
-    disk.put(Unit::SMALLEST.eviction_offset(node(1)), &evicted);
     // Node 1 writes before the second read, node 2 before the third, and the others not at all.
     let mut watch = Watch::start(disk.area(), 0, 4);
     disk.write(&slot(1, 7));

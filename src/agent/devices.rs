@@ -9,7 +9,7 @@ use super::config_area::Area;
 use super::disks::{Opener, Qdisk, Target};
 use crate::base::{ConfigStamp, Key, NodeId, NodeSet};
 use crate::config::Cluster;
-use crate::disk::{DiskError, Eviction, Expect, Image, Slot};
+use crate::disk::{DiskError, Expect, Image, Slot};
 use crate::drv::block::{BlockError, Doing};
 use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::config_area::{self, AreaError};
@@ -23,10 +23,6 @@ use crate::scsi::{PrCommand, PrError, PrOutcome};
 impl Qdisk for qdisk::Qdisk {
     fn write_slot(&mut self, slot: &Slot) -> Result<(), DiskError> {
         Ok(qdisk::Qdisk::write_slot(self, slot)?)
-    }
-
-    fn write_eviction(&mut self, eviction: &Eviction) -> Result<(), DiskError> {
-        Ok(qdisk::Qdisk::write_eviction(self, eviction)?)
     }
 
     fn write_header(&mut self, uuid: u128) -> Result<(), DiskError> {
@@ -61,10 +57,6 @@ impl OnLun {
 impl Qdisk for OnLun {
     fn write_slot(&mut self, slot: &Slot) -> Result<(), DiskError> {
         self.guarded(|file| file.write_slot(slot))
-    }
-
-    fn write_eviction(&mut self, eviction: &Eviction) -> Result<(), DiskError> {
-        self.guarded(|file| file.write_eviction(eviction))
     }
 
     fn write_header(&mut self, uuid: u128) -> Result<(), DiskError> {

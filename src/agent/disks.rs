@@ -9,7 +9,7 @@ use super::multipath::Multipath;
 use super::worker::Worker;
 use crate::base::{Key, NodeSet};
 use crate::cluster::event::Op;
-use crate::disk::{DiskError, Eviction, Image, Slot};
+use crate::disk::{DiskError, Image, Slot};
 use crate::drv::clock;
 use crate::scsi::paths::PathCount;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
@@ -18,8 +18,6 @@ use crate::scsi::{PrCommand, PrError, PrOutcome};
 pub trait Qdisk: Send {
     /// Writes a slot to the copy selected by its sequence number.
     fn write_slot(&mut self, slot: &Slot) -> Result<(), DiskError>;
-    /// Writes an eviction block.
-    fn write_eviction(&mut self, eviction: &Eviction) -> Result<(), DiskError>;
     /// Rewrites a damaged header of the disk with this uuid.
     fn write_header(&mut self, uuid: u128) -> Result<(), DiskError>;
     /// Sets the key that signs writes. With `demanded`, reads refuse records that are not signed with it.
@@ -58,8 +56,6 @@ pub enum QdiskWork {
     WriteSlot(Box<Slot>),
     /// Repair the header of the disk with this uuid.
     WriteHeader(u128),
-    /// Write an eviction block.
-    WriteEviction(Eviction),
     /// Read the records of these nodes.
     Read(Box<Image>, NodeSet),
 }
@@ -145,11 +141,10 @@ fn run_qdisk(
     });
     let (result, slot, image) = match (what, result) {
         (QdiskWork::WriteSlot(slot), Ok(device)) => (device.write_slot(&slot), Some(slot), None),
-        (QdiskWork::WriteEviction(eviction), Ok(device)) => (device.write_eviction(&eviction), None, None),
         (QdiskWork::WriteHeader(uuid), Ok(device)) => (device.write_header(uuid), None, None),
         (QdiskWork::Read(mut image, nodes), Ok(device)) => (device.read(&mut image, nodes), None, Some(image)),
         (QdiskWork::WriteSlot(slot), Err(error)) => (Err(error), Some(slot), None),
-        (QdiskWork::WriteEviction(_) | QdiskWork::WriteHeader(_), Err(error)) => (Err(error), None, None),
+        (QdiskWork::WriteHeader(_), Err(error)) => (Err(error), None, None),
         (QdiskWork::Read(image, _), Err(error)) => (Err(error), None, Some(image)),
     };
     let other_disk = image.as_ref().is_some_and(|image| result.is_ok() && image.header.is_err());
@@ -251,9 +246,6 @@ mod tests {
 
     impl Qdisk for FakeQdisk {
         fn write_slot(&mut self, _: &Slot) -> Result<(), DiskError> {
-            self.result
-        }
-        fn write_eviction(&mut self, _: &Eviction) -> Result<(), DiskError> {
             self.result
         }
         fn write_header(&mut self, _: u128) -> Result<(), DiskError> {

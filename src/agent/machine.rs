@@ -85,12 +85,6 @@ impl Machine {
                     self.refuse(Refused::QdiskWrite(*op));
                 }
             }
-            Action::EvictionWrite { op, not_after_ms, eviction } => {
-                let what = QdiskWork::WriteEviction(*eviction);
-                if !self.in_time(step_ms, *not_after_ms) || !self.submit_qdisk(*op, *not_after_ms, what) {
-                    self.refuse(Refused::QdiskWrite(*op));
-                }
-            }
             Action::QdiskRepair { op, not_after_ms, what } => {
                 let begun = self.in_time(step_ms, *not_after_ms)
                     && match what {
@@ -166,7 +160,7 @@ impl Machine {
         match back.map(|job| job.what) {
             Some(QdiskWork::WriteSlot(slot)) => self.slot = Some(slot),
             Some(QdiskWork::Read(image, _)) => self.image = Some(image),
-            Some(QdiskWork::WriteEviction(_) | QdiskWork::WriteHeader(_)) | None => {}
+            Some(QdiskWork::WriteHeader(_)) | None => {}
         }
         submitted
     }
@@ -208,7 +202,6 @@ mod tests {
     use crate::base::Nonce;
     use crate::config::Mount;
     use crate::config::build::Loopback;
-    use crate::disk::Eviction;
     use crate::scsi::PrCommand;
     use crate::ui::{MountState, MountWait};
 
@@ -247,9 +240,8 @@ mod tests {
     #[test]
     fn a_disk_operation_is_refused_after_its_deadline_after_a_pause_and_without_a_disk() {
         let (_, cluster) = machine();
-        let (op, node, view) = (7, cluster.nodes[0].id, ViewId::ZERO);
+        let (op, node) = (7, cluster.nodes[0].id);
         let slot = Slot::blank(cluster.id, node);
-        let eviction = Eviction { cluster: cluster.id, victim: node, incarnation: Incarnation(1), by: node, view };
         for (not_after_ms, turn_ms_max, has_disks, is_sent) in [
             (u64::MAX, u64::MAX, true, true),
             (0, u64::MAX, true, false),
@@ -258,7 +250,6 @@ mod tests {
         ] {
             for (action, refusal) in [
                 (Action::QdiskWrite { op, not_after_ms, slot }, Refused::QdiskWrite(op)),
-                (Action::EvictionWrite { op, not_after_ms, eviction }, Refused::QdiskWrite(op)),
                 (Action::QdiskRepair { op, not_after_ms, what: Repair::Slot(slot) }, Refused::QdiskWrite(op)),
                 (Action::QdiskRead { op, not_after_ms }, Refused::QdiskRead(op)),
                 (Action::Pr { disk: 0, op, not_after_ms, command: PrCommand::ReadKeys }, Refused::Pr { disk: 0, op }),

@@ -11,7 +11,7 @@ use crate::base::{
     SpaceName, ViewId,
 };
 use crate::config;
-use crate::disk::{DiskError, Eviction, Image, Slot};
+use crate::disk::{DiskError, Image, Slot};
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 use crate::wire::Message;
 
@@ -39,7 +39,7 @@ pub enum Event<'a> {
         /// The incarnation.
         incarnation: Incarnation,
     },
-    /// The result of `QdiskWrite`, `EvictionWrite` or `QdiskRepair`.
+    /// The result of `QdiskWrite` or `QdiskRepair`.
     QdiskWritten {
         /// The number of that action.
         op: Op,
@@ -144,15 +144,6 @@ pub enum Action {
         /// The slot.
         slot: Slot,
     },
-    /// Write a victim's eviction block. The result is `QdiskWritten`.
-    EvictionWrite {
-        /// Number of the operation.
-        op: Op,
-        /// See `QdiskWrite`.
-        not_after_ms: u64,
-        /// The block.
-        eviction: Eviction,
-    },
     /// Rewrite a damaged record. The result is `QdiskWritten`.
     QdiskRepair {
         /// Number of the operation.
@@ -162,7 +153,7 @@ pub enum Action {
         /// The record.
         what: Repair,
     },
-    /// Read the header, all slots and all eviction blocks. The result is `QdiskRead`.
+    /// Read the header and all slots. The result is `QdiskRead`.
     QdiskRead {
         /// Number of the operation.
         op: Op,

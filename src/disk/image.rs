@@ -3,7 +3,7 @@
 use super::layout::Unit;
 use super::record::{Record, first_record, verify};
 use super::slot::Owner;
-use super::{Expect, HeaderFacts, Image, SlotRead, eviction, header, slot};
+use super::{Expect, HeaderFacts, Image, SlotRead, header, slot};
 use crate::base::limits::NODES_MAX;
 use crate::base::{Key, NodeId};
 
@@ -62,13 +62,10 @@ pub fn decode_records(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expe
         let index = node.index();
         if !expect.nodes.contains(node) {
             image.slots[index] = SlotRead::Empty;
-            image.evictions[index] = None;
             continue;
         }
         let owner = Owner { cluster: expect.cluster, node };
         image.slots[index] = resolve_at(bytes, unit, owner, key.map(|key| (key, uuid)));
-        let record = record_at(bytes, unit.eviction_offset(node));
-        image.evictions[index] = eviction::decode(record, owner).ok().filter(|_| verify(record, key).is_ok());
     }
 }
 

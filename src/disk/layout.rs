@@ -3,16 +3,16 @@
 use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
 
-/// Bytes of a record: the header, a slot copy or an eviction block.
+/// Bytes of a record: the header or a slot copy.
 pub const RECORD_BYTES: usize = 1024;
 /// Largest supported logical sector size in bytes.
 pub const SECTOR_BYTES_MAX: u32 = 4096;
-/// Units of one node: two slot copies and an eviction block.
-pub const UNITS_PER_NODE: usize = 3;
-/// Units of the whole area: the header, and three for each of 64 nodes.
+/// Units of one node: the two copies of its slot.
+pub const UNITS_PER_NODE: usize = 2;
+/// Units of the whole area: the header, and two for each of 64 nodes.
 pub const UNITS: usize = 1 + UNITS_PER_NODE * NODES_MAX;
 
-const _: () = assert!(UNITS == 193);
+const _: () = assert!(UNITS == 129);
 const _: () = assert!(RECORD_BYTES <= SECTOR_BYTES_MAX as usize);
 // The area covers the superblocks of GFS2 and btrfs at 64 KiB, so formatting erases them.
 const _: () = assert!(UNITS * RECORD_BYTES > 128 * 1024);
@@ -48,17 +48,12 @@ impl Unit {
         (1 + UNITS_PER_NODE * node.index() + copy as usize) * self.bytes()
     }
 
-    /// Byte offset of a node's eviction block.
-    pub const fn eviction_offset(self, victim: NodeId) -> usize {
-        (1 + UNITS_PER_NODE * victim.index() + 2) * self.bytes()
-    }
-
     /// Bytes from offset 0 that contain the header and the records of all nodes up to this one.
     pub const fn read_len(self, highest: NodeId) -> usize {
         (1 + UNITS_PER_NODE * highest.get() as usize) * self.bytes()
     }
 
-    /// Bytes of the whole area, and thus the minimum disk size: 193 KiB, or 772 KiB with 4096-byte sectors.
+    /// Bytes of the whole area, and thus the minimum disk size: 129 KiB, or 516 KiB with 4096-byte sectors.
     pub const fn area_bytes(self) -> usize {
         UNITS * self.bytes()
     }
@@ -74,7 +69,7 @@ mod tests {
             let unit = Unit::of_sector(sector).unwrap();
             let mut offset = unit.bytes();
             for node in (0..NODES_MAX).filter_map(NodeId::from_index) {
-                for found in [unit.slot_offset(node, 0), unit.slot_offset(node, 1), unit.eviction_offset(node)] {
+                for found in [unit.slot_offset(node, 0), unit.slot_offset(node, 1)] {
                     assert_eq!(found, offset);
                     assert_eq!(found % sector as usize, 0);
                     offset += unit.bytes();

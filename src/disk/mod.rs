@@ -3,17 +3,15 @@
 //! | bytes from the start of the disk | content |
 //! |---|---|
 //! | 0 .. U | header |
-//! | (1 + 3(n-1)) U and the next U | slot of node n, two copies written in turn |
-//! | (3 + 3(n-1)) U | eviction block of victim n |
-//! | 193 U and above | configurations |
+//! | (2n - 1) U and the next U | slot of node n, two copies written in turn |
+//! | 129 U and above | configurations |
 //!
-//! U = max(1024, logical sector size), so that records of different writers never share a sector. A node's three records are adjacent, so
-//! one contiguous read up to the highest configured node returns everything.
+//! U = max(1024, logical sector size), so that records of different writers never share a sector. One
+//! contiguous read up to the highest configured node returns everything.
 //!
 //! docs/qdisk-format.md documents every field; [`layout`] implements the table above.
 
 pub mod config_area;
-pub mod eviction;
 mod expect;
 pub mod foreign;
 pub mod header;
@@ -34,7 +32,7 @@ pub use record::RecordError;
 pub use signature::Signature;
 
 use crate::base::limits::NODES_MAX;
-use crate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, ViewId};
+use crate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term};
 
 /// The state that a node publishes on the quorum disk: heartbeat, standing and Disk Paxos block in a single record. Thus a heartbeat is
 /// never newer than the promise written with it.
@@ -122,22 +120,6 @@ bitflags::bitflags! {
     }
 }
 
-/// Written by a coordinator into the evicted node's block. It is only a hint: the node reacts only if the named view is committed and newer
-/// than the one that admitted it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Eviction {
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// The evicted node, which owns the block.
-    pub victim: NodeId,
-    /// The evicted incarnation.
-    pub incarnation: Incarnation,
-    /// The coordinator that wrote the block.
-    pub by: NodeId,
-    /// The view that evicts the node.
-    pub view: ViewId,
-}
-
 /// The decoded contents of the quorum disk, as passed to the core.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
@@ -147,19 +129,12 @@ pub struct Image {
     pub header_damaged: bool,
     /// The newest valid slot of node n, at `n.index()`.
     pub slots: [SlotRead; NODES_MAX],
-    /// The eviction block of node n, if valid.
-    pub evictions: [Option<Eviction>; NODES_MAX],
 }
 
 impl Image {
     /// No header and no slots, as before the first read. As a constant this would take 48 KB of the binary.
     pub fn empty() -> Image {
-        Image {
-            header: Err(HeaderFault::NotAQdisk),
-            header_damaged: false,
-            slots: [SlotRead::Empty; NODES_MAX],
-            evictions: [None; NODES_MAX],
-        }
+        Image { header: Err(HeaderFault::NotAQdisk), header_damaged: false, slots: [SlotRead::Empty; NODES_MAX] }
     }
 }
 

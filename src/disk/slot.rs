@@ -8,10 +8,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::layout::RECORD_BYTES;
 use super::record::{CRC_OFFSET, Record, RecordError, VERSION, blank, check, is_blank, node, seal, verify};
-use super::views::{ConfigBytes, TermBytes, ViewBytes};
+use super::views::{TermBytes, ViewBytes};
 use super::{Slot, SlotRead, Standing};
 use crate::base::key::TAG_BYTES;
-use crate::base::{ClusterId, Directives, Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal};
+use crate::base::{ClusterId, Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal};
 
 /// First bytes of a slot copy.
 pub const MAGIC: &[u8; 4] = b"QSLT";
@@ -35,13 +35,9 @@ struct SlotBytes {
     score: U16,
     standing: U16,
     hears: U64,
+    disk: U128,
     view: ViewBytes,
     base: ViewBytes,
-    view_config: ConfigBytes,
-    base_config: ConfigBytes,
-    disk: U128,
-    view_directives: [u8; Directives::BYTES],
-    base_directives: [u8; Directives::BYTES],
     reserved: [u8; 10],
     /// Written by `record::sign`, checked by `record::verify`.
     tag: [u8; TAG_BYTES],
@@ -50,10 +46,8 @@ struct SlotBytes {
 
 const _: () = assert!(size_of::<SlotBytes>() == RECORD_BYTES);
 const _: () = assert!(core::mem::offset_of!(SlotBytes, sequence) == 40);
-const _: () = assert!(core::mem::offset_of!(SlotBytes, view) == 76);
-const _: () = assert!(core::mem::offset_of!(SlotBytes, base) == 412);
-const _: () = assert!(core::mem::offset_of!(SlotBytes, view_config) == 748);
-const _: () = assert!(core::mem::offset_of!(SlotBytes, disk) == 772);
+const _: () = assert!(core::mem::offset_of!(SlotBytes, view) == 92);
+const _: () = assert!(core::mem::offset_of!(SlotBytes, base) == 535);
 const _: () = assert!(core::mem::offset_of!(SlotBytes, crc) == CRC_OFFSET);
 
 /// The owner that a slot is expected to have.
@@ -95,12 +89,10 @@ pub fn encode(slot: &Slot, record: &mut Record) -> u8 {
     bytes.disk = slot.disk.into();
     if let Some(proposal) = &slot.accepted {
         bytes.views = 1;
-        bytes.view_config = bytes.view.put(&proposal.view);
-        bytes.view_directives = proposal.view.directives.encode();
+        bytes.view.put(&proposal.view);
         if let Some(base) = &proposal.base {
             bytes.views = 2;
-            bytes.base_config = bytes.base.put(base);
-            bytes.base_directives = base.directives.encode();
+            bytes.base.put(base);
         }
     }
     seal(record);
@@ -157,23 +149,14 @@ fn accepted(bytes: &SlotBytes) -> Result<Option<Proposal>, RecordError> {
     match bytes.views {
         0 => {
             blank(bytes.view.as_bytes())?;
-            blank(bytes.view_config.as_bytes())?;
-            blank(&bytes.view_directives)?;
             blank(bytes.base.as_bytes())?;
-            blank(bytes.base_config.as_bytes())?;
-            blank(&bytes.base_directives)?;
             Ok(None)
         }
         1 => {
             blank(bytes.base.as_bytes())?;
-            blank(bytes.base_config.as_bytes())?;
-            blank(&bytes.base_directives)?;
-            Ok(Some(Proposal { view: bytes.view.get(&bytes.view_config, &bytes.view_directives)?, base: None }))
+            Ok(Some(Proposal { view: bytes.view.get()?, base: None }))
         }
-        2 => Ok(Some(Proposal {
-            view: bytes.view.get(&bytes.view_config, &bytes.view_directives)?,
-            base: Some(bytes.base.get(&bytes.base_config, &bytes.base_directives)?),
-        })),
+        2 => Ok(Some(Proposal { view: bytes.view.get()?, base: Some(bytes.base.get()?) })),
         _ => Err(RecordError::Value("views")),
     }
 }

@@ -38,101 +38,68 @@ impl TermBytes {
     }
 }
 
-/// A view id: 24 bytes.
-#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
-#[repr(C)]
-pub(super) struct ViewIdBytes {
-    term: TermBytes,
-    epoch: U64,
-}
-
-const _: () = assert!(size_of::<ViewIdBytes>() == 24);
-
-impl ViewIdBytes {
-    pub(super) fn put(&mut self, id: ViewId) {
-        self.term.put(id.term);
-        self.epoch = id.epoch.into();
-    }
-
-    pub(super) fn get(&self) -> Result<ViewId, RecordError> {
-        Ok(ViewId { term: self.term.get()?, epoch: self.epoch.get() })
-    }
-}
-
-/// A view: 336 bytes.
+/// A view: 443 bytes.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct ViewBytes {
-    id: ViewIdBytes,
+    term: TermBytes,
+    epoch: U64,
     members: U64,
     victims: U64,
     reregister: U64,
     forgotten: U64,
     qdisk_uuid: U128,
-    config_version: U32,
+    /// Version and digest.
+    config: [U32; 2],
+    config_before: [U32; 2],
+    incarnations: [U32; NODES_MAX],
     holds_qdisk: u8,
     lost_disks: u8,
     reserved: [u8; 2],
-    incarnations: [U32; NODES_MAX],
+    directives: [u8; Directives::BYTES],
 }
 
-const _: () = assert!(size_of::<ViewBytes>() == 336);
-
-/// Further configuration fields of a view: 12 bytes. All zeros in slots of earlier releases.
-#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
-#[repr(C)]
-pub(super) struct ConfigBytes {
-    digest: U32,
-    before_version: U32,
-    before_digest: U32,
-}
+const _: () = assert!(size_of::<ViewBytes>() == 443);
 
 impl ViewBytes {
-    /// Returns the fields that were added later and are stored elsewhere in the record, because this layout has no room for them.
-    pub(super) fn put(&mut self, view: &View) -> ConfigBytes {
-        self.id.put(view.id);
+    pub(super) fn put(&mut self, view: &View) {
+        let stamp = |config: ConfigStamp| [config.version.into(), config.digest.into()];
+        self.term.put(view.id.term);
+        self.epoch = view.id.epoch.into();
         self.members = view.members.0.into();
         self.victims = view.victims.0.into();
         self.reregister = view.reregister.0.into();
         self.forgotten = view.forgotten.0.into();
         self.qdisk_uuid = view.qdisk_uuid.into();
-        self.config_version = view.config.version.into();
+        self.config = stamp(view.config);
+        self.config_before = stamp(view.config_before);
+        self.incarnations = view.incarnations.0.map(|incarnation| incarnation.0.into());
         self.holds_qdisk = view.holds_qdisk.into();
         self.lost_disks = view.lost_disks;
         self.reserved = [0; 2];
-        for (bytes, incarnation) in self.incarnations.iter_mut().zip(&view.incarnations.0) {
-            *bytes = incarnation.0.into();
-        }
-        ConfigBytes {
-            digest: view.config.digest.into(),
-            before_version: view.config_before.version.into(),
-            before_digest: view.config_before.digest.into(),
-        }
+        self.directives = view.directives.encode();
     }
 
-    pub(super) fn get(&self, config: &ConfigBytes, directives: &[u8; Directives::BYTES]) -> Result<View, RecordError> {
+    pub(super) fn get(&self) -> Result<View, RecordError> {
         blank(&self.reserved)?;
-        let mut incarnations = Incarnations::NONE;
-        for (incarnation, bytes) in incarnations.0.iter_mut().zip(&self.incarnations) {
-            *incarnation = Incarnation(bytes.get());
-        }
+        let stamp = |[version, digest]: [U32; 2]| ConfigStamp { version: version.get(), digest: digest.get() };
         Ok(View {
-            id: self.id.get()?,
+            id: ViewId { term: self.term.get()?, epoch: self.epoch.get() },
             members: NodeSet(self.members.get()),
             victims: NodeSet(self.victims.get()),
             reregister: NodeSet(self.reregister.get()),
             lost_disks: self.lost_disks,
             forgotten: NodeSet(self.forgotten.get()),
-            incarnations,
+            incarnations: Incarnations(self.incarnations.map(|incarnation| Incarnation(incarnation.get()))),
             holds_qdisk: match self.holds_qdisk {
                 0 => false,
                 1 => true,
                 _ => return Err(RecordError::Value("holds_qdisk")),
             },
             qdisk_uuid: self.qdisk_uuid.get(),
-            config: ConfigStamp { version: self.config_version.get(), digest: config.digest.get() },
-            config_before: ConfigStamp { version: config.before_version.get(), digest: config.before_digest.get() },
-            directives: Directives::decode(directives).ok_or(RecordError::Value("directives"))?,
+            config: stamp(self.config),
+            config_before: stamp(self.config_before),
+            directives: Directives::decode(&self.directives).ok_or(RecordError::Value("directives"))?,
         })
     }
 }

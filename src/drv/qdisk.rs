@@ -7,7 +7,7 @@ use std::path::Path;
 use super::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::base::{Key, NodeSet};
 use crate::disk::layout::RECORD_BYTES;
-use crate::disk::{Eviction, Expect, Header, Image, Slot, Unit, decode_image, eviction, header, record, slot};
+use crate::disk::{Expect, Header, Image, Slot, Unit, decode_image, header, record, slot};
 
 /// With more unreadable records than this, the path is considered broken. Each further read could take the full command timeout.
 const BAD_RECORDS_MAX: u32 = 3;
@@ -71,17 +71,6 @@ impl Qdisk {
         self.file.write_at(&self.record, self.unit.slot_offset(slot.node, copy) as u64)
     }
 
-    /// Writes an eviction block. The evicted node may have been removed from the configuration, and reads its block nevertheless.
-    ///
-    /// # Panics
-    /// If the eviction belongs to another cluster.
-    pub fn write_eviction(&mut self, eviction: &Eviction) -> Result<(), BlockError> {
-        assert_eq!(eviction.cluster, self.expect.cluster, "the eviction belongs to another cluster");
-        eviction::encode(eviction, record_mut(&mut self.record));
-        self.sign();
-        self.file.write_at(&self.record, self.unit.eviction_offset(eviction.victim) as u64)
-    }
-
     /// Rewrites the header of the disk with this uuid. Preserves the creation date and host if they are still readable.
     pub fn write_header(&mut self, uuid: u128) -> Result<(), BlockError> {
         let read = self.file.read_at(&mut self.record, 0);
@@ -97,7 +86,7 @@ impl Qdisk {
         self.file.write_at(&self.record, 0)
     }
 
-    /// Reads header, slots and evictions in one read, and decodes them into `image`. On an error `image` is unchanged.
+    /// Reads header and slots in one read, and decodes them into `image`. On an error `image` is unchanged.
     pub fn read_image(&mut self, image: &mut Image) -> Result<(), BlockError> {
         let nodes = self.expect.nodes;
         self.read_image_of(image, nodes)

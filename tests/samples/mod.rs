@@ -8,7 +8,7 @@ use quorate::base::view::Incarnations;
 use quorate::base::{
     ClusterId, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, ServiceId, Term, View, ViewId,
 };
-use quorate::disk::{Eviction, Expect, Header, Slot, Standing};
+use quorate::disk::{Expect, Header, Slot, Standing};
 
 use crate::text;
 
@@ -112,16 +112,6 @@ pub fn slot(id: u8, sequence: u64) -> Slot {
         score: 2,
         standing: Standing::WARM | Standing::REGISTERED | Standing::QUORATE | Standing::QDISK_OK,
         disk: 0,
-    }
-}
-
-pub fn eviction(victim: u8) -> Eviction {
-    Eviction {
-        cluster: CLUSTER,
-        victim: node(victim),
-        incarnation: Incarnation(1_795_000_004),
-        by: node(1),
-        view: view(12).id,
     }
 }
 

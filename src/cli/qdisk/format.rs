@@ -396,7 +396,7 @@ fn verify(wanted: &Wanted, file: &BlockFile, unit: Unit) -> Result<(), FormatErr
     }
     let (image, unit) = (image(&area, &wanted.header), Unit::SMALLEST);
     let blank = |node: &crate::base::NodeId| {
-        let records = [unit.slot_offset(*node, 0), unit.slot_offset(*node, 1), unit.eviction_offset(*node)];
+        let records = [unit.slot_offset(*node, 0), unit.slot_offset(*node, 1)];
         records.iter().all(|&at| record::is_blank(first_record(&area.records[at..])))
     };
     // After a forced format, running nodes write valid slots until they read the new header. Any other record is an error.

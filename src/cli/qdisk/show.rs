@@ -11,7 +11,7 @@ use super::survey::{Kind, image, used, utc};
 use crate::base::limits::NODES_MAX;
 use crate::base::{ConfigStamp, NodeId, NodeSet};
 use crate::disk::foreign::{self, RhcsNode, SbdSlot};
-use crate::disk::{Eviction, Image, Slot, SlotRead};
+use crate::disk::{Image, Slot, SlotRead};
 use crate::ui::json::Json;
 use crate::ui::words;
 use crate::ui::wrap::Wrap;
@@ -211,9 +211,6 @@ fn render_slots(image: &Image, watch: &Watch, out: &mut Wrap<'_>) -> fmt::Result
             }
             SlotRead::Empty => {}
         }
-        if let Some(Eviction { incarnation, by, view, .. }) = &image.evictions[node.index()] {
-            writeln!(out, "     evicted: incarnation {incarnation}, by node {by} in view {}", view.number())?;
-        }
     }
     Ok(())
 }
@@ -299,14 +296,7 @@ fn node_json(image: &Image, watch: &Watch, node: NodeId, json: &mut Json<'_>) ->
         json.maybe_text("accepted", accepted.map(|proposal| proposal.view.id))?;
         json.maybe_text("phase", accepted.map(|_| words::phase(slot.phase)))?;
     }
-    match &image.evictions[node.index()] {
-        None => json.null("evicted"),
-        Some(eviction) => json.object("evicted", |json| {
-            json.number("incarnation", eviction.incarnation.0)?;
-            json.number("by", eviction.by.get())?;
-            json.text("view", eviction.view)
-        }),
-    }
+    Ok(())
 }
 
 /// Reads these quorum disks. Returns the errors separately.

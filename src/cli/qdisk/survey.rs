@@ -65,7 +65,7 @@ impl Kind {
     }
 }
 
-/// The slots and evictions of a quorate disk, decoded using its own header.
+/// The slots of a quorate disk, decoded using its own header.
 pub fn image(area: &Area, header: &Header) -> Box<Image> {
     let mut image = Box::new(Image::empty());
     let expect = Expect {

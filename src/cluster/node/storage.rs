@@ -4,12 +4,12 @@ use super::Node;
 use crate::base::NodeSet;
 use crate::cluster::event::{Action, Op, SelfFence};
 use crate::cluster::policy::election;
-use crate::cluster::rules::{commands, exclusion, lease, quorum, register, returned_keys, standing};
+use crate::cluster::rules::{commands, exclusion, lease, register, returned_keys, standing};
 use crate::cluster::state::disks::{Consequence, SHARED_DISK};
 use crate::cluster::state::qdisk::{Cycle, Own, Written};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::disk::{DiskError, Eviction, Image, SlotRead};
+use crate::disk::{DiskError, Image, SlotRead};
 use crate::scsi::{PrCommand, PrOutcome};
 
 impl Node {
@@ -99,11 +99,6 @@ impl Node {
         if let Some(op) = state.qdisk.poll(cx, refused, step) {
             let slot = standing::own_slot(&self.cx, &self.state, self.standing());
             step.push(Action::QdiskWrite { op, not_after_ms: self.cx.not_after_ms(), slot });
-        } else if let Some(victim) = state.qdisk.next_eviction()
-            && let Some(view) = quorum::led_view(state).filter(|view| !view.members.contains(victim))
-        {
-            let (cluster, incarnation) = (cx.settings.cluster, view.incarnations.of(victim));
-            state.qdisk.write_eviction(cx, Eviction { cluster, victim, incarnation, by: cx.me(), view: view.id }, step);
         }
     }
 
@@ -157,7 +152,7 @@ impl Node {
         for slot in slots_of(self.cx.settings.nodes) {
             slot.accepted.iter().for_each(|held| self.learn(&held.view, slot.phase, step));
         }
-        let Some(id) = exclusion::on_qdisk(&self.cx, &self.state, image) else {
+        let Some(id) = exclusion::on_qdisk(&self.cx, &self.state) else {
             return self.state.member.lift_exclusion();
         };
         self.notice_exclusion(id, step);

@@ -5,21 +5,22 @@ use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::state::member::PendingExclusion;
-use crate::disk::{Image, Slot};
+use crate::disk::Slot;
 
 /// The highest view on the quorum disk that excludes this incarnation and may be committed. Views that are known to be
 /// committed are not searched here: the node learns them.
-pub fn on_qdisk(cx: &Cx, state: &State, image: &Image) -> Option<ViewId> {
+pub fn on_qdisk(cx: &Cx, state: &State) -> Option<ViewId> {
     let is_open = |id: &ViewId| *id > state.member.committed_id() && !state.acceptor.is_withdrawn(*id);
     let excludes =
         |view: &View| view.condemns(cx.me(), cx.incarnation) || (state.member.is_warm() && !cx.is_member_of(view));
-    let accepted = state.qdisk.slots().proposals(cx).filter(|(_, phase)| *phase == Phase::Accepted);
-    let on_slots = accepted.filter(|(held, _)| excludes(&held.view)).map(|(held, _)| held.view.id);
-    let block = image.evictions[cx.me().index()];
-    let block = block.filter(|block| block.incarnation == cx.incarnation && block.victim == cx.me());
-    // An eviction block counts only if the slot of its writer's incarnation has been read.
-    let in_block = block.map(|block| block.view).filter(|id| proposer_slot(state, *id).is_some());
-    on_slots.chain(in_block).filter(|id| is_open(id) && !proposer_moved_on(state, *id)).max()
+    let uncertain = state.qdisk.slots().proposals(cx).filter_map(|(held, phase)| match phase {
+        Phase::Accepted => Some(&held.view),
+        // The slot no longer shows whether the predecessor was committed.
+        Phase::Withdrawn => held.base.as_ref(),
+        Phase::Committed | Phase::Released => None,
+    });
+    let excluding = uncertain.filter(|view| excludes(view)).map(|view| view.id);
+    excluding.filter(|id| is_open(id) && !proposer_moved_on(state, *id)).max()
 }
 
 /// The slot of the incarnation that proposed this view.

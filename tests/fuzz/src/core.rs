@@ -339,7 +339,6 @@ fn change_disk(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
                 _ => Ok(HeaderFacts { uuid: 1 + u128::from(input.u8() & 1), adopted: input.flag() }),
             };
         }
-        3 => image.evictions[whose.index()] = Some(values::eviction(input, whose)),
         _ => {
             image.slots[whose.index()] = SlotRead::Valid(values::slot(input, whose));
         }

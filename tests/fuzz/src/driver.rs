@@ -10,7 +10,7 @@ use quorate::cluster::event::{Op, Repair};
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Action, Actions, Event, Node};
 use quorate::disk::layout::RECORD_BYTES;
-use quorate::disk::{DiskError, Eviction, HeaderFacts, Image, Slot, SlotRead, eviction, slot};
+use quorate::disk::{DiskError, HeaderFacts, Image, Slot, SlotRead, slot};
 use quorate::scsi::{PrCommand, PrOutcome, Target};
 use quorate::wire::{Envelope, Key, Message, seal};
 
@@ -24,7 +24,6 @@ const ASKED_MAX: usize = 64;
 #[derive(Debug, Clone)]
 enum QdiskJob {
     Write(Box<Slot>),
-    Evict(Box<Eviction>),
     Repair,
     Read,
 }
@@ -120,11 +119,6 @@ impl Driver {
                 assert_eq!(slot.node, self.node.id());
                 self.qdisk_begins(*op, QdiskJob::Write(Box::new(*slot)));
             }
-            Action::EvictionWrite { op, eviction, .. } => {
-                eviction::encode(eviction, &mut [0xa5; RECORD_BYTES]);
-                assert!(eviction.victim != self.node.id(), "the node evicts itself");
-                self.qdisk_begins(*op, QdiskJob::Evict(Box::new(*eviction)));
-            }
             Action::QdiskRepair { op, what, .. } => {
                 if let Repair::Slot(slot) = what {
                     slot::encode(slot, &mut [0xa5; RECORD_BYTES]);
@@ -209,10 +203,6 @@ impl Driver {
                 self.step(Event::QdiskWritten { op, result: Ok(()) });
             }
             (QdiskJob::Repair, None) => self.step(Event::QdiskWritten { op, result: Ok(()) }),
-            (QdiskJob::Evict(eviction), None) => {
-                self.image.evictions[eviction.victim.index()] = Some(*eviction);
-                self.step(Event::QdiskWritten { op, result: Ok(()) });
-            }
         }
         true
     }

@@ -5,7 +5,7 @@ use quorate::base::{NodeId, NodeSet};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, first_record};
 use quorate::disk::slot::{self, Owner};
-use quorate::disk::{Expect, Header, Image, SlotRead, Unit, decode_image, eviction, header};
+use quorate::disk::{Expect, Header, Image, SlotRead, Unit, decode_image, header};
 
 use crate::input::Input;
 use crate::record::{crc, seal};
@@ -67,13 +67,9 @@ fn write(input: &mut Input<'_>, unit: Unit, disk: &mut [u8]) {
     let mut offset = 0;
     match input.below(5) {
         0 => header::encode(&golden_header(), unit, &mut record),
-        1 | 2 => {
+        1..=3 => {
             let slot = values::slot(input, node);
             offset = unit.slot_offset(node, slot::encode(&slot, &mut record));
-        }
-        3 => {
-            eviction::encode(&values::eviction(input, node), &mut record);
-            offset = unit.eviction_offset(node);
         }
         _ => {
             // Arbitrary contents with a valid checksum.
@@ -126,9 +122,9 @@ fn judge(image: &Image, read: &[u8], unit: Unit, expect: &Expect) {
         assert!(facts.uuid != 0 && first[6..8] == CLUSTER.0.to_le_bytes());
     }
     for node in (0..NODES_MAX).filter_map(NodeId::from_index) {
-        let (slot, eviction) = (&image.slots[node.index()], image.evictions[node.index()]);
+        let slot = &image.slots[node.index()];
         if !expect.nodes.contains(node) {
-            assert_eq!((slot, eviction), (&SlotRead::Empty, None));
+            assert_eq!(slot, &SlotRead::Empty);
             continue;
         }
         let copies = [record_at(unit.slot_offset(node, 0)), record_at(unit.slot_offset(node, 1))];
@@ -156,10 +152,6 @@ fn judge(image: &Image, read: &[u8], unit: Unit, expect: &Expect) {
                 assert!(*copies[0] == [0; RECORD_BYTES] && torn, "the slot is not empty");
             }
             SlotRead::Unreadable => assert!(copies.iter().any(|copy| **copy != [0; RECORD_BYTES])),
-        }
-        if let Some(eviction) = eviction {
-            assert_eq!((eviction.cluster, eviction.victim), (CLUSTER, node));
-            assert!(belongs(record_at(unit.eviction_offset(node)), b"QEVC", node, 2));
         }
     }
 }

@@ -7,7 +7,7 @@ use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, RecordError};
 use quorate::disk::slot::{self, Owner};
 use quorate::disk::stamp::{STAMP_BYTES, Stamp};
-use quorate::disk::{Header, Unit, config_area, eviction, header};
+use quorate::disk::{Header, Unit, config_area, header};
 
 use crate::values::node_id;
 
@@ -25,7 +25,7 @@ pub fn record(bytes: &[u8]) {
     let length = bytes.len().min(RECORD_BYTES);
     record[..length].copy_from_slice(&bytes[..length]);
     all(&record);
-    for magic in [b"QRTE", b"QSLT", b"QEVC", config_area::MAGIC] {
+    for magic in [b"QRTE", b"QSLT", config_area::MAGIC] {
         record[..4].copy_from_slice(magic);
         record[4..6].copy_from_slice(&1u16.to_le_bytes());
         seal(&mut record);
@@ -89,15 +89,6 @@ fn all(record: &Record) -> u32 {
                 again
             });
         }
-        let decoded = eviction::decode(record, home);
-        if let Ok(eviction) = &decoded {
-            assert!(own && (eviction.cluster, eviction.victim) == (cluster, owner));
-        }
-        judge(b"QEVC", decoded.as_ref().err().copied(), &|| {
-            let mut again = [0xa5; RECORD_BYTES];
-            eviction::encode(decoded.as_ref().expect("accepted"), &mut again);
-            again
-        });
     }
     accepted
 }

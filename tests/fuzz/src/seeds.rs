@@ -25,7 +25,7 @@ pub fn seeds(target: &str) -> Vec<Seed> {
             seeds.push((String::from("script"), [&[SCRIPT][..], &ramp(200)].concat()));
             seeds
         }
-        "record" => [golden("header", short), golden("slot", short), golden("eviction", short)].concat(),
+        "record" => [golden("header", short), golden("slot", short)].concat(),
         "blob" => {
             let blobs = configs().into_iter().filter_map(|(name, text)| {
                 let cluster = text::cluster(&text).ok()?;

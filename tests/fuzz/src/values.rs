@@ -7,7 +7,7 @@ use quorate::base::{
     Change, ClusterId, ConfigStamp, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal,
     SpaceError, SpaceName, Stay, Stays, Term, View, ViewId,
 };
-use quorate::disk::{Eviction, Slot, Standing};
+use quorate::disk::{Slot, Standing};
 use quorate::scsi::{Capabilities, Held, Port, PrCommand, PrError, PrReply, Registrant};
 use quorate::wire::{EvictionRequest, Heartbeat, Message, SpaceOrder, SpaceReport};
 
@@ -226,10 +226,6 @@ fn any_slot(input: &mut Input<'_>, node: NodeId) -> Slot {
         standing: standing(input),
         disk: u128::from(input.u8()),
     }
-}
-
-pub fn eviction(input: &mut Input<'_>, victim: NodeId) -> Eviction {
-    Eviction { cluster: CLUSTER, victim, incarnation: incarnation(input), by: node(input), view: view_id(input) }
 }
 
 /// Mostly a key of this cluster, sometimes an arbitrary one.

@@ -11,7 +11,7 @@ use quorate::disk::image::{decode_records, find_identity, resolve_at};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, sign};
 use quorate::disk::slot::Owner;
-use quorate::disk::{Eviction, Expect, HeaderFault, Image, Slot, SlotRead, Unit, decode_image, eviction, slot};
+use quorate::disk::{Expect, HeaderFault, Image, Slot, SlotRead, Unit, decode_image, slot};
 
 use crate::report::Mishap;
 
@@ -139,14 +139,6 @@ impl Qdisk {
         (self.unit.slot_offset(slot.node, copy), bytes)
     }
 
-    /// Encodes an eviction block as the driver does. Returns its offset and a whole unit.
-    pub fn encode_eviction(&self, eviction: &Eviction) -> (usize, Vec<u8>) {
-        let mut bytes = vec![0; self.unit.bytes()];
-        eviction::encode(eviction, record_at(&mut bytes, 0));
-        sign_with(&self.expect, &mut bytes);
-        (self.unit.eviction_offset(eviction.victim), bytes)
-    }
-
     /// Decodes the bytes of a read as the driver does. Records that are unchanged since the previous read are taken
     /// from the cache.
     pub fn decode(&mut self, bytes: &[u8], image: &mut Image) {
@@ -164,7 +156,6 @@ impl Qdisk {
         decoded.header_damaged = fresh.header_damaged;
         for node in changed.iter() {
             decoded.slots[node.index()] = fresh.slots[node.index()];
-            decoded.evictions[node.index()] = fresh.evictions[node.index()];
             known[records(node)].copy_from_slice(&bytes[records(node)]);
         }
         known[..RECORD_BYTES].copy_from_slice(&bytes[..RECORD_BYTES]);
@@ -172,7 +163,6 @@ impl Qdisk {
         image.header_damaged = decoded.header_damaged;
         for node in all.iter() {
             image.slots[node.index()] = decoded.slots[node.index()];
-            image.evictions[node.index()] = decoded.evictions[node.index()];
         }
         find_identity(image, bytes, self.unit, &self.expect);
         *reads += 1;
@@ -232,8 +222,8 @@ impl Qdisk {
         (0, bytes)
     }
 
-    /// An attacker without the key writes one well-formed record: a header (`node` is `None`), a copy of a slot
-    /// (`record` 0 or 1), or an eviction block. Returns its offset.
+    /// An attacker without the key writes one well-formed record: a header (`node` is `None`), or a copy of a slot
+    /// (`record` 0 or 1). Returns its offset.
     pub fn forge(&mut self, node: Option<NodeId>, record: u8, bits: u64) -> usize {
         let key = self.expect.key.take();
         let incarnation = Incarnation(1_900_000_000);
@@ -245,11 +235,6 @@ impl Qdisk {
                 let mut bytes = vec![0; self.unit.bytes()];
                 header::encode(&header, self.unit, record_at(&mut bytes, 0));
                 (0, bytes)
-            }
-            Some(victim) if record == 2 => {
-                let view = ViewId { term, epoch: 1 << 60 };
-                let by = NodeId::new(1).expect("a node");
-                self.encode_eviction(&Eviction { cluster: self.expect.cluster, victim, incarnation, by, view })
             }
             Some(node) => {
                 let now = self.slot(node.index()).valid().copied();
@@ -276,7 +261,7 @@ impl Qdisk {
         offset
     }
 
-    /// The offset of a unit. Unit 0 is the header; three units for each node follow.
+    /// The offset of a unit. Unit 0 is the header; two units for each node follow.
     pub fn offset_of(&self, unit: usize) -> usize {
         unit * self.unit.bytes()
     }

@@ -1,16 +1,16 @@
 //! Operations on the quorum disk.
 //!
 //! Every disk interval, or sooner if this node's slot has changed, a cycle writes the slot and then reads the whole
-//! disk. Eviction blocks and repairs are written between cycles. A read is taken in four steps, because other parts of
+//! disk. Repairs are written between cycles. A read is taken in four steps, because other parts of
 //! the core learn from it in between: `begin_read`, `check_own_slot`, `record_slots` and `end_cycle`.
 
 use super::{Access, Cycle, InFlight, Qdisk};
-use crate::base::{NodeId, NodeSet, Term, View};
+use crate::base::{NodeId, NodeSet, Term};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::disk::{DiskError, Eviction, HeaderFacts, HeaderFault, Image, Slot, SlotRead};
+use crate::disk::{DiskError, HeaderFacts, HeaderFault, Image, Slot, SlotRead};
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,23 +81,6 @@ impl Qdisk {
         let op = step.next_op();
         self.in_flight = Some((op, kind, cx.now_ms));
         op
-    }
-
-    /// This node has committed a view, and has to write the eviction blocks of its victims.
-    pub fn committed(&mut self, view: &View) {
-        self.evictions_due = if view.holds_qdisk { view.victims } else { NodeSet::EMPTY };
-    }
-
-    /// The next victim whose eviction block is due, if the disk is idle.
-    pub fn next_eviction(&mut self) -> Option<NodeId> {
-        let victim = self.evictions_due.first().filter(|_| self.in_flight.is_none())?;
-        self.evictions_due.remove(victim);
-        Some(victim)
-    }
-
-    pub fn write_eviction(&mut self, cx: &Cx, eviction: Eviction, step: &mut Step<'_>) {
-        let op = self.begin(cx, InFlight::Eviction, step);
-        step.push(Action::EvictionWrite { op, not_after_ms: cx.not_after_ms(), eviction });
     }
 
     /// Ends the operation in flight. Returns its kind, and whether it returned in time. `None` if `op` is not in

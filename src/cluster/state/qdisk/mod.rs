@@ -24,8 +24,6 @@ use crate::disk::{DiskError, HeaderFacts, HeaderFault, Slot};
 enum InFlight {
     /// Writes this version of this node's slot.
     Slot(u64),
-    /// Writes a victim's eviction block.
-    Eviction,
     /// Rewrites a damaged record.
     Repair,
     /// Reads the whole disk. In a cycle, the version of this node's slot that was written before the read; otherwise
@@ -120,8 +118,6 @@ pub struct Qdisk {
     own: OwnSlot,
     slots: Slots,
     damage: repair::Damage,
-    /// Victims whose eviction blocks are still to be written.
-    evictions_due: NodeSet,
 }
 
 impl Qdisk {
@@ -155,7 +151,6 @@ impl Qdisk {
             },
             slots: Slots::new(),
             damage: repair::Damage::default(),
-            evictions_due: NodeSet::EMPTY,
         }
     }
 

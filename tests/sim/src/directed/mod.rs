@@ -192,7 +192,6 @@ macro_rules! each_directed_scenario {
             q5_second_writer_of_own_slot_is_a_clone,
             q6_wiped_disk_resets_no_node_and_is_not_written,
             q7_new_disk_counts_once_adopted,
-            q8_eviction_block_alone_resets_no_node,
             q9_redirected_path_is_no_clone,
             t2_forged_record_disturbs_no_running_cluster,
             t2_forged_record_prevents_no_start,

@@ -17,7 +17,7 @@ fn signed(on: &[u8]) -> World {
 /// Every kind of record, each with every kind of forged contents.
 fn forgeries() -> impl Iterator<Item = (Option<NodeId>, u8, u64)> {
     let header = (0..4).map(|bits| (None, 0, bits));
-    let records = [1, 5].into_iter().flat_map(|owner| (0..3).map(move |record| (owner, record)));
+    let records = [1, 5].into_iter().flat_map(|owner| (0..2).map(move |record| (owner, record)));
     header.chain(records.flat_map(|(owner, record)| (0..4).map(move |bits| (Some(node(owner)), record, bits))))
 }
 

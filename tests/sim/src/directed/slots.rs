@@ -2,7 +2,7 @@
 //! D4 in docs/protocol/counterexamples.md.
 
 use quorate::base::{ClusterId, Nonce, Phase, Term, ViewId};
-use quorate::disk::{Eviction, SlotRead};
+use quorate::disk::SlotRead;
 
 use super::*;
 use crate::qdisk::Strange;
@@ -221,35 +221,6 @@ pub(super) fn q7_new_disk_counts_once_adopted() {
     world.power_off(node(2));
     reach(&mut world, "the disk counts from then on", |world| world.all_in(set(&[1])) && counted(world));
     holds(&world);
-    check_recovery(world);
-}
-
-/// An eviction block cites a view of a dead node that was never proposed. The block is only a hint: the proposer's own
-/// slot does not contain the view, and the victim must continue.
-///
-/// F8: An eviction block alone reset its victim, although its writer's slot refuted it.
-pub(super) fn q8_eviction_block_alone_resets_no_node() {
-    let mut world = together(3);
-    let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
-    let others: Vec<NodeId> = (1..=3).map(node).filter(|id| *id != leader).collect();
-    let (dead, victim) = (others[0], others[1]);
-    let dead_slot = world.slot_on_disk(dead).unwrap();
-    world.power_off(dead);
-    reach(&mut world, "two nodes remain", |world| world.all_in(set(&[leader.get(), victim.get()])));
-    let view = led_by(&world, victim).unwrap();
-    let slot = world.slot_on_disk(victim).unwrap();
-    let term = Term { counter: slot.promised.counter + 9, node: Some(dead), incarnation: dead_slot.incarnation };
-    world.plant_eviction(&Eviction {
-        cluster: ClusterId(slot.cluster.0),
-        victim,
-        incarnation: slot.incarnation,
-        by: dead,
-        view: ViewId { term, epoch: view.id.epoch + 1 },
-    });
-    world.run_to(world.now() + 10 * S);
-    holds(&world);
-    assert!(world.view_of(victim).is_some_and(|(now, phase)| now.id == view.id && phase == Phase::Released));
-    no_resets(&world);
     check_recovery(world);
 }
 

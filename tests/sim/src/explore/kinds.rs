@@ -12,8 +12,8 @@ pub enum Output {
     SlotWrite,
     /// The read that follows it.
     QdiskRead,
-    /// The write of an eviction block.
-    EvictionWrite,
+    /// The repair of a damaged record.
+    Repair,
     /// A command to a data disk, except for the audit's reads.
     Pr,
     /// A command to the kernel about a lockspace.
@@ -97,15 +97,15 @@ impl Kind {
     }
 
     fn applies(self, output: Output, qdisk: bool) -> bool {
-        use Output::{EvictionWrite, Frame, Gate, Pr, QdiskRead, Reset, SlotWrite, Space};
+        use Output::{Frame, Gate, Pr, QdiskRead, Repair, Reset, SlotWrite, Space};
         match self {
             Kind::Lost | Kind::Late | Kind::Twice => output == Frame,
-            Kind::Failed | Kind::Hung => matches!(output, SlotWrite | QdiskRead | EvictionWrite | Pr),
-            Kind::Refused => matches!(output, SlotWrite | EvictionWrite | Pr),
+            Kind::Failed | Kind::Hung => matches!(output, SlotWrite | QdiskRead | Repair | Pr),
+            Kind::Refused => matches!(output, SlotWrite | Repair | Pr),
             Kind::Torn => output == SlotWrite,
             Kind::Orphan => output == Pr,
             Kind::Pause | Kind::PauseRunning => true,
-            Kind::PauseStale => matches!(output, SlotWrite | QdiskRead | EvictionWrite | Pr),
+            Kind::PauseStale => matches!(output, SlotWrite | QdiskRead | Repair | Pr),
             Kind::PauseAfter | Kind::PauseAfterRunning | Kind::CrashAfter | Kind::CrashAfterLong => output != Reset,
             // A crash just before a self-fence is no different from the self-fence.
             Kind::Crash | Kind::CrashLong => output != Reset,

@@ -98,7 +98,7 @@ impl World {
     /// T2: any one record, of a running node or of one that is off.
     fn sector_is_forged(&mut self, members: &mut NodeSet) {
         let owner = Some(self.one_of(self.settings.nodes)).filter(|_| self.rng.below(4) != 0);
-        let (record, bits) = (self.rng.below(3) as u8, self.rng.bits());
+        let (record, bits) = (self.rng.below(2) as u8, self.rng.bits());
         self.maybe_lose_one(members);
         self.maybe_restart_all(*members, |world| world.forge_record(owner, record, bits));
     }

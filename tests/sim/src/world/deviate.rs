@@ -153,10 +153,7 @@ impl World {
     /// The command is executed, but returns an error.
     fn fail_after(&mut self, node: usize, todo: Todo) {
         match &todo.action {
-            Action::QdiskWrite { op, .. }
-            | Action::EvictionWrite { op, .. }
-            | Action::QdiskRepair { op, .. }
-            | Action::QdiskRead { op, .. } => {
+            Action::QdiskWrite { op, .. } | Action::QdiskRepair { op, .. } | Action::QdiskRead { op, .. } => {
                 let (op, boot) = (*op, self.machines[node].boot);
                 self.books().spoiled.push((node, boot, op));
             }
@@ -180,7 +177,7 @@ impl World {
     fn refuse(&mut self, node: usize, todo: Todo) {
         let boot = self.machines[node].boot;
         let input = match todo.action {
-            Action::QdiskWrite { op, .. } | Action::EvictionWrite { op, .. } | Action::QdiskRepair { op, .. } => {
+            Action::QdiskWrite { op, .. } | Action::QdiskRepair { op, .. } => {
                 Input::QdiskWritten(op, Err(DiskError::Io))
             }
             Action::QdiskRead { op, .. } => Input::QdiskRead(op, Err(DiskError::Io)),

@@ -547,7 +547,6 @@ impl World {
             Action::Send { message, .. } if self.loses_frame(node, &message) => {}
             Action::Send { to, message } => self.send(node, to, message),
             Action::QdiskWrite { op, slot, .. } => self.qdisk_write(node, op, in_time, slot),
-            Action::EvictionWrite { op, eviction, .. } => self.eviction_write(node, op, in_time, eviction),
             Action::QdiskRepair { op, what, .. } => self.qdisk_repair(node, op, in_time, what),
             Action::QdiskRead { op, .. } => self.qdisk_read(node, op, in_time),
             Action::Pr { disk, op, command, .. } => self.pr_issue(node, disk, op, in_time, command),
@@ -591,7 +590,6 @@ impl World {
         let now_ms = self.machines[node].clock.ms(self.now);
         match action {
             Action::QdiskWrite { not_after_ms, .. }
-            | Action::EvictionWrite { not_after_ms, .. }
             | Action::QdiskRepair { not_after_ms, .. }
             | Action::QdiskRead { not_after_ms, .. }
             | Action::Pr { not_after_ms, .. } => now_ms <= *not_after_ms,

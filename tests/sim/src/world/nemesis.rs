@@ -70,7 +70,7 @@ impl World {
             }
             Fault::QdiskReformat => self.mend(Mend::FormatQdisk),
             Fault::QdiskRot => {
-                let record = self.rng.pick(&[0, 0, 0, 1, 1, 1, 2]);
+                let record = self.rng.pick(&[0, 1]);
                 self.rot_record(node, record);
             }
             Fault::QdiskReplaced => {
@@ -143,7 +143,7 @@ impl World {
             }
             Fault::QdiskForgery => {
                 let owner = (self.rng.below(4) != 0).then_some(node_id(node));
-                let (record, bits) = (self.rng.below(3) as u8, self.rng.bits());
+                let (record, bits) = (self.rng.below(2) as u8, self.rng.bits());
                 // Without a header, most nodes' slots must show which disk it is. A new disk has to be formatted.
                 let slots = (0..self.machines.len()).filter(|node| self.slot_on_disk(node_id(*node)).is_some()).count();
                 if owner.is_some() || slots * 2 > self.machines.len() {

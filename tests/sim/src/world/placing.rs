@@ -278,7 +278,7 @@ impl World {
                 said.slot_is_new.then_some(Output::SlotWrite)
             }
             Action::QdiskRead { .. } => said.slot_is_new.then_some(Output::QdiskRead),
-            Action::EvictionWrite { .. } | Action::QdiskRepair { .. } => Some(Output::EvictionWrite),
+            Action::QdiskRepair { .. } => Some(Output::Repair),
             Action::Pr { disk, command: command @ (PrCommand::ReadKeys | PrCommand::ReadReservation), .. } => {
                 let last = said.reads.insert((*disk, *command), now);
                 let audit = settled && last.is_some_and(|last| now >= last + AUDIT_GAP);
@@ -329,7 +329,6 @@ fn brief(action: &Action) -> String {
         Action::QdiskRead { .. } => "reads the qdisk".to_string(),
         Action::QdiskRepair { .. } => "repairs the qdisk".to_string(),
         Action::Resource { operation, .. } => format!("{operation:?} of a resource"),
-        Action::EvictionWrite { eviction, .. } => format!("eviction of {}", eviction.victim),
         Action::Pr { disk, command, .. } => format!("disk {disk} <- {command:?}"),
         Action::Space { name, command, .. } => format!("lockspace {name}: {}", super::kernel::brief(command)),
         Action::Disconnect { cluster, .. } => format!("kernel: connections only to {cluster}"),

@@ -1,7 +1,7 @@
 //! The controls of directed tests for the quorum disk: the fate of a node's writes, and changes by others.
 
 use quorate::base::NodeId;
-use quorate::disk::{Eviction, Slot, SlotRead};
+use quorate::disk::{Slot, SlotRead};
 
 use super::World;
 use crate::qdisk::Strange;
@@ -44,12 +44,6 @@ impl World {
     pub fn write_as_clone(&mut self, slot: &Slot) {
         self.checker.second_writer((slot.node, slot.incarnation));
         let record = self.qdisk.encode_slot(slot);
-        self.qdisk.plant(record);
-    }
-
-    /// Writes an eviction block.
-    pub fn plant_eviction(&mut self, eviction: &Eviction) {
-        let record = self.qdisk.encode_eviction(eviction);
         self.qdisk.plant(record);
     }
 

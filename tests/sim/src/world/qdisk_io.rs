@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use quorate::base::NodeId;
 use quorate::cluster::event::{Op, Repair};
-use quorate::disk::{DiskError, Eviction, Slot, SlotRead, Standing};
+use quorate::disk::{DiskError, Slot, SlotRead, Standing};
 
 use super::machine::{Input, Power};
 use super::{Device, Due, World};
@@ -90,12 +90,6 @@ impl World {
         });
         let (offset, bytes) = self.qdisk.encode_slot(&slot);
         let write = Write { offset, bytes, slot: Some(Box::new(slot)), rest: None, landed: 0, damaged: false };
-        self.qdisk_issue(node, op, in_time, Work::Write(write));
-    }
-
-    pub(super) fn eviction_write(&mut self, node: usize, op: Op, in_time: bool, eviction: Eviction) {
-        let (offset, bytes) = self.qdisk.encode_eviction(&eviction);
-        let write = Write { offset, bytes, slot: None, rest: None, landed: 0, damaged: false };
         self.qdisk_issue(node, op, in_time, Work::Write(write));
     }
 
@@ -466,9 +460,9 @@ impl World {
         (0..self.machines.len()).for_each(|node| self.slot_damaged(node));
     }
 
-    /// Flips a bit of a record: a copy of a slot (0 or 1), or the eviction block (2).
+    /// Flips a bit of a copy of a slot, 0 or 1.
     pub(super) fn rot_record(&mut self, node: usize, record: usize) {
-        let offset = self.qdisk.offset_of(1 + 3 * node + record);
+        let offset = self.qdisk.offset_of(1 + 2 * node + record);
         let bit = self.rng.bits() as usize % (8 * quorate::disk::layout::RECORD_BYTES);
         self.qdisk.rot(offset, bit);
         self.counters.mishap(Mishap::Rotted);
