@@ -278,7 +278,7 @@ fn every_command_exits_with_a_documented_code() {
         (&["agent", "--emulate", absent, "--config", absent][..], 5),
         (&["qdisk", "format", "--config", absent], 5),
         (&["qdisk", "format", "--device", absent], 2),
-        (&["qdisk", "format", "--votes", "many"], 2),
+        (&["qdisk", "format", "--config", absent, "--timeout", "many"], 2),
         (&["qdisk", "list", absent], 6),
         (&["payload-writer", "--device", absent, "--node", "1", "--incarnation", "1", "--agent", &me], 6),
         (&["child", "--agent", &me, "--", "run", absent], 1),

@@ -97,10 +97,11 @@ fn the_largest_configuration_can_be_encoded() {
     let mut text = String::from("[cluster]\nname = \"");
     text.push_str(&"c".repeat(32));
     text.push_str(&format!(
-        "\"\nkey = \"{}\"\n[qdisk]\ndevice = \"/{}\"\nlabel = \"{}\"\n",
+        "\"\nkey = \"{}\"\n[qdisk]\ndevice = \"/{}\"\nlabel = \"{}\"\nsigning_key = \"{}\"\n",
         "f".repeat(64),
         "q".repeat(95),
-        "l".repeat(64)
+        "l".repeat(64),
+        "e".repeat(64)
     ));
     for _ in 0..HEURISTICS_MAX {
         let line = "x".repeat(COMMAND_BYTES_MAX);
@@ -377,11 +378,14 @@ fn the_documentation_has_every_key() {
 #[test]
 fn documented_defaults_are_in_force() {
     let least = "[cluster]\nname = \"c\"\nkey = \"KEY\"\n[[data]]\ndevice = \"lun:0\"\n\
-        [qdisk]\ndevice = \"lun:1\"\nlabel = \"q\"\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n\
+        [qdisk]\ndevice = \"lun:1\"\nlabel = \"q\"\nsigning_key = \"SIGNING\"\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n\
         [[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\nprogram = \"/bin/tell\"\n[console]\npassword = \"PASSWORD\"\n\
         [[node]]\nid = 1\nname = \"a\"\naddresses = [\"10.0.0.1\"]\n[[node]]\nid = 2\nname = \"b\"\naddresses = [\"10.0.0.2\"]\n";
     let password = format!("pbkdf2-sha256$10000${}${}", "0f".repeat(16), "a5".repeat(32));
-    let cluster = check(&least.replace("KEY", &"5a".repeat(32)).replace("PASSWORD", &password)).unwrap();
+    let cluster = check(
+        &least.replace("KEY", &"5a".repeat(32)).replace("SIGNING", &"6b".repeat(32)).replace("PASSWORD", &password),
+    )
+    .unwrap();
     let keys = text::keys();
     let mut compared = 0;
     show::lines(&cluster, &mut |table, line| {

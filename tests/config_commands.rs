@@ -15,6 +15,7 @@ use crate::samples::Noise;
 use crate::text::{golden, unwrapped};
 
 const LAB_KEY: &str = "6c61622d6b65792d6e6f742d666f722d70726f64756374696f6e2d7573652121";
+const LAB_KEYS: [&str; 2] = [LAB_KEY, "6c61622d6469736b2d6b65792d6e6f742d666f722d70726f64756374696f6e21"];
 
 /// The hash of `swordfish`.
 const LAB_PASSWORD: &str = "pbkdf2-sha256$10000$000102030405060708090a0b0c0d0e0f$\
@@ -251,7 +252,7 @@ fn an_imported_address_gets_the_prefix_of_the_nodes_network() {
 fn the_walkthrough_becomes_the_five_node_cluster() {
     let address: Vec<String> = (1..=5).map(|n| format!("my-vm{n}=10.0.0.{n}/24")).collect();
     let data = words(&["lun:0"]);
-    let given = Given { address: &address, data: &data, qdisk: Some("lun:1"), key: Some(LAB_KEY) };
+    let given = Given { address: &address, data: &data, qdisk: Some("lun:1"), keys: Some(LAB_KEYS) };
     let imported = import(sample("walkthrough"), &given).unwrap();
     assert_eq!(imported.refused, None);
     let (ours, theirs) = (text::cluster(&five_node()).unwrap(), text::cluster(&imported.toml).unwrap());
@@ -267,7 +268,7 @@ fn the_walkthrough_becomes_the_five_node_cluster() {
 /// disks. Returns the configuration and the messages.
 fn become_cluster(nodes: &[&str], inside: &str) -> (Cluster, String) {
     let address: Vec<String> = nodes.iter().zip(1..).map(|(name, n)| format!("{name}=10.0.0.{n}/24")).collect();
-    let given = Given { address: &address, key: Some(LAB_KEY), ..Given::default() };
+    let given = Given { address: &address, keys: Some(LAB_KEYS), ..Given::default() };
     let list: String = nodes.iter().map(|name| format!("<clusternode name=\"{name}\"/>")).collect();
     let list =
         if inside.contains("<clusternode ") { String::new() } else { format!("<clusternodes>{list}</clusternodes>") };
@@ -375,7 +376,7 @@ fn surplus_services_are_reported_in_one_line() {
 fn only_complete_services_are_imported_to_run() {
     let scripts: String = (0..9).map(|n| format!("<script file='/bin/s{n}'/>")).collect();
     let more = format!("<service name='nine'>{scripts}</service><service name='lost'><fs ref='none'/></service></rm>");
-    let given = Given { key: Some(LAB_KEY), ..Given::default() };
+    let given = Given { keys: Some(LAB_KEYS), ..Given::default() };
     let imported = import(sample("services").replace("</rm>", &more), &given).unwrap();
     let cluster = text::cluster(&imported.toml).unwrap();
     assert!(cluster.services.iter().map(|service| service.name).eq(["web", "db", "homes"]));
@@ -497,7 +498,7 @@ fn damaged_cluster_conf_gets_a_clear_message() {
     let mut refused = 0;
     for turn in 0..1000 {
         let damaged = damage(&mut noise, &sample(names[turn % names.len()]));
-        match import(&damaged, &Given { key: Some(LAB_KEY), ..Given::default() }) {
+        match import(&damaged, &Given { keys: Some(LAB_KEYS), ..Given::default() }) {
             Ok(imported) => {
                 // The damaged text may still be valid XML. Then the result is valid TOML, and the refusal names the
                 // location.
@@ -630,7 +631,8 @@ fn check_warns_of_a_quorum_disk_without_heuristics() {
     let folder = Folder::new("config-no-heuristic");
     for (network, warns) in [(10, true), (127, false)] {
         let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));
-        text += "[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\n[[data]]\ndevice = 'lun:0'\n";
+        text += &format!("[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\nsigning_key = '{}'\n", "cd".repeat(32));
+        text += "[[data]]\ndevice = 'lun:0'\n";
         for id in 1..=2 {
             text += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddresses = ['{network}.0.0.{id}']\n");
         }

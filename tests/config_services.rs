@@ -21,7 +21,8 @@ const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']
 
 fn file(nodes: usize, services: &str) -> String {
     let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));
-    text += "[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\n[[data]]\ndevice = 'lun:0'\n";
+    text += &format!("[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\nsigning_key = '{}'\n", "cd".repeat(32));
+    text += "[[data]]\ndevice = 'lun:0'\n";
     for id in 1..=nodes {
         text += &format!("[[node]]\nid = {id}\nname = 'my-vm{id}'\naddresses = ['10.0.0.{id}', 'fd01::{id}']\n");
     }
@@ -30,6 +31,11 @@ fn file(nodes: usize, services: &str) -> String {
 
 fn cluster(services: &str) -> Cluster {
     text::cluster(&file(3, services)).unwrap()
+}
+
+/// Puts the keys of `file` back into the output of `show`.
+fn with_keys(shown: &str) -> String {
+    shown.replacen("(set)", &"ab".repeat(32), 1).replacen("(set)", &"cd".repeat(32), 1)
 }
 
 fn encoded(cluster: &Cluster) -> Vec<u8> {
@@ -45,7 +51,7 @@ fn service(name: &str, port: u16, keys: &str) -> String {
 fn every_key_survives_show() {
     let mut shown = String::new();
     show::toml(&cluster(EVERY_KEY), &mut shown).unwrap();
-    assert_eq!(text::cluster(&shown.replace("(set)", &"ab".repeat(32))), Ok(cluster(EVERY_KEY)), "{shown}");
+    assert_eq!(text::cluster(&with_keys(&shown)), Ok(cluster(EVERY_KEY)), "{shown}");
 }
 
 /// With a correct checksum, altered services are either refused or as valid as those from a file.
@@ -62,7 +68,7 @@ fn every_byte_of_the_services_is_validated() {
             let Ok(cluster) = blob::decode(&bad) else { continue };
             let mut shown = String::new();
             show::toml(&cluster, &mut shown).unwrap();
-            let again = text::cluster(&shown.replace("(set)", &"ab".repeat(32))).unwrap();
+            let again = text::cluster(&with_keys(&shown)).unwrap();
             assert!(encoded(&again) == bad, "byte {at} = {byte}:\n{shown}");
         }
     }
@@ -96,7 +102,7 @@ fn the_most_services_pass_every_command() {
     assert_eq!(quorate(&["compile", &toml, "-o", &blob]).0, Some(0));
     let shown = quorate(&["show", &blob]).1;
     assert!(shown.len() < quorate::ui::socket::ANSWER_BYTES_MAX);
-    let shown = write(&folder, "shown", &shown.replace("(set)", &"ab".repeat(32)), 0o600);
+    let shown = write(&folder, "shown", &with_keys(&shown), 0o600);
     assert_eq!(quorate(&["diff", &toml, &shown]), (Some(0), String::new(), String::new()));
 
     let probes = format!("[[qdisk.heuristic]]\nkind = 'program'\ntarget = '/{}'\n", "h".repeat(239)).repeat(16);

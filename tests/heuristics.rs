@@ -25,7 +25,7 @@ fn tracker(line: &str) -> Tracker {
     let heuristics =
         scores.iter().map(|&score| Heuristic { probe: probe.clone(), score, interval_ms: 2000, timeout_ms, tko });
     let qdisk = Qdisk {
-        signing_key: None,
+        signing_key: [9; 32],
         device: "/dev/sdb".try_into().unwrap(),
         label: "q".try_into().unwrap(),
         votes: 1,

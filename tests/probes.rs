@@ -247,7 +247,7 @@ fn a_hanging_heuristic_delays_no_other() {
     let heuristic = |probe| Heuristic { probe, score: 1, interval_ms: 100, timeout_ms: 100, tko: 1 };
     let text = |line: &str| line.try_into().unwrap();
     let qdisk = Qdisk {
-        signing_key: None,
+        signing_key: [9; 32],
         device: "/dev/null".try_into().unwrap(),
         label: "q".try_into().unwrap(),
         votes: 1,

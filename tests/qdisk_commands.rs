@@ -9,7 +9,7 @@ use crate::samples::*;
 use quorate::base::NodeSet;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::cli::qdisk::{Extent, Kind, read_here};
-use quorate::cli::qdisk::{FormatCommand, FormatError, Found, QdiskCommand, Wanted, format, refuse_taken_label};
+use quorate::cli::qdisk::{FormatCommand, FormatError, Found, Wanted, format, refuse_taken_label};
 use quorate::config::blob;
 use quorate::config::schema::text;
 use quorate::disk::{DiskError, Header, HeaderFault, Image, Signature, SlotRead, Unit};
@@ -43,7 +43,13 @@ impl Disk {
 
     fn wanted(&self, sector: u32) -> Wanted {
         let header = Header { disk_interval_ms: 30, ..header() };
-        Wanted { device: self.0.clone(), file_sector: sector, header, key: None, force: false }
+        Wanted {
+            device: self.0.clone(),
+            file_sector: sector,
+            header,
+            key: quorate::base::Key::new(&DISK_KEY),
+            force: false,
+        }
     }
 
     fn driver(&self, sector: u32, nodes: NodeSet) -> Qdisk {
@@ -261,32 +267,6 @@ fn a_missing_o_direct_is_reported() {
 }
 
 #[test]
-fn options_come_from_the_command_line_or_the_configuration() {
-    use argh::FromArgs;
-    let parse = |args: &[&str]| QdiskCommand::from_args(&["qdisk"], args);
-    let whole = ["format", "--device", "/dev/x", "--label", "l", "--cluster-id", "0x63d2", "--cluster", "a", "--votes"];
-    assert!(parse(&[&whole[..], &["4", "--force", "--adopt", "--yes"]].concat()).is_ok());
-    assert!(parse(&["format", "--cluster-id", "0"]).is_err());
-    assert!(parse(&["list", "/dev/x", "--json"]).is_ok());
-    let command = FormatCommand { device: Some("/dev/x".into()), ..FormatCommand::default() };
-    let error = Wanted::from_command(&command).unwrap_err();
-    assert_eq!((error.to_string().as_str(), error.exit()), ("--label is missing (or --config)", Exit::Usage));
-    let command = FormatCommand {
-        label: Some("two words".into()),
-        cluster: Some("alpha".into()),
-        cluster_id: Some(7),
-        votes: Some(1),
-        ..command
-    };
-    assert!(Wanted::from_command(&command).unwrap_err().to_string().contains("label"));
-    let command = FormatCommand { label: Some("x".repeat(65)), ..command };
-    assert!(Wanted::from_command(&command).unwrap_err().to_string().contains("too long"));
-    let wanted = Wanted::from_command(&FormatCommand { label: Some("one".into()), ..command }).unwrap();
-    assert_eq!((wanted.header.disk_interval_ms, wanted.header.votes, wanted.header.adopted), (500, 1, false));
-    assert_ne!(wanted.header.uuid, 0);
-}
-
-#[test]
 fn options_override_the_configuration() {
     // A LUN would be resolved at once, and this machine has none.
     let text = fs::read_to_string("configs/five-node.toml").unwrap().replace("lun:1", "/dev/sdb");
@@ -294,7 +274,7 @@ fn options_override_the_configuration() {
     let mut buffer = [0; BLOB_BYTES_MAX];
     let config = Disk::new("config", 0);
     fs::write(&config.0, blob::encode(&cluster, &mut buffer).unwrap()).unwrap();
-    let command = || FormatCommand { config: Some(config.0.clone()), ..FormatCommand::default() };
+    let command = || FormatCommand { config: config.0.clone(), ..FormatCommand::default() };
     let wanted = Wanted::from_command(&command()).unwrap();
     let Header { cluster: id, cluster_name, label, votes, disk_interval_ms, .. } = wanted.header;
     assert_eq!((id.0, cluster_name.as_str(), label.as_str(), votes), (25554, "my-cluster", "myqdisk", 4));
@@ -302,6 +282,10 @@ fn options_override_the_configuration() {
     let other = FormatCommand { device: Some("/dev/x".into()), label: Some("other".into()), ..command() };
     let wanted = Wanted::from_command(&other).unwrap();
     assert_eq!((wanted.header.label.as_str(), wanted.device), ("other", "/dev/x".into()));
+    for (label, complaint) in [("two words".into(), "`label` is"), ("x".repeat(65), "too long")] {
+        let error = Wanted::from_command(&FormatCommand { label: Some(label), ..command() }).unwrap_err();
+        assert!(error.exit() == Exit::Usage && error.to_string().contains(complaint), "{error}");
+    }
     let lun = FormatCommand { device: Some("lun:987654".into()), ..other };
     let error = Wanted::from_command(&lun).unwrap_err();
     assert_eq!((error.exit(), error.to_string()), (Exit::Device, "lun:987654: no SCSI disk has this LUN".into()));
@@ -309,7 +293,7 @@ fn options_override_the_configuration() {
     let error = Wanted::from_command(&command()).unwrap_err();
     assert!(error.to_string().contains("damaged"), "{error}");
     assert_eq!(error.exit(), Exit::Config);
-    let absent = FormatCommand { config: Some("/nonexistent/config".into()), ..FormatCommand::default() };
+    let absent = FormatCommand { config: "/nonexistent/config".into(), ..FormatCommand::default() };
     assert_eq!(Wanted::from_command(&absent).unwrap_err().exit(), Exit::Config);
 }
 
@@ -323,7 +307,7 @@ fn a_data_disk_of_the_configuration_is_not_formatted() {
     let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&open));
     for (name, device) in [(path.as_str(), &link), (data.0.file_name().unwrap().to_str().unwrap(), &data)] {
         fs::write(&config.0, fs::read_to_string("configs/five-node.toml").unwrap().replace("lun:0", name)).unwrap();
-        let (config, device) = (Some(config.0.clone()), Some(device.0.display().to_string()));
+        let (config, device) = (config.0.clone(), Some(device.0.display().to_string()));
         let error = Wanted::from_command(&FormatCommand { config, device, force: true, ..FormatCommand::default() })
             .unwrap_err();
         assert!(error.exit() == Exit::Device && error.to_string().contains("the data disk"), "{error}");

@@ -4,7 +4,7 @@ use crate::samples::{self, *};
 use quorate::base::{ClusterId, Incarnation, Key, Nonce, Phase, Proposal, Term};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, RecordError, sign, verify};
-use quorate::disk::slot::{Owner, decode, encode, resolve};
+use quorate::disk::slot::{Owner, Trust, decode, encode, resolve};
 use quorate::disk::{Header, HeaderFacts, HeaderFault, Image, SlotRead, Standing, Unit, decode_image, header};
 
 const BLANK: Record = [0; RECORD_BYTES];
@@ -40,10 +40,8 @@ fn golden_records() {
     golden("header-4096-adopted", &record);
 }
 
-const KEY: [u8; 32] = [7; 32];
-
 fn signed(mut record: Record) -> Record {
-    sign(&mut record, &Key::new(&KEY));
+    sign(&mut record, &Key::new(&DISK_KEY));
     record
 }
 
@@ -56,9 +54,9 @@ fn signed_slot(sequence: u64, disk: u128) -> Record {
 #[test]
 fn a_signed_record_is_valid_only_with_its_key_and_on_its_disk() {
     golden("slot-signed", &signed_slot(12, samples::header().uuid));
-    let (ours, other) = (Key::new(&KEY), Key::new(&[8; 32]));
+    let (ours, other) = (Key::new(&DISK_KEY), Key::new(&[8; 32]));
     let (old, new, elsewhere) = (signed_slot(10, 5), signed_slot(11, 5), signed_slot(11, 6));
-    let sequence = |a: &Record, b: &Record, key: &Key, uuid| match resolve(a, b, home(3), Some((key, uuid))) {
+    let sequence = |a: &Record, b: &Record, key: &Key, uuid| match resolve(a, b, home(3), Trust::Signed(key, uuid)) {
         SlotRead::Valid(slot) => Some(slot.sequence),
         SlotRead::Empty => Some(0),
         SlotRead::Unreadable => None,
@@ -70,19 +68,19 @@ fn a_signed_record_is_valid_only_with_its_key_and_on_its_disk() {
     assert_eq!(sequence(&old, &slot_record(3, 999), &ours, 5), Some(10), "forged");
     assert_eq!(sequence(&slot_record(3, 1000), &BLANK, &ours, 5), Some(0), "forged, and the slot was never written");
     assert_eq!(sequence(&BLANK, &slot_record(3, 999), &ours, 5), Some(0), "the same in copy B");
-    // A release without signing keys can still read the disk.
-    assert!(matches!(resolve(&old, &new, home(3), None), SlotRead::Valid(_)));
+    // `qdisk show` reads the disk without the key.
+    assert!(matches!(resolve(&old, &new, home(3), Trust::Unverified), SlotRead::Valid(_)));
     for at in 0..RECORD_BYTES - 4 {
         let mut changed = new;
         changed[at] ^= 1;
-        assert_eq!(verify(&changed, Some(&ours)), Err(RecordError::Tag), "byte {at}");
+        assert_eq!(verify(&changed, &ours), Err(RecordError::Tag), "byte {at}");
     }
 }
 
 #[test]
 fn a_signed_disk_with_a_damaged_header_is_recognised_by_its_slots() {
     let (unit, uuid) = (unit(512), samples::header().uuid);
-    let expect = quorate::disk::Expect { key: Some(Key::new(&KEY)), ..samples::expect(nodes(&[3])) };
+    let expect = samples::expect(nodes(&[3]));
     let mut disk = vec![0; expect.read_len(unit)];
     let mut image = Box::new(Image::empty());
     let mut read = |disk: &[u8]| {
@@ -133,20 +131,20 @@ fn the_largest_values_can_be_decoded() {
 #[test]
 fn the_newest_valid_copy_counts() {
     let (older, newer) = (slot_record(3, 10), slot_record(3, 11));
-    assert_eq!(resolve(&BLANK, &BLANK, home(3), None), SlotRead::Empty);
-    assert_eq!(resolve(&older, &newer, home(3), None), SlotRead::Valid(slot(3, 11)));
-    assert_eq!(resolve(&slot_record(3, 12), &newer, home(3), None), SlotRead::Valid(slot(3, 12)));
-    assert_eq!(resolve(&BLANK, &newer, home(3), None), SlotRead::Valid(slot(3, 11)));
+    assert_eq!(resolve(&BLANK, &BLANK, home(3), Trust::Unverified), SlotRead::Empty);
+    assert_eq!(resolve(&older, &newer, home(3), Trust::Unverified), SlotRead::Valid(slot(3, 11)));
+    assert_eq!(resolve(&slot_record(3, 12), &newer, home(3), Trust::Unverified), SlotRead::Valid(slot(3, 12)));
+    assert_eq!(resolve(&BLANK, &newer, home(3), Trust::Unverified), SlotRead::Valid(slot(3, 11)));
     // A new incarnation counts although its sequence number is lower. That happens only after an unreadable slot.
     let mut reborn = BLANK;
     let rebooted = quorate::disk::Slot { incarnation: Incarnation(1_795_000_099), ..slot(3, 2) };
     encode(&rebooted, &mut reborn);
-    assert_eq!(resolve(&reborn, &newer, home(3), None), SlotRead::Valid(rebooted));
+    assert_eq!(resolve(&reborn, &newer, home(3), Trust::Unverified), SlotRead::Valid(rebooted));
     // A clone has the same incarnation but another nonce. Its write is newer, and the owner must see it.
     let mut cloned = BLANK;
     let clone = quorate::disk::Slot { nonce: Nonce(1), ..slot(3, 12) };
     encode(&clone, &mut cloned);
-    assert_eq!(resolve(&cloned, &newer, home(3), None), SlotRead::Valid(clone));
+    assert_eq!(resolve(&cloned, &newer, home(3), Trust::Unverified), SlotRead::Valid(clone));
 }
 
 #[test]
@@ -162,7 +160,7 @@ fn a_torn_write_leaves_the_other_copy() {
                 let target = &mut copies[copy];
                 let range = if head_is_new { 0..cut } else { cut..RECORD_BYTES };
                 target[range.clone()].copy_from_slice(&new[range]);
-                let read = resolve(&copies[0], &copies[1], home(3), None);
+                let read = resolve(&copies[0], &copies[1], home(3), Trust::Unverified);
                 let survivor = if copy == 0 { 11 } else { 10 };
                 // If old and new bytes on one side of the cut are equal, the record is not torn: it is the new one or
                 // the old one.
@@ -180,12 +178,16 @@ fn a_torn_write_leaves_the_other_copy() {
 }
 
 #[test]
-fn a_torn_second_write_without_the_first_is_unreadable() {
+fn a_torn_second_write_after_a_damaged_first_is_unreadable() {
     let new = slot_record(3, 2);
     for cut in (64..RECORD_BYTES).step_by(64) {
         let mut torn = BLANK;
         torn[..cut].copy_from_slice(&new[..cut]);
-        assert_eq!(resolve(&torn, &BLANK, home(3), None), SlotRead::Unreadable, "cut at {cut}");
+        assert_eq!(
+            resolve(&torn, &[0xff; RECORD_BYTES], home(3), Trust::Unverified),
+            SlotRead::Unreadable,
+            "cut at {cut}"
+        );
     }
 }
 
@@ -200,7 +202,7 @@ fn a_torn_first_write_counts_as_empty() {
             torn[range.clone()].copy_from_slice(&new[range]);
             let whole = torn == new;
             let expected = if whole { SlotRead::Valid(slot(3, 1)) } else { SlotRead::Empty };
-            assert_eq!(resolve(&BLANK, &torn, home(3), None), expected, "cut at {cut}");
+            assert_eq!(resolve(&BLANK, &torn, home(3), Trust::Unverified), expected, "cut at {cut}");
         }
     }
 }
@@ -210,7 +212,7 @@ fn a_misdirected_write_is_refused() {
     let record = slot_record(3, 10);
     assert_eq!(decode(&record, home(4), 0), Err(RecordError::Misdirected { want: (node(4), 0), got: (3, 0) }));
     assert_eq!(decode(&record, home(3), 1), Err(RecordError::Misdirected { want: (node(3), 1), got: (3, 0) }));
-    assert_eq!(resolve(&BLANK, &record, home(3), None), SlotRead::Unreadable);
+    assert_eq!(resolve(&BLANK, &record, home(3), Trust::Unverified), SlotRead::Unreadable);
     let other = Owner { cluster: ClusterId(9), node: node(3) };
     assert_eq!(decode(&record, other, 0), Err(RecordError::OtherCluster(CLUSTER)));
     let mut record = BLANK;
@@ -293,7 +295,8 @@ fn the_first_fault_of_a_header_is_reported() {
     let mut good = BLANK;
     header::encode(&samples::header(), unit(512), &mut good);
     let judge = |record: &Record| header::identify(record, unit(512), &expect);
-    assert_eq!(judge(&good), Ok(HeaderFacts { uuid: samples::header().uuid, adopted: false }));
+    assert_eq!(judge(&signed(good)), Ok(HeaderFacts { uuid: samples::header().uuid, adopted: false }));
+    assert_eq!(judge(&good), Err(HeaderFault::Unsigned));
     assert_eq!(judge(&BLANK), Err(HeaderFault::NotAQdisk));
     assert_eq!(judge(&forged(&good, 4, &[2, 0])), Err(HeaderFault::Version(2)));
     let mut rotted = good;
@@ -312,14 +315,14 @@ fn an_image_contains_only_configured_nodes() {
     for sector in [512, 4096] {
         let unit = unit(sector);
         let mut disk = vec![0; unit.area_bytes()];
-        let mut put = |at: usize, record: &Record| disk[at..at + RECORD_BYTES].copy_from_slice(record);
+        let mut put = |at: usize, record: &Record| disk[at..at + RECORD_BYTES].copy_from_slice(&signed(*record));
         let mut record = BLANK;
         header::encode(&samples::header(), unit, &mut record);
         put(0, &record);
         put(unit.slot_offset(node(1), 0), &slot_record(1, 4));
         put(unit.slot_offset(node(2), 1), &slot_record(2, 5));
         put(unit.slot_offset(node(2), 0), &slot_record(1, 6));
-        put(unit.slot_offset(node(3), 0), &slot_record(1, 6));
+        put(unit.slot_offset(node(3), 1), &slot_record(1, 7));
         put(unit.slot_offset(node(9), 0), &slot_record(9, 6));
         let expect = expect(nodes(&[1, 2, 3, 5]));
         let mut image = Image::empty();

@@ -34,7 +34,13 @@ impl Disk {
     }
 
     fn format(&self, header: Header) {
-        let wanted = Wanted { device: self.0.clone(), file_sector: 512, header, key: None, force: false };
+        let wanted = Wanted {
+            device: self.0.clone(),
+            file_sector: 512,
+            header,
+            key: quorate::base::Key::new(&DISK_KEY),
+            force: false,
+        };
         format(&wanted, |_| true).unwrap();
     }
 
@@ -259,14 +265,14 @@ fn format_exits_with_documented_codes() {
     let folder = Folder::new("qdisk-show-format");
     let disk = Disk::blank(&folder, "a");
     let path = disk.0.to_str().unwrap();
-    let words = ["--label", "l", "--cluster", "alpha", "--cluster-id", "7", "--votes", "1", "--interval", "20"];
+    let words = ["--config", "configs/five-node.toml"];
     let format = |more: &[&str]| quorate(&[&["format", "--device", path], &words[..], more].concat());
     assert_eq!(format(&[]).0, Some(1), "there is no terminal to prompt on");
     assert_eq!(format(&["--yes"]).0, Some(0));
     let (code, _, err) = format(&["--yes"]);
     assert!(code == Some(6) && err.contains("holds a quorum disk of quorate"), "{err}");
     assert_eq!(format(&["--yes", "--force"]).0, Some(0));
-    assert_eq!(quorate(&["format", "--device", path]).0, Some(2), "no label");
+    assert_eq!(quorate(&["format", "--device", path]).0, Some(2), "no configuration");
 }
 
 /// The answer may come from a pipe, as in `echo y | mkqdisk`. The end of input means no.

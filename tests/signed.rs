@@ -1,4 +1,4 @@
-//! Real agents begin to sign the records of their quorum disk while a node is off.
+//! Real agents sign the records of their quorum disk, keep its key, and repair its header.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -19,13 +19,14 @@ const KEY: [u8; 32] = [9; 32];
 fn signed(disk: &File, at: usize) -> bool {
     let mut record: Record = [0; RECORD_BYTES];
     disk.read_exact_at(&mut record, at as u64).unwrap();
-    verify(&record, Some(&Key::new(&KEY))).is_ok()
+    verify(&record, &Key::new(&KEY)).is_ok()
 }
 
 #[test]
-fn signing_can_begin_while_a_node_is_off() {
+fn a_destroyed_header_is_written_again() {
     let lab = Lab::new("signed", 3, |cluster| {
         cluster.timing = LAB_TIMING;
+        cluster.qdisk.as_mut().unwrap().signing_key = KEY;
         cluster.qdisk.as_mut().unwrap().device = "label:myqdisk".try_into().unwrap();
     });
     let disk = File::options().read(true).write(true).open(lab.folder.join("qdisk.img")).unwrap();
@@ -35,16 +36,15 @@ fn signing_can_begin_while_a_node_is_off() {
     agents[0].wait_line("is active: ");
 
     let mut next = Cluster { version: 2, ..lab.cluster.clone() };
-    next.qdisk.as_mut().unwrap().signing_key = Some(KEY);
+    next.qdisk.as_mut().unwrap().signing_key = [8; 32];
     let file = lab.write_config("next", &next);
     let (code, out, err) = lab.quorate(1, &["config", "apply", "--yes", "--timeout", "60", &file]);
-    assert_eq!(code, Some(0), "{out}{err}");
+    assert!(code != Some(0) && crate::text::unwrapped(&err).contains("signed with a different key"), "{out}{err}");
     let slot_is_signed = |node: u8| {
         let node = NodeId::new(node).unwrap();
         (0..2).any(|copy| signed(&disk, Unit::SMALLEST.slot_offset(node, copy)))
     };
-    wait_until("header and slots are signed", || signed(&disk, 0) && (1..=3).all(slot_is_signed));
-    assert!(lab.quorate(1, &["qdisk", "status"]).1.contains("\nSigned: yes, key id "));
+    assert!(signed(&disk, 0) && (1..=3).all(slot_is_signed));
 
     // Another host destroys the header.
     disk.write_all_at(&[0xa5; RECORD_BYTES], 0).unwrap();
@@ -52,14 +52,9 @@ fn signing_can_begin_while_a_node_is_off() {
     let events = [lab.events(1), lab.events(2)].concat();
     assert!(!events.iter().any(|event| event.contains("Lost quorum")), "{events:#?}");
 
-    // Node 3 boots from its old image, which has no signing key.
-    let mut third = lab.start(3);
-    third.wait_line("Opened the gate");
-
     // The header is destroyed while no node runs, and node 3 stays off. The others recognise the disk by its slots.
-    drop((agents, third));
+    drop(agents);
     disk.write_all_at(&[0xa5; RECORD_BYTES], 0).unwrap();
-    lab.write_config("config", &next);
     let mut agents = [1, 2].map(|node| lab.start(node));
     agents.iter_mut().for_each(|agent| _ = agent.wait_line("Opened the gate"));
     wait_until("the header is written again", || signed(&disk, 0));

@@ -32,10 +32,6 @@ impl Qdisk for qdisk::Qdisk {
     fn read(&mut self, image: &mut Image, nodes: NodeSet) -> Result<(), DiskError> {
         Ok(self.read_image_of(image, nodes)?)
     }
-
-    fn use_key(&mut self, key: Option<Key>, demanded: bool) {
-        qdisk::Qdisk::use_key(self, key, demanded);
-    }
 }
 
 /// A quorum disk in a file that represents a partition of an emulated LUN. Writes respect the reservation of that LUN.
@@ -65,10 +61,6 @@ impl Qdisk for OnLun {
 
     fn read(&mut self, image: &mut Image, nodes: NodeSet) -> Result<(), DiskError> {
         Qdisk::read(&mut self.file, image, nodes)
-    }
-
-    fn use_key(&mut self, key: Option<Key>, demanded: bool) {
-        self.file.use_key(key, demanded);
     }
 }
 
@@ -334,7 +326,7 @@ mod tests {
             votes: 1,
             disk_interval_ms: 500,
             nodes: NodeSet(1),
-            key: None,
+            key: Key::new(&[9; 32]),
         };
         let find = || labelled(&expect, &["data.img"], Some(&folder));
         assert_eq!(find().unwrap_err().kind(), io::ErrorKind::NotFound);

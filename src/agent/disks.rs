@@ -7,7 +7,7 @@ use std::io;
 
 use super::multipath::Multipath;
 use super::worker::Worker;
-use crate::base::{Key, NodeSet};
+use crate::base::NodeSet;
 use crate::cluster::event::Op;
 use crate::disk::{DiskError, Image, Slot};
 use crate::drv::clock;
@@ -20,8 +20,6 @@ pub trait Qdisk: Send {
     fn write_slot(&mut self, slot: &Slot) -> Result<(), DiskError>;
     /// Rewrites a damaged header of the disk with this uuid.
     fn write_header(&mut self, uuid: u128) -> Result<(), DiskError>;
-    /// Sets the key that signs writes. With `demanded`, reads refuse records that are not signed with it.
-    fn use_key(&mut self, key: Option<Key>, demanded: bool);
     /// Reads and decodes the records of these nodes in one read.
     fn read(&mut self, image: &mut Image, nodes: NodeSet) -> Result<(), DiskError>;
 }
@@ -44,8 +42,6 @@ pub struct QdiskJob {
     pub op: Op,
     /// Latest start time.
     pub not_after_ms: u64,
-    /// The signing key of the disk, and whether reads require it.
-    pub key: (Option<Key>, bool),
     /// The operation.
     pub what: QdiskWork,
 }
@@ -129,16 +125,10 @@ fn run_qdisk(
     opener: &mut Opener<dyn Qdisk>,
     now_ms: fn() -> u64,
 ) -> QdiskDone {
-    let QdiskJob { op, not_after_ms, key: (key, demanded), what } = job;
+    let QdiskJob { op, not_after_ms, what } = job;
     // Read the clock after opening the device, which may block too.
     let opened = open(device, opener).map_err(|_| DiskError::Absent);
-    let result = opened.and_then(|device| {
-        if now_ms() > not_after_ms {
-            return Err(DiskError::Stale);
-        }
-        device.use_key(key, demanded);
-        Ok(device)
-    });
+    let result = opened.and_then(|device| if now_ms() > not_after_ms { Err(DiskError::Stale) } else { Ok(device) });
     let (result, slot, image) = match (what, result) {
         (QdiskWork::WriteSlot(slot), Ok(device)) => (device.write_slot(&slot), Some(slot), None),
         (QdiskWork::WriteHeader(uuid), Ok(device)) => (device.write_header(uuid), None, None),
@@ -251,7 +241,6 @@ mod tests {
         fn write_header(&mut self, _: u128) -> Result<(), DiskError> {
             self.result
         }
-        fn use_key(&mut self, _: Option<Key>, _: bool) {}
         fn read(&mut self, image: &mut Image, _: NodeSet) -> Result<(), DiskError> {
             if self.is_qdisk {
                 image.header = Ok(HeaderFacts { uuid: 1, adopted: false });
@@ -264,7 +253,7 @@ mod tests {
     fn on_qdisk(disk: FakeQdisk, not_after_ms: u64, what: QdiskWork) -> (Result<(), DiskError>, bool) {
         let mut device: Option<Box<dyn Qdisk>> = Some(Box::new(disk));
         let mut opener: Opener<dyn Qdisk> = Box::new(|| unreachable!());
-        let job = QdiskJob { op: 7, not_after_ms, key: (None, false), what };
+        let job = QdiskJob { op: 7, not_after_ms, what };
         (run_qdisk(job, &mut device, &mut opener, || 100).result, device.is_some())
     }
 

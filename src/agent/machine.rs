@@ -8,7 +8,7 @@ use super::peers::Peers;
 use super::spaces::Spaces;
 use super::workload::Workload;
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{Incarnation, Key, NodeId, NodeSet, ViewId};
+use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
 use crate::cluster::event::SelfFence;
 use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
@@ -51,8 +51,6 @@ pub struct Machine {
     pub peers: Peers,
     /// The quorum disk's thread.
     pub qdisk: Option<QdiskThread>,
-    /// The signing key of the quorum disk, and the time from which reads require it.
-    pub disk_key: (Option<Key>, u64),
     /// The image buffer, unless the thread has it.
     pub image: Option<Box<Image>>,
     /// The slot buffer, unless the thread has it.
@@ -150,8 +148,7 @@ impl Machine {
 
     /// Submits a job. If the thread is busy, takes back its buffer.
     fn submit_qdisk(&mut self, op: Op, not_after_ms: u64, what: QdiskWork) -> bool {
-        let (key, demanded_ms) = &self.disk_key;
-        let job = QdiskJob { op, not_after_ms, key: (key.clone(), clock::boottime_ms() >= *demanded_ms), what };
+        let job = QdiskJob { op, not_after_ms, what };
         let back = match &self.qdisk {
             Some(thread) => thread.submit(job).err(),
             None => Some(job),
@@ -222,7 +219,6 @@ mod tests {
             boot_id,
             peers: Peers::bind(&cluster, node, Nonce(1)).unwrap(),
             qdisk: None,
-            disk_key: (None, 0),
             image: None,
             slot: None,
             spaces: None,

@@ -36,7 +36,7 @@ use super::workload::Workload;
 use super::{devices, early, memory, watchdog};
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
-use crate::base::{Incarnation, Key, NodeId, Nonce, SpaceError};
+use crate::base::{Incarnation, NodeId, Nonce, SpaceError};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
@@ -178,7 +178,6 @@ impl Agent {
             boot_id,
             peers,
             qdisk,
-            disk_key: (signing_key(&cluster), 0),
             image: Some(empty_image()),
             slot: Some(empty_slot(&cluster, node)),
             spaces,
@@ -504,11 +503,6 @@ impl Agent {
             }
         }
     }
-}
-
-/// The key that signs the quorum disk.
-fn signing_key(cluster: &Cluster) -> Option<Key> {
-    cluster.qdisk.as_ref()?.signing_key.as_ref().map(Key::new)
 }
 
 /// Allocated at start, because it is too large for a thread's stack.

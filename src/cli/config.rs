@@ -230,9 +230,9 @@ impl ConfigCommand {
 
     fn import(&self) -> Result<Exit, Failure> {
         let [path] = self.files(&["--output", "--address", "--data", "--qdisk", "--new-key"])?;
-        let key = self.new_key.then(file::new_key);
-        let given =
-            Given { address: &self.address, data: &self.data, qdisk: self.qdisk.as_deref(), key: key.as_deref() };
+        let keys = self.new_key.then(|| [file::new_key(), file::new_key()]);
+        let keys = keys.as_ref().map(|keys| keys.each_ref().map(String::as_str));
+        let given = Given { address: &self.address, data: &self.data, qdisk: self.qdisk.as_deref(), keys };
         let told = |why: &dyn Display| format!("{}: {why}", path.display());
         let file = File::open(path).map_err(|error| (Exit::Config, told(&error)))?;
         let imported = import(&mut BufReader::new(file), &given).map_err(|(exit, why)| (exit, told(&why)))?;

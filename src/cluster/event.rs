@@ -344,7 +344,7 @@ pub struct QdiskSettings {
     pub votes: u16,
     /// Score that a node needs to use these votes.
     pub min_score: u16,
-    /// Check value of the key that signs the disk; 0 if it is not signed.
+    /// Check value of the key that signs the disk.
     pub key_check: u32,
 }
 
@@ -371,7 +371,7 @@ impl Settings {
             qdisk: cluster.qdisk.as_ref().map(|qdisk| QdiskSettings {
                 votes: qdisk.votes,
                 min_score: qdisk.min_score,
-                key_check: qdisk.signing_key.as_ref().map_or(0, |key| key_check(key).max(1)),
+                key_check: key_check(&qdisk.signing_key),
             }),
             // With watchdog fencing, the core sends no commands to the data disks.
             data_disks: if cluster.fencing.watchdog.is_none() { cluster.data.len() as u8 } else { 0 },
@@ -392,7 +392,7 @@ impl Settings {
         next.config_version > self.config_version
             && next.nodes.contains(me)
             && self.cluster == next.cluster
-            && self.qdisk.is_some() == next.qdisk.is_some()
+            && self.qdisk.map(|qdisk| qdisk.key_check) == next.qdisk.map(|qdisk| qdisk.key_check)
             && self.data_disks == next.data_disks
             && self.shares_lun == next.shares_lun
             && self.fencing == next.fencing

@@ -8,7 +8,7 @@ use super::refusal::{CheckError, refuse};
 use super::service::Services;
 use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Payload, Qdisk, TIMING, Timing, check, defaults};
 use crate::base::limits::NODES_MAX;
-use crate::base::{ClusterId, NodeId};
+use crate::base::{ClusterId, Key, NodeId};
 
 /// Timing for loopback clusters, the demo and the lab's VMs: nothing stalls there by accident, and tests have to wait out the
 /// timeouts.
@@ -26,7 +26,7 @@ pub struct Loopback<'a> {
     pub nodes: u8,
     /// Node n listens on 127.0.0.1, port `first_port + n - 1`.
     pub first_port: u16,
-    /// HMAC key.
+    /// The cluster's key. That of the quorum disk is derived from it.
     pub key: [u8; 32],
     /// File of the data disk.
     pub data: &'a str,
@@ -60,7 +60,7 @@ impl Loopback<'_> {
                 min_score: 0,
                 reboot_on_low_score: false,
                 heuristics: Vec::new(),
-                signing_key: None,
+                signing_key: Key::new(&self.key).tag(&[b"quorum disk"]),
             }),
             None => None,
         };

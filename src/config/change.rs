@@ -38,6 +38,9 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
     match (&before.qdisk, &after.qdisk) {
         (None, None) => {}
         (Some(old), Some(new)) if (&old.device, &old.label) == (&new.device, &new.label) => {
+            if old.signing_key != new.signing_key {
+                return refuse!("qdisk.signing_key"; "the quorum disk is signed with a different key"; "keep the present key, or stop all nodes, format the disk with the new one, and boot them from new images");
+            }
             if old.votes != new.votes {
                 let (old, new) = (old.votes, new.votes);
                 if after.node_votes() <= u32::from(old) {

@@ -16,13 +16,17 @@ use crate::base::limits::{DATA_DISKS_MAX, NODES_MAX};
 
 /// The key in the project's example files. It is public, so it protects nothing.
 pub const EXAMPLE_KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
+/// The quorum disk's key in the example files.
+pub const EXAMPLE_SIGNING_KEY: [u8; 32] = *b"lab-disk-key-not-for-production!";
 
-/// Refuses the example key. Not part of [`cluster`]: a cluster that already runs with it must still boot.
+/// Refuses the example keys. Not part of [`cluster`], because the embedded default has them.
 pub fn secret_key(cluster: &Cluster) -> Result<(), CheckError> {
-    if cluster.key == EXAMPLE_KEY {
-        return refuse!("cluster.key"; "this is the public key of the example files"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
-    }
-    Ok(())
+    let place = match &cluster.qdisk {
+        _ if cluster.key == EXAMPLE_KEY => "cluster.key",
+        Some(qdisk) if qdisk.signing_key == EXAMPLE_SIGNING_KEY => "qdisk.signing_key",
+        _ => return Ok(()),
+    };
+    refuse!("{place}"; "this is the public key of the example files"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'")
 }
 
 /// Checks a whole configuration, and returns the first mistake.
@@ -189,9 +193,8 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
         report.note(refuse!("data"; "there is no [[data]] table, so an evicted node could not be fenced from anything"; "add one with the device of the shared storage, e.g. device = \"lun:0\""));
     }
     if let Some(qdisk) = &cluster.qdisk {
-        if let Some(key) = qdisk.signing_key
-            && ([[0; 32], EXAMPLE_KEY, cluster.key].contains(&key) || cluster.previous_key == Some(key))
-        {
+        let key = qdisk.signing_key;
+        if [[0; 32], EXAMPLE_KEY, cluster.key].contains(&key) || cluster.previous_key == Some(key) {
             report.note(refuse!("qdisk.signing_key"; "the key is all zeros, public, or the same as a key of [cluster]"; "write a key of its own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"));
         }
         report.note(device::check(&"qdisk.device", &qdisk.device));

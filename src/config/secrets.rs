@@ -10,8 +10,8 @@ pub fn encrypt(cluster: &mut Cluster, with: &Key, config: ConfigStamp) {
     if let Some(previous) = &mut cluster.previous_key {
         xor(previous, with.pad("previous_key", config));
     }
-    if let Some(signing_key) = cluster.qdisk.as_mut().and_then(|qdisk| qdisk.signing_key.as_mut()) {
-        xor(signing_key, with.pad("signing_key", config));
+    if let Some(qdisk) = &mut cluster.qdisk {
+        xor(&mut qdisk.signing_key, with.pad("signing_key", config));
     }
     if let Some(login) = &mut cluster.console.login {
         xor(&mut login.password.hash, with.pad("password", config));

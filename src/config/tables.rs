@@ -88,8 +88,8 @@ table! {
         reboot_on_low_score: bool = false;
         /// Tests that a node's score is made of.
         heuristics as "heuristic": Vec<Heuristic, HEURISTICS_MAX>;
-        /// Key that signs every record on the disk, 64 hex digits, not the cluster's key; see "A signed quorum disk".
-        signing_key: Option<[u8; 32]>;
+        /// Key that signs every record on the disk, 64 hex digits, made like `cluster.key` but different from it; see "The quorum disk's key".
+        signing_key: [u8; 32];
     }
 }
 

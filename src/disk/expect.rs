@@ -22,8 +22,8 @@ pub struct Expect {
     pub disk_interval_ms: u32,
     /// The configured nodes. Records of other nodes are ignored.
     pub nodes: NodeSet,
-    /// Signing key of the disk. Records without its signature are ignored. `None` if records are protected by their checksum only.
-    pub key: Option<Key>,
+    /// Signing key of the disk. Records without its signature are ignored.
+    pub key: Key,
 }
 
 impl Expect {
@@ -37,7 +37,7 @@ impl Expect {
             votes: qdisk.votes,
             disk_interval_ms: cluster.timing.disk_interval_ms,
             nodes: cluster.nodes.iter().map(|node| node.id).collect(),
-            key: qdisk.signing_key.as_ref().map(Key::new),
+            key: Key::new(&qdisk.signing_key),
         })
     }
 

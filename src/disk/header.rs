@@ -135,7 +135,7 @@ pub fn identify(record: &Record, unit: Unit, expect: &Expect) -> Result<HeaderFa
     if header.votes != expect.votes || header.disk_interval_ms != expect.disk_interval_ms {
         return Err(HeaderFault::OtherSettings);
     }
-    verify(record, expect.key.as_ref()).map_err(|_| HeaderFault::Unsigned)?;
+    verify(record, &expect.key).map_err(|_| HeaderFault::Unsigned)?;
     Ok(HeaderFacts { uuid: header.uuid, adopted: header.adopted })
 }
 

@@ -2,10 +2,10 @@
 
 use super::layout::Unit;
 use super::record::{Record, first_record, verify};
-use super::slot::Owner;
+use super::slot::{Owner, Trust};
 use super::{Expect, HeaderFacts, Image, SlotRead, header, slot};
+use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
-use crate::base::{Key, NodeId};
 
 /// Decodes `bytes`, read from offset 0, into `image`.
 ///
@@ -14,11 +14,18 @@ use crate::base::{Key, NodeId};
 /// # Panics
 /// If `bytes` is shorter than `expect.read_len(unit)`.
 pub fn decode_image(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expect) {
-    decode_records(image, bytes, unit, expect);
+    assert!(bytes.len() >= expect.read_len(unit), "the quorum disk was read incompletely");
+    decode_header(image, record_at(bytes, 0), unit, expect);
+    let trust = Trust::Signed(&expect.key, image.header.map_or(0, |header| header.uuid));
+    for node in (0..NODES_MAX).filter_map(NodeId::from_index) {
+        let owner = Owner { cluster: expect.cluster, node };
+        let is_configured = expect.nodes.contains(node);
+        image.slots[node.index()] = if is_configured { resolve_at(bytes, unit, owner, trust) } else { SlotRead::Empty };
+    }
     find_identity(image, bytes, unit, expect);
 }
 
-/// If the header of a signed disk is damaged, takes the disk's uuid from its slots. The configuration has all other
+/// If the header is damaged, takes the disk's uuid from its slots. The configuration has all other
 /// fields of the header. `image` holds the records of `bytes`.
 ///
 /// # Panics
@@ -39,43 +46,28 @@ pub fn find_identity(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expec
 /// # Panics
 /// If `bytes` is shorter than `expect.read_len(unit)`.
 pub fn uuid_without_header(bytes: &[u8], unit: Unit, expect: &Expect) -> Option<u128> {
-    let key = expect.key.as_ref().filter(|key| verify(record_at(bytes, 0), Some(key)).is_err())?;
+    verify(record_at(bytes, 0), &expect.key).err()?;
     let slot = |node| {
         let [copy_a, copy_b] = copies_at(bytes, unit, node);
-        slot::consecutive(copy_a, copy_b, Owner { cluster: expect.cluster, node }, Some((key, 0)))
+        slot::consecutive(copy_a, copy_b, Owner { cluster: expect.cluster, node }, Trust::Signed(&expect.key, 0))
     };
     let named = expect.nodes.iter().filter_map(slot).map(|slot| (slot.incarnation, slot.disk));
     named.filter(|(_, uuid)| *uuid != 0).max_by_key(|(incarnation, _)| *incarnation).map(|(_, uuid)| uuid)
 }
 
-/// The first step of [`decode_image`]: decodes each record on its own.
-///
-/// # Panics
-/// If `bytes` is shorter than `expect.read_len(unit)`.
-pub fn decode_records(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expect) {
-    assert!(bytes.len() >= expect.read_len(unit), "the quorum disk was read incompletely");
-    let key = expect.key.as_ref();
-    image.header = header::identify(record_at(bytes, 0), unit, expect);
-    image.header_damaged = verify(record_at(bytes, 0), key).is_err();
-    let uuid = image.header.map_or(0, |header| header.uuid);
-    for node in (0..NODES_MAX).filter_map(NodeId::from_index) {
-        let index = node.index();
-        if !expect.nodes.contains(node) {
-            image.slots[index] = SlotRead::Empty;
-            continue;
-        }
-        let owner = Owner { cluster: expect.cluster, node };
-        image.slots[index] = resolve_at(bytes, unit, owner, key.map(|key| (key, uuid)));
-    }
+/// The first step of [`decode_image`].
+pub fn decode_header(image: &mut Image, record: &Record, unit: Unit, expect: &Expect) {
+    image.header = header::identify(record, unit, expect);
+    image.header_damaged = image.header.is_err() && verify(record, &expect.key).is_err();
 }
 
-/// Decodes the slot of one node in a read from offset 0. `signed` is as for `slot::resolve`.
+/// Decodes the slot of one node in a read from offset 0.
 ///
 /// # Panics
 /// If `bytes` ends before the node's records.
-pub fn resolve_at(bytes: &[u8], unit: Unit, owner: Owner, signed: Option<(&Key, u128)>) -> SlotRead {
+pub fn resolve_at(bytes: &[u8], unit: Unit, owner: Owner, trust: Trust<'_>) -> SlotRead {
     let [copy_a, copy_b] = copies_at(bytes, unit, owner.node);
-    slot::resolve(copy_a, copy_b, owner, signed)
+    slot::resolve(copy_a, copy_b, owner, trust)
 }
 
 fn copies_at(bytes: &[u8], unit: Unit, node: NodeId) -> [&Record; 2] {

@@ -63,7 +63,7 @@ pub struct Slot {
     pub score: u16,
     /// Status bits.
     pub standing: Standing,
-    /// UUID of the disk if it is signed, otherwise 0. It makes the slot invalid on any other disk, and identifies the disk when its header
+    /// UUID of the disk. It makes the slot invalid on any other disk, and identifies the disk when its header
     /// is damaged.
     pub disk: u128,
 }

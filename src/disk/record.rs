@@ -12,7 +12,7 @@ pub type Record = [u8; RECORD_BYTES];
 /// Offset of the checksum, which covers everything before it.
 pub(super) const CRC_OFFSET: usize = RECORD_BYTES - 4;
 
-/// Offset of the signature, which covers everything before it. All zeros if the disk has no key.
+/// Offset of the signature, which covers everything before it.
 const TAG_OFFSET: usize = CRC_OFFSET - TAG_BYTES;
 
 /// The format version. Readers check it before any other field.
@@ -27,7 +27,7 @@ pub enum RecordError {
     Version(u16),
     /// A torn write or corruption. Read again; never act on the contents.
     Crc,
-    /// The checksum is right but the signature is not: forged, or written before the disk had this key.
+    /// The checksum is right but the signature is not: forged, or signed with a different key.
     Tag,
     /// The disk returned another record: a misdirected read or write.
     Misdirected {
@@ -89,9 +89,9 @@ pub fn sign(record: &mut Record, key: &Key) {
     seal(record);
 }
 
-/// Verifies the signature. Without a key, every record passes.
-pub fn verify(record: &Record, key: Option<&Key>) -> Result<(), RecordError> {
-    let signed = key.is_none_or(|key| key.verifies(&[&record[..TAG_OFFSET]], &record[TAG_OFFSET..CRC_OFFSET]));
+/// Verifies the signature.
+pub fn verify(record: &Record, key: &Key) -> Result<(), RecordError> {
+    let signed = key.verifies(&[&record[..TAG_OFFSET]], &record[TAG_OFFSET..CRC_OFFSET]);
     if signed { Ok(()) } else { Err(RecordError::Tag) }
 }
 

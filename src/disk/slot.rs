@@ -59,6 +59,15 @@ pub struct Owner {
     pub node: NodeId,
 }
 
+/// The copies of a slot that a reader accepts.
+#[derive(Debug, Clone, Copy)]
+pub enum Trust<'a> {
+    /// Those that are signed with the key, for the disk with this uuid. With 0, for any disk: the header is damaged.
+    Signed(&'a Key, u128),
+    /// All that have a valid checksum. Only for tools that show a disk without its configuration.
+    Unverified,
+}
+
 /// The copy, 0 or 1, that a write with this sequence number goes to.
 pub const fn copy_of(sequence: u64) -> u8 {
     (sequence & 1) as u8
@@ -167,10 +176,9 @@ fn accepted(bytes: &SlotBytes) -> Result<Option<Proposal>, RecordError> {
 /// it did not write. So the newest write has to win, whichever machine made it. The two copies never have the same
 /// sequence number, because their parity differs.
 ///
-/// `signed` contains the disk's key and its uuid, or 0 if the header does not have one. A copy that is not signed with the key, or was
-/// signed for another disk, counts as damaged.
-pub fn resolve(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&Key, u128)>) -> SlotRead {
-    match (read_copy(copy_a, 0, owner, signed), read_copy(copy_b, 1, owner, signed)) {
+/// A copy that `trust` does not accept counts as damaged.
+pub fn resolve(copy_a: &Record, copy_b: &Record, owner: Owner, trust: Trust<'_>) -> SlotRead {
+    match (read_copy(copy_a, 0, owner, trust), read_copy(copy_b, 1, owner, trust)) {
         (Ok(a), Ok(b)) => {
             SlotRead::Valid(if (a.incarnation, a.sequence) > (b.incarnation, b.sequence) { a } else { b })
         }
@@ -179,25 +187,25 @@ pub fn resolve(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&
         // The very first write goes to copy B. If it was torn and A is blank, no write ever completed.
         (Err(_), Err(RecordError::Magic | RecordError::Crc | RecordError::Tag)) if is_blank(copy_a) => SlotRead::Empty,
         // The first write goes to copy B, so if B is blank, the owner cannot have written A.
-        (Err(_), Err(_)) if is_blank(copy_b) && signed.is_some() => SlotRead::Empty,
+        (Err(_), Err(_)) if is_blank(copy_b) => SlotRead::Empty,
         (Err(_), Err(_)) => SlotRead::Unreadable,
     }
 }
 
-/// The newest copy, if both are valid and come from two consecutive writes. `signed` is as for [`resolve`].
+/// The newest copy, if both are valid and come from two consecutive writes.
 ///
 /// A node reads the disk between two writes. If it finds one that is not its own, it stops writing, and leaves a gap in
 /// its sequence. So a disk that its path leads to by mistake gets this pair only if the read between the two writes
 /// goes to the right disk again. A new incarnation continues the sequence.
-pub fn consecutive(copy_a: &Record, copy_b: &Record, owner: Owner, signed: Option<(&Key, u128)>) -> Option<Slot> {
-    let (a, b) = (read_copy(copy_a, 0, owner, signed).ok()?, read_copy(copy_b, 1, owner, signed).ok()?);
+pub fn consecutive(copy_a: &Record, copy_b: &Record, owner: Owner, trust: Trust<'_>) -> Option<Slot> {
+    let (a, b) = (read_copy(copy_a, 0, owner, trust).ok()?, read_copy(copy_b, 1, owner, trust).ok()?);
     let is_pair = a.disk == b.disk && a.sequence.abs_diff(b.sequence) == 1;
     is_pair.then_some(if a.sequence > b.sequence { a } else { b })
 }
 
-fn read_copy(record: &Record, copy: u8, owner: Owner, signed: Option<(&Key, u128)>) -> Result<Slot, RecordError> {
+fn read_copy(record: &Record, copy: u8, owner: Owner, trust: Trust<'_>) -> Result<Slot, RecordError> {
     let slot = decode(record, owner, copy)?;
-    let Some((key, uuid)) = signed else { return Ok(slot) };
-    verify(record, Some(key))?;
+    let Trust::Signed(key, uuid) = trust else { return Ok(slot) };
+    verify(record, key)?;
     if uuid == 0 || slot.disk == uuid { Ok(slot) } else { Err(RecordError::Tag) }
 }

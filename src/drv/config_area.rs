@@ -143,7 +143,7 @@ mod tests {
             votes: 1,
             disk_interval_ms: 500,
             nodes: NodeSet::EMPTY,
-            key: None,
+            key: Key::new(&[9; 32]),
         }
     }
 

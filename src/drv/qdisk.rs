@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use super::block::{Access, AlignedBuf, BlockError, BlockFile};
-use crate::base::{Key, NodeSet};
+use crate::base::NodeSet;
 use crate::disk::layout::RECORD_BYTES;
 use crate::disk::{Expect, Header, Image, Slot, Unit, decode_image, header, record, slot};
 
@@ -20,8 +20,6 @@ pub struct Qdisk {
     file: BlockFile,
     unit: Unit,
     expect: Expect,
-    /// Signs all writes. Whether reads require a signature is part of `expect`.
-    key: Option<Key>,
     /// Read buffer, from the header to the last record of the highest configured node.
     area: AlignedBuf,
     /// Write buffer of one [`Unit`]. The bytes after the record are zero.
@@ -38,20 +36,7 @@ impl Qdisk {
     pub fn on(file: BlockFile, expect: Expect) -> Result<Qdisk, BlockError> {
         let unit = file.unit()?;
         let area = AlignedBuf::zeroed(expect.read_len(unit));
-        let key = expect.key.clone();
-        Ok(Qdisk { file, unit, expect, key, area, record: AlignedBuf::zeroed(unit.bytes()) })
-    }
-
-    /// Sets the key that signs writes. With `demanded`, reads require it too.
-    pub fn use_key(&mut self, key: Option<Key>, demanded: bool) {
-        self.expect.key = key.clone().filter(|_| demanded);
-        self.key = key;
-    }
-
-    fn sign(&mut self) {
-        if let Some(key) = &self.key {
-            record::sign(record_mut(&mut self.record), key);
-        }
+        Ok(Qdisk { file, unit, expect, area, record: AlignedBuf::zeroed(unit.bytes()) })
     }
 
     /// The underlying file.
@@ -67,7 +52,7 @@ impl Qdisk {
     pub fn write_slot(&mut self, slot: &Slot) -> Result<(), BlockError> {
         assert_eq!(slot.cluster, self.expect.cluster, "the slot belongs to another cluster");
         let copy = slot::encode(slot, record_mut(&mut self.record));
-        self.sign();
+        record::sign(record_mut(&mut self.record), &self.expect.key);
         self.file.write_at(&self.record, self.unit.slot_offset(slot.node, copy) as u64)
     }
 
@@ -82,7 +67,7 @@ impl Qdisk {
         let header = Header { cluster, cluster_name, label, uuid, votes, disk_interval_ms, created_s, host, adopted };
         self.record.fill(0);
         header::encode(&header, self.unit, record_mut(&mut self.record));
-        self.sign();
+        record::sign(record_mut(&mut self.record), &self.expect.key);
         self.file.write_at(&self.record, 0)
     }
 

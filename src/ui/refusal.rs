@@ -13,7 +13,6 @@ use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::ServiceRefused;
 use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Stage;
-use crate::disk::Standing;
 
 /// Why this agent refuses the request; `None` if it carries it out.
 pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {

@@ -540,8 +540,8 @@ impl Display for Plain<HeaderFault> {
             ),
             HeaderFault::Corrupt => f.write_str("its header is damaged. Reformat it with `quorate qdisk format`"),
             HeaderFault::Unsigned => f.write_str(
-                "nothing on it is signed with this node's qdisk.signing_key. If other nodes use the disk, they have another key: give this node their \
-                 configuration. If the disk was never signed, apply the configuration without signing_key first, and then with it",
+                "nothing on it is signed with this node's qdisk.signing_key. If other nodes use the disk, they have a different key: give this node their \
+                 configuration. Otherwise format it with `quorate qdisk format`",
             ),
             HeaderFault::Version(version) => {
                 write!(f, "its format version {version} is not supported by this version. Run one version on all nodes")

@@ -111,9 +111,12 @@ pub fn slot(id: u8, sequence: u64) -> Slot {
         hears: nodes(&[1, 2, 3]),
         score: 2,
         standing: Standing::WARM | Standing::REGISTERED | Standing::QUORATE | Standing::QDISK_OK,
-        disk: 0,
+        disk: header().uuid,
     }
 }
+
+/// The key that signs the quorum disk.
+pub const DISK_KEY: [u8; 32] = [7; 32];
 
 pub fn header() -> Header {
     Header {
@@ -138,7 +141,7 @@ pub fn expect(nodes: NodeSet) -> Expect {
         votes: header.votes,
         disk_interval_ms: header.disk_interval_ms,
         nodes,
-        key: None,
+        key: quorate::base::Key::new(&DISK_KEY),
     }
 }
 

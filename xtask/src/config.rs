@@ -10,7 +10,7 @@ use quorate::base::ClusterId;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::cli::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
-use quorate::config::check::EXAMPLE_KEY;
+use quorate::config::check::{EXAMPLE_KEY, EXAMPLE_SIGNING_KEY};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, Demand, Payload, TIMING, Timing, blob, check, defaults};
 use quorate::drv::clock;
@@ -46,9 +46,10 @@ impl Config {
     }
 
     fn parse(path: PathBuf, mut written: String) -> Result<Self> {
-        let example = hex(EXAMPLE_KEY);
-        if written.contains(&example) {
-            written = written.replace(&example, &own_key()?);
+        for (example, file) in [(hex(EXAMPLE_KEY), "cluster.key"), (hex(EXAMPLE_SIGNING_KEY), "qdisk.key")] {
+            if written.contains(&example) {
+                written = written.replace(&example, &own_key(file)?);
+            }
         }
         let cluster = text::cluster(&written).with_context(|| path.display().to_string())?;
         Ok(Self { path, cluster, damaged: false })
@@ -196,18 +197,10 @@ impl Config {
     /// Formats the quorum disk of this cluster in a file behind a LUN. With the option `--adopt`, nodes may count it
     /// from their first boot.
     pub fn format_qdisk(&self, file: &Path, options: &[&str]) -> Result<String> {
-        let cluster = self.cluster()?;
-        let qdisk = cluster.qdisk.as_ref().context("this configuration has no quorum disk")?;
-        let (id, votes) = (cluster.id.0.to_string(), qdisk.votes.to_string());
-        let interval = cluster.timing.disk_interval_ms.to_string();
-        let words = ["--device", &file.display().to_string(), "--label", &qdisk.label, "--cluster", &cluster.name]
-            .map(str::to_owned)
-            .into_iter()
-            .chain(["--cluster-id".into(), id, "--votes".into(), votes, "--interval".into(), interval])
-            .chain(["--yes".into()])
-            .chain(options.iter().map(|&option| option.into()));
-        let words: Vec<String> = words.collect();
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let mut config = tempfile::NamedTempFile::new()?;
+        config.write_all(&Self { damaged: false, ..self.clone() }.blob()?)?;
+        let (config_path, device) = (config.path().display().to_string(), file.display().to_string());
+        let words = [&["--config", &config_path, "--device", &device, "--yes"], options].concat();
         // Uses the arguments of the command line, so that the trial covers the same code as an administrator's command.
         let command = FormatCommand::from_args(&["quorate", "qdisk", "format"], &words)
             .map_err(|exit| anyhow::anyhow!("quorate qdisk format: {}", exit.output))?;
@@ -219,10 +212,10 @@ impl Config {
     }
 }
 
-/// The key of this machine's clusters, which replaces the public example key. It is generated only once, so the same
+/// A key of this machine's clusters, which replaces a public example key. It is generated only once, so the same
 /// sources produce the same image.
-fn own_key() -> Result<String> {
-    let path = paths::target().join("cluster.key");
+fn own_key(file: &str) -> Result<String> {
+    let path = paths::target().join(file);
     if !path.exists() {
         fs::create_dir_all(paths::target())?;
         // Readable only by its owner, and created atomically in case another process generates a key at the same time.

@@ -1,6 +1,6 @@
 //! Switches the agent to the active configuration, and exchanges configurations with peers.
 
-use super::{Agent, signing_key};
+use super::Agent;
 use crate::agent::leaving::Leaving;
 use crate::agent::watchdog;
 use crate::base::{NodeId, NodeSet};
@@ -9,9 +9,6 @@ use crate::cluster::event::Event;
 use crate::config::change;
 use crate::drv::clock;
 use crate::wire::Message;
-
-/// Grace period after a signing key is configured before quorum disk reads require signatures.
-const SIGNED_AFTER_MS: u64 = 10_000;
 
 impl Agent {
     /// Follows a configuration switch by the core. Runs before the core's actions are executed.
@@ -23,11 +20,6 @@ impl Agent {
         let Some(now) = configs.in_force(node) else { return };
         machine.peers.follow(now);
         machine.nodes = node.settings().nodes;
-        let disk_key = signing_key(now);
-        if machine.disk_key.0 != disk_key {
-            // Other nodes switch a moment later, and do not sign until then.
-            machine.disk_key = (disk_key, clock::boottime_ms() + SIGNED_AFTER_MS);
-        }
         machine.turn_ms_max = u64::from(now.timing.heartbeat_ms);
         if let Some(spaces) = &machine.spaces {
             spaces.follow(now);

@@ -125,12 +125,13 @@ impl ConfigCommand {
         let mut running =
             Box::new(running.map_err(|error| (Exit::Config, format!("the agent's configuration: {error}")))?);
         let mut key_check = 0;
-        if let Some(qdisk) = running.qdisk.as_mut().filter(|qdisk| qdisk.signing_key.is_some()) {
+        if let Some(qdisk) = &mut running.qdisk {
             let shown = self.fetch("qdisk")?;
-            let id = shown.lines().find_map(|line| line.strip_prefix("Signed: yes, key id ")?.parse().ok());
+            let id = shown.lines().find_map(|line| line.strip_prefix("Key id: ")?.parse().ok());
             key_check = id.ok_or((Exit::Config, "the agent runs another version".to_owned()))?;
-            if Settings::from_cluster(next).qdisk.is_some_and(|next| next.key_check == key_check) {
-                qdisk.signing_key = next.qdisk.as_ref().and_then(|next| next.signing_key);
+            let is_same = Settings::from_cluster(next).qdisk.is_some_and(|next| next.key_check == key_check);
+            if let Some(next) = next.qdisk.as_ref().filter(|_| is_same) {
+                qdisk.signing_key = next.signing_key;
             }
         }
         for key in [next.key, next.previous_key.unwrap_or(ANY), ANY] {

@@ -45,7 +45,7 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
     let (old, new) = (flat(before), flat(after));
     let mut found = Vec::new();
     let password = |cluster: &Cluster| cluster.console.login.as_ref().map(|login| login.password.clone());
-    let signing = |cluster: &Cluster| cluster.qdisk.as_ref().and_then(|qdisk| qdisk.signing_key);
+    let signing = |cluster: &Cluster| cluster.qdisk.as_ref().map(|qdisk| qdisk.signing_key);
     // A secret present in only one configuration is reported by the key-by-key comparison.
     let secrets = [
         ("cluster.key", before.key != after.key),

@@ -27,8 +27,8 @@ pub struct Given<'a> {
     pub data: &'a [String],
     /// The quorum disk's device.
     pub qdisk: Option<&'a str>,
-    /// The cluster's key.
-    pub key: Option<&'a str>,
+    /// The cluster's key and that of the quorum disk.
+    pub keys: Option<[&'a str; 2]>,
 }
 
 /// The result.
@@ -192,6 +192,16 @@ impl<'a> Import<'a> {
         }
     }
 
+    /// Writes a secret key, or a comment that tells how to make one.
+    fn secret(&mut self, table: &str, key: &str, value: Option<&str>) {
+        let Some(value) = value else {
+            self.line("# Make one: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            self.line(&format!("# {key} = \"64 hex digits\""));
+            return self.blank.push(format!("{table}.{key} (--new-key)"));
+        };
+        self.text_key(key, value);
+    }
+
     fn text_key(&mut self, key: &str, value: &str) {
         self.key(key, &Text(value));
     }
@@ -270,14 +280,7 @@ impl<'a> Import<'a> {
         }
         let version = self.number(top, "config_version");
         self.number_key("version", version);
-        match self.given.key {
-            Some(key) => self.text_key("key", key),
-            None => {
-                self.line("# Make one: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
-                self.line("# key = \"64 hex digits\"");
-                self.blank.push("cluster.key (--new-key)".into());
-            }
-        }
+        self.secret("cluster", "key", self.given.keys.map(|[key, _]| key));
         let Some(cman) = cman else { return };
         if let Some(port) = self.number(cman, "port") {
             self.number_key("port", Some(port));
@@ -323,6 +326,7 @@ impl<'a> Import<'a> {
             (None, None) => self.text_key("device", &format!("label:{label}")),
         }
         self.text_key("label", label);
+        self.secret("qdisk", "signing_key", self.given.keys.map(|[_, key]| key));
         if self.number(disk, "votes").is_some() {
             let (votes, others) = qdisk_votes(disk, nodes);
             if others {

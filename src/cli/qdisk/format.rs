@@ -26,7 +26,7 @@ use crate::ui::words::Count;
 const INTERVALS_WATCHED: u32 = 3;
 /// Longest interval that is accepted from a header, in milliseconds.
 const INTERVAL_MS_MAX: u32 = 20_000;
-/// Default interval, in milliseconds.
+/// The interval that is assumed without a header, in milliseconds.
 const INTERVAL_MS_DEFAULT: u32 = 500;
 /// Size of each zeroing write in bytes: a multiple of every `Unit`.
 const ZEROS_BYTES: usize = 64 * 1024;
@@ -41,7 +41,7 @@ pub struct Wanted {
     /// The new header.
     pub header: Header,
     /// Signs the header: `qdisk.signing_key` of the configuration.
-    pub key: Option<Key>,
+    pub key: Key,
     /// Overwrite existing data.
     pub force: bool,
 }
@@ -167,51 +167,37 @@ impl fmt::Display for FormatError {
 impl std::error::Error for FormatError {}
 
 impl Wanted {
-    /// Takes the command-line options and fills in missing ones from the configuration.
+    /// Takes the parameters from the configuration. Options override its device and label.
     pub fn from_command(command: &FormatCommand) -> Result<Wanted, FormatError> {
-        let config = command.config.as_deref().map(load).transpose()?;
-        let qdisk = config.as_ref().and_then(|config| config.qdisk.as_ref());
-        if config.is_some() && qdisk.is_none() {
-            return Err(FormatError::Usage("this configuration has no quorum disk; give all options".into()));
-        }
-        let missing = |option: &str| FormatError::Usage(format!("{option} is missing (or --config)"));
-        let device = match (&command.device, qdisk) {
-            (Some(device), _) => device.as_str(),
-            // A disk has no label before it is formatted.
-            (None, Some(qdisk)) if qdisk.device.starts_with("label:") => {
-                return Err(FormatError::Usage(
-                    "the configuration finds the disk by its label, which it does not have yet; use --device".into(),
-                ));
-            }
-            (None, Some(qdisk)) => qdisk.device.as_str(),
-            (None, None) => return Err(missing("--device")),
+        let config = load(&command.config)?;
+        let Some(qdisk) = &config.qdisk else {
+            return Err(FormatError::Usage(format!("{} has no [qdisk] table; add one", command.config.display())));
         };
+        // A disk has no label before it is formatted.
+        if command.device.is_none() && qdisk.device.starts_with("label:") {
+            return Err(FormatError::Usage(
+                "the configuration finds the disk by its label, which it does not have yet; use --device".into(),
+            ));
+        }
+        let device = command.device.as_deref().unwrap_or(&qdisk.device);
         let device = find(device, &[], command.patience()).map_err(FormatError::Find)?;
-        if let Some(data) = config.iter().flat_map(|config| &config.data).find(|data| overlaps(&device, &data.device)) {
+        if let Some(data) = config.data.iter().find(|data| overlaps(&device, &data.device)) {
             return Err(FormatError::DataDisk(device, data.device.as_str().into()));
         }
-        let label = command.label.as_deref().or(qdisk.map(|qdisk| qdisk.label.as_str()));
-        let label = label.ok_or_else(|| missing("--label"))?;
-        let name = command.cluster.as_deref().or(config.as_ref().map(|config| config.name.as_str()));
-        let name = name.ok_or_else(|| missing("--cluster"))?;
-        let id = command.cluster_id.or(config.as_ref().map(|config| config.id.0));
-        let id = id.ok_or_else(|| missing("--cluster-id"))?;
-        let votes = command.votes.or(qdisk.map(|qdisk| qdisk.votes)).ok_or_else(|| missing("--votes"))?;
-        let interval = command.interval.or(config.as_ref().map(|config| config.timing.disk_interval_ms));
-        let long = |option: &str, text: &str| FormatError::Usage(format!("{option} `{text}` is too long"));
+        let label = command.label.as_deref().unwrap_or(&qdisk.label);
         let header = Header {
-            cluster: crate::base::ClusterId(id),
-            cluster_name: name.try_into().map_err(|_| long("--cluster", name))?,
-            label: label.try_into().map_err(|_| long("--label", label))?,
+            cluster: config.id,
+            cluster_name: config.name.clone(),
+            label: label.try_into().map_err(|_| FormatError::Usage(format!("--label `{label}` is too long")))?,
             uuid: new_uuid()?,
-            votes,
-            disk_interval_ms: interval.unwrap_or(INTERVAL_MS_DEFAULT),
+            votes: qdisk.votes,
+            disk_interval_ms: config.timing.disk_interval_ms,
             created_s: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
             host: this_host(),
             adopted: command.adopt,
         };
         header.check().map_err(|field| FormatError::Usage(format!("`{field}` is empty, zero or not printable")))?;
-        let key = qdisk.and_then(|qdisk| qdisk.signing_key.as_ref()).map(Key::new);
+        let key = Key::new(&qdisk.signing_key);
         Ok(Wanted { device, file_sector: 512, header, key, force: command.force })
     }
 }
@@ -380,9 +366,7 @@ fn write(wanted: &Wanted, file: &BlockFile, unit: Unit, wipe_tail: bool) -> Resu
     let mut record = AlignedBuf::zeroed(unit.bytes());
     let bytes: &mut [u8; RECORD_BYTES] = record.first_chunk_mut().expect("a unit is never smaller than a record");
     header::encode(&wanted.header, unit, bytes);
-    if let Some(key) = &wanted.key {
-        record::sign(bytes, key);
-    }
+    record::sign(bytes, &wanted.key);
     file.write_at(&record, 0)
 }
 

@@ -8,7 +8,7 @@ use argh::{ArgsInfo, FromArgs};
 /// Default disk timeout in seconds.
 const PATIENCE_S: u64 = 10;
 
-/// Create a quorum disk. Everything on the device is lost. Missing options are taken from the configuration.
+/// Create the quorum disk of a configuration. Everything on the device is lost.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
 #[argh(
     subcommand,
@@ -22,25 +22,13 @@ const PATIENCE_S: u64 = 10;
 pub struct FormatCommand {
     /// configuration, TOML or blob: the file that was built into the image
     #[argh(option)]
-    pub config: Option<PathBuf>,
-    /// block device or file, wwid:ID, lun:N, or an existing quorum disk's label:LABEL or uuid:UUID
+    pub config: PathBuf,
+    /// in place of qdisk.device: block device or file, wwid:ID, lun:N, or an existing quorum disk's label:LABEL or uuid:UUID
     #[argh(option)]
     pub device: Option<String>,
-    /// label, up to 64 printable characters without spaces
+    /// in place of qdisk.label: up to 64 printable characters without spaces
     #[argh(option)]
     pub label: Option<String>,
-    /// cluster id, 1..=65535, decimal or 0x...
-    #[argh(option, from_str_fn(number))]
-    pub cluster_id: Option<u16>,
-    /// cluster name
-    #[argh(option)]
-    pub cluster: Option<String>,
-    /// votes of the quorum disk
-    #[argh(option)]
-    pub votes: Option<u16>,
-    /// milliseconds between a node's writes (default 500)
-    #[argh(option)]
-    pub interval: Option<u32>,
     /// overwrite existing data, even a quorum disk in use; a mounted disk is still refused
     #[argh(switch)]
     pub force: bool,
@@ -126,14 +114,6 @@ fn seconds(text: &str) -> Result<u64, String> {
 
 pub(super) fn patience(timeout: Option<u64>) -> Duration {
     Duration::from_secs(timeout.unwrap_or(PATIENCE_S))
-}
-
-fn number(text: &str) -> Result<u16, String> {
-    let parsed = match text.strip_prefix("0x") {
-        Some(hex) => u16::from_str_radix(hex, 16),
-        None => text.parse(),
-    };
-    parsed.ok().filter(|&id| id != 0).ok_or_else(|| format!("`{text}` is not a cluster id: 1..=65535 or 0x1..=0xffff"))
 }
 
 impl FormatCommand {

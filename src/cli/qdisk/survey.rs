@@ -2,9 +2,11 @@
 
 use super::area::Area;
 use crate::base::{NodeId, NodeSet};
+use crate::disk::image::resolve_at;
 use crate::disk::record::{RecordError, first_record};
 use crate::disk::signature::at_start;
-use crate::disk::{Expect, Header, Image, SlotRead, Unit, decode_image, foreign, header};
+use crate::disk::slot::{Owner, Trust};
+use crate::disk::{Header, Image, SlotRead, Unit, foreign, header};
 use crate::ui::date::Date;
 
 /// The kind of a quorum disk.
@@ -65,20 +67,14 @@ impl Kind {
     }
 }
 
-/// The slots of a quorate disk, decoded using its own header.
+/// The slots of a quorate disk, decoded using its own header. Their signatures are not checked.
 pub fn image(area: &Area, header: &Header) -> Box<Image> {
     let mut image = Box::new(Image::empty());
-    let expect = Expect {
-        cluster: header.cluster,
-        cluster_name: header.cluster_name.clone(),
-        label: header.label.clone(),
-        votes: header.votes,
-        disk_interval_ms: header.disk_interval_ms,
-        nodes: NodeSet(u64::MAX),
-        key: None,
-    };
-    // In an `Area` the records are adjacent, whatever their distance on the disk.
-    decode_image(&mut image, &area.records, Unit::SMALLEST, &expect);
+    for node in NodeSet(u64::MAX).iter() {
+        let owner = Owner { cluster: header.cluster, node };
+        // In an `Area` the records are adjacent, whatever their distance on the disk.
+        image.slots[node.index()] = resolve_at(&area.records, Unit::SMALLEST, owner, Trust::Unverified);
+    }
     image
 }
 

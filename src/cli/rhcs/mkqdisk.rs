@@ -57,14 +57,13 @@ fn make(config: &Path, device: &str, label: &str) -> ExitCode {
         return refuse(
             TOOL,
             format_args!(
-                "{} does not exist, so cluster and votes are unknown. Use mkqdisk --config FILE, or quorate qdisk \
-                 format --device {device} --label {label} --cluster NAME --cluster-id ID --votes VOTES",
+                "{} does not exist, so the cluster and the disk's key are unknown. Use mkqdisk --config FILE -c ...",
                 config.display()
             ),
         );
     }
     let format = FormatCommand {
-        config: Some(config.into()),
+        config: config.into(),
         device: Some(device.into()),
         label: Some(label.into()),
         ..FormatCommand::default()

@@ -50,7 +50,7 @@ pub fn own_slot(cx: &Cx, state: &State, mut standing: Standing) -> Slot {
         hears: state.peers.hears(),
         score: cx.score.sum,
         standing,
-        disk: state.qdisk.signing_uuid(cx),
+        disk: state.qdisk.uuid(),
     }
 }
 

@@ -155,11 +155,9 @@ pub(super) fn qdisk_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Re
     writeln!(out, "Device: {}", configured.device)?;
     writeln!(out, "Label: {}", configured.label)?;
     writeln!(out, "UUID: {}{}", Uuid(qdisk.uuid), if qdisk.adopted { ", adopted" } else { ", not adopted yet" })?;
-    match Settings::from_cluster(snapshot.facts.cluster).qdisk.map_or(0, |qdisk| qdisk.key_check) {
-        0 => writeln!(out, "Signed: no")?,
-        // `config apply` reads this line.
-        check => writeln!(out, "Signed: yes, key id {check}")?,
-    }
+    // `config apply` reads this line.
+    let settings = Settings::from_cluster(snapshot.facts.cluster);
+    writeln!(out, "Key id: {}", settings.qdisk.map_or(0, |qdisk| qdisk.key_check))?;
     let counted = if snapshot.status.qdisk_votes.is_some() { "counted" } else { "not counted" };
     writeln!(out, "Votes: {}, {counted}", qdisk.votes)?;
     super::heuristics::score_line(snapshot, out)?;
@@ -191,7 +189,6 @@ pub(super) fn qdisk_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::R
         json.text("label", &configured.label)?;
         json.text("uuid", Uuid(qdisk.uuid))?;
         json.flag("adopted", qdisk.adopted)?;
-        json.flag("signed", configured.signing_key.is_some())?;
         json.number("votes", qdisk.votes)?;
         json.flag("counted", snapshot.status.qdisk_votes.is_some())?;
         json.number("score", snapshot.status.score)?;

@@ -1,11 +1,11 @@
 //! A read of the whole quorum disk, after a script of correct, misdirected, torn and corrupted writes.
 
 use quorate::base::limits::NODES_MAX;
-use quorate::base::{NodeId, NodeSet};
+use quorate::base::{Key, NodeId, NodeSet};
 use quorate::disk::layout::RECORD_BYTES;
-use quorate::disk::record::{Record, first_record};
+use quorate::disk::record::{Record, first_record, sign, verify};
 use quorate::disk::slot::{self, Owner};
-use quorate::disk::{Expect, Header, Image, SlotRead, Unit, decode_image, header};
+use quorate::disk::{Expect, Header, Image, Slot, SlotRead, Unit, decode_image, header};
 
 use crate::input::Input;
 use crate::record::{crc, seal};
@@ -26,9 +26,13 @@ pub fn golden_header() -> Header {
     }
 }
 
+fn key() -> Key {
+    Key::new(&[7; 32])
+}
+
 fn expect(nodes: NodeSet) -> Expect {
     let Header { cluster, cluster_name, label, votes, disk_interval_ms, .. } = golden_header();
-    Expect { cluster, cluster_name, label, votes, disk_interval_ms, nodes, key: None }
+    Expect { cluster, cluster_name, label, votes, disk_interval_ms, nodes, key: key() }
 }
 
 /// Runs the script on an empty disk, and checks the decoded result.
@@ -68,17 +72,17 @@ fn write(input: &mut Input<'_>, unit: Unit, disk: &mut [u8]) {
     match input.below(5) {
         0 => header::encode(&golden_header(), unit, &mut record),
         1..=3 => {
-            let slot = values::slot(input, node);
+            let slot = Slot { disk: golden_header().uuid, ..values::slot(input, node) };
             offset = unit.slot_offset(node, slot::encode(&slot, &mut record));
         }
         _ => {
-            // Arbitrary contents with a valid checksum.
+            // Arbitrary contents.
             let bytes = input.bytes(96);
             record[..bytes.len()].copy_from_slice(bytes);
-            seal(&mut record);
             offset = unit.slot_offset(node, input.below(2));
         }
     }
+    sign(&mut record, &key());
     match input.u8() {
         // Misdirected.
         0 => offset = usize::from(input.u16()) % (disk.len() / unit.bytes()) * unit.bytes(),
@@ -93,9 +97,14 @@ fn write(input: &mut Input<'_>, unit: Unit, disk: &mut [u8]) {
             let bit = input.position(RECORD_BYTES * 8);
             record[bit / 8] ^= 1 << (bit % 8);
         }
-        // A record of another cluster, with a valid checksum.
+        // A record of another cluster, with a valid signature.
         4 => {
             record[6] ^= 1;
+            sign(&mut record, &key());
+        }
+        // Forged: a valid checksum, and no signature.
+        5 => {
+            record[RECORD_BYTES - 5] ^= 1;
             seal(&mut record);
         }
         _ => {}
@@ -116,7 +125,7 @@ fn number(record: &Record, at: usize) -> u64 {
 
 fn judge(image: &Image, read: &[u8], unit: Unit, expect: &Expect) {
     let record_at = |offset: usize| first_record(&read[offset..]);
-    if let Ok(facts) = image.header {
+    if let (Ok(facts), false) = (image.header, image.header_damaged) {
         let first = record_at(0);
         assert!(first.starts_with(b"QRTE\x01\0") && crc(&first[..RECORD_BYTES - 4]) == first[RECORD_BYTES - 4..]);
         assert!(facts.uuid != 0 && first[6..8] == CLUSTER.0.to_le_bytes());
@@ -137,20 +146,20 @@ fn judge(image: &Image, read: &[u8], unit: Unit, expect: &Expect) {
                     belongs(copies[copy], b"QSLT", node, copy as u8),
                     "a record with an invalid checksum was accepted"
                 );
+                assert_eq!(verify(copies[copy], &key()), Ok(()), "a forged record was accepted");
                 assert_eq!(life_and_sequence(copy), (slot.incarnation.0, slot.sequence));
                 let home = Owner { cluster: CLUSTER, node };
                 let newer = life_and_sequence(1 - copy) > life_and_sequence(copy);
                 assert!(
-                    !newer || slot::decode(copies[1 - copy], home, 1 - copy as u8).is_err(),
+                    !newer
+                        || verify(copies[1 - copy], &key()).is_err()
+                        || !slot::decode(copies[1 - copy], home, 1 - copy as u8)
+                            .is_ok_and(|other| other.disk == slot.disk),
                     "the older copy was used"
                 );
             }
-            // Copy B may contain the remains of a torn first write, without a valid magic number and checksum.
-            SlotRead::Empty => {
-                let (body, sum) = copies[1].split_at(RECORD_BYTES - 4);
-                let torn = !body.starts_with(b"QSLT") || crc(body) != sum;
-                assert!(*copies[0] == [0; RECORD_BYTES] && torn, "the slot is not empty");
-            }
+            // The first write goes to copy B, so a slot with one blank copy may never have been written completely.
+            SlotRead::Empty => assert!(copies.contains(&&[0; RECORD_BYTES]), "the slot is not empty"),
             SlotRead::Unreadable => assert!(copies.iter().any(|copy| **copy != [0; RECORD_BYTES])),
         }
     }

@@ -21,8 +21,8 @@ const LOCKS_STREAM: u64 = 0x5157_4f52_4d00_0005;
 const OPERATORS_STREAM: u64 = 0x5157_4f52_4d00_0006;
 /// Selects the seeds that lose a switch.
 const SWITCH_STREAM: u64 = 0x5157_4f52_4d00_005b;
-/// Selects the seeds with a signed qdisk.
-const SIGNED_STREAM: u64 = 0x5157_4f52_4d00_005c;
+/// Selects the seeds whose qdisk gets forged records.
+const FORGERY_STREAM: u64 = 0x5157_4f52_4d00_005c;
 /// Selects the number of services of a seed.
 const SERVICES_STREAM: u64 = 0x5157_4f52_4d00_005d;
 /// Selects the storage of a seed.
@@ -49,8 +49,6 @@ pub struct Options {
     pub qdisk_votes: Option<u16>,
     /// The qdisk was formatted with `--adopt`: no node of the cluster was running.
     pub qdisk_adopted: bool,
-    /// The records of the qdisk are signed.
-    pub signed: bool,
     /// The logical sector size of the qdisk in bytes: 512 or 4096.
     pub sector_bytes: u32,
     /// Nodes test a router, and claim the qdisk only while it answers.
@@ -154,7 +152,6 @@ impl Options {
             qdisk,
             qdisk_votes: None,
             qdisk_adopted: true,
-            signed: false,
             sector_bytes: 512,
             heuristics: true,
             data_disks: 1,
@@ -266,10 +263,9 @@ impl Options {
         if options.watchdog.is_none() && Rng::new(seed ^ SWITCH_STREAM).below(4) == 0 {
             options.faults.extend(Fault::ALL.into_iter().filter(|fault| fault.of_accidents()));
         }
-        options.signed = options.qdisk && Rng::new(seed ^ SIGNED_STREAM).below(3) == 0;
         let needs_memory =
             options.no_wall_clock || options.votes.contains(&0) || options.faults.contains(&Fault::WallClock);
-        if options.signed && !needs_memory {
+        if options.qdisk && !needs_memory && Rng::new(seed ^ FORGERY_STREAM).below(3) == 0 {
             options.faults.push(Fault::QdiskForgery);
         }
         options.applies = Rng::new(seed ^ APPLIES_STREAM).below(4) == 0;
@@ -359,7 +355,6 @@ impl Options {
             faults_for: Micros::MAX,
             timing: TIMING,
             heuristics: !seed.is_multiple_of(3),
-            signed: drawn.signed || forged,
             sector_bytes: drawn.sector_bytes,
             data_disks: drawn.data_disks,
             shares_lun: drawn.shares_lun,

@@ -136,10 +136,9 @@ impl Overrides {
             options.votes.clear();
         }
         options.drop_impossible_faults();
-        // Only a signed disk withstands forged records, and only a clock remembers an incarnation whose slot they
-        // destroy.
+        // Only a clock remembers an incarnation whose slot a forged record destroys.
         if options.qdisk && options.faults.contains(&Fault::QdiskForgery) {
-            (options.signed, options.no_wall_clock) = (true, false);
+            options.no_wall_clock = false;
         }
         options
     }

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 
-use quorate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, ViewId};
+use quorate::base::{Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal, Term, ViewId};
 use quorate::disk::header::{self, Header};
-use quorate::disk::image::{decode_records, find_identity, resolve_at};
+use quorate::disk::image::{decode_header, find_identity, resolve_at};
 use quorate::disk::layout::RECORD_BYTES;
-use quorate::disk::record::{Record, sign};
-use quorate::disk::slot::Owner;
+use quorate::disk::record::{Record, first_record, sign};
+use quorate::disk::slot::{Owner, Trust};
 use quorate::disk::{Expect, HeaderFault, Image, Slot, SlotRead, Unit, decode_image, slot};
 
 use crate::report::Mishap;
@@ -103,7 +103,7 @@ impl Qdisk {
     fn put_header(&mut self, header: &Header) {
         let unit = self.unit;
         header::encode(header, unit, record_at(&mut self.own, 0));
-        sign_with(&self.expect, &mut self.own);
+        sign(record_at(&mut self.own, 0), &self.expect.key);
     }
 
     /// The operator adopts the disk.
@@ -135,7 +135,7 @@ impl Qdisk {
     pub fn encode_slot(&self, slot: &Slot) -> (usize, Vec<u8>) {
         let mut bytes = vec![0; self.unit.bytes()];
         let copy = slot::encode(slot, record_at(&mut bytes, 0));
-        sign_with(&self.expect, &mut bytes);
+        sign(record_at(&mut bytes, 0), &self.expect.key);
         (self.unit.slot_offset(slot.node, copy), bytes)
     }
 
@@ -146,17 +146,17 @@ impl Qdisk {
         let all = self.expect.nodes;
         let records = |node: NodeId| self.unit.slot_offset(node, 0)..self.unit.read_len(node);
         // Another header can change which slots are valid.
-        let same_header = known[..RECORD_BYTES] == bytes[..RECORD_BYTES];
-        let changed = |node: &NodeId| !same_header || known[records(*node)] != bytes[records(*node)];
-        let changed: NodeSet = all.iter().filter(changed).collect();
-        self.expect.nodes = changed;
-        decode_records(fresh, bytes, self.unit, &self.expect);
-        self.expect.nodes = all;
-        decoded.header = fresh.header;
-        decoded.header_damaged = fresh.header_damaged;
-        for node in changed.iter() {
-            decoded.slots[node.index()] = fresh.slots[node.index()];
-            known[records(node)].copy_from_slice(&bytes[records(node)]);
+        let same_header = *reads > 0 && known[..RECORD_BYTES] == bytes[..RECORD_BYTES];
+        if !same_header {
+            decode_header(decoded, first_record(bytes), self.unit, &self.expect);
+        }
+        let trust = Trust::Signed(&self.expect.key, decoded.header.map_or(0, |header| header.uuid));
+        for node in all.iter() {
+            if !same_header || known[records(node)] != bytes[records(node)] {
+                let owner = Owner { cluster: self.expect.cluster, node };
+                decoded.slots[node.index()] = resolve_at(bytes, self.unit, owner, trust);
+                known[records(node)].copy_from_slice(&bytes[records(node)]);
+            }
         }
         known[..RECORD_BYTES].copy_from_slice(&bytes[..RECORD_BYTES]);
         image.header = decoded.header;
@@ -218,14 +218,14 @@ impl Qdisk {
     pub fn encode_header(&self, uuid: u128) -> (usize, Vec<u8>) {
         let mut bytes = vec![0; self.unit.bytes()];
         header::encode(&self.header_of(uuid, false), self.unit, record_at(&mut bytes, 0));
-        sign_with(&self.expect, &mut bytes);
+        sign(record_at(&mut bytes, 0), &self.expect.key);
         (0, bytes)
     }
 
     /// An attacker without the key writes one well-formed record: a header (`node` is `None`), or a copy of a slot
     /// (`record` 0 or 1). Returns its offset.
     pub fn forge(&mut self, node: Option<NodeId>, record: u8, bits: u64) -> usize {
-        let key = self.expect.key.take();
+        let key = std::mem::replace(&mut self.expect.key, Key::new(&[0xee; 32]));
         let incarnation = Incarnation(1_900_000_000);
         let term = Term { counter: 1 << 50, node: NodeId::new(1), incarnation };
         let (offset, bytes) = match node {
@@ -283,7 +283,7 @@ impl Qdisk {
             &self.own,
             self.unit,
             Owner { cluster: self.expect.cluster, node },
-            self.expect.key.as_ref().map(|key| (key, 0)),
+            Trust::Signed(&self.expect.key, 0),
         )
     }
 
@@ -297,15 +297,8 @@ impl Qdisk {
         let header = self.header_of(uuid, false);
         what.make(&mut self.strange, &self.own, self.unit, &header, self.expect.nodes);
         if what.is_of_this_cluster() {
-            sign_with(&self.expect, &mut self.strange);
+            sign(record_at(&mut self.strange, 0), &self.expect.key);
         }
-    }
-}
-
-/// Signs the first record of these bytes if the disk has a key.
-fn sign_with(expect: &Expect, bytes: &mut [u8]) {
-    if let Some(key) = &expect.key {
-        sign(record_at(bytes, 0), key);
     }
 }
 
@@ -323,7 +316,7 @@ pub fn expect(cluster: quorate::base::ClusterId, votes: u16, disk_interval_ms: u
         votes: votes.max(1),
         disk_interval_ms,
         nodes,
-        key: None,
+        key: Key::new(&[9; 32]),
     }
 }
 

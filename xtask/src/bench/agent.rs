@@ -13,21 +13,14 @@ use crate::process;
 
 const DISKS: [(&str, u64); 2] = [("qdisk.img", 1 << 20), ("data.img", 128 << 20)];
 
-/// Writes the configuration and new disks to `directory`. Returns the timing keys that the binary accepted.
+/// Writes the configuration and new disks to `directory`. Returns the timing keys.
 pub fn configure(binary: &Path, directory: &Path, nodes: u8, timing: Timing) -> Result<String> {
     let run = |words: &str| process::output(Command::new(binary).current_dir(directory).args(words.split(' ')));
-    let compile = |keys: String| {
-        let file = directory.join("cluster.toml");
-        fs::write(&file, toml(nodes, &keys)?)?;
-        fs::set_permissions(&file, PermissionsExt::from_mode(0o600))?;
-        run("config compile cluster.toml -o config").map(|_| keys)
-    };
-    let keys = match timing.forgive_ms() {
-        None => compile(String::new())?,
-        Some(ms) => {
-            compile(format!("forgive_ms = {ms}\n")).or_else(|refusal| compile(earlier_keys(ms)).context(refusal))?
-        }
-    };
+    let keys = timing.forgive_ms().map_or(String::new(), |ms| format!("forgive_ms = {ms}\n"));
+    let file = directory.join("cluster.toml");
+    fs::write(&file, toml(nodes, &keys)?)?;
+    fs::set_permissions(&file, PermissionsExt::from_mode(0o600))?;
+    run("config compile cluster.toml -o config")?;
     for (name, bytes) in DISKS {
         fs::File::create(directory.join(name))?.set_len(bytes)?;
     }
@@ -35,18 +28,11 @@ pub fn configure(binary: &Path, directory: &Path, nodes: u8, timing: Timing) -> 
     Ok(keys)
 }
 
-/// The timing for a build without `forgive_ms`, to which a pause appears up to four heartbeats longer than it is.
-fn earlier_keys(forgive_ms: u32) -> String {
-    let heartbeat_ms = (forgive_ms / 20).clamp(20, 50);
-    let suspect = forgive_ms.div_ceil(heartbeat_ms) + 4;
-    let disk_interval_ms = (forgive_ms / 2).min(500);
-    format!("heartbeat_ms = {heartbeat_ms}\nsuspect = {suspect}\ndisk_interval_ms = {disk_interval_ms}\n")
-}
-
 fn toml(nodes: u8, timing_keys: &str) -> Result<String> {
-    let key = random::<32>()?.map(|byte| format!("{byte:02x}")).concat();
+    let [key, signing_key] = [random::<32>()?, random()?].map(|key| key.map(|byte| format!("{byte:02x}")).concat());
     let mut text = format!("[cluster]\nname = \"bench\"\nkey = \"{key}\"\n");
-    text += "[qdisk]\ndevice = \"qdisk.img\"\nlabel = \"bench\"\n[[data]]\ndevice = \"data.img\"\n";
+    text += &format!("[qdisk]\ndevice = \"qdisk.img\"\nlabel = \"bench\"\nsigning_key = \"{signing_key}\"\n");
+    text += "[[data]]\ndevice = \"data.img\"\n";
     for id in 1..=nodes {
         // With longer names, a view of 64 nodes would not fit in a log line.
         let name = format!("{}{}", char::from(b'a' + id / 10), id % 10);

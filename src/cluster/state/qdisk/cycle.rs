@@ -5,7 +5,7 @@
 //! the core learn from it in between: `begin_read`, `check_own_slot`, `record_slots` and `end_cycle`.
 
 use super::{Access, Cycle, InFlight, Qdisk};
-use crate::base::{NodeId, NodeSet, Term};
+use crate::base::{NodeSet, Term};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op};
 use crate::cluster::step::Step;

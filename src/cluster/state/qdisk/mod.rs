@@ -267,11 +267,6 @@ impl Qdisk {
         (self.own.sequence, self.own.sequence_ms)
     }
 
-    /// The uuid of the disk for the records that this node writes; 0 if the disk is not signed.
-    pub fn signing_uuid(&self, cx: &Cx) -> u128 {
-        if cx.settings.qdisk.is_some_and(|qdisk| qdisk.key_check != 0) { self.uuid() } else { 0 }
-    }
-
     /// The version of this node's slot that is on the disk. `None` if answers need not wait for it: there is no quorum
     /// disk, or it does not work. `votes::is_quorum` has stricter rules for a quorum without the disk.
     pub fn stored_version(&self, cx: &Cx) -> Option<u64> {

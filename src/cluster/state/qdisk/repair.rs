@@ -2,7 +2,7 @@
 //!
 //! An unreadable slot may contain a promise, so until it is repaired no view is committed with the disk's votes.
 //! 1. If the owner runs, it overwrites the slot within a disk interval.
-//! 2. Otherwise every node that remembers the slot writes back the same contents, signed if the disk has a key.
+//! 2. Otherwise every node that remembers the slot writes back the same contents.
 //! 3. If no node remembers it, its owner has to start, or an operator confirms that it stays off (`ack`).
 //!
 //! A repair must not overwrite a write by the returning owner, so the two exclude each other as in Dekker's algorithm.
@@ -112,7 +112,7 @@ impl Qdisk {
         let what = if let Some(node) = damaged {
             self.damage.slots.remove(node);
             let Some(slot) = self.remembered_slot(cx, node) else { return };
-            Repair::Slot(Slot { disk: self.signing_uuid(cx), ..*slot })
+            Repair::Slot(Slot { disk: self.uuid(), ..*slot })
         } else if self.damage.header_since_ms.is_some_and(header_due) {
             self.damage.header_since_ms = None;
             Repair::Header(self.uuid())

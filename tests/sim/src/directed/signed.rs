@@ -8,7 +8,7 @@ use crate::qdisk::Strange;
 
 fn signed(on: &[u8]) -> World {
     let trace = std::env::var_os("SIM_TRACE").is_some();
-    let mut world = World::new(Options { signed: true, trace, ..Options::calm(5, true) });
+    let mut world = World::new(Options { trace, ..Options::calm(5, true) });
     (1..=5).filter(|id| !on.contains(id)).for_each(|id| world.keep_off(node(id)));
     reach(&mut world, "all are members", |world| world.all_in(set(on)));
     world

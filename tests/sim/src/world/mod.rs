@@ -221,8 +221,7 @@ impl World {
         let uuid = u128::from(rng.bits()) << 64 | u128::from(rng.bits()) | 1;
         let key = Key::new(&std::array::from_fn(|_| rng.bits() as u8));
         let qdisk_votes = settings.qdisk.map_or(0, |qdisk| qdisk.votes);
-        let mut expected = qdisk::expect(CLUSTER, qdisk_votes, settings.timing.disk_interval_ms, settings.nodes);
-        expected.key = options.signed.then(|| Key::new(&[9; 32]));
+        let expected = qdisk::expect(CLUSTER, qdisk_votes, settings.timing.disk_interval_ms, settings.nodes);
         let mut world = World {
             now: 0,
             queue: Queue::new(),
@@ -479,7 +478,7 @@ fn settings_of(options: &Options, specs: &[ServiceSpec]) -> Settings {
         qdisk: options.qdisk.then_some(QdiskSettings {
             votes: qdisk_votes,
             min_score: options.heuristics.into(),
-            key_check: options.signed.into(),
+            key_check: 1,
         }),
         data_disks: if options.watchdog.is_some() { 0 } else { options.data_disks },
         shares_lun: options.shares_lun && options.watchdog.is_none(),

@@ -305,7 +305,7 @@ impl World {
             self.checker.slot_landed(slot);
         }
         if slot.node.index() != node {
-            // Rewritten by a node that remembers it, possibly with older contents ("A signed quorum disk" in
+            // Rewritten by a node that remembers it, possibly with older contents ("Signatures and repair" in
             // docs/PROTOCOL.md).
             let shown = self.qdisk.slot(slot.node.index());
             if self.checker.slot_went_back(slot.node, &shown).is_some() {

@@ -62,10 +62,18 @@ function form(fields, table) {
     };
 }
 
+/** Adds the quorum disk's table, with a new key. */
+function addQdisk(file) {
+    const table = file.add("[qdisk]");
+    const bytes = [...crypto.getRandomValues(new Uint8Array(32))];
+    table.set("signing_key", bytes.map(byte => byte.toString(16).padStart(2, "0")).join(""));
+    return table;
+}
+
 /** Edits a table, or adds one if `index` is undefined. */
 export function edit(title, text, name, index) {
     const { element, write } = form(FIELDS[name], new Toml(text).all(name)[index]);
-    const add = file => name === "qdisk" ? file.add("[qdisk]") : file.add(`[[${name}]]`, file.all("qdisk")[0]);
+    const add = file => name === "qdisk" ? addQdisk(file) : file.add(`[[${name}]]`, file.all("qdisk")[0]);
     change(title, text, element, file => write(file.all(name)[index] ?? add(file)));
 }
 
