@@ -67,7 +67,7 @@ fn other_changes_are_accepted() {
         |new| *new = Cluster { version: new.version, ..cluster(4) },
         |new| new.nodes.truncate(2),
         |new| new.nodes[2].votes = 3,
-        |new| new.timing.suspect += 2,
+        |new| new.timing.forgive_ms += 200,
         |new| new.payload = quorate::config::Payload::Nothing,
         |new| {
             let password = Password { iterations: 10_000, salt: [1; 16], hash: [2; 32] };
@@ -87,7 +87,8 @@ fn other_changes_are_accepted() {
 fn nodes_cannot_change_where_watchdogs_fence() {
     let mut before = cluster(3);
     before.fencing.watchdog = Some(WATCHDOG);
-    let cases: [Edit; 3] = [|new| new.nodes.truncate(2), |new| new.nodes[2].votes = 3, |new| new.timing.suspect += 1];
+    let cases: [Edit; 3] =
+        [|new| new.nodes.truncate(2), |new| new.nodes[2].votes = 3, |new| new.timing.forgive_ms += 100];
     for edit in cases {
         let mut after = before.clone();
         after.version += 1;

@@ -177,7 +177,7 @@ fn differences_are_listed_by_key() {
         .replace("device = \"lun:1\"", "device = \"label:myqdisk\"")
         .replace(
             "score = 2",
-            "score = 2\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n[timing]\nsuspect = 7",
+            "score = 2\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n[timing]\nforgive_ms = 2900",
         )
         .replace(
             "[[data]]",

@@ -23,7 +23,7 @@ const USER: &str = "54321";
 fn next(cluster: &Cluster) -> Cluster {
     let mut next = cluster.clone();
     next.version += 1;
-    next.timing.suspect += 1;
+    next.timing.forgive_ms += 200;
     next
 }
 

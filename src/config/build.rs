@@ -12,7 +12,7 @@ use crate::base::{ClusterId, Key, NodeId};
 
 /// Timing for loopback clusters, the demo and the lab's VMs: nothing stalls there by accident, and tests have to wait out the
 /// timeouts.
-pub const LAB_TIMING: Timing = Timing { suspect: 5, join_wait_ms: 3000, ..TIMING };
+pub const LAB_TIMING: Timing = Timing { forgive_ms: 800, join_wait_ms: 3000, ..TIMING };
 const _: () = assert!(LAB_TIMING.check().is_ok());
 
 /// A cluster of nodes on one machine, with files as disks. The result can be changed; `blob::encode` checks it.

@@ -116,10 +116,9 @@ fn timing(before: &Timing, after: &Timing) -> Result<(), CheckError> {
     for (patience, pace) in [(before, after), (after, before)] {
         let (silence_ms, heartbeat_ms) = (patience.silence_ms(), pace.heartbeat_ms);
         if silence_ms < 3 * u64::from(heartbeat_ms) {
-            let key = if after.forgive_ms.or(before.forgive_ms).is_some() { "forgive_ms" } else { "heartbeat_ms" };
             // The geometric mean changes the time by the same factor in both steps.
             let between_ms = (before.standstill_ms() * after.standstill_ms()).isqrt().next_multiple_of(100).max(200);
-            return refuse!("timing.{key}"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {silence_ms} ms"; "apply a [timing] with only forgive_ms = {between_ms} first");
+            return refuse!("timing.forgive_ms"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {silence_ms} ms"; "apply a [timing] with only forgive_ms = {between_ms} first");
         }
     }
     Ok(())

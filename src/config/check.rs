@@ -5,7 +5,6 @@
 
 use core::fmt;
 
-use super::defaults;
 use super::device::{self, lun_of, same_lun};
 use super::refusal::{CheckError, Report, bad_name, refuse};
 use super::{
@@ -276,9 +275,6 @@ pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
 
 fn timing(timing: &Timing) -> Result<(), CheckError> {
     let forgiven_ms = timing.standstill_ms();
-    if timing.forgive_ms.is_some() && timing.suspect != defaults::suspect(timing.forgive_ms, timing.heartbeat_ms) {
-        return refuse!("timing.suspect"; "it contradicts forgive_ms"; "remove the line");
-    }
     if timing.forgive_max_ms.is_some_and(|ms| u64::from(ms) <= forgiven_ms) {
         return refuse!("timing.forgive_max_ms"; "{forgiven_ms} ms are always forgiven"; "write more, or lower forgive_ms");
     }
@@ -323,13 +319,14 @@ impl Timing {
     ///
     /// ```text
     /// T+0      A node sends its last heartbeat.
-    /// T+400    Two heartbeats are missing. One lost frame in each direction must not matter, hence suspect >= 3.
-    /// T+3250   silence_ms: the other nodes have lost it, and their next write to the quorum disk says so.
-    /// T+4200   heartbeat * suspect: they have lost it even if it still sends, but does not hear them.
+    /// T+2100   Half the suspect time: the other nodes doubt their own network, and run their heuristics. That has to come before the
+    ///          loss, hence heartbeat <= max_pause / 4.
+    /// T+3250   silence_ms: they have lost it, and their next write to the quorum disk says so.
+    /// T+4200   suspect_ms = max_pause + 6 * heartbeat: they have lost it even if it still sends, but does not hear them.
     /// T+4700   One disk_interval later every partition's standing on the quorum disk is newer than the failure, and the weaker one
-    ///          yields. Hence disk_interval <= heartbeat * suspect.
+    ///          yields. Hence disk_interval <= suspect.
     /// T+5000   join_wait: a starting cluster has heard every node that is up (T+4200) and read its slot (T+4700) before it continues
-    ///          without the others. Hence join_wait >= heartbeat * suspect + disk_interval.
+    ///          without the others. Hence join_wait >= suspect + disk_interval.
     /// T+5000   io_timeout: a disk command is given up. Hence io_timeout >= 2 * disk_interval, or a short delay of the disk would count
     ///          as its loss. A path that hangs for 3 s is not a loss either.
     /// T+5200   Two more disk_intervals: an evicted node has read the disk twice again and knows whether to reset itself.
@@ -353,9 +350,12 @@ impl Timing {
     pub const fn check(&self) -> Result<(), TimingFault> {
         let suspect_ms = self.suspect_ms();
         let (disk, io) = (self.disk_interval_ms as u64, self.io_timeout_ms as u64);
-        let (key, is, limit, limit_ms, effect) = if disk > suspect_ms {
+        let (key, is, limit, limit_ms, effect) = if self.heartbeat_ms > self.forgive_ms / 4 {
+            let effect = "a few lost frames would evict a node";
+            ("heartbeat_ms", "above", "forgive_ms / 4", self.standstill_ms() / 4, effect)
+        } else if disk > suspect_ms {
             let effect = "after a split the quorum disk would still show the state before it";
-            ("disk_interval_ms", "above", "heartbeat_ms * suspect", suspect_ms, effect)
+            ("disk_interval_ms", "above", "forgive_ms + 6 * heartbeat_ms", suspect_ms, effect)
         } else if io < 2 * disk {
             let effect = "a short delay of the disk would count as its loss";
             ("io_timeout_ms", "below", "2 * disk_interval_ms", 2 * disk, effect)
@@ -364,7 +364,7 @@ impl Timing {
             ("fence_timeout_ms", "below", "2 * io_timeout_ms", 2 * io, effect)
         } else if (self.join_wait_ms as u64) < suspect_ms + disk {
             let effect = "a starting cluster would continue without nodes that are up";
-            ("join_wait_ms", "below", "heartbeat_ms * suspect + disk_interval_ms", suspect_ms + disk, effect)
+            ("join_wait_ms", "below", "forgive_ms + 6 * heartbeat_ms + disk_interval_ms", suspect_ms + disk, effect)
         } else {
             return Ok(());
         };
@@ -372,7 +372,6 @@ impl Timing {
     }
 }
 
-const _: () = assert!(TIMING.standstill_ms() == defaults::FORGIVE_MS as u64);
 const _: () = assert!(TIMING.check().is_ok());
 // The core counts disks in a u8, and has one bit of a u64 for each node.
 const _: () = assert!(DATA_DISKS_MAX <= u8::BITS as usize && NODES_MAX == 64);

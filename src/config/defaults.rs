@@ -99,34 +99,22 @@ pub const FORGIVE_MS: u32 = 3000;
 pub const ECHO_HEARTBEATS: u32 = 6;
 
 /// With 15 heartbeats to the forgiven standstill, a death is noticed 5 % after that on average.
-pub const fn heartbeat_ms(forgive_ms: Option<u32>) -> u32 {
+pub const fn heartbeat_ms(forgive_ms: u32) -> u32 {
     match forgive_ms {
-        None => FORGIVE_MS / 15,
-        Some(..300) => 20,
-        Some(7500..) => 500,
-        Some(ms) => ms / 15,
-    }
-}
-
-/// The heartbeats for which an echo may be missing.
-pub const fn suspect(forgive_ms: Option<u32>, heartbeat_ms: u32) -> u32 {
-    match forgive_ms {
-        Some(ms) if heartbeat_ms > 0 => ms.div_ceil(heartbeat_ms).saturating_add(ECHO_HEARTBEATS),
-        _ => 15 + ECHO_HEARTBEATS,
+        ..300 => 20,
+        7500.. => 500,
+        ms => ms / 15,
     }
 }
 
 /// The quorum disk is formatted for this interval, so it follows `forgive_ms` only where it has to.
-pub const fn disk_interval_ms(forgive_ms: Option<u32>) -> u32 {
-    match forgive_ms {
-        Some(ms @ ..500) => ms,
-        _ => 500,
-    }
+pub const fn disk_interval_ms(forgive_ms: u32) -> u32 {
+    if forgive_ms < 500 { forgive_ms } else { 500 }
 }
 
 /// The wait for all nodes of a starting cluster.
-pub const fn join_wait_ms(heartbeat_ms: u32, suspect: u32, disk_interval_ms: u32) -> u32 {
-    match heartbeat_ms.saturating_mul(suspect).saturating_add(disk_interval_ms) {
+pub const fn join_wait_ms(forgive_ms: u32, heartbeat_ms: u32, disk_interval_ms: u32) -> u32 {
+    match heartbeat_ms.saturating_mul(ECHO_HEARTBEATS).saturating_add(forgive_ms).saturating_add(disk_interval_ms) {
         ..5000 => 5000,
         least_ms => least_ms,
     }

@@ -86,15 +86,12 @@ impl Qdisk {
 impl Timing {
     /// A peer is suspected when it has echoed nothing that was sent within this time.
     pub const fn suspect_ms(&self) -> u64 {
-        self.heartbeat_ms as u64 * self.suspect as u64
+        self.standstill_ms() + self.echo_lag_ms()
     }
 
     /// The longest pause for which a node is never evicted.
     pub const fn standstill_ms(&self) -> u64 {
-        match self.forgive_ms {
-            Some(ms) => ms as u64,
-            None => self.suspect_ms().saturating_sub(self.echo_lag_ms()),
-        }
+        self.forgive_ms as u64
     }
 
     /// How much longer than a standstill a peer's echo can be missing.
@@ -108,24 +105,17 @@ impl Timing {
     }
 
     /// A peer is lost when no frame of it has arrived for this long: a standstill that begins just before a heartbeat
-    /// is due. Doubts begin at half the suspect time and must come first, so with few heartbeats only the echo counts.
+    /// is due.
     pub const fn silence_ms(&self) -> u64 {
-        // A `suspect` below the default is meant as the whole time.
-        let is_set_low = self.forgive_ms.is_none() && self.suspect < TIMING.suspect;
-        if is_set_low || self.standstill_ms() < self.suspect_ms() / 2 {
-            return self.suspect_ms();
-        }
         self.standstill_ms() + self.heartbeat_ms as u64 + self.jitter_ms()
     }
 
     /// The timing of a configuration that sets nothing but `forgive_ms`.
-    pub const fn forgiving(ms: u32) -> Timing {
-        let forgive_ms = Some(ms);
+    pub const fn forgiving(forgive_ms: u32) -> Timing {
         let (heartbeat_ms, disk_interval_ms) =
             (defaults::heartbeat_ms(forgive_ms), defaults::disk_interval_ms(forgive_ms));
-        let suspect = defaults::suspect(forgive_ms, heartbeat_ms);
-        let join_wait_ms = defaults::join_wait_ms(heartbeat_ms, suspect, disk_interval_ms);
-        Timing { forgive_ms, heartbeat_ms, suspect, disk_interval_ms, join_wait_ms, ..TIMING }
+        let join_wait_ms = defaults::join_wait_ms(forgive_ms, heartbeat_ms, disk_interval_ms);
+        Timing { forgive_ms, heartbeat_ms, disk_interval_ms, join_wait_ms, ..TIMING }
     }
 }
 

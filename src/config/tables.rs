@@ -188,21 +188,19 @@ table! {
     #[derive(Copy, Hash)]
     pub struct Timing = TIMING, "timing" {
         /// A node that stands still or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
-        forgive_ms: Option<u32> = None => "3000", 150..=45000;
+        forgive_ms: u32 = defaults::FORGIVE_MS => "3000", 150..=45000;
         /// A node that was seen to stand still is forgiven longer, up to this time.
         forgive_max_ms: Option<u32> = None => "none", 150..=120000;
-        /// Time between two heartbeats.
-        heartbeat_ms: u32 = defaults::heartbeat_ms(forgive_ms) => "200; `forgive_ms / 15`, within 20 to 500", 20..=5000;
-        /// Heartbeats without an echo until a peer is lost even if it is heard. With fewer than 3, one lost frame would look like a dead node. Below 21 and without `forgive_ms`, a silent peer is lost only after this whole time.
-        suspect: u32 = defaults::suspect(forgive_ms, heartbeat_ms) => "21; `forgive_ms / heartbeat_ms + 6`", 3..=100;
-        /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `heartbeat_ms * suspect`.
+        /// Time between two heartbeats. At most `forgive_ms / 4`.
+        heartbeat_ms: u32 = defaults::heartbeat_ms(forgive_ms) => "`forgive_ms / 15`, within 20 to 500", 20..=5000;
+        /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `forgive_ms + 6 * heartbeat_ms`.
         disk_interval_ms: u32 = defaults::disk_interval_ms(forgive_ms) => "500, or `forgive_ms` if that is less", 50..=10000;
         /// A disk command that takes longer has failed. At least `2 * disk_interval_ms`.
         io_timeout_ms: u32 = 5000, 500..=120000;
         /// A coordinator that has not proven a fence by then reports `cannot fence`, and another node tries. At least `2 * io_timeout_ms`.
         fence_timeout_ms: u32 = 10000, 1000..=600000;
-        /// A starting cluster waits this long for all nodes. At least `heartbeat_ms * suspect + disk_interval_ms`.
-        join_wait_ms: u32 = defaults::join_wait_ms(heartbeat_ms, suspect, disk_interval_ms) => "5000, or the least that is allowed", 110..=600000;
+        /// A starting cluster waits this long for all nodes. At least `forgive_ms + 6 * heartbeat_ms + disk_interval_ms`.
+        join_wait_ms: u32 = defaults::join_wait_ms(forgive_ms, heartbeat_ms, disk_interval_ms) => "5000, or the least that is allowed", 110..=600000;
     }
 }
 

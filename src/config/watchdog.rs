@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! T+0      The victim begins the quorum disk cycle, or sends the heartbeat, that turns out to be its last renewal.
-//! T+5200   renewal_ms = heartbeat_ms * suspect + 2 * disk_interval_ms: the last moment at which it feeds its watchdog because of that
+//! T+5200   renewal_ms = suspect_ms + 2 * disk_interval_ms: the last moment at which it feeds its watchdog because of that
 //!          renewal.
 //! T+15200  + timeout_s: its watchdog has reset it.
 //! T+18200  + margin_ms: writes that it had handed to its disks have landed or are lost, and the two clocks may have drifted apart. Hence

@@ -21,7 +21,7 @@ const NODES_MAX: u8 = 4;
 
 /// For tests that start many processes: on a busy machine these can stall an agent for more than the lab's one second.
 pub fn tolerate_stalls(cluster: &mut Cluster) {
-    (cluster.timing.suspect, cluster.timing.join_wait_ms) = (40, 10_000);
+    (cluster.timing.forgive_ms, cluster.timing.join_wait_ms) = (7000, 10_000);
 }
 
 /// A directory with the configuration and the disks, which other users can enter. It is removed when this is dropped.

@@ -11,7 +11,7 @@ CHECKS = []
 check = CHECKS.append
 
 COMMENT = "# Slow on purpose: a busy host must not fence a node. <img src=x>"
-TIMING = f"\n{COMMENT}\n[timing]\nsuspect = 75  # 15 s\njoin_wait_ms = 16000\nio_timeout_ms = 15000\nfence_timeout_ms = 40000\n"
+TIMING = f"\n{COMMENT}\n[timing]\nforgive_ms = 14000  # 14 s\nheartbeat_ms = 200\njoin_wait_ms = 16000\nio_timeout_ms = 15000\nfence_timeout_ms = 40000\n"
 
 
 def apply(page, *differences, result="Done"):

@@ -62,14 +62,14 @@ impl Config {
         Self::for_lab_with(name, &LAB_TIMING)
     }
 
-    /// Like [`Config::for_lab`], with the suspect and join times of `usual` unless the file sets its own.
+    /// Like [`Config::for_lab`], with the longest pause and the join time of `usual` unless the file sets its own.
     pub fn for_lab_with(name: &str, usual: &Timing) -> Result<Self> {
         let mut config = Self::load(name)?;
         let timing = &mut config.cluster.timing;
-        if (timing.heartbeat_ms, timing.suspect, timing.join_wait_ms)
-            == (TIMING.heartbeat_ms, TIMING.suspect, TIMING.join_wait_ms)
+        if (timing.heartbeat_ms, timing.forgive_ms, timing.join_wait_ms)
+            == (TIMING.heartbeat_ms, TIMING.forgive_ms, TIMING.join_wait_ms)
         {
-            (timing.suspect, timing.join_wait_ms) = (usual.suspect, usual.join_wait_ms);
+            (timing.forgive_ms, timing.join_wait_ms) = (usual.forgive_ms, usual.join_wait_ms);
         }
         if config.cluster.mounts.is_empty() && config.cluster.payload == Payload::Nothing {
             config.cluster.payload = Payload::Writer;
@@ -138,9 +138,9 @@ impl Config {
         self
     }
 
-    /// Sets the number of missed heartbeats after which a node is suspect.
-    pub fn with_suspect(mut self, heartbeats: u8) -> Self {
-        self.cluster.timing.suspect = heartbeats.into();
+    /// Sets the longest pause that evicts no node.
+    pub fn with_max_pause(mut self, ms: u32) -> Self {
+        self.cluster.timing.forgive_ms = ms;
         self
     }
 

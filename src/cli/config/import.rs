@@ -484,7 +484,7 @@ impl<'a> Import<'a> {
         let Some(totem) = self.first("totem") else { return };
         let Some(token) = self.number(totem, "token") else { return };
         self.line("\n[timing]");
-        let usual_ms = TIMING.standstill_ms();
+        let usual_ms = TIMING.forgive_ms;
         self.line(&format!("# From totem's token. Without this line a node may stand still for {usual_ms} ms."));
         let forgive_ms = token.clamp(150, 45_000);
         self.number_key("forgive_ms", Some(forgive_ms));

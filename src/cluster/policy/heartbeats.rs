@@ -90,7 +90,7 @@ impl Heartbeats {
     /// returns in time would carry nothing until the next heartbeat.
     fn reminder_ms(&self, cx: &Cx, detector: &Detector, node: NodeId) -> Option<u64> {
         let timing = &cx.settings.timing;
-        let echoed_ms = detector.echoed_ms(node).filter(|_| timing.silence_ms() < timing.suspect_ms())?;
+        let echoed_ms = detector.echoed_ms(node)?;
         let at_ms = (echoed_ms + timing.standstill_ms()).max(self.reminded_ms + timing.jitter_ms() / 2);
         (at_ms <= echoed_ms + timing.suspect_ms()).then_some(at_ms)
     }

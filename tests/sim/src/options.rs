@@ -289,17 +289,17 @@ impl Options {
     /// The short timing of the lab, the shipped one, one that learns pauses, or one with other times for the disks.
     fn draw_timing(&mut self) {
         let mut rng = Rng::new(self.seed ^ TIMING_STREAM);
-        let (forgive_ms, forgive_max_ms) = (Some(900), rng.coin().then_some(4000));
+        let (forgive_ms, forgive_max_ms) = (900, rng.coin().then_some(4000));
         let (disk_interval_ms, io_timeout_ms) = (rng.pick(&[250, 1000]), rng.pick(&[3000, 8000]));
         self.timing = match (rng.below(8), self.watchdog) {
             (0 | 1, watchdog) if watchdog.is_none_or(|watchdog| watchdog.timeout_s >= 10) => TIMING,
-            (2 | 3, None) => Timing { forgive_ms, forgive_max_ms, heartbeat_ms: 150, suspect: 12, ..LAB_TIMING },
+            (2 | 3, None) => Timing { forgive_ms, forgive_max_ms, heartbeat_ms: 150, ..LAB_TIMING },
             (4, None) => Timing { disk_interval_ms, io_timeout_ms, fence_timeout_ms: 2 * io_timeout_ms, ..LAB_TIMING },
             _ => LAB_TIMING,
         };
         assert_eq!(self.timing.check(), Ok(()));
         // Each attempt to form a view takes a few suspect times.
-        self.heal_within += 15 * (self.timing.suspect_ms() - LAB_TIMING.suspect_ms()) * MS;
+        self.heal_within += 15 * (self.timing.suspect_ms() * MS - S);
         self.heuristics = rng.below(6) != 0;
     }
 

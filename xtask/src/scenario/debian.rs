@@ -22,8 +22,8 @@ use crate::wait;
 const BOARD: &str = "debian";
 /// Without a quorum disk, two of three nodes are a quorum and one is not.
 const CONFIG: &str = "three-node-no-qdisk";
-/// The suspect time in heartbeats. Complete systems that boot on two busy cores may be silent for a second.
-const SUSPECT: u8 = 12;
+/// Complete systems that boot on two busy cores may be silent for a second.
+const FORGIVE_MS: u32 = 2200;
 /// Sufficient for three journals.
 const DATA_BYTES: u64 = 256 << 20;
 /// Logged by an agent that knows its identity.
@@ -42,7 +42,7 @@ const TOLD: usize = 3;
 /// Installs Debian, boots it, and injects faults.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let tool = if run.dracut { Tool::Dracut } else { Tool::InitramfsTools };
-    let (config, given_up) = Config::load(CONFIG)?.with_suspect(SUSPECT).suited_to(run.target);
+    let (config, given_up) = Config::load(CONFIG)?.with_max_pause(FORGIVE_MS).suited_to(run.target);
     given_up.iter().for_each(|what| println!("with {what}"));
     let cluster = config.cluster()?;
     let table = format!("{}:storage", cluster.name);

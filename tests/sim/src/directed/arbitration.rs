@@ -16,9 +16,10 @@ use crate::world::World;
 ///
 /// | | | ms |
 /// |---|---|---|
-/// | N | detection: no echo of anything sent within the suspect time; and one heartbeat that tells the others | 1200 |
-/// | P | waiting for the promises of lost nodes until their loss is detected: at most half a suspect time after that of the first | 500 |
-/// | R | an earlier candidate that cannot propose, or a coordinator that is heard but has no quorum: one suspect time | 1000 |
+/// | N | detection: nothing arrives for `Timing::silence_ms`; and one heartbeat that tells the others | 1250 |
+/// | E | a node that is still heard is lost only after the suspect time, which is longer by | 950 |
+/// | P | waiting for the promises of lost nodes until their loss is detected: at most half a suspect time after that of the first | 1000 |
+/// | R | an earlier candidate that cannot propose, or a coordinator that is heard but has no quorum: one suspect time | 2000 |
 /// | H | the head start of the stronger side: four disk intervals | 2000 |
 /// | F | an unchanged slot counts as alive for two and a half disk intervals, and is read one interval later | 1750 |
 /// | I | a side with fewer votes than all others together may itself be the isolated one, behind a dead switch: `ISOLATION_MS`, and `RETURN_MS` | 18000 |
@@ -27,9 +28,10 @@ use crate::world::World;
 /// | D | the disks' share, to commit, fence, prove and release: some twenty commands of at most 4 ms in each direction | 300 |
 fn bound(terms: &str) -> Micros {
     let ms = |term| match term {
-        "N" => 1200,
-        "P" => 500,
-        "R" => 1000,
+        "N" => 1250,
+        "E" => 950,
+        "P" => 1000,
+        "R" => 2000,
         "H" => 2000,
         "F" => 1750,
         "I" => 18_000,
@@ -296,17 +298,17 @@ pub(super) fn s5_one_way_cuts_end_like_others() {
     play(
         "
         # first  split    qdisk  low  winners  within
-          1      12>345   all    -    345      N+R+P+D
-          3      345>12   all    -    345      N+D
-          3      12>345   all    -    345      N+D
-          1      1>2345   all    -    2345     N+R+P+D
-          4      4>1235   all    -    1235     N+R+P+D
-          1      345>12   all    -    345      N+P+D
-          1      2345>1   all    -    2345     N+P+D
-          4      1235>4   all    -    1235     N+P+D
-          3      12>34>5  all    -    34       N+D+I
-          2      1>2      all    -    2        N+D
-          2      2>1      all    -    2        N+D
+          1      12>345   all    -    345      N+E+R+P+D
+          3      345>12   all    -    345      N+E+D
+          3      12>345   all    -    345      N+E+D
+          1      1>2345   all    -    2345     N+E+R+P+D
+          4      4>1235   all    -    1235     N+E+R+P+D
+          1      345>12   all    -    345      N+E+P+D
+          1      2345>1   all    -    2345     N+E+P+D
+          4      1235>4   all    -    1235     N+E+P+D
+          3      12>34>5  all    -    34       N+E+D+I
+          2      1>2      all    -    2        N+E+D
+          2      2>1      all    -    2        N+E+D
         ",
     );
 }

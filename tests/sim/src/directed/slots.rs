@@ -1,7 +1,7 @@
 //! The node's own slot and the quorum disk as a whole: the rule "The own slot over reboots", and counterexamples B7 and
 //! D4 in docs/protocol/counterexamples.md.
 
-use quorate::base::{ClusterId, Nonce, Phase, Term, ViewId};
+use quorate::base::{Nonce, Term};
 use quorate::disk::SlotRead;
 
 use super::*;

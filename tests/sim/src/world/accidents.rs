@@ -164,6 +164,8 @@ impl World {
         if needs_second_node || self.rng.coin() {
             return meanwhile(self);
         }
+        // Both copies of each slot get to show the last release. Its loss would be a second accident.
+        self.run_to(self.now + 3 * u64::from(self.settings.timing.disk_interval_ms) * MS);
         members.iter().for_each(|node| self.switch_off(node));
         self.run_to(self.now + S);
         meanwhile(self);

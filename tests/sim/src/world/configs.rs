@@ -147,7 +147,7 @@ impl World {
                     qdisk.votes = rng.between(1, 6) as u16;
                 }
             }
-            _ => settings.timing.suspect = images.timing.suspect + rng.below(4) as u32,
+            _ => settings.timing.forgive_ms = images.timing.forgive_ms + 200 * rng.below(4) as u32,
         }
         // If all nodes together had no quorum without the qdisk, a damaged qdisk would need an operator.
         let votes: u32 = settings.votes.iter().map(|votes| u32::from(*votes)).sum();

@@ -13,7 +13,7 @@ use crate::scenario::{Run, transcript};
 
 const BOARD: &str = "debian";
 /// Systems that boot under emulation stand still for seconds.
-const TIMING: &str = "[timing]\nsuspect = 50\njoin_wait_ms = 15000\n";
+const TIMING: &str = "[timing]\nforgive_ms = 8800\nheartbeat_ms = 200\njoin_wait_ms = 15000\n";
 const ALIAS: &str = "multipaths {
     multipath {
         wwid  36001405aedaa00000000000000000000

@@ -17,11 +17,11 @@ const DATA_BYTES: u64 = 512 << 20;
 const MORE_CONFIG: &str = r#"
 [timing]
 heartbeat_ms = 1000
-suspect = 12
+forgive_ms = 10000
 disk_interval_ms = 3000
 io_timeout_ms = 30000
 fence_timeout_ms = 60000
-join_wait_ms = 15000
+join_wait_ms = 19000
 
 [[mount]]
 device = "/dev/shared/mail"
