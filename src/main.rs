@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use quorate::agent::{init, memory, payload};
+use quorate::agent::{init, memory, writer};
 use quorate::drv::{process, sys};
 use quorate::ui::Exit;
 
@@ -19,10 +19,10 @@ fn main() -> ExitCode {
     }
     quorate::cli::main(
         |command| init::agent(&command).into(),
-        |command| match payload::run(&command) {
+        |command| match writer::run(&command) {
             Ok(()) => Exit::Ok.into(),
             Err(error) => {
-                eprintln!("quorate payload-writer: {}: {error}", command.device);
+                eprintln!("quorate test-writer: {}: {error}", command.device);
                 Exit::Device.into()
             }
         },

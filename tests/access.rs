@@ -159,7 +159,7 @@ fn the_socket_is_a_path_that_only_root_controls() {
         .collect();
     let _agent = lab.start();
     let root = ["--reuid=0", "--regid=0", "--clear-groups"];
-    assert_eq!(lab.quorate(&root, &["wait", "--released", "--timeout", "1"]).0, Some(0));
+    assert_eq!(lab.quorate(&root, &["wait", "--active", "--timeout", "1"]).0, Some(0));
     drop(squatters);
     let folder = fs::metadata(socket::DIRECTORY).unwrap();
     assert_eq!((folder.uid(), folder.mode() & 0o022), (0, 0), "only root may create, replace or remove entries there");
@@ -170,7 +170,7 @@ fn the_socket_is_a_path_that_only_root_controls() {
     container.arg(&lab.binary).args(["leave", "--now", "--yes", "--socket", lab.socket()]);
     let Output { status, stderr, .. } = container.output().unwrap();
     assert_eq!(status.code(), Some(3), "{}", String::from_utf8_lossy(&stderr));
-    assert_eq!(lab.quorate(&root, &["wait", "--released", "--timeout", "1"]).0, Some(0), "it did not leave");
+    assert_eq!(lab.quorate(&root, &["wait", "--active", "--timeout", "1"]).0, Some(0), "it did not leave");
 }
 
 /// Connects as a member of the read group and sends nothing. The kernel reports the user at the time of connect(2).
@@ -193,7 +193,7 @@ fn silent_connections_of_the_read_group_delay_no_other() {
     let _silent = silent_members(lab.socket_path(), 12);
     // An agent that served them in turn would give each of them a second, and the command gives up after two.
     let root = ["--reuid=0", "--regid=0", "--clear-groups"];
-    assert_eq!(lab.quorate(&root, &["wait", "--released", "--timeout", "1"]).0, Some(0));
+    assert_eq!(lab.quorate(&root, &["wait", "--active", "--timeout", "1"]).0, Some(0));
     let (user, group) = (format!("--reuid={USER}"), format!("--regid={GROUP}"));
     let (code, out, err) = lab.quorate(&[&user, &group, "--clear-groups"], &["nodes", "--json"]);
     assert!(code == Some(0) && !out.is_empty(), "{err}");

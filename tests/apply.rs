@@ -69,11 +69,11 @@ fn config_apply_reports_failing_heuristics() {
     };
     let (code, said) = apply(&lab, &next(2, "ol"), "60");
     let stamp = Settings::from_cluster(&next(2, "ol")).stamp();
-    assert!(code == Some(1) && !said.contains(&format!("Configuration {stamp} is in force")), "{said}");
+    assert!(code == Some(1) && !said.contains(&format!("Configuration {stamp} is active")), "{said}");
     assert!(said.contains("Heuristic 1 (link ol) fails on this node: no such interface."), "{said}");
     assert!(said.contains("the score of my-vm1"), "{said}");
     let (code, said) = apply(&lab, &next(3, "lo"), "60");
-    assert!(code == Some(0) && said.contains("is in force here."), "{said}");
+    assert!(code == Some(0) && said.contains("is active here."), "{said}");
 }
 
 /// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of
@@ -110,7 +110,7 @@ fn a_node_with_another_key_is_reported() {
     agent.wait_line("Started as incarnation");
     lab.write_config("config", &Cluster { key: [8; 32], ..lab.cluster.clone() });
     let _other = lab.start(2);
-    let named = format!("my-vm2 ({}) uses another cluster key", lab.cluster.nodes[1].addresses[0].ip);
+    let named = format!("my-vm2 ({}) uses a different cluster key", lab.cluster.nodes[1].addresses[0].ip);
     agent.wait_line(&named);
     for noun in ["status", "nodes", "events"] {
         let said = unwrapped(&lab.quorate(1, &[noun]).1);

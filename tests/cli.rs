@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use quorate::agent::hooks;
 use quorate::base::limits::PLOCKS_MAX;
-use quorate::base::space::{SpaceError, SpaceName};
+use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
 use quorate::base::{
     ClusterId, ConfigStamp, Incarnation, NodeSet, PLOCK_ITEMS, Plock, PlockItem, PlockRequest, PlockResult, PrKey,
@@ -18,7 +18,7 @@ use quorate::cluster::trace::DrainWait;
 use quorate::config::hook;
 use quorate::config::schema::text;
 use quorate::config::{Cluster, Demand, Mount};
-use quorate::disk::{DiskError, HeaderFault, Standing};
+use quorate::disk::{DiskError, HeaderFault, NodeFlags};
 use quorate::drv::mount::Fault;
 use quorate::heuristics::{Line, Note, Outcome};
 use quorate::scsi::PrError;
@@ -28,12 +28,12 @@ use quorate::ui::facts::Leaving;
 use quorate::ui::query::Query;
 use quorate::ui::render::render;
 use quorate::ui::{
-    AgentFacts, Exit, Form, Happening, MountFacts, MountState, MountWait, Noun, Snapshot, SpaceFacts, SpaceState,
-    SpaceWait, answer, socket, usage,
+    AgentFacts, Exit, Form, Happening, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState,
+    MountWait, Noun, Snapshot, answer, socket, usage,
 };
 use quorate::wire::Message;
 
-use crate::scene::{self, blocked, cluster, node, released, set, view_id, with};
+use crate::scene::{self, active, blocked, cluster, node, set, view_id, with};
 use crate::text::{fits, golden, unwrapped};
 
 fn show(name: &str, status: &Status, cluster: &Cluster) {
@@ -59,8 +59,8 @@ fn show(name: &str, status: &Status, cluster: &Cluster) {
 #[test]
 fn status_of_a_healthy_cluster() {
     let cluster = cluster();
-    show("released", &released(), &cluster);
-    with(&released(), &cluster, |snapshot| {
+    show("active", &active(), &cluster);
+    with(&active(), &cluster, |snapshot| {
         let mut text = String::new();
         render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
         for line in [
@@ -86,7 +86,7 @@ fn status_of_a_failing_cluster() {
 
 #[test]
 fn status_of_a_starting_node() {
-    let mut status = released();
+    let mut status = active();
     status.view = None;
     status.stage = Stage::Starting;
     status.incarnation = Incarnation::NONE;
@@ -141,7 +141,7 @@ fn heuristics_of_all_kinds() -> Cluster {
 #[test]
 fn every_result_of_a_heuristic_is_shown() {
     let cluster = heuristics_of_all_kinds();
-    let mut status = released();
+    let mut status = active();
     status.stage = Stage::Blocked;
     let errnos = [2, 5, 11, 52, 97, 99, 100, 101, 111, 113, 200].map(Outcome::Os);
     let others = [Outcome::Good, Outcome::Late, Outcome::NoCarrier, Outcome::LinkDown, Outcome::Short];
@@ -197,7 +197,7 @@ fn every_result_of_a_heuristic_is_shown() {
 #[test]
 fn every_fault_of_a_disk_is_shown() {
     let cluster = cluster();
-    let well = released().qdisk.unwrap();
+    let well = active().qdisk.unwrap();
     let ill = QdiskStatus { usable: false, good_ms_ago: Some(62_000), cycle_ms: 4_100, errors: 17, ..well };
     let mut all = String::new();
     for qdisk in [
@@ -213,9 +213,9 @@ fn every_fault_of_a_disk_is_shown() {
         QdiskStatus { good_ms_ago: None, ..ill },
         QdiskStatus { adopted: false, ..well },
     ] {
-        let mut status = released();
-        let standing = &mut status.nodes[1].standing;
-        standing.set(Standing::QDISK_OK, qdisk.usable);
+        let mut status = active();
+        let flags = &mut status.nodes[1].flags;
+        flags.set(NodeFlags::QDISK_OK, qdisk.usable);
         status.qdisk = Some(qdisk);
         status.nodes[2].slot_ms_ago = None;
         let shown = texts(&status, &cluster, &[Noun::Status, Noun::Qdisk]);
@@ -229,11 +229,11 @@ fn every_fault_of_a_disk_is_shown() {
         assert_eq!(texts(&status, &cluster, &[Noun::Nodes]).contains("Online, no qdisk\n"), !qdisk.usable);
     }
     golden("qdisk-trouble.txt", &all);
-    let mut status = released();
+    let mut status = active();
     status.disks[0].usable = false;
     status.disks[0].hung = true;
-    status.nodes[0].standing.remove(Standing::DATA_OK);
-    status.nodes[3].standing.remove(Standing::DATA_OK | Standing::QDISK_OK);
+    status.nodes[0].flags.remove(NodeFlags::DATA_OK);
+    status.nodes[3].flags.remove(NodeFlags::DATA_OK | NodeFlags::QDISK_OK);
     let shown = texts(&status, &cluster, &[Noun::Keys, Noun::Nodes]);
     assert!(shown.contains("Hung: a command is overdue; check the host's path to the disk.\n"), "{shown}");
     assert!(shown.contains("Online, Local, no data disk\n") && shown.contains("Online, no disks\n"), "{shown}");
@@ -275,7 +275,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     let just_now = states.chain(faults.map(MountState::Failed)).map(|state| (state, 90_000));
     for (state, since_ms) in just_now.chain([(MountState::Mounting, 20_000)]) {
         let mounts = [MountFacts { state, since_ms }; 2];
-        scene::with_gate(&released(), &cluster, (&tracker, &Ring::new()), (&mounts, &[]), |snapshot| {
+        scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &[]), |snapshot| {
             let mut text = String::new();
             render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
             fits(&text);
@@ -287,9 +287,9 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     }
     golden("mounts.txt", &all);
 
-    let space = |name: &str, state: SpaceState, waits: Option<SpaceWait>| {
-        let name = SpaceName::new(name).unwrap();
-        SpaceFacts {
+    let space = |name: &str, state: LockspaceState, waits: Option<LockspaceWait>| {
+        let name = LockspaceName::new(name).unwrap();
+        LockspaceFacts {
             name,
             id: name.id(),
             members: set(&[1, 2, 4]),
@@ -303,23 +303,29 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     };
     let long = "l".repeat(64);
     let spaces = [
-        space("storage", SpaceState::Running, None),
-        SpaceFacts { members: NodeSet::EMPTY, ..space(&long, SpaceState::Entering, Some(SpaceWait::Quorum)) },
-        space("a", SpaceState::Stopped, Some(SpaceWait::Release)),
-        space("b", SpaceState::Stopping, Some(SpaceWait::ToStop(set(&[2, 4])))),
-        SpaceFacts {
-            error: Some(SpaceError::Ignored),
-            ..space("f", SpaceState::Stopped, Some(SpaceWait::Coordinator(node(1))))
+        space("storage", LockspaceState::Running, None),
+        LockspaceFacts {
+            members: NodeSet::EMPTY,
+            ..space(&long, LockspaceState::Entering, Some(LockspaceWait::Quorum))
         },
-        space("c", SpaceState::Starting, Some(SpaceWait::ToStart(set(&[4])))),
-        space("d", SpaceState::Leaving, Some(SpaceWait::Report(set(&[1, 4])))),
-        SpaceFacts { members: NodeSet(u64::MAX), ..space("e", SpaceState::Recovering, Some(SpaceWait::Kernel)) },
+        space("a", LockspaceState::Stopped, Some(LockspaceWait::Activation)),
+        space("b", LockspaceState::Stopping, Some(LockspaceWait::ToStop(set(&[2, 4])))),
+        LockspaceFacts {
+            error: Some(LockspaceError::Ignored),
+            ..space("f", LockspaceState::Stopped, Some(LockspaceWait::Coordinator(node(1))))
+        },
+        space("c", LockspaceState::Starting, Some(LockspaceWait::ToStart(set(&[4])))),
+        space("d", LockspaceState::Leaving, Some(LockspaceWait::Report(set(&[1, 4])))),
+        LockspaceFacts {
+            members: NodeSet(u64::MAX),
+            ..space("e", LockspaceState::Recovering, Some(LockspaceWait::Kernel))
+        },
     ];
     let mounts = [
         MountFacts { state: MountState::Mounted { took_ms: Some(1_234) }, since_ms: 90_000 },
         MountFacts { state: MountState::Failed(Fault::Kernel(19)), since_ms: 95_000 },
     ];
-    scene::with_gate(&released(), &cluster, (&tracker, &Ring::new()), (&mounts, &spaces), |snapshot| {
+    scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &spaces), |snapshot| {
         let mut text = String::new();
         render(Noun::Lockspaces, Form::Text, snapshot, &mut text).unwrap();
         fits(&text);
@@ -345,17 +351,17 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
 /// locks.
 #[test]
 fn posix_locks_are_shown_on_coordinator_and_members() {
-    let (cluster, status) = (cluster(), released());
+    let (cluster, status) = (cluster(), active());
     let (view, _) = status.view.unwrap();
     let me = status.node;
     let (incarnation, peer) = (view.incarnations.of(me), view.members.iter().find(|node| *node != me).unwrap());
-    let name = SpaceName::new("storage").unwrap();
-    let space = SpaceFacts {
+    let name = LockspaceName::new("storage").unwrap();
+    let space = LockspaceFacts {
         name,
         id: name.id(),
         members: view.members,
         change: (12, 3),
-        state: SpaceState::Running,
+        state: LockspaceState::Running,
         waits: None,
         since_ms: 90_000,
         error: None,
@@ -412,7 +418,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
 /// `plocks` and `events` explain why fcntl(2) fails with ENOLCK.
 #[test]
 fn a_full_table_of_posix_locks_is_shown() {
-    let (cluster, status) = (cluster(), released());
+    let (cluster, status) = (cluster(), active());
     let (view, _) = status.view.unwrap();
     let (me, incarnation) = (status.node, view.incarnations.of(status.node));
     let alone = View {
@@ -465,15 +471,15 @@ fn may_mount_answers_with_the_reason_of_a_closed_gate() {
         with(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
         text
     };
-    assert_eq!(answer(&released(), "may mount"), "quorate 1 0\n");
+    assert_eq!(answer(&active(), "may mount"), "quorate 1 0\n");
     let shut = answer(&blocked(), "may mount");
     assert!(shut.starts_with("quorate 1 1\nThe gate is shut; waiting for votes: 2 present, 5 needed."), "{shut}");
     let mut later = blocked();
     later.gate_open = Some(view_id());
     let shut = answer(&later, "may mount");
     assert!(shut.starts_with("quorate 1 1\nNew mounts are waiting for votes"), "{shut}");
-    assert_eq!(answer(&released(), "mount /storage"), "quorate 1 0\nlun:0\ngfs2\nnoatime\n");
-    let none = answer(&released(), "mount /other");
+    assert_eq!(answer(&active(), "mount /storage"), "quorate 1 0\nlun:0\ngfs2\nnoatime\n");
+    let none = answer(&active(), "mount /other");
     assert!(none.starts_with("quorate 1 1\nthe configuration has no mount for /other; name the device"), "{none}");
 }
 
@@ -482,7 +488,7 @@ fn may_mount_answers_with_the_reason_of_a_closed_gate() {
 fn every_reason_to_wait_is_shown() {
     let cluster = cluster();
     let mut all = String::new();
-    let mut status = released();
+    let mut status = active();
     status.gate_open = None;
     for waiting in [
         Waiting::Nothing,
@@ -529,7 +535,7 @@ fn every_reason_to_wait_is_shown() {
 #[test]
 fn console_and_socket_give_the_same_answer() {
     let cluster = cluster();
-    with(&released(), &cluster, |snapshot| {
+    with(&active(), &cluster, |snapshot| {
         let mut console = Console::new("my-vm1");
         console.greet("0.1.0");
         // No user is there to page through the output.
@@ -560,20 +566,20 @@ fn the_answer_carries_the_exit_code() {
         with(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
         text.lines().next().unwrap().strip_prefix("quorate 1 ").unwrap().parse::<u8>().unwrap()
     };
-    assert_eq!(code(&released(), "status json"), Exit::Ok.code());
+    assert_eq!(code(&active(), "status json"), Exit::Ok.code());
     assert_eq!(code(&blocked(), "status"), Exit::No.code());
     assert_eq!(code(&blocked(), "nodes"), Exit::Ok.code());
-    assert_eq!(code(&released(), "poweroff now"), Exit::Usage.code());
-    assert_eq!(code(&released(), "reboot"), Exit::Ok.code());
-    assert_eq!(code(&released(), "events since x"), Exit::Usage.code());
-    assert_eq!(code(&released(), "events since 0"), Exit::Ok.code());
+    assert_eq!(code(&active(), "poweroff now"), Exit::Usage.code());
+    assert_eq!(code(&active(), "reboot"), Exit::Ok.code());
+    assert_eq!(code(&active(), "events since x"), Exit::Usage.code());
+    assert_eq!(code(&active(), "events since 0"), Exit::Ok.code());
 }
 
 /// `quorate console` asks for the events from the number that it received with the previous ones.
 #[test]
 fn events_since_returns_only_newer_events() {
     let cluster = cluster();
-    with(&released(), &cluster, |snapshot| {
+    with(&active(), &cluster, |snapshot| {
         let ask = |from: u64| {
             let mut text = String::new();
             answer::answer(&format!("events since {from}"), snapshot, &mut text).unwrap();
@@ -592,7 +598,7 @@ fn events_since_returns_only_newer_events() {
 fn the_largest_cluster_fits_into_80_columns() {
     let mut cluster = cluster();
     cluster.qdisk.as_mut().unwrap().device = "/dev/disk-that-has-a-name".try_into().unwrap();
-    let mut status = released();
+    let mut status = active();
     let (row, configured) = (status.nodes[0].clone(), cluster.nodes[0].clone());
     status.nodes.clear();
     cluster.nodes.clear();
@@ -604,7 +610,7 @@ fn the_largest_cluster_fits_into_80_columns() {
                 id: node(id),
                 heard_ms_ago: Some(u64::MAX),
                 longest_silence_ms: u64::MAX,
-                forgiven: quorate::cluster::status::Forgiven::Learned(u64::MAX),
+                tolerated: quorate::cluster::status::Tolerance::Learned(u64::MAX),
                 ..row.clone()
             })
             .unwrap();
@@ -653,7 +659,7 @@ fn the_largest_cluster_fits_into_80_columns() {
 #[test]
 fn json_members_and_exit_codes_are_documented() {
     let described = std::fs::read_to_string("docs/status-json.md").unwrap();
-    let printed = ["released", "lockspaces-mounts", "plocks", "config-status", "services"]
+    let printed = ["active", "lockspaces-mounts", "plocks", "config-status", "services"]
         .map(|name| format!("tests/golden/{name}.json"));
     let printed = printed.map(|path| std::fs::read_to_string(path).unwrap());
     for line in printed.iter().flat_map(|text| text.lines()) {
@@ -686,7 +692,7 @@ fn invalid_requests_are_refused() {
         ("fence my-vn3", None),
         ("fence my-vm5", Some(votes)),
         ("fence my-vm3", Some(RequestRefused::NotMember)),
-        ("fence my-vm3", Some(RequestRefused::NotReleased)),
+        ("fence my-vm3", Some(RequestRefused::NotActive)),
         ("fence my-vm3", Some(RequestRefused::Runs)),
         ("fence my-vm3", Some(votes)),
         ("fence my-vm3", Some(pending)),
@@ -695,12 +701,12 @@ fn invalid_requests_are_refused() {
         ("leave now", Some(votes)),
         ("leave", None),
         ("leave", Some(votes)),
-        ("leave", Some(RequestRefused::NotReleased)),
+        ("leave", Some(RequestRefused::NotActive)),
         ("ack my-vm3", None),
         ("ack nobody", None),
     ];
     for (line, fence_refused) in cases {
-        let (cluster, mut status) = (cluster(), released());
+        let (cluster, mut status) = (cluster(), active());
         status.nodes.iter_mut().for_each(|node| node.fence_refused = fence_refused);
         scene::with(&status, &cluster, |snapshot| {
             let mut answer = String::new();
@@ -715,7 +721,7 @@ fn invalid_requests_are_refused() {
 /// With no other nodes, the message does not mention any.
 #[test]
 fn the_last_member_is_told_that_the_cluster_ends_with_it() {
-    let (cluster, mut status) = (cluster(), released());
+    let (cluster, mut status) = (cluster(), active());
     status.view.as_mut().unwrap().0.members = set(&[1]);
     status.nodes[0].fence_refused = Some(RequestRefused::Votes { have: 0, need: 1 });
     with(&status, &cluster, |snapshot| {
@@ -738,7 +744,7 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
 /// A node that writes to the quorum disk is alive: only the network to it is broken.
 #[test]
 fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
-    let (cluster, mut status) = (cluster(), released());
+    let (cluster, mut status) = (cluster(), active());
     for row in &mut status.nodes[2..4] {
         (row.member, row.alive, row.heard_ms_ago) = (false, false, Some(9_000));
     }
@@ -753,7 +759,7 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
 /// The snapshot does not reflect a pending request yet, so another one cannot be checked. A leaving node evicts no other.
 #[test]
 fn a_pending_request_or_departure_refuses_others() {
-    with(&released(), &cluster(), |snapshot| {
+    with(&active(), &cluster(), |snapshot| {
         let answer = |line: &str, request_pending, leaving| {
             let facts = AgentFacts { request_pending, leaving, ..*snapshot.facts };
             let mut answer = String::new();
@@ -776,7 +782,7 @@ fn a_pending_request_or_departure_refuses_others() {
 /// A file system that is mounted while the node leaves would still be mounted afterwards.
 #[test]
 fn a_leaving_node_permits_no_mount() {
-    with(&released(), &cluster(), |snapshot| {
+    with(&active(), &cluster(), |snapshot| {
         let gate = |leaving| {
             let facts = AgentFacts { leaving, ..*snapshot.facts };
             let mut answer = String::new();
@@ -793,7 +799,7 @@ fn a_leaving_node_permits_no_mount() {
 /// The first lines of `status` blame the network only if no other cause is known.
 #[test]
 fn status_names_the_known_cause_of_a_silence() {
-    let (mut status, mut all) = (released(), String::new());
+    let (mut status, mut all) = (active(), String::new());
     status.nodes[2].alive = false;
     let (none, third) = (NodeSet::EMPTY, set(&[3]));
     for (case, waiting, other_key, leaving, now_ms) in [
@@ -827,7 +833,7 @@ fn status_names_the_known_cause_of_a_silence() {
 fn a_lost_slot_is_named_with_the_remedy() {
     let mut all = String::new();
     for (id, good_ms_ago) in [(1, None), (3, Some(210))] {
-        let mut status = Status { waiting_for: Waiting::Votes { have: 4, need: 5 }, qdisk_votes: None, ..released() };
+        let mut status = Status { waiting_for: Waiting::Votes { have: 4, need: 5 }, qdisk_votes: None, ..active() };
         status.qdisk =
             status.qdisk.map(|qdisk| QdiskStatus { usable: id != 1, good_ms_ago, lost: set(&[id]), ..qdisk });
         (status.nodes[2].alive, status.nodes[node(id).index()].ack_refused) = (false, None);
@@ -843,7 +849,7 @@ fn a_lost_slot_is_named_with_the_remedy() {
 
 #[test]
 fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
-    let mut status = released();
+    let mut status = active();
     status.nodes[2].kept_out_ms = 30_000;
     let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
     assert!(shown.contains("`quorate admit my-vm3`"), "{shown}");
@@ -851,13 +857,13 @@ fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
 
 #[test]
 fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
-    let (name, device) = (SpaceName::new("storage").unwrap(), DeviceNode::of("/dev/dm-3").unwrap());
-    let space = SpaceFacts {
+    let (name, device) = (LockspaceName::new("storage").unwrap(), DeviceNode::of("/dev/dm-3").unwrap());
+    let space = LockspaceFacts {
         name,
         id: name.id(),
         members: NodeSet::EMPTY,
         change: (12, 3),
-        state: SpaceState::Running,
+        state: LockspaceState::Running,
         waits: None,
         since_ms: 0,
         error: None,
@@ -865,7 +871,7 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
     };
     let alarm = "storage on /dev/dm-3 is no longer entirely on [[data]] disks";
     assert_eq!(hooks::kind_of(&Happening::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
-    with(&released(), &cluster(), |snapshot| {
+    with(&active(), &cluster(), |snapshot| {
         let snapshot = Snapshot { facts: &AgentFacts { spaces: &[space], ..*snapshot.facts }, ..*snapshot };
         for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {
             let mut text = String::new();

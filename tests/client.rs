@@ -84,7 +84,7 @@ fn config_apply_shows_differences_before_it_asks() {
     show::toml(&text::cluster(&old).unwrap(), &mut running).unwrap();
     let running: &[u8] = running.leak().as_bytes();
     let stamp = Settings::from_cluster(&text::cluster(&old).unwrap()).stamp();
-    let status: &[u8] = format!("quorate 1 0\nConfiguration {stamp} is in force here.\n").leak().as_bytes();
+    let status: &[u8] = format!("quorate 1 0\nConfiguration {stamp} is active here.\n").leak().as_bytes();
     let (name, server) = serve_all("apply", vec![running, status]);
     let (code, out, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
     assert_eq!(server.join().unwrap(), "config show\nconfig status\n");
@@ -107,7 +107,7 @@ Nothing was done.
     let (code, out, _) = quorate_in(&folder, &["config", "apply", "key.toml", "--socket", &name]);
     server.join().unwrap();
     assert_eq!(code, Some(1));
-    assert!(out.contains("\ncluster.key: (set) -> another one\n"), "{out}");
+    assert!(out.contains("\ncluster.key: (set) -> a different one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
     // The key id reveals a different quorum disk key.
     let signed =
@@ -116,7 +116,7 @@ Nothing was done.
     let mut running_signed = String::from("quorate 1 0\n");
     show::toml(&old, &mut running_signed).unwrap();
     let stamp = Settings::from_cluster(&old).stamp();
-    let status_signed = format!("quorate 1 0\nConfiguration {stamp} is in force here.\n");
+    let status_signed = format!("quorate 1 0\nConfiguration {stamp} is active here.\n");
     let qdisk = format!("quorate 1 0\nSigned: yes, key id {}\n", Settings::from_cluster(&old).qdisk.unwrap().key_check);
     let answers: [&'static [u8]; 3] = [running_signed, status_signed, qdisk].map(|text| text.leak().as_bytes());
     let only_key = new.replace(key, &"ab".repeat(32));
@@ -132,15 +132,15 @@ Nothing was done.
         let (name, server) = serve_all("apply-signed", answers.to_vec());
         let (_, out, _) = quorate_in(&folder, &["config", "apply", "signed.toml", "--socket", &name]);
         server.join().unwrap();
-        assert_eq!(out.contains("\nqdisk.signing_key: (set) -> another one\n"), signing_differs, "{out}");
-        assert_eq!(out.contains("\ncluster.key: (set) -> another one\n"), key_differs, "{out}");
+        assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a different one\n"), signing_differs, "{out}");
+        assert_eq!(out.contains("\ncluster.key: (set) -> a different one\n"), key_differs, "{out}");
     }
     // Dropping the previous key is announced before the question.
     let both = text::cluster(&other).unwrap();
     let mut shown = String::from("quorate 1 0\n");
     show::toml(&both, &mut shown).unwrap();
-    let in_force = format!("quorate 1 0\nConfiguration {} is in force here.\n", Settings::from_cluster(&both).stamp());
-    let answers: [&'static [u8]; 2] = [shown, in_force].map(|text| text.leak().as_bytes());
+    let in_use = format!("quorate 1 0\nConfiguration {} is active here.\n", Settings::from_cluster(&both).stamp());
+    let answers: [&'static [u8]; 2] = [shown, in_use].map(|text| text.leak().as_bytes());
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
         let (name, server) = serve_all("apply-drop", answers.to_vec());
@@ -215,7 +215,7 @@ fn invalid_command_lines_exit_with_usage() {
     assert_eq!(quorate(&["agent", "--node", "65"]).0, Some(2));
     let (code, out, _) = quorate(&["--help"]);
     assert_eq!(code, Some(0));
-    assert!(out.contains("Exit codes") && out.contains("\n  config ") && !out.contains("payload-writer"), "{out}");
+    assert!(out.contains("Exit codes") && out.contains("\n  config ") && !out.contains("test-writer"), "{out}");
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn every_command_exits_with_a_documented_code() {
         (&["qdisk", "format", "--device", absent], 2),
         (&["qdisk", "format", "--config", absent, "--timeout", "many"], 2),
         (&["qdisk", "list", absent], 6),
-        (&["payload-writer", "--device", absent, "--node", "1", "--incarnation", "1", "--agent", &me], 6),
+        (&["test-writer", "--device", absent, "--node", "1", "--incarnation", "1", "--agent", &me], 6),
         (&["child", "--agent", &me, "--", "run", absent], 1),
         (&["child", "--", "run"], 2),
         (&["child", "umount", absent], 1),

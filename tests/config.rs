@@ -6,7 +6,7 @@ use quorate::config::build::Loopback;
 use quorate::config::console::Password;
 use quorate::config::hook::{Kind, Kinds};
 use quorate::config::schema::text::{self, TextError};
-use quorate::config::{Cluster, Console, Demand, Heuristic, Hook, Login, Mount, Payload, Probe, blob, change, show};
+use quorate::config::{Cluster, Console, Demand, Heuristic, Hook, Login, Mount, Probe, Workload, blob, change, show};
 
 fn five_node() -> String {
     // The messages in the table are about devices given by path as well as by LUN.
@@ -125,7 +125,7 @@ fn the_largest_configuration_can_be_encoded() {
             "o".repeat(PATH_BYTES_MAX)
         ));
     }
-    text.push_str(&format!("[payload]\nprogram = \"/{}\"\n", "p".repeat(COMMAND_BYTES_MAX - 1)));
+    text.push_str(&format!("[workload]\nprogram = \"/{}\"\n", "p".repeat(COMMAND_BYTES_MAX - 1)));
     let hook = format!("[[hook]]\nprogram = \"/{}\"\ntimeout_ms = 300000\n", "h".repeat(COMMAND_BYTES_MAX - 1));
     text.push_str(&hook.repeat(HOOKS_MAX));
     let hash = format!("pbkdf2-sha256$2000000${}${}", "f".repeat(32), "f".repeat(64));
@@ -174,11 +174,15 @@ fn heuristics_of_every_kind_survive_encoding() {
     assert_eq!((short.heuristics[0].timeout_ms, short.min_score), (500, 1), "the timeout follows the interval");
 }
 
-/// Mounts and payload concern only this node, so the core does not see them.
+/// Mounts and workload concern only this node, so the core does not see them.
 #[test]
-fn mounts_and_payload_are_encoded_but_not_in_the_stamp() {
+fn mounts_and_workload_are_encoded_but_not_in_the_stamp() {
     let plain = check(&five_node()).unwrap();
-    assert_eq!((plain.mounts.len(), &plain.payload), (0, &Payload::Nothing), "by default nothing is written to a disk");
+    assert_eq!(
+        (plain.mounts.len(), &plain.workload),
+        (0, &Workload::Nothing),
+        "by default nothing is written to a disk"
+    );
     let mounts = "[[mount]]\ndevice = \"lun:0\"\ndirectory = \"/storage\"\noptions = \"noatime\"\n\
         [[mount]]\ndevice = \"/dev/vg/lv\"\ndirectory = \"/logs\"\ntype = \"squashfs\"\n[[node]]";
     let text = five_node().replacen("[[node]]", mounts, 1);
@@ -191,18 +195,18 @@ fn mounts_and_payload_are_encoded_but_not_in_the_stamp() {
     };
     let want = [mount("lun:0", "/storage", "gfs2", "noatime"), mount("/dev/vg/lv", "/logs", "squashfs", "")];
     assert_eq!(cluster.mounts[..], want);
-    let program = "[payload]\nprogram = \"/bin/guest\"\narguments = [\"two words\", \"\"]\n[[node]]";
+    let program = "[workload]\nprogram = \"/bin/guest\"\narguments = [\"two words\", \"\"]\n[[node]]";
     let whole = check(&text.replacen("[[node]]", program, 1)).unwrap();
-    assert_eq!(whole.payload, Payload::Program("/bin/guest\0two words\0".try_into().unwrap()));
+    assert_eq!(whole.workload, Workload::Program("/bin/guest\0two words\0".try_into().unwrap()));
     let mut buffer = [0; BLOB_BYTES_MAX];
     for other in [&cluster, &whole] {
         assert_eq!(blob::decode(blob::encode(other, &mut buffer).unwrap()).unwrap(), *other);
         assert_eq!(Settings::from_cluster(other).stamp(), Settings::from_cluster(&plain).stamp());
     }
-    let writer = "[payload]\nprogram = \"writer\"\n[[node]]";
-    assert_eq!(check(&five_node().replacen("[[node]]", writer, 1)).unwrap().payload, Payload::Writer);
+    let writer = "[workload]\nprogram = \"writer\"\n[[node]]";
+    assert_eq!(check(&five_node().replacen("[[node]]", writer, 1)).unwrap().workload, Workload::Writer);
     let refused = check(&text.replacen("[[node]]", writer, 1)).unwrap_err().to_string();
-    assert!(refused.starts_with("payload.program: the writer would overwrite the mounted file systems"), "{refused}");
+    assert!(refused.starts_with("workload.program: the writer would overwrite the mounted file systems"), "{refused}");
 }
 
 /// An image keeps its blob when a newer binary has stricter rules.
@@ -376,7 +380,7 @@ fn the_documentation_has_every_key() {
 
 /// The list of keys has each default as a value and, unless it is a plain number, also in words.
 #[test]
-fn documented_defaults_are_in_force() {
+fn documented_defaults_are_in_use() {
     let least = "[cluster]\nname = \"c\"\nkey = \"KEY\"\n[[data]]\ndevice = \"lun:0\"\n\
         [qdisk]\ndevice = \"lun:1\"\nlabel = \"q\"\nsigning_key = \"SIGNING\"\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n\
         [[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\nprogram = \"/bin/tell\"\n[console]\npassword = \"PASSWORD\"\n\

@@ -67,8 +67,8 @@ fn other_changes_are_accepted() {
         |new| *new = Cluster { version: new.version, ..cluster(4) },
         |new| new.nodes.truncate(2),
         |new| new.nodes[2].votes = 3,
-        |new| new.timing.forgive_ms += 200,
-        |new| new.payload = quorate::config::Payload::Nothing,
+        |new| new.timing.max_pause_ms += 200,
+        |new| new.workload = quorate::config::Workload::Nothing,
         |new| {
             let password = Password { iterations: 10_000, salt: [1; 16], hash: [2; 32] };
             new.console.login = Some(Login { password, idle_s: 60 });
@@ -88,7 +88,7 @@ fn nodes_cannot_change_where_watchdogs_fence() {
     let mut before = cluster(3);
     before.fencing.watchdog = Some(WATCHDOG);
     let cases: [Edit; 3] =
-        [|new| new.nodes.truncate(2), |new| new.nodes[2].votes = 3, |new| new.timing.forgive_ms += 100];
+        [|new| new.nodes.truncate(2), |new| new.nodes[2].votes = 3, |new| new.timing.max_pause_ms += 100];
     for edit in cases {
         let mut after = before.clone();
         after.version += 1;
@@ -101,11 +101,11 @@ fn nodes_cannot_change_where_watchdogs_fence() {
 fn settings_for_the_next_boot_do_not_change_at_once() {
     let (mut running, mut next) = (cluster(3), cluster(4));
     next.version += 1;
-    next.payload = quorate::config::Payload::Nothing;
-    let booted = running.payload.clone();
-    assert_ne!(booted, next.payload);
+    next.workload = quorate::config::Workload::Nothing;
+    let booted = running.workload.clone();
+    assert_ne!(booted, next.workload);
     change::take_over(&mut running, &next);
-    assert_eq!(running, Cluster { payload: booted, ..next });
+    assert_eq!(running, Cluster { workload: booted, ..next });
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn a_shown_configuration_can_be_read_again() {
             text::cluster(&shown.replace("(set)", LAB_KEY)).unwrap_or_else(|error| panic!("{path}: {error}\n{shown}"));
         assert!(again == cluster && differences(&again, &cluster).is_empty(), "{path}:\n{shown}");
     }
-    let extras = "[payload]\nprogram = \"/bin/guest\"\narguments = [\"two words\", \"\", \"a\\\"\\\\b\"]\n\
+    let extras = "[workload]\nprogram = \"/bin/guest\"\narguments = [\"two words\", \"\", \"a\\\"\\\\b\"]\n\
         [[mount]]\ndevice = \"lun:0\"\ndirectory = \"/storage\"\noptions = \"noatime\"\n\
         [[hook]]\non = [\"quorate\", \"node-fenced\"]\nprogram = \"/bin/tell\"\narguments = [\"me\"]\n\
         [[hook]]\nprogram = \"/bin/log\"\ntimeout_ms = 500\n\
@@ -177,7 +177,7 @@ fn differences_are_listed_by_key() {
         .replace("device = \"lun:1\"", "device = \"label:myqdisk\"")
         .replace(
             "score = 2",
-            "score = 2\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n[timing]\nforgive_ms = 2900",
+            "score = 2\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n[timing]\nmax_pause_ms = 2900",
         )
         .replace(
             "[[data]]",
@@ -203,7 +203,11 @@ fn a_changed_password_is_listed_without_its_hash() {
     assert_eq!(differences(&one, &none), [added.replace("added", "removed")]);
     assert_eq!(
         differences(&one, &other),
-        ["console.password: (set) -> another one", "console.idle_s: 600 -> 60", "console.read_group: left out -> 7"]
+        [
+            "console.password: (set) -> a different one",
+            "console.idle_s: 600 -> 60",
+            "console.read_group: left out -> 7"
+        ]
     );
     assert!(differences(&one, &one).is_empty());
 }

@@ -8,7 +8,7 @@ use quorate::ui::query::Query;
 use quorate::ui::request::{FilePath, NodeName, Request};
 use quorate::ui::{AgentFacts, Form, Noun, Snapshot, answer};
 
-use crate::scene::{cluster, released, with};
+use crate::scene::{active, cluster, with};
 use crate::session::{Session, in_session};
 
 /// The console shows the same lines as `quorate config status`, which asks through the socket.
@@ -17,7 +17,7 @@ fn config_status_equals_the_answer_of_the_socket() {
     let next = ConfigStamp { version: 2, digest: 0x1234_5678 };
     let (mut told, mut codes) = (String::new(), Vec::new());
     for (what, staged) in [("none waits", 0), ("one waits", 3), ("all have it", 5)] {
-        let mut status = released();
+        let mut status = active();
         status.nodes.iter_mut().take(staged).for_each(|row| row.staged = next);
         with(&status, &cluster(), |snapshot| {
             let mut session = Session::new(snapshot);
@@ -33,7 +33,7 @@ fn config_status_equals_the_answer_of_the_socket() {
     }
     assert_eq!(codes, ["quorate 1 0", "quorate 1 1", "quorate 1 1"]);
     let rotated = Cluster { previous_key: Some([9; 32]), ..cluster() };
-    with(&released(), &rotated, |snapshot| {
+    with(&active(), &rotated, |snapshot| {
         for old_key in [NodeSet::EMPTY, NodeSet(1 << 2)] {
             let facts = AgentFacts { old_key, ..*snapshot.facts };
             let snapshot = Snapshot { facts: &facts, ..*snapshot };
@@ -52,7 +52,7 @@ fn config_status_equals_the_answer_of_the_socket() {
 #[test]
 fn config_show_hides_secrets() {
     let cluster = Cluster { previous_key: Some([9; 32]), ..cluster() };
-    with(&released(), &cluster, |snapshot| {
+    with(&active(), &cluster, |snapshot| {
         let mut session = Session::new(snapshot);
         session.step("config, Enter", b"config\r");
         session.step("q", b"q");
@@ -76,7 +76,7 @@ fn config_show_hides_secrets() {
 /// `quorate config apply` asks for the status of its own configuration, and must fail if another one has replaced it.
 #[test]
 fn config_status_fails_for_another_configuration() {
-    with(&released(), &cluster(), |snapshot| {
+    with(&active(), &cluster(), |snapshot| {
         for (asked, head) in [
             ("config status 1 5a5a0001", "quorate 1 0"),
             ("config status 2 12345678", "quorate 1 1"),
@@ -258,7 +258,7 @@ fn unsupported_commands_are_refused_with_a_remedy() {
 
 #[test]
 fn a_path_that_is_not_in_use_is_an_alarm() {
-    with(&released(), &cluster(), |snapshot| {
+    with(&active(), &cluster(), |snapshot| {
         for (in_use, alarm) in [(4, false), (3, true)] {
             let facts =
                 AgentFacts { paths: &[quorate::scsi::paths::PathCount { in_use, known: 4 }], ..*snapshot.facts };

@@ -7,7 +7,7 @@ use quorate::ui::query::Query;
 use quorate::ui::request::{NodeName, Request};
 use quorate::ui::{Form, Noun};
 
-use crate::scene::{cluster, released, with};
+use crate::scene::{active, cluster, with};
 use crate::session::in_session;
 
 #[test]
@@ -83,7 +83,7 @@ fn tab_completes_the_name_of_a_new_node() {
     grown.nodes.push(node).unwrap();
     let mut console = Console::new("my-vm1");
     let mut typed = |cluster: &Cluster, keys: &[u8]| {
-        with(&released(), cluster, |snapshot| {
+        with(&active(), cluster, |snapshot| {
             let (used, request) = console.feed(keys);
             assert_eq!((used, &request), (keys.len(), &Some(Query::Names)));
             console.answer(&request.unwrap(), snapshot);

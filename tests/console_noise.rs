@@ -8,7 +8,7 @@ use quorate::ui::query::Query;
 use quorate::ui::{Form, Noun};
 
 use crate::samples::Noise;
-use crate::scene::{blocked, cluster, released, with};
+use crate::scene::{active, blocked, cluster, with};
 
 /// Valid words in random order. Every change needs a confirmation, which only a line with `yes` alone gives.
 #[test]
@@ -112,7 +112,7 @@ fn a_locked_console_executes_no_command() {
 #[test]
 fn random_bytes_change_nothing() {
     let mut noise = Noise(11);
-    with(&released(), &cluster(), |snapshot| {
+    with(&active(), &cluster(), |snapshot| {
         let mut console = Console::new("my-vm1");
         for now_ms in 0..100_000 {
             let byte = noise.below(256) as u8;

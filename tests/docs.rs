@@ -173,3 +173,11 @@ fn longest_fixed_part(format: &str) -> String {
     let clause = format.split(['"', '.', ':', ';', '\\']).next().unwrap();
     clause.split(['{', '}']).step_by(2).max_by_key(|part| part.len()).unwrap().trim().to_lowercase()
 }
+
+#[test]
+fn the_terms_of_the_protocol_are_those_of_the_glossary() {
+    let [protocol, glossary] = ["docs/PROTOCOL.md", "docs/glossary.md"].map(|path| fs::read_to_string(path).unwrap());
+    let terms = protocol.split_once("## 3. Terms").unwrap().1.split_once("\n## ").unwrap().0;
+    let table = &terms[terms.find("\n|").unwrap()..];
+    assert!(glossary.contains(table), "section 3 of PROTOCOL.md differs from the glossary");
+}

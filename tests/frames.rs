@@ -2,18 +2,18 @@
 
 use crate::samples::*;
 use crate::text;
-use quorate::base::limits::{FRAME_BYTES_MAX, NODES_MAX, PAGE_SPACES_MAX, SPACE_NAME_BYTES_MAX};
+use quorate::base::limits::{FRAME_BYTES_MAX, LOCKSPACE_NAME_BYTES_MAX, NODES_MAX, PAGE_LOCKSPACES_MAX};
 use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Order, Plan, ServiceReport, State};
 use quorate::base::{
-    Change, ConfigStamp, Incarnation, NodeSet, Nonce, PLOCK_ITEMS, Phase, Plock, PlockAnswer, PlockItem, PlockRequest,
-    PlockResult, Proposal, SpaceName, Stay, Stays,
+    Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeSet, Nonce, PLOCK_ITEMS,
+    Phase, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Proposal,
 };
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 use quorate::wire::envelope::{HEAD_BYTES, TAG_BYTES};
 use quorate::wire::verifier::NOISE_MAX;
 use quorate::wire::{
-    Envelope, EvictionRequest, Heartbeat, Key, Keys, Message, Opened, Refusal, Sequences, ServicesReport, SpaceOrder,
-    SpaceReport, SpacesPage, Verifier, seal,
+    Envelope, EvictionRequest, Heartbeat, Key, Keys, LockspaceOrder, LockspaceReport, LockspacesPage, Message, Opened,
+    Refusal, Sequences, ServicesReport, Verifier, seal,
 };
 
 const KEY: [u8; 32] = [0x42; 32];
@@ -58,11 +58,11 @@ fn heartbeat() -> Message {
         known_incarnation: Incarnation(69),
         promised: term(4, 2),
         committed: view(12).id,
-        released: true,
+        active: true,
         acked_view: view(12).id,
         hears: nodes(&[1, 2, 3]),
         score: 2,
-        standing: Standing::WARM | Standing::QUORATE,
+        flags: NodeFlags::WARM | NodeFlags::QUORATE,
         config: ConfigStamp { version: 7, digest: 0x1234_5678 },
         staged: ConfigStamp { version: 8, digest: 0x8765_4321 },
         spaces: 3,
@@ -73,8 +73,8 @@ fn heartbeat() -> Message {
 
 fn every_message() -> Vec<(&'static str, Message)> {
     let proposal = Proposal { view: view(12), base: Some(view(11)) };
-    let (id, nonce, standing) = (view(12).id, Nonce(0xabcd), Standing::WARM);
-    let storage = SpaceName::new("storage").unwrap();
+    let (id, nonce, flags) = (view(12).id, Nonce(0xabcd), NodeFlags::WARM);
+    let storage = LockspaceName::new("storage").unwrap();
     vec![
         ("heartbeat", heartbeat()),
         ("config-ask", Message::ConfigAsk { config: ConfigStamp { version: 8, digest: 0x8765_4321 }, offset: 1024 }),
@@ -88,17 +88,17 @@ fn every_message() -> Vec<(&'static str, Message)> {
             },
         ),
         ("prepare", Message::Prepare { term: term(4, 2) }),
-        ("promise", Message::Promise { term: term(4, 2), accepted: Some(proposal), phase: Phase::Committed, standing }),
+        ("promise", Message::Promise { term: term(4, 2), accepted: Some(proposal), phase: Phase::Committed, flags }),
         ("refuse", Message::Refuse { term: term(4, 2), promised: term(5, 3) }),
         ("accept", Message::Accept { round: 6, proposal }),
-        ("accepted", Message::Accepted { round: 6, id, standing }),
-        ("commit", Message::Commit { view: view(12), phase: Phase::Released }),
+        ("accepted", Message::Accepted { round: 6, id, flags }),
+        ("commit", Message::Commit { view: view(12), phase: Phase::Active }),
         ("ack", Message::Ack { id, spaces: 3 }),
         ("registered", Message::Registered { id, nonce }),
         ("join-answer", Message::JoinAnswer { id, nonce }),
-        ("withdrawn", Message::Withdrawn { id }),
-        ("space-stop", Message::SpaceOrder { change: change(4), name: storage, order: SpaceOrder::Stop }),
-        ("space-start", Message::SpaceOrder { change: change(4), name: storage, order: start() }),
+        ("abandoned", Message::Abandoned { id }),
+        ("space-stop", Message::LockspaceOrder { change: change(4), name: storage, order: LockspaceOrder::Stop }),
+        ("space-start", Message::LockspaceOrder { change: change(4), name: storage, order: start() }),
         ("plock-ask", Message::PlockRequests { term: term(4, 2), batch: 6, items: plock_items(), heard: 2 }),
         (
             "plock-tell",
@@ -114,7 +114,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("removed", Message::Removed { config: ConfigStamp { version: 8, digest: 0x8765_4321 } }),
         ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
         ("services", services()),
-        ("spaces", Message::Spaces(SpacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() })),
+        ("spaces", Message::Lockspaces(LockspacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() })),
         ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
         ("alive", Message::Alive { pause_ms: 30_000 }),
     ]
@@ -181,48 +181,48 @@ fn change(number: u32) -> Change {
 }
 
 /// Three lockspaces: one runs, one waits to leave, and one could not be started.
-fn spaces() -> [Option<SpaceReport>; PAGE_SPACES_MAX] {
-    let report = |name, stay| SpaceReport {
-        name: SpaceName::new(name).unwrap(),
-        stay: Stay(stay),
+fn spaces() -> [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX] {
+    let report = |name, generation| LockspaceReport {
+        name: LockspaceName::new(name).unwrap(),
+        generation: JoinGeneration(generation),
         leaving: false,
         running: None,
         stopped: 0,
         failed: 0,
     };
-    let mut all = [None; PAGE_SPACES_MAX];
-    all[0] = Some(SpaceReport { running: Some((change(3), NodeSet(0b1_0110))), ..report("storage", 1) });
-    all[1] = Some(SpaceReport { stopped: 4, leaving: true, ..report("home", 2) });
-    all[7] = Some(SpaceReport { failed: 2, ..report("clvmd", 300) });
+    let mut all = [None; PAGE_LOCKSPACES_MAX];
+    all[0] = Some(LockspaceReport { running: Some((change(3), NodeSet(0b1_0110))), ..report("storage", 1) });
+    all[1] = Some(LockspaceReport { stopped: 4, leaving: true, ..report("home", 2) });
+    all[7] = Some(LockspaceReport { failed: 2, ..report("clvmd", 300) });
     all
 }
 
-fn start() -> SpaceOrder {
-    let mut stays = Stays::NONE;
-    (stays.0[1], stays.0[2]) = (Stay(1), Stay(300));
-    SpaceOrder::Start { members: NodeSet(0b110), stays }
+fn start() -> LockspaceOrder {
+    let mut generations = JoinGenerations::NONE;
+    (generations.0[1], generations.0[2]) = (JoinGeneration(1), JoinGeneration(300));
+    LockspaceOrder::Start { members: NodeSet(0b110), generations }
 }
 
-fn name_max(index: usize) -> SpaceName {
-    SpaceName::new(&format!("{index}{}", "x".repeat(SPACE_NAME_BYTES_MAX - 1))).unwrap()
+fn name_max(index: usize) -> LockspaceName {
+    LockspaceName::new(&format!("{index}{}", "x".repeat(LOCKSPACE_NAME_BYTES_MAX - 1))).unwrap()
 }
 
 fn change_max() -> Change {
     Change { view: view_id_max(), number: u32::MAX }
 }
 
-fn spaces_max() -> Message {
+fn lockspaces_max() -> Message {
     let spaces = std::array::from_fn(|index| {
-        Some(SpaceReport {
+        Some(LockspaceReport {
             name: name_max(index),
-            stay: Stay(u16::MAX),
+            generation: JoinGeneration(u16::MAX),
             leaving: true,
             running: Some((change_max(), NodeSet(u64::MAX))),
             stopped: u32::MAX,
             failed: u32::MAX,
         })
     });
-    Message::Spaces(SpacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, spaces })
+    Message::Lockspaces(LockspacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, spaces })
 }
 
 #[test]
@@ -248,11 +248,11 @@ fn the_largest_messages_fit() {
         Message::Promise {
             term: term_max(),
             accepted: Some(proposal),
-            phase: Phase::Released,
-            standing: Standing::from_bits_retain(u16::MAX),
+            phase: Phase::Active,
+            flags: NodeFlags::from_bits_retain(u16::MAX),
         },
         Message::Accept { round: u32::MAX, proposal },
-        Message::Commit { view: view_max(), phase: Phase::Released },
+        Message::Commit { view: view_max(), phase: Phase::Active },
         Message::ConfigPiece {
             config: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             offset: u16::MAX,
@@ -265,22 +265,25 @@ fn the_largest_messages_fit() {
             known_incarnation: Incarnation(u32::MAX),
             promised: term_max(),
             committed: view_id_max(),
-            released: true,
+            active: true,
             acked_view: view_id_max(),
             hears: NodeSet(u64::MAX),
             score: u16::MAX,
-            standing: Standing::from_bits_retain(u16::MAX),
+            flags: NodeFlags::from_bits_retain(u16::MAX),
             config: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             staged: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             spaces: u32::MAX,
             eviction_request: Some(EvictionRequest { node: node(64), incarnation: Incarnation(u32::MAX) }),
             returned_keys: NodeSet::EMPTY,
         }),
-        spaces_max(),
-        Message::SpaceOrder {
+        lockspaces_max(),
+        Message::LockspaceOrder {
             change: change_max(),
             name: name_max(0),
-            order: SpaceOrder::Start { members: NodeSet(u64::MAX), stays: Stays([Stay(u16::MAX); NODES_MAX]) },
+            order: LockspaceOrder::Start {
+                members: NodeSet(u64::MAX),
+                generations: JoinGenerations([JoinGeneration(u16::MAX); NODES_MAX]),
+            },
         },
     ];
     let longest = largest.into_iter().chain(plocks_max()).map(|message| {
@@ -434,13 +437,13 @@ fn frames_of_earlier_incarnations_are_refused() {
     assert_eq!(verifier.open(&old), Err(Refusal::OldIncarnation));
     assert_eq!(verifier.open(&incarnation(70, 1, 2_000)), Err(Refusal::OldIncarnation));
     assert!(
-        verifier.take_unheard().is_some_and(|unheard| unheard.twin.is_none()),
+        verifier.take_unheard().is_some_and(|unheard| unheard.clone.is_none()),
         "the sender must learn of the later incarnation"
     );
     // The same incarnation with another nonce: a clone, or a replay of an agent that had restarted.
-    assert_eq!(verifier.open(&incarnation(71, 3, 5_000)), Err(Refusal::Twin));
-    assert_eq!(verifier.take_unheard().and_then(|unheard| unheard.twin), Some(Incarnation(71)));
-    assert_eq!(verifier.open(&incarnation(71, 1, 5_000)), Err(Refusal::Twin));
+    assert_eq!(verifier.open(&incarnation(71, 3, 5_000)), Err(Refusal::Clone));
+    assert_eq!(verifier.take_unheard().and_then(|unheard| unheard.clone), Some(Incarnation(71)));
+    assert_eq!(verifier.open(&incarnation(71, 1, 5_000)), Err(Refusal::Clone));
     assert!(verifier.open(&incarnation(71, 2, 2)).is_ok());
     // A node that learned that its incarnation is taken continues with a higher one and the same nonce.
     assert!(verifier.open(&incarnation(72, 3, 5_001)).is_ok());
@@ -562,7 +565,7 @@ fn a_node_without_an_incarnation_may_restart() {
         (opened, verifier.take_unheard().is_some())
     };
     assert_eq!(open(0, 5, &greeting), (Ok(5), false));
-    assert_eq!(open(0, 6, &greeting), (Err(Refusal::Twin), true));
+    assert_eq!(open(0, 6, &greeting), (Err(Refusal::Clone), true));
     assert_eq!(open(71, 6, &beat), (Ok(6), false));
     assert_eq!(open(0, 7, &greeting), (Err(Refusal::OldIncarnation), true));
 }

@@ -54,7 +54,7 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
     let open = wait_event(&lab, 1, 0, "gate-open my-vm1 1 of 1 2");
     let start = &events(&lab, 1)[..open];
     let of = |kind: &str| start.iter().position(|line| line.starts_with(kind)).unwrap_or_else(|| panic!("{start:?}"));
-    assert!(of("quorate ") < of("released ") && of("released ") < of("node-joined my-vm1 1 "), "{start:?}");
+    assert!(of("quorate ") < of("active ") && of("active ") < of("node-joined my-vm1 1 "), "{start:?}");
 
     let mut third = lab.start(3);
     let joined = wait_event(&lab, 1, open, "node-joined my-vm3 3 of 1 2 3");
@@ -76,7 +76,7 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
     let fenced = wait_event(&lab, 1, fencing, "node-fenced my-vm3 3 of 1 2");
     wait_event(&lab, 2, 0, "node-fenced my-vm3 3 of 1 2");
     let between = &events(&lab, 1)[fencing..fenced];
-    assert!(between.iter().any(|line| line.starts_with("released ")), "the release completes a fence: {between:?}");
+    assert!(between.iter().any(|line| line.starts_with("active ")), "the activation completes a fence: {between:?}");
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_full_queue_drops_its_oldest_events_and_logs_that() {
     cluster.hooks.push(hook(on, &words, 60_000)).unwrap();
     let mut hooks = Hooks::start(&cluster, scene::node(1)).unwrap();
     let events = HOOK_QUEUE_MAX as u32 + 4;
-    scene::with(&scene::released(), &cluster, |snapshot| {
+    scene::with(&scene::active(), &cluster, |snapshot| {
         for have in 1..=events {
             let what = Happening::Core(Trace::Inquorate { have, need: 100 });
             hooks.hear(snapshot, &Entry { number: have.into(), at_ms: 0, times: 1, what });

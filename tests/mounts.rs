@@ -3,7 +3,7 @@
 
 use std::process::{Command, Output};
 
-use quorate::config::{Cluster, Mount, Payload};
+use quorate::config::{Cluster, Mount, Workload};
 use serde_json::Value;
 
 use crate::lab::Lab;
@@ -80,15 +80,15 @@ fn mount(device: &str, directory: &str, kind: &str) -> Mount {
 }
 
 #[test]
-fn mounts_are_made_in_their_order_before_the_payload_starts() {
+fn mounts_are_made_in_their_order_before_the_workload_starts() {
     let mut gate = Gate::start("mounts-order", 1, |cluster, folder| {
         cluster.mounts.push(mount("disk", "/storage", "tmpfs")).unwrap();
         cluster.mounts.push(mount("data.img", "/storage/logs", "tmpfs")).unwrap();
-        // The payload keeps the mount busy.
+        // The workload keeps the mount busy.
         let inside = format!("{folder}/storage");
         let script = "cd $0 && mountpoint -q logs && echo ready && printf 'it is \\33there' && exec sleep 1000";
         let words = ["/bin/sh", "-c", script, &inside].join("\0");
-        cluster.payload = Payload::Program(words.as_str().try_into().unwrap());
+        cluster.workload = Workload::Program(words.as_str().try_into().unwrap());
     });
     let first = gate.wait_state("waiting");
     assert_eq!((&first["device"], &first["directory"]), (&"disk".into(), &"/storage".into()));
@@ -98,8 +98,8 @@ fn mounts_are_made_in_their_order_before_the_payload_starts() {
     gate.agent.wait_line("mount /storage: mounting disk as tmpfs");
     gate.agent.wait_line("mount /storage: mounted in ");
     gate.agent.wait_line("mount /storage/logs: mounted in ");
-    gate.agent.wait_line("starting payload /bin/sh -c ");
-    gate.agent.wait_line("payload: ready");
+    gate.agent.wait_line("starting workload /bin/sh -c ");
+    gate.agent.wait_line("workload: ready");
     assert!(gate.wait_state("mounted")["took_ms"].is_u64());
 
     let (code, status, _) = gate.ask(&["status"]);
@@ -118,11 +118,11 @@ fn mounts_are_made_in_their_order_before_the_payload_starts() {
         why.split("sleep (process ").nth(1).and_then(|rest| rest.split(')').next()).unwrap_or_else(|| panic!("{why}"));
     assert!(why.contains(&format!("(process {pid}) for {storage}")), "{why}");
 
-    // The last output of the payload is logged before its exit. The payload is not restarted without its mounts.
+    // The last output of the workload is logged before its exit. The workload is not restarted without its mounts.
     gate.agent.wait_line("mount /storage/logs: unmounted by another process");
     assert!(Command::new("kill").arg(pid).status().unwrap().success());
-    gate.agent.wait_line("payload: it is ?there");
-    gate.agent.wait_line("payload was killed by a signal; restarting in 1000 ms");
+    gate.agent.wait_line("workload: it is ?there");
+    gate.agent.wait_line("workload was killed by a signal; restarting in 1000 ms");
     let (code, said, why) = gate.quorate(&["umount", &storage]);
     assert_eq!(code, Some(0), "{why}");
     assert!(said.starts_with(&format!("{storage} is unmounted; the kernel took ")), "{said}");
@@ -140,7 +140,7 @@ fn mounts_are_made_in_their_order_before_the_payload_starts() {
     assert_eq!(again(&gate, &storage).1, format!("{storage} is already mounted\n"));
     assert_eq!(again(&gate, &logs).0, Some(0));
     gate.agent.wait_line("mount /storage/logs: mounted by another process");
-    gate.agent.wait_line("starting payload");
+    gate.agent.wait_line("starting workload");
 }
 
 #[test]

@@ -66,7 +66,7 @@ fn taken(run: impl FnOnce()) -> u64 {
 fn rendering_allocates_nothing() {
     assert_eq!(taken(|| drop(std::hint::black_box(Box::new(1)))), 1, "the allocation counter works");
     let cluster = scene::cluster();
-    for status in [scene::released(), scene::blocked()] {
+    for status in [scene::active(), scene::blocked()] {
         scene::with(&status, &cluster, |snapshot| {
             let mut console = Console::new("my-vm1");
             // Otherwise the console would page long answers, and the pager would consume the next keys.
@@ -91,7 +91,7 @@ fn rendering_allocates_nothing() {
                     let mut out = heapless::String::<32_768>::new();
                     answer::answer(line, snapshot, &mut out).unwrap();
                 }
-                for line in ["stauts", "clustat -m my-vm9", "wait released"] {
+                for line in ["stauts", "clustat -m my-vm9", "wait active"] {
                     let mut out = heapless::String::<1024>::new();
                     answer::answer(line, snapshot, &mut out).unwrap();
                 }

@@ -10,7 +10,7 @@ use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use quorate::base::trace::Ring;
-use quorate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, PrKey, SpaceName, ViewId};
+use quorate::base::{ClusterId, Incarnation, LockspaceName, NodeId, NodeSet, Nonce, PrKey, ViewId};
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::event::{Action, Actions, Boot, Op, Repair};
 use quorate::cluster::status::{TargetRefusal, Waiting};
@@ -189,12 +189,12 @@ impl World {
             ["off", ref ids @ ..] => ids.iter().for_each(|id| self.machines[node(id).index()] = None),
             ["fence", by, id] => self.step(node(by), Event::Fence(node(id))),
             ["admit", by, id] => self.step(node(by), Event::Admit(node(id))),
-            ["ack", by, id] => self.step(node(by), Event::Acknowledge(node(id))),
+            ["ack", by, id] => self.step(node(by), Event::ConfirmOff(node(id))),
             ["leave", id] => self.step(node(id), Event::Leave),
             // The node's GFS2 withdraws after an error and leaves its journal to the other nodes.
-            ["withdraw", id] => {
-                let name = SpaceName::new("storage").unwrap();
-                self.step(node(id), Event::SpaceOffline { name, failed: true });
+            ["abandon", id] => {
+                let name = LockspaceName::new("storage").unwrap();
+                self.step(node(id), Event::LockspaceOffline { name, failed: true });
             }
             ["pause", id] => self.paused.insert(node(id)),
             ["resume", id] => self.paused.remove(node(id)),
@@ -364,7 +364,7 @@ impl World {
                 self.coming.push_back((back_ms, id, Coming::Pr(*disk, *op, outcome)));
             }
             // The traces already show both.
-            Action::Space { .. } | Action::Disconnect { .. } => unreachable!("no kernel here has lockspaces"),
+            Action::Lockspace { .. } | Action::Disconnect { .. } => unreachable!("no kernel here has lockspaces"),
             Action::OpenGate { .. } => {}
             Action::Resource { .. } => unreachable!("these clusters have no services"),
             Action::SelfFence(_) | Action::Left(_) => self.machines[id.index()] = None,
@@ -405,8 +405,8 @@ impl Names {
     fn view(&mut self, id: ViewId) -> String {
         let known = self.views.iter().position(|view| *view == id);
         let index = known.unwrap_or_else(|| {
-            // Epochs grow from view to view, whoever proposes, so the numbers follow their order.
-            assert!(self.views.last().is_none_or(|last| last.epoch < id.epoch), "{id} after {:?}", self.views);
+            // Sequences grow from view to view, whoever proposes, so the numbers follow their order.
+            assert!(self.views.last().is_none_or(|last| last.sequence < id.sequence), "{id} after {:?}", self.views);
             self.views.push(id);
             self.views.len() - 1
         });
@@ -421,12 +421,12 @@ impl Names {
                 "starts".into()
             }
             Trace::PeerUp(peer, incarnation) => format!("hears {}", self.incarnation(peer, incarnation)),
-            Trace::PeerLost(peer) => format!("no longer hears n{peer}"),
+            Trace::PeerUnreachable(peer) => format!("no longer hears n{peer}"),
             Trace::Silent { node, .. } => format!("hears n{node} again after a silence"),
             Trace::Proposing(_) => "proposes".into(),
             Trace::Committed(id, members) => format!("committed {}: {}", self.view(id), all(members)),
-            Trace::Released(id, members) => format!("released {}: {}", self.view(id), all(members)),
-            Trace::Withdrawn(id) => format!("withdraws {}", self.view(id)),
+            Trace::Activated(id, members) => format!("activated {}: {}", self.view(id), all(members)),
+            Trace::Abandoned(id) => format!("abandons {}", self.view(id)),
             Trace::Evicting(victim, incarnation) => format!("evicts {}", self.incarnation(victim, incarnation)),
             Trace::Announced { victims, .. } => format!("announced the eviction of {}", all(victims)),
             Trace::Preempted { key, .. } => format!("preempted the key of {}", self.key(key)),
@@ -451,7 +451,7 @@ impl Names {
             Trace::Removed(config) => format!("was removed by configuration {}", config.version),
             Trace::CloneNode(node) => format!("found another machine that runs as n{node}"),
             Trace::PauseAnnounced(node, _) => format!("expects a pause of n{node}"),
-            Trace::Stalled { .. } => "stood still".into(),
+            Trace::Stalled { .. } => "stalled".into(),
             Trace::FenceRequested(peer, incarnation) => {
                 format!("is requested to fence {}", self.incarnation(peer, incarnation))
             }

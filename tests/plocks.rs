@@ -16,7 +16,7 @@ const NODES: u8 = 4;
 const OWNERS: u64 = 3;
 const FILES: u64 = 2;
 const BYTES: usize = 12;
-const SPACE: u32 = 7;
+const LOCKSPACE: u32 = 7;
 /// In some worlds each node also has a process with many threads. Each thread locks one byte of a file, and together
 /// they need more locks than the table holds.
 const CROWD: u64 = 100;
@@ -70,7 +70,7 @@ struct Agent {
     processes: BTreeMap<u64, Process>,
     /// The locked bytes on which processes rely: owner, file and byte, and whether the lock is exclusive.
     holds: BTreeMap<(u64, u64, usize), bool>,
-    /// A released view excludes the node. It cannot write any more, whatever it assumes.
+    /// An active view excludes the node. It cannot write any more, whatever it assumes.
     fenced: bool,
     answered: u64,
     /// Requests that do not wait for a lock. The kernel matches their answers by order only.
@@ -92,8 +92,8 @@ struct World {
     agents: Vec<Option<Agent>>,
     frames: Vec<Frame>,
     view: View,
-    /// The view is released: every member knows it.
-    released: bool,
+    /// The view is active: every member knows it.
+    active: bool,
     granted: u64,
     refused: u64,
     /// Requests that failed because a table was full.
@@ -116,11 +116,11 @@ impl World {
             agents: (0..NODES).map(|_| None).collect(),
             frames: Vec::new(),
             view: View {
-                id: ViewId { term: Term::ZERO, epoch: 0 },
+                id: ViewId { term: Term::ZERO, sequence: 0 },
                 members: NodeSet::EMPTY,
                 victims: NodeSet::EMPTY,
                 reregister: NodeSet::EMPTY,
-                lost_disks: 0,
+                cleared_disks: 0,
                 forgotten: NodeSet::EMPTY,
                 incarnations: Incarnations::NONE,
                 holds_qdisk: false,
@@ -129,7 +129,7 @@ impl World {
                 config_before: quorate::base::ConfigStamp::NONE,
                 directives: quorate::base::Directives::NONE,
             },
-            released: false,
+            active: false,
             granted: 0,
             refused: 0,
             no_room: 0,
@@ -184,16 +184,16 @@ impl World {
                 Term { counter: before.id.term.counter + 1, node: Some(some), incarnation: incarnations.of(some) }
             }
         };
-        let id = ViewId { term, epoch: before.id.epoch + 1 };
+        let id = ViewId { term, sequence: before.id.sequence + 1 };
         self.view = View { id, members, incarnations, ..before };
-        self.released = false;
+        self.active = false;
     }
 
-    /// The members learn of the view one by one. Then it is released, and they learn that too.
+    /// The members learn of the view one by one. Then it is active, and they learn that too.
     fn spread(&mut self) {
         let view = self.view;
         let members: Vec<usize> = (0..usize::from(NODES)).filter(|index| view.members.contains(node(*index))).collect();
-        if !self.released {
+        if !self.active {
             let knows = |agent: &Option<Agent>| agent.as_ref().is_some_and(|agent| agent.view == Some(view));
             let silent: Vec<usize> = members.iter().copied().filter(|index| !knows(&self.agents[*index])).collect();
             for index in silent.iter().copied() {
@@ -205,10 +205,10 @@ impl World {
                 }
             }
             if silent.is_empty() && self.rng.chance(10) {
-                self.released = true;
+                self.active = true;
                 for (index, agent) in self.agents.iter_mut().enumerate() {
                     let Some(agent) = agent else { continue };
-                    if view.condemns(node(index), agent.agent) {
+                    if view.evicts(node(index), agent.agent) {
                         agent.fenced = true;
                     }
                 }
@@ -230,7 +230,8 @@ impl World {
         let owner = self.rng.below(OWNERS);
         let (start, inode) = (self.rng.below(BYTES as u64), self.rng.below(FILES));
         let end = start + self.rng.below(BYTES as u64 - start);
-        let lock = Plock { space: SPACE, inode, owner, pid: owner as u32, exclusive: self.rng.chance(50), start, end };
+        let lock =
+            Plock { space: LOCKSPACE, inode, owner, pid: owner as u32, exclusive: self.rng.chance(50), start, end };
         let (draw, waits) = (self.rng.below(100), self.rng.chance(60));
         let request = match draw {
             0..55 => PlockRequest::Lock { waits },
@@ -272,7 +273,8 @@ impl World {
             return;
         }
         let byte = 2 * self.rng.below(CROWD_BYTES);
-        let lock = Plock { space: SPACE, inode: CROWD, owner: CROWD, pid: 1, exclusive: true, start: byte, end: byte };
+        let lock =
+            Plock { space: LOCKSPACE, inode: CROWD, owner: CROWD, pid: 1, exclusive: true, start: byte, end: byte };
         let all = Plock { start: 0, end: i64::MAX as u64, ..lock };
         match under_way {
             0 if !self.wild => self.request(index, PlockRequest::Unlock { closes: true }, all),
@@ -456,7 +458,7 @@ impl World {
         for index in 0..usize::from(NODES) {
             if self.agents[index]
                 .as_ref()
-                .is_none_or(|agent| agent.fenced || self.view.condemns(node(index), agent.agent))
+                .is_none_or(|agent| agent.fenced || self.view.evicts(node(index), agent.agent))
             {
                 self.boot(index);
             }
@@ -511,7 +513,7 @@ const UNLOCK: PlockRequest = PlockRequest::Unlock { closes: false };
 
 /// An exclusive lock on one byte of a file.
 fn byte(inode: u64, byte: u64) -> Plock {
-    Plock { space: SPACE, inode, owner: inode, pid: 1, exclusive: true, start: byte, end: byte }
+    Plock { space: LOCKSPACE, inode, owner: inode, pid: 1, exclusive: true, start: byte, end: byte }
 }
 
 impl Lab {

@@ -5,7 +5,7 @@ use quorate::base::{ClusterId, Incarnation, Key, Nonce, Phase, Proposal, Term};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, RecordError, sign, verify};
 use quorate::disk::slot::{Owner, Trust, decode, encode, resolve};
-use quorate::disk::{Header, HeaderFacts, HeaderFault, Image, SlotRead, Standing, Unit, decode_image, header};
+use quorate::disk::{Header, HeaderFacts, HeaderFault, Image, NodeFlags, SlotRead, Unit, decode_image, header};
 
 const BLANK: Record = [0; RECORD_BYTES];
 
@@ -117,10 +117,10 @@ fn the_largest_values_can_be_decoded() {
         sequence: u64::MAX - 2,
         promised: term_max(),
         accepted: Some(proposal),
-        phase: Phase::Released,
+        phase: Phase::Active,
         hears: view_max().members,
         score: u16::MAX,
-        standing: Standing::all(),
+        flags: NodeFlags::all(),
         disk: u128::MAX,
     };
     let mut record = BLANK;

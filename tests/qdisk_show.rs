@@ -144,7 +144,7 @@ fn show_describes_every_slot() {
     let (disk, rhcs, sbd) = (ours(&folder, "ours"), rhcs(&folder), sbd(&folder));
     let mut far = slot(2, 123_456_789);
     if let Some(proposal) = &mut far.accepted {
-        proposal.view.id.epoch = 150_580_000_000_000_000;
+        proposal.view.id.sequence = 150_580_000_000_000_000;
     }
     let mut fresh = slot(4, 1);
     (fresh.accepted, fresh.score, fresh.hears) = (None, 0, quorate::base::NodeSet(u64::MAX));

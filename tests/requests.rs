@@ -23,7 +23,7 @@ const USER: &str = "54321";
 fn next(cluster: &Cluster) -> Cluster {
     let mut next = cluster.clone();
     next.version += 1;
-    next.timing.forgive_ms += 200;
+    next.timing.max_pause_ms += 200;
     next
 }
 
@@ -201,7 +201,7 @@ fn an_announced_pause_has_to_reach_every_member() {
     let lab = Lab::new("pause", 2, |_| ());
     let mut agents = lab.start_all();
     assert_eq!(lab.quorate(2, &["expect-pause", "5m"]).0, Some(0));
-    agents[0].wait_line("my-vm2 (node 2) has announced that it may stand still");
+    agents[0].wait_line("my-vm2 (node 2) has announced that it may be paused");
     kill_process(Pid::from_child(&agents[1].child), Signal::STOP).unwrap();
     let (code, _, why) = lab.quorate(1, &["expect-pause", "1m"]);
     assert!(code == Some(7) && unwrapped(&why).contains("my-vm2 (node 2) has not answered"), "{code:?} {why}");

@@ -62,12 +62,12 @@ use quorate::config::Cluster;
 use quorate::disk::foreign::Rhcs;
 use quorate::ui::{AgentFacts, Exit, Snapshot, answer, socket};
 
-use crate::scene::{self, node, released, set, with};
+use crate::scene::{self, active, node, set, with};
 use crate::text::golden;
 
 /// Five nodes that joined one after the other.
 fn five() -> (Cluster, Status) {
-    let mut status = released();
+    let mut status = active();
     for (row, joined_s) in status.nodes.iter_mut().zip(1_795_361_000..) {
         row.incarnation = Incarnation(joined_s);
     }
@@ -78,7 +78,7 @@ fn five() -> (Cluster, Status) {
 fn one_node_dead() -> Status {
     let mut status = five().1;
     let (view, phase) = status.view.as_mut().unwrap();
-    view.id.epoch = 13;
+    view.id.sequence = 13;
     view.members = set(&[1, 2, 3, 4]);
     view.victims = set(&[5]);
     *phase = Phase::Committed;
@@ -145,7 +145,7 @@ fn output_of_the_tools_of_rhcs() {
             "cman_tool expected",
             "cman_tool votes",
             "wait quorate",
-            "wait released",
+            "wait active",
         ] {
             let (exit, text) = answer(request, &status, &cluster);
             let sentence = request == "clustat -x" || request.starts_with("wait");
@@ -213,7 +213,7 @@ fn cman_tool_nodes_has_every_line_of_rhcs() {
 #[test]
 fn long_numbers_keep_the_columns_and_the_port_is_the_configured_one() {
     let (mut cluster, mut status) = five();
-    status.view.as_mut().unwrap().0.id.epoch = u64::MAX;
+    status.view.as_mut().unwrap().0.id.sequence = u64::MAX;
     let (_, nodes) = answer("cman_tool nodes", &status, &cluster);
     let column = nodes.find("Name").unwrap();
     let names: Vec<&str> = nodes.lines().map(|line| &line[column..]).collect();

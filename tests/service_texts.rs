@@ -71,7 +71,7 @@ impl World {
         let services = [ServiceReport { state: State::Stopped, ..ServiceReport::default() }; 16];
         let report =
             ServicesReport { view: scene::view_id(), version: 1, plan: Plan::default(), services, request: None };
-        let (status, reports) = (scene::released(), [Some(report); 64]);
+        let (status, reports) = (scene::active(), [Some(report); 64]);
         let mut world = World { cluster, status, reports, pending: None, names: vec![], traces: Ring::new() };
         world.is(1, State::Running);
         world
@@ -263,7 +263,7 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         (stop, stopped, DONE),
         (stop, |w| w.and(|w| w.pending = Some(request(Verb::Stop, None))), UNDER_WAY),
         (stop, |w| stopped(w).and(|w| w.status.stage = Stage::Committed), UNDER_WAY),
-        (stop, |w| stopped(w).and(|w| w.reports[4].as_mut().unwrap().view.epoch -= 1), UNDER_WAY),
+        (stop, |w| stopped(w).and(|w| w.reports[4].as_mut().unwrap().view.sequence -= 1), UNDER_WAY),
         (stop, |w| stopped(w).is(1, State::Stopping), UNDER_WAY),
         (stop, |w| stopped(w).is(4, State::Unknown), UNDER_WAY),
         (stop, |w| stopped(w).stuck(OnStuck::Reset), UNDER_WAY),

@@ -66,7 +66,7 @@ impl World {
                 self.change("installed");
                 let digest = Settings::from_cluster(&self.decide("").0.cluster.unwrap()).stamp().digest;
                 self.change(&format!(
-                    r#"* +agent {{"cluster":"my-cluster","in_force":{{"version":1,"digest":{digest}}}}}"#
+                    r#"* +agent {{"cluster":"my-cluster","in_use":{{"version":1,"digest":{digest}}}}}"#
                 ));
                 self.change_all("* +member; * +gate-was-open; * +busy sdb /storage; * +mounted /storage gfs2");
                 self.change("* +journals /storage 3");

@@ -69,7 +69,7 @@ fn a_full_pipe_does_not_block_a_reset() {
     assert_eq!(filled, Some(Errno::AGAIN));
     fcntl_setfl(&full, OFlags::empty()).unwrap();
     let mut agent = start(&lab, full.into());
-    assert_eq!(lab.quorate(1, &["wait", "--released", "--timeout", "60"]).0, Some(0));
+    assert_eq!(lab.quorate(1, &["wait", "--active", "--timeout", "60"]).0, Some(0));
     // Another initiator preempts the key of the node, which has to reset.
     let keys = disk(&lab, &["pr", "keys", "data.img"]);
     let key = keys.split_ascii_whitespace().find(|word| word.starts_with("0x") && word.len() > 4).expect(&keys);

@@ -2,18 +2,18 @@
 
 use quorate::base::service::State;
 use quorate::base::trace::Ring;
-use quorate::base::{ServiceId, SpaceName};
+use quorate::base::{LockspaceName, ServiceId};
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::status::{Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 use quorate::ui::date::WallClock;
 use quorate::ui::{AgentFacts, Happening, Snapshot, answer};
 use serde_json::Value;
 
 use crate::lab::Lab;
 use crate::process::wait_for;
-use crate::scene::{cluster, departures, node, released, set, view_id, with};
+use crate::scene::{active, cluster, departures, node, set, view_id, with};
 
 /// Whether the answer is positive, and its text.
 fn ask(line: &str, snapshot: &Snapshot<'_>) -> (bool, String) {
@@ -24,7 +24,7 @@ fn ask(line: &str, snapshot: &Snapshot<'_>) -> (bool, String) {
 }
 
 fn one_dead() -> Status {
-    let mut status = Status { total_votes: 8, ..released() };
+    let mut status = Status { total_votes: 8, ..active() };
     (status.nodes[3].member, status.nodes[3].alive, status.nodes[3].slot_ms_ago) = (false, false, None);
     status
 }
@@ -42,7 +42,7 @@ fn status_begins_with_three_lines_and_fits_a_screen() {
 #[test]
 fn a_node_that_has_just_left_is_not_joining() {
     for (incarnation, want) in [(6, "; offline: my-vm3 (left 15:29:40)\n"), (7, "; joining: my-vm3\n")] {
-        let mut status = released();
+        let mut status = active();
         (status.nodes[2].member, status.nodes[2].incarnation.0) = (false, incarnation);
         let text = with(&status, &cluster(), |snapshot| ask("status", snapshot).1);
         assert!(text.contains(want), "{text}");
@@ -51,7 +51,7 @@ fn a_node_that_has_just_left_is_not_joining() {
 
 #[test]
 fn a_question_before_a_fence_names_the_victim_and_its_state() {
-    let mut status = released();
+    let mut status = active();
     status.nodes[3].alive = false;
     with(&status, &cluster(), |snapshot| {
         assert!(ask("may fence 3", snapshot).1.starts_with("Fence my-vm3 (node 3)? It is online and will be reset"));
@@ -65,21 +65,20 @@ fn only_the_events_of_a_fail_over_have_a_phase() {
     let (core, view, members) = (Happening::Core, view_id(), set(&[1, 2]));
     let service = core(Trace::Service(ServiceEvent::State(ServiceId::of("web"), node(2), State::Running)));
     let events = [
-        (9_990, core(Trace::PeerLost(node(4))), Some("silence")),
+        (9_990, core(Trace::PeerUnreachable(node(4))), Some("silence")),
         (10_000, core(Trace::Committed(view, members)), Some("view")),
         (10_733, Happening::Fenced(departures()[0]), Some("fence")),
-        (10_733, core(Trace::Released(view, members)), Some("release")),
-        (11_000, Happening::JournalRecovered(SpaceName::new("storage").unwrap(), 3), Some("journal")),
+        (10_733, core(Trace::Activated(view, members)), Some("activation")),
+        (11_000, Happening::JournalRecovered(LockspaceName::new("storage").unwrap(), 3), Some("journal")),
         (12_000, service, Some("service")),
         (30_000, core(Trace::Committed(view, members)), None),
-        (30_250, core(Trace::Released(view, members)), None),
+        (30_250, core(Trace::Activated(view, members)), None),
         (31_000, service, None),
-        (34_000, core(Trace::PeerLost(node(3))), None),
+        (34_000, core(Trace::PeerUnreachable(node(3))), None),
     ];
     let mut traces = Ring::new();
     events.iter().for_each(|(at_ms, what, _)| traces.push(*at_ms, *what));
-    let text =
-        with(&released(), &cluster(), |snapshot| ask("events json", &Snapshot { traces: &traces, ..*snapshot }).1);
+    let text = with(&active(), &cluster(), |snapshot| ask("events json", &Snapshot { traces: &traces, ..*snapshot }).1);
     let json: Value = serde_json::from_str(&text).unwrap();
     for (index, (_, what, phase)) in events.iter().enumerate() {
         assert_eq!(json["events"][index]["phase"].as_str(), *phase, "{what:?}");
@@ -100,10 +99,10 @@ fn may_fail_holds_for_every_choice_of_nodes() {
                 };
                 let fatal =
                     (0..32).filter(|alive| !is_quorate(*alive)).map(|alive| 5 - alive.count_ones()).min().unwrap();
-                let mut status = Status { quorum: quorum.into(), qdisk_votes: counts.then_some(qdisk), ..released() };
+                let mut status = Status { quorum: quorum.into(), qdisk_votes: counts.then_some(qdisk), ..active() };
                 for (index, node) in status.nodes.iter_mut().enumerate() {
                     node.votes = votes[index];
-                    node.standing.set(Standing::SCORE_OK, claimants >> index & 1 == 1);
+                    node.flags.set(NodeFlags::SCORE_OK, claimants >> index & 1 == 1);
                 }
                 let json = with(&status, &cluster, |snapshot| ask("status json", snapshot).1);
                 let want = format!("\"may_fail\":{},", fatal.saturating_sub(1));
@@ -116,15 +115,15 @@ fn may_fail_holds_for_every_choice_of_nodes() {
 #[test]
 fn status_gate_wait_and_mount_agree() {
     for (status, storage) in [
-        (released(), "may be used"),
-        (Status { stage: Stage::Committed, ..released() }, "in use, but new mounts wait"),
-        (Status { stage: Stage::Blocked, quorate: false, ..released() }, "blocked"),
-        (Status { gate_open: None, ..released() }, "must not be used"),
-        (Status { stage: Stage::Fenced, self_fence: Some(SelfFence::Clone), ..released() }, "must not be used"),
+        (active(), "may be used"),
+        (Status { stage: Stage::Committed, ..active() }, "in use, but new mounts wait"),
+        (Status { stage: Stage::Blocked, quorate: false, ..active() }, "blocked"),
+        (Status { gate_open: None, ..active() }, "must not be used"),
+        (Status { stage: Stage::Fenced, self_fence: Some(SelfFence::Clone), ..active() }, "must not be used"),
     ] {
         with(&status, &cluster(), |snapshot| {
             assert!(ask("status", snapshot).1.contains(&format!("\nStorage: {storage}")), "{storage}");
-            for line in ["gate", "wait released", "may mount"] {
+            for line in ["gate", "wait active", "may mount"] {
                 assert_eq!(ask(line, snapshot).0, storage == "may be used", "{line}: {storage}");
             }
         });
@@ -147,7 +146,7 @@ fn times_have_a_zone_and_a_date_unless_they_are_today() {
     }
 }
 
-/// Without a quorum disk, the epoch jumps whenever a node joins.
+/// Without a quorum disk, the sequence jumps whenever a node joins.
 #[test]
 fn all_members_tell_a_fail_over_and_count_views_alike() {
     let lab = Lab::new("timeline", 3, |cluster| cluster.qdisk = None);
@@ -163,7 +162,7 @@ fn all_members_tell_a_fail_over_and_count_views_alike() {
         // A member may learn of the view before it notices the silence.
         phases.retain(|phase| *phase != "silence");
         phases.dedup();
-        assert!(phases.starts_with(&["view", "fence"]) && phases.contains(&"release"), "{events}");
+        assert!(phases.starts_with(&["view", "fence"]) && phases.contains(&"activation"), "{events}");
     }
     let before = number(1);
     let mut third = lab.start(3);

@@ -4,7 +4,7 @@
 use quorate::base::{NodeId, NodeSet};
 use quorate::cluster::Settings;
 use quorate::cluster::event::QdiskSettings;
-use quorate::cluster::votes::{Ballot, expected, is_quorum, quorum, votes_of};
+use quorate::cluster::votes::{Votes, expected, is_quorum, quorum, votes_of};
 use quorate::config::build::Loopback;
 
 use crate::table;
@@ -44,18 +44,18 @@ fn read_cluster(line: &str) -> Settings {
     cluster(&votes, qdisk, wait_for_all)
 }
 
-fn read_ballot(line: &str) -> (Ballot, bool) {
-    let (mut ballot, mut first, mut warm) = (Ballot::default(), false, None);
+fn read_votes(line: &str) -> (Votes, bool) {
+    let (mut votes, mut first, mut warm) = (Votes::default(), false, None);
     for word in line.split_whitespace() {
         match word {
             "warm" => warm = Some(true),
             "cold" => warm = Some(false),
-            "qdisk" => ballot.qdisk = true,
+            "qdisk" => votes.qdisk = true,
             "first" => first = true,
-            id => ballot.add(node(id.parse().unwrap()), warm.expect("`warm` or `cold` goes before the ids")),
+            id => votes.add(node(id.parse().unwrap()), warm.expect("`warm` or `cold` goes before the ids")),
         }
     }
-    (ballot, first)
+    (votes, first)
 }
 
 #[test]
@@ -66,10 +66,10 @@ fn golden_table() {
             settings = read_cluster(line);
             return format!("expected {}, quorum {}", expected(&settings), quorum(&settings));
         }
-        let (ballot, first) = read_ballot(line);
-        let disk = settings.qdisk.filter(|_| ballot.qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
-        let have = votes_of(&settings, ballot.warm.union(ballot.cold)) + disk;
-        let verdict = if is_quorum(&settings, ballot, first) { "quorum" } else { "no" };
+        let (votes, first) = read_votes(line);
+        let disk = settings.qdisk.filter(|_| votes.qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
+        let have = votes_of(&settings, votes.warm.union(votes.cold)) + disk;
+        let verdict = if is_quorum(&settings, votes, first) { "quorum" } else { "no" };
         format!("{have} of {}: {verdict}", expected(&settings))
     });
 }
@@ -88,19 +88,19 @@ fn quorum_equals_that_of_cman() {
 }
 
 /// All ballots of a small cluster: each node is absent, warm or cold, and the disk agrees or not.
-fn ballots(settings: &Settings) -> Vec<Ballot> {
+fn ballots(settings: &Settings) -> Vec<Votes> {
     let nodes = settings.nodes.count();
     let disk = if settings.qdisk.is_some() { 2 } else { 1 };
     let all = (0..3_u32.pow(nodes)).flat_map(|code| (0..disk).map(move |qdisk| (code, qdisk == 1)));
     all.map(|(code, qdisk)| {
-        let mut ballot = Ballot { qdisk, ..Ballot::default() };
+        let mut votes = Votes { qdisk, ..Votes::default() };
         for index in 0..nodes {
             match code / 3_u32.pow(index) % 3 {
                 0 => {}
-                said => ballot.add(node(index as usize + 1), said == 1),
+                said => votes.add(node(index as usize + 1), said == 1),
             }
         }
-        ballot
+        votes
     })
     .collect()
 }
@@ -118,8 +118,8 @@ fn two_quorums_share_a_memory() {
     ] {
         let settings = cluster(votes, disk, false);
         let voters: NodeSet = settings.nodes.iter().filter(|node| settings.votes[node.index()] > 0).collect();
-        let quorums: Vec<Ballot> =
-            ballots(&settings).into_iter().filter(|ballot| is_quorum(&settings, *ballot, false)).collect();
+        let quorums: Vec<Votes> =
+            ballots(&settings).into_iter().filter(|votes| is_quorum(&settings, *votes, false)).collect();
         assert!(!quorums.is_empty());
         for one in &quorums {
             let all = one.warm.union(one.cold);
@@ -138,11 +138,11 @@ fn two_quorums_share_a_memory() {
 fn an_additional_vote_removes_no_quorum() {
     for disk in [None, Some(2)] {
         let settings = cluster(&[1, 1, 1], disk, false);
-        for ballot in ballots(&settings).into_iter().filter(|ballot| is_quorum(&settings, *ballot, false)) {
+        for votes in ballots(&settings).into_iter().filter(|votes| is_quorum(&settings, *votes, false)) {
             for id in 1..=3 {
-                let mut more = ballot;
+                let mut more = votes;
                 more.add(node(id), true);
-                assert!(is_quorum(&settings, more, false), "{ballot:?} and {id}");
+                assert!(is_quorum(&settings, more, false), "{votes:?} and {id}");
             }
         }
     }

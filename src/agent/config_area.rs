@@ -15,7 +15,7 @@ use crate::cluster::Node;
 use crate::drv::config_area::{AreaError, copy_memory};
 use crate::wire::keys::KEYS;
 
-/// Delay between the release of a view and storing its configuration. There is no hurry, and a fence may be in progress.
+/// Delay between the activation of a view and storing its configuration. There is no hurry, and a fence may be in progress.
 const KEEP_AFTER_MS: u64 = 2_000;
 /// Delay after a disk error.
 const RETRY_MS: u64 = 30_000;
@@ -165,12 +165,12 @@ impl ConfigArea {
         }
     }
 
-    /// Stores the active configuration if this node coordinates a released view that uses it. Writes the previous-key copy first, which
+    /// Stores the active configuration if this node coordinates an active view that uses it. Writes the previous-key copy first, which
     /// nodes with older images need, and finishes by erasing the previous-key copy in the alternate location.
     fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
         let (config, _) = node.configs_of(node.id());
         let leads = node.coordinator() == Some(node.id())
-            && node.followed().is_some_and(|(view, released)| released && view.config == config);
+            && node.followed().is_some_and(|(view, active)| active && view.config == config);
         if !leads {
             self.kept.0 = ConfigStamp::NONE;
             self.keep_ms = None;
@@ -284,11 +284,11 @@ mod tests {
         let mut incarnations = Incarnations::NONE;
         incarnations.raise(peer, incarnation);
         let view = View {
-            id: ViewId { term: Term { counter: 1, node: Some(peer), incarnation }, epoch: 1 },
+            id: ViewId { term: Term { counter: 1, node: Some(peer), incarnation }, sequence: 1 },
             members: NodeSet::of(peer),
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            lost_disks: 0,
+            cleared_disks: 0,
             forgotten: NodeSet::EMPTY,
             incarnations,
             holds_qdisk: false,
@@ -297,7 +297,7 @@ mod tests {
             config_before: ConfigStamp::NONE,
             directives: crate::base::Directives::NONE,
         };
-        let message = Message::Commit { view, phase: Phase::Released };
+        let message = Message::Commit { view, phase: Phase::Active };
         let event = Event::Frame { from: peer, incarnation, nonce: Nonce(2), message: &message };
         let started = (0..100).map(|tenths| tenths * 100).find(|now_ms| {
             node.step(*now_ms, Event::Tick, &mut Actions::new(), &mut Ring::new());

@@ -102,9 +102,9 @@ impl fmt::Display for Runner {
 pub struct Hooks {
     hooks: Vec<Runner>,
     me: NodeId,
-    /// The last committed and the last released view that hooks were notified of.
+    /// The last committed and the last activated view that hooks were notified of.
     committed: Option<View>,
-    released: Option<View>,
+    active: Option<View>,
 }
 
 impl Hooks {
@@ -122,7 +122,7 @@ impl Hooks {
                 busy: false,
             });
         }
-        Ok(Hooks { hooks, me, committed: None, released: None })
+        Ok(Hooks { hooks, me, committed: None, active: None })
     }
 
     /// Notifies hooks of an entry in the event log. Call this once for each entry, in order.
@@ -144,17 +144,17 @@ impl Hooks {
             );
         }
         // Skip superseded views. Their changes show up when the next view is compared.
-        let in_force = snapshot.status.view.as_ref().map(|(view, _)| view);
+        let in_use = snapshot.status.view.as_ref().map(|(view, _)| view);
         match entry.what {
             Happening::Core(Trace::Committed(id, _)) => {
-                if let Some(view) = in_force.filter(|view| view.id == id) {
+                if let Some(view) = in_use.filter(|view| view.id == id) {
                     let before = self.committed.replace(*view);
                     self.notify_of_fences(snapshot, before.as_ref(), view, false);
                 }
             }
-            Happening::Core(Trace::Released(id, _)) => {
-                if let Some(view) = in_force.filter(|view| view.id == id) {
-                    let before = self.released.replace(*view);
+            Happening::Core(Trace::Activated(id, _)) => {
+                if let Some(view) = in_use.filter(|view| view.id == id) {
+                    let before = self.active.replace(*view);
                     self.notify_of_fences(snapshot, before.as_ref(), view, true);
                     for (node, incarnation) in came(before.as_ref(), view, self.me) {
                         let text = format_args!("{} joined as incarnation {incarnation}.", WithNames(snapshot, node));
@@ -324,17 +324,19 @@ pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
     Some(match core {
         Trace::Quorate => (Kind::Quorate, None),
         Trace::Inquorate { .. } => (Kind::Inquorate, None),
-        Trace::Released(..) => (Kind::Released, None),
+        Trace::Activated(..) => (Kind::Active, None),
         Trace::GateOpened(_) => (Kind::GateOpen, None),
         Trace::CannotFence => (Kind::CannotFence, None),
         Trace::QdiskUp => (Kind::QdiskUp, None),
         Trace::QdiskLost(_) => (Kind::QdiskDown, None),
         Trace::Service(event) => return service_alarm(*event),
         Trace::Left(_) => (Kind::NodeLeft, None),
-        Trace::OtherConfig(node, _) | Trace::CloneNode(node) | Trace::VouchedFor(node, _) => (Kind::Alarm, Some(*node)),
+        Trace::OtherConfig(node, _) | Trace::CloneNode(node) | Trace::ConfirmedOff(node, _) => {
+            (Kind::Alarm, Some(*node))
+        }
         Trace::QdiskFault(_)
         | Trace::QdiskRepaired(_)
-        | Trace::QdiskSlotLost(_)
+        | Trace::QdiskSlotUnrecoverable(_)
         | Trace::StepUnfinished
         | Trace::KeyReturned { .. }
         | Trace::KeyReturnReported { .. }

@@ -179,7 +179,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
             boot_id,
             emulate: options.emulate.clone(),
             // With --early the running system mounts file systems and starts services itself.
-            payload: !options.no_payload && !options.early,
+            workload: !options.no_workload && !options.early,
             socket: socket::path(&options.socket),
         };
         write_pid(options.pid_file.as_deref())?;
@@ -239,7 +239,7 @@ pub fn first_process() -> ! {
     loop {
         let started = configure(&cmdline, &mut consoles).and_then(|(cluster, node)| {
             let setup =
-                Setup { cluster, node, boot_id, emulate: None, payload: true, socket: socket::path(socket::NAME) };
+                Setup { cluster, node, boot_id, emulate: None, workload: true, socket: socket::path(socket::NAME) };
             watchdog::suit(&setup.cluster).map_err(CannotStart::Watchdog)?;
             consoles.rename(node_name(&setup.cluster, setup.node));
             Agent::start(setup, std::mem::replace(&mut consoles, Consoles::none())).map_err(CannotStart::Runtime)
@@ -286,7 +286,7 @@ fn settle_early(cluster: &Cluster, options: &AgentCommand, consoles: &mut Consol
 
 /// Determines the node id, adds the addresses, and waits for devices.
 fn settle(cluster: &Cluster, chosen: Option<NodeId>, consoles: &mut Consoles) -> Result<NodeId, CannotStart> {
-    wait_for("network card", DEVICES_WAIT, consoles, &mut || !boot::interfaces(NET).is_empty());
+    wait_for("network interface", DEVICES_WAIT, consoles, &mut || !boot::interfaces(NET).is_empty());
     let node = which_node(cluster, chosen)?;
     log::info!("this is node {node} of cluster {}", cluster.name);
     give_addresses(cluster, node, consoles);
@@ -371,9 +371,9 @@ fn claim(places: &[(&Interface, &Address)], cards: &[Interface], consoles: &mut 
             rounds = FREE_ROUNDS;
             if Instant::now() >= tell {
                 tell = Instant::now() + TAKEN_LOG;
-                let twin = if mac == card.mac { ", the same as here" } else { "" };
+                let clone = if mac == card.mac { ", the same as here" } else { "" };
                 log::error!(
-                    "{}: another machine (MAC {}{twin}) already uses {ip}. If one is a copy of the other, switch it \
+                    "{}: another machine (MAC {}{clone}) already uses {ip}. If one is a copy of the other, switch it \
                      off or give it another address. This machine adds {ip} after a minute with no reply",
                     card.name,
                     mac_text(mac)

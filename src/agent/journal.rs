@@ -108,10 +108,10 @@ impl Journal {
         self.ring.record(now_ms, Happening::PlockRefused { unlocks });
     }
 
-    /// Logs the departures that a release at this time has completed.
+    /// Logs the departures that an activation at this time has completed.
     fn note_fenced(&mut self, at_ms: u64, departures: &[Departure]) {
-        for departure in departures.iter().filter(|departure| departure.released_ms == Some(at_ms)) {
-            // Two views can be released within one millisecond.
+        for departure in departures.iter().filter(|departure| departure.activated_ms == Some(at_ms)) {
+            // Two views can be activated within one millisecond.
             if !self.ring.iter().any(|entry| entry.what == Happening::Fenced(*departure)) {
                 self.ring.push(at_ms, Happening::Fenced(*departure));
             }
@@ -127,7 +127,7 @@ impl Journal {
             if matches!(entry.what, Trace::Preempted { .. }) {
                 self.preempts += u64::from(entry.times - before);
             }
-            if before == 0 && matches!(entry.what, Trace::Released(..)) {
+            if before == 0 && matches!(entry.what, Trace::Activated(..)) {
                 self.note_fenced(entry.at_ms, departures);
             }
             // Repeats of the core's newest entry are stamped with the current time.
@@ -154,7 +154,7 @@ mod tests {
         for (trace, want) in [
             (Trace::QdiskRepaired(None), &[3, 1][..]),
             (Trace::CloneNode(node), &[3, 1]),
-            (Trace::VouchedFor(node, crate::base::Incarnation(1)), &[3, 1]),
+            (Trace::ConfirmedOff(node, crate::base::Incarnation(1)), &[3, 1]),
             (Trace::QdiskHung, &[4]),
         ] {
             let (mut traces, mut journal) = (Ring::new(), Journal::new());

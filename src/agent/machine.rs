@@ -4,8 +4,8 @@ use heapless::Deque;
 
 use super::disks::{PrJob, PrThread, QdiskJob, QdiskThread, QdiskWork};
 use super::gate;
+use super::lockspaces::Lockspaces;
 use super::peers::Peers;
-use super::spaces::Spaces;
 use super::workload::Workload;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
@@ -34,7 +34,7 @@ pub enum Refused {
         op: Op,
     },
     /// A command to a lockspace.
-    Space(Op),
+    Lockspace(Op),
 }
 
 /// Everything that actions operate on.
@@ -56,12 +56,12 @@ pub struct Machine {
     /// The slot buffer, unless the thread has it.
     pub slot: Option<Box<Slot>>,
     /// The kernel's lockspaces; `None` in emulation or if the kernel has no DLM.
-    pub spaces: Option<Spaces>,
+    pub spaces: Option<Lockspaces>,
     /// The data disks' threads.
     pub targets: heapless::Vec<PrThread, DATA_DISKS_MAX>,
     /// Operations that were not started, to be reported to the core.
     pub refused: Deque<Refused, REFUSED_MAX>,
-    /// The mounts and the payload.
+    /// The mounts and the workload.
     pub workload: Workload,
     /// Write the boot marker, which detects a second agent start in this boot.
     pub mark_boot: bool,
@@ -106,16 +106,16 @@ impl Machine {
                     self.refuse(Refused::Pr { disk: *disk, op: *op });
                 }
             }
-            Action::Space { op, name, command } => {
+            Action::Lockspace { op, name, command } => {
                 let spaces = self.spaces.as_mut();
                 if spaces.is_none_or(|spaces| spaces.submit(*op, *name, *command).is_err()) {
-                    self.refuse(Refused::Space(*op));
+                    self.refuse(Refused::Lockspace(*op));
                 }
             }
             Action::Disconnect { op, cluster, incarnations } => {
                 let spaces = self.spaces.as_mut();
                 if spaces.is_none_or(|spaces| spaces.disconnect(*op, *cluster, *incarnations).is_err()) {
-                    self.refuse(Refused::Space(*op));
+                    self.refuse(Refused::Lockspace(*op));
                 }
             }
             Action::OpenGate { view } => self.open_gate(*view, step_ms),

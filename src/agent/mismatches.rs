@@ -31,7 +31,7 @@ impl Signs {
     /// Records a valid frame.
     pub fn accepted(&mut self, now_ms: u64) {
         self.good_ms = now_ms;
-        self.last = self.last.filter(|(why, _)| *why == Mismatch::Twin);
+        self.last = self.last.filter(|(why, _)| *why == Mismatch::Clone);
     }
 
     /// Records a refused frame from the node's address. It is ignored if there are recent valid frames: others may
@@ -53,7 +53,7 @@ impl Signs {
         if nonce != self.other_nonce.0 {
             self.other_nonce = (nonce, now_ms);
         } else if self.good_ms > self.other_nonce.1 + suspect_ms {
-            self.last = Some((Mismatch::Twin, now_ms.min(self.good_ms)));
+            self.last = Some((Mismatch::Clone, now_ms.min(self.good_ms)));
         }
     }
 
@@ -79,8 +79,8 @@ mod tests {
     }
 
     #[test]
-    fn a_reboot_is_no_twin() {
-        for (first_still_sends, want) in [(false, None), (true, Some(Mismatch::Twin))] {
+    fn a_reboot_is_no_clone() {
+        for (first_still_sends, want) in [(false, None), (true, Some(Mismatch::Clone))] {
             let mut signs = Signs::new(0);
             for now_ms in (0..5_000).step_by(200) {
                 signs.other_session(now_ms, Nonce(2), 1_000);

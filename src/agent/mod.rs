@@ -18,7 +18,7 @@
 //! | `async-io` | smol's: waits for consoles, clients and children |
 //!
 //! The loop, `async-io`, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
-//! quorum disk. Mounts, the payload and operations on the resources of services are separate processes.
+//! quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
 
 mod config_area;
 mod config_file;
@@ -32,13 +32,14 @@ pub mod init;
 pub mod journal;
 pub mod leaving;
 pub mod lines;
+mod lockspace_facts;
+pub mod lockspaces;
 pub mod login;
 pub mod machine;
 pub mod memory;
 pub mod mismatches;
 pub mod mounts;
 mod multipath;
-pub mod payload;
 pub mod peers;
 pub mod probes;
 mod programs;
@@ -48,9 +49,8 @@ pub mod run;
 pub mod server;
 pub mod services;
 mod sleep;
-mod space_facts;
-pub mod spaces;
 mod system;
 mod watchdog;
 pub mod worker;
 pub mod workload;
+pub mod writer;

@@ -79,7 +79,7 @@ impl Mounts {
         &self.plan.facts
     }
 
-    /// True if everything is mounted, so that the payload may start.
+    /// True if everything is mounted, so that the workload may start.
     pub fn are_there(&self) -> bool {
         self.plan.facts.iter().all(|mount| matches!(mount.state, MountState::Mounted { .. }))
     }
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn without_payload_mounts_are_only_observed() {
+    fn without_workload_mounts_are_only_observed() {
         let (known, mut plan) = (known(), Plan::new(2, true, 0));
         plan.open(10);
         assert_eq!((plan.due(10), states(&plan)), (None, [MountState::Waiting(MountWait::Hand); 2]));

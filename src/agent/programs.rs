@@ -1,7 +1,7 @@
 //! Restricts the programs in configurations that arrive at run time. They may only name programs that the machine's administrator has
 //! installed for this purpose, or that the agent already runs. Otherwise anyone with the cluster key could run any program as root.
 //!
-//! Only heuristics and services are affected, because a node keeps the hooks, payload and mounts with which it was started.
+//! Only heuristics and services are affected, because a node keeps the hooks, workload and mounts with which it was started.
 
 use std::fs::{File, Metadata};
 use std::io::Read;

@@ -281,7 +281,7 @@ impl Configs {
     }
 
     /// Call this after each step. Returns the configuration if the core has switched to the staged one.
-    pub fn in_force(&mut self, node: &Node) -> Option<&Cluster> {
+    pub fn in_use(&mut self, node: &Node) -> Option<&Cluster> {
         let now = node.settings().config_version;
         if now == self.running.0.version || self.next.0 != node.settings().stamp() {
             return None;
@@ -300,7 +300,7 @@ mod tests {
     use crate::base::{Incarnation, NodeSet, Nonce, Term, ViewId};
     use crate::cluster::event::{Actions, Boot, Event};
     use crate::config::build::Loopback;
-    use crate::disk::Standing;
+    use crate::disk::NodeFlags;
     use crate::wire::message::Heartbeat;
 
     fn id(node: u8) -> NodeId {
@@ -369,11 +369,11 @@ mod tests {
                 known_incarnation: Incarnation::NONE,
                 promised: Term::ZERO,
                 committed: ViewId::ZERO,
-                released: false,
+                active: false,
                 acked_view: ViewId::ZERO,
                 hears: NodeSet::EMPTY,
                 score: 0,
-                standing: Standing::empty(),
+                flags: NodeFlags::empty(),
                 config,
                 staged,
                 spaces: 0,
@@ -498,10 +498,10 @@ mod tests {
         let first = stamp(&ahead.running);
         assert!(!ahead.gives(1, first).is_empty(), "nodes with an older image may need it");
         let other = booted(2, Settings::from_cluster(&cluster(3, 60)));
-        assert!(ahead.configs.in_force(&other).is_none(), "another configuration is active");
+        assert!(ahead.configs.in_use(&other).is_none(), "another configuration is active");
         ahead.node = booted(2, Settings::from_cluster(&next()));
-        assert_eq!(ahead.configs.in_force(&ahead.node), Some(&next()));
-        assert!(ahead.configs.in_force(&ahead.node).is_none() && ahead.configs.next().is_none());
+        assert_eq!(ahead.configs.in_use(&ahead.node), Some(&next()));
+        assert!(ahead.configs.in_use(&ahead.node).is_none() && ahead.configs.next().is_none());
         assert!(ahead.gives(1, first).is_empty() && !ahead.gives(1, staged).is_empty());
     }
 
@@ -640,6 +640,6 @@ mod tests {
             assert!(refused.contains("version 2 is already being agreed on"), "{refused}");
         }
         assert_eq!(ahead.operator(&cluster(3, 60)).map(|staged| staged.version), Ok(3));
-        assert!(ahead.configs.in_force(&ahead.node).is_none(), "no view has it");
+        assert!(ahead.configs.in_use(&ahead.node).is_none(), "no view has it");
     }
 }

@@ -20,6 +20,8 @@ use super::disks::{start_qdisk, start_target};
 use super::hooks::Hooks;
 use super::journal::Journal;
 use super::leaving::Leaving;
+use super::lockspaces::table::ENTRIES_MAX;
+use super::lockspaces::{CannotStart, Lockspaces};
 use super::machine::{Machine, Refused, STALE};
 use super::mismatches::Mismatches;
 use super::multipath::Multipath;
@@ -29,14 +31,12 @@ use super::reconfigure::Configs;
 use super::server::Server;
 use super::services::Resources;
 use super::sleep::Sleeper;
-use super::spaces::table::ENTRIES_MAX;
-use super::spaces::{CannotStart, Spaces};
 use super::system::Host;
 use super::workload::Workload;
 use super::{devices, early, memory, watchdog};
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::trace::Ring;
-use crate::base::{Incarnation, NodeId, Nonce, SpaceError};
+use crate::base::{Incarnation, LockspaceError, NodeId, Nonce};
 use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
 use crate::cluster::plocks::Plocks;
 use crate::cluster::trace::Trace;
@@ -74,8 +74,8 @@ pub struct Setup {
     pub boot_id: u128,
     /// Directory of the emulated disks, if emulated.
     pub emulate: Option<String>,
-    /// Mount file systems and start the payload when the gate opens.
-    pub payload: bool,
+    /// Mount file systems and start the workload when the gate opens.
+    pub workload: bool,
     /// Path of the agent's socket.
     pub socket: PathBuf,
 }
@@ -138,7 +138,7 @@ pub struct Agent {
 impl Agent {
     /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
     pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
-        let Setup { cluster, node, boot_id, emulate, payload, socket } = setup;
+        let Setup { cluster, node, boot_id, emulate, workload, socket } = setup;
         zone::follow()?;
         let nonce = Nonce(clock::random_u64());
         let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
@@ -151,7 +151,7 @@ impl Agent {
                 let _ = targets.push(start_target(index, opener, emulate.is_none().then_some(multipath))?);
             }
         }
-        let spaces = start_spaces(&cluster, node, emulate.is_some());
+        let spaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
         let hooks = Hooks::start(&cluster, node)?;
         if let Some(login) = &cluster.console.login {
@@ -167,7 +167,7 @@ impl Agent {
         let now_ms = clock::boottime_ms();
         let emulated = emulate.is_some();
         let boot = Boot { node, nonce, boot_id, clock_s: clock::wall_clock_s(), random: clock::random_u64() };
-        let workload = Workload::new(&cluster, emulate.clone(), payload, now_ms)?;
+        let workload = Workload::new(&cluster, emulate.clone(), workload, now_ms)?;
         let configs = Box::new(Configs::new(&cluster));
         let config_area =
             devices::area_opener(&cluster, node, emulate.as_deref()).map(ConfigArea::start).transpose()?;
@@ -265,7 +265,7 @@ impl Agent {
         self.take_frames();
         self.note_mismatches();
         self.take_disks();
-        self.take_spaces();
+        self.take_lockspaces();
         self.take_heuristics();
         self.take_resources();
         if clock::boottime_ms() >= self.node.deadline_ms() {
@@ -439,8 +439,8 @@ impl Agent {
     /// Greets the sender of a refused frame, if it needs our nonce, has to learn of a later incarnation, or was removed.
     fn greet(&mut self, network: usize) {
         let Some(unheard) = self.machine.peers.take_unheard() else { return };
-        if let Some(incarnation) = unheard.twin {
-            self.step(Event::Twin { from: unheard.node, incarnation });
+        if let Some(incarnation) = unheard.clone {
+            self.step(Event::Clone { from: unheard.node, incarnation });
         }
         let greeting = match unheard.removed {
             true => self.node.removal_notice(),
@@ -476,11 +476,11 @@ impl Agent {
     }
 
     /// Passes events and results of the kernel's lockspaces to the core.
-    fn take_spaces(&mut self) {
-        while let Some(event) = self.machine.spaces.as_mut().and_then(Spaces::collect) {
+    fn take_lockspaces(&mut self) {
+        while let Some(event) = self.machine.spaces.as_mut().and_then(Lockspaces::collect) {
             self.step(event);
         }
-        while let Some(news) = self.machine.spaces.as_ref().and_then(Spaces::take_news) {
+        while let Some(news) = self.machine.spaces.as_ref().and_then(Lockspaces::take_news) {
             // The first mount of a file system reports all of its journals, although no node has failed.
             if !matches!(news, Happening::JournalRecovered(..)) || !self.node.departures().is_empty() {
                 self.journal.record(clock::boottime_ms(), news);
@@ -496,7 +496,9 @@ impl Agent {
                 None => return,
                 Some(Refused::QdiskWrite(op)) => self.step(Event::QdiskWritten { op, result: Err(STALE) }),
                 Some(Refused::QdiskRead(op)) => self.step(Event::QdiskRead { op, result: Err(STALE) }),
-                Some(Refused::Space(op)) => self.step(Event::SpaceDone { op, result: Err(SpaceError::Gone) }),
+                Some(Refused::Lockspace(op)) => {
+                    self.step(Event::LockspaceDone { op, result: Err(LockspaceError::Gone) })
+                }
                 Some(Refused::Pr { disk, op }) => {
                     self.step(Event::PrDone { disk, op, outcome: Err(PrError::Stale) });
                 }
@@ -515,11 +517,11 @@ fn empty_slot(cluster: &Cluster, node: NodeId) -> Box<crate::disk::Slot> {
 }
 
 /// Starts the kernel's DLM, if there is one. A node without it is a normal member but cannot mount file systems that need it.
-fn start_spaces(cluster: &Cluster, node: NodeId, emulated: bool) -> Option<Spaces> {
+fn start_lockspaces(cluster: &Cluster, node: NodeId, emulated: bool) -> Option<Lockspaces> {
     if emulated {
         return None;
     }
-    match Spaces::start(cluster, node) {
+    match Lockspaces::start(cluster, node) {
         Ok(spaces) => Some(spaces),
         Err(why @ CannotStart::Open(OpenError::NoModule)) => {
             log::info!("GFS2 is not available: {why}");

@@ -6,7 +6,7 @@ use crate::config::Cluster;
 use crate::drv::watchdog::Watchdog;
 use crate::drv::{clock, reset};
 
-/// Watchdog timeout in seconds, unless the other nodes tolerate longer stalls: see `patient_timeout_s`.
+/// Watchdog timeout in seconds, unless the other nodes tolerate longer stalls: see `long_timeout_s`.
 const WATCHDOG_S: u32 = 15;
 /// If a turn takes longer, the watchdog is not fed after it, because the loop was unresponsive.
 const HEALTHY_TURN_MS_MAX: u64 = 2_000;
@@ -71,21 +71,21 @@ fn feed_within_lease(
     if late_ms > FEEDING_MS_MAX && !may_feed(fed_ms) { Err(late_ms) } else { Ok(()) }
 }
 
-/// The timeout that outlasts every standstill that the other nodes forgive, and the `pause_s` that are left of an
+/// The timeout that outlasts every pause that the other nodes tolerate, and the `pause_s` that are left of an
 /// announced one. `None` with watchdog fencing: the others then rely on the configured timeout.
 ///
 /// The watchdog may keep counting while the machine is paused, and may last have been fed a quarter of its timeout
 /// earlier.
-fn patient_timeout_s(cluster: &Cluster, pause_s: u32) -> Option<u32> {
-    let stall_ms = cluster.timing.suspect_ms().max(cluster.timing.forgive_max_ms.unwrap_or(0).into());
+fn long_timeout_s(cluster: &Cluster, pause_s: u32) -> Option<u32> {
+    let stall_ms = cluster.timing.suspect_ms().max(cluster.timing.max_learned_pause_ms.unwrap_or(0).into());
     let timeout_s = WATCHDOG_S.max((2 * stall_ms).div_ceil(1000) as u32).max(2 * pause_s);
     cluster.fencing.watchdog.is_none().then_some(timeout_s)
 }
 
-/// Sets the timeout to `patient_timeout_s`. Called again when the configuration changes, and when an announced pause
+/// Sets the timeout to `long_timeout_s`. Called again when the configuration changes, and when an announced pause
 /// begins or ends.
 pub fn outlast_suspicion(cluster: &Cluster, pause_s: u32) {
-    let Some(timeout_s) = patient_timeout_s(cluster, pause_s) else { return };
+    let Some(timeout_s) = long_timeout_s(cluster, pause_s) else { return };
     if let Err(error) = reset::set_watchdog_timeout(timeout_s, clock::boottime_ms())
         && error.kind() != io::ErrorKind::NotFound
     {
@@ -127,20 +127,20 @@ mod tests {
     }
 
     #[test]
-    fn the_timeout_covers_every_forgiven_standstill() {
+    fn the_timeout_covers_every_tolerated_pause() {
         let mut cluster = cluster();
-        assert_eq!([0, 30].map(|pause_s| patient_timeout_s(&cluster, pause_s)), [Some(15), Some(60)]);
-        cluster.timing = Timing::forgiving(30_000);
-        assert_eq!(patient_timeout_s(&cluster, 0), Some(66));
-        cluster.timing.forgive_max_ms = Some(100_000);
-        assert_eq!(patient_timeout_s(&cluster, 0), Some(200));
+        assert_eq!([0, 30].map(|pause_s| long_timeout_s(&cluster, pause_s)), [Some(15), Some(60)]);
+        cluster.timing = Timing::tolerating(30_000);
+        assert_eq!(long_timeout_s(&cluster, 0), Some(66));
+        cluster.timing.max_learned_pause_ms = Some(100_000);
+        assert_eq!(long_timeout_s(&cluster, 0), Some(200));
     }
 
     #[test]
     fn a_watchdog_that_fences_is_never_lengthened() {
         let mut cluster = cluster();
         cluster.fencing.watchdog = Some(defaults::WATCHDOG);
-        assert_eq!([0, 30].map(|pause_s| patient_timeout_s(&cluster, pause_s)), [None, None]);
+        assert_eq!([0, 30].map(|pause_s| long_timeout_s(&cluster, pause_s)), [None, None]);
         assert_eq!([9, 10, 11].map(|settled_s| short_enough(settled_s, 10).ok()), [Some(9), Some(10), None]);
     }
 

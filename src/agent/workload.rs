@@ -1,4 +1,4 @@
-//! The workload: everything that runs while the gate is open, first the mounts, then the payload. All of it consists of separate processes.
+//! The workload: everything that runs while the gate is open, first the mounts, then the program. All of it consists of separate processes.
 //! The main loop starts them, reads their output without blocking, and reaps them.
 
 use std::io::{self, PipeReader, Read};
@@ -14,24 +14,24 @@ use crate::config::{self, Cluster};
 use crate::drv::{process, program};
 use crate::ui::MountFacts;
 
-/// Delay before a payload that ended is restarted.
+/// Delay before a program that ended is restarted.
 const RETRY_MS: u64 = 1_000;
-/// How long a payload may take to exit before it is killed.
+/// How long a program may take to exit before it is killed.
 const KILL_MS: u64 = 20_000;
 /// Maximum output line length in bytes; longer lines are split.
 const LINE_BYTES_MAX: usize = 200;
-/// Maximum output reads per turn of the main loop, so that a payload cannot block it.
+/// Maximum output reads per turn of the main loop, so that a program cannot block it.
 const PIECES_MAX: usize = 4;
-/// Maximum output reads after the payload has exited.
+/// Maximum output reads after the program has exited.
 const LAST_PIECES_MAX: usize = 16;
 /// Bytes per read.
 const PIECE_BYTES: usize = 512;
 
-/// Mounts and payload of this node.
+/// Mounts and program of this node.
 pub struct Workload {
     mounts: Mounts,
-    /// `None` if no payload is configured.
-    payload: Option<Payload>,
+    /// `None` if no program is configured.
+    program: Option<Program>,
     /// False if another system mounts and starts things.
     wanted: bool,
     /// The gate has opened. Until then nothing may be mounted or started.
@@ -40,8 +40,8 @@ pub struct Workload {
     closing: bool,
 }
 
-struct Payload {
-    kind: PayloadKind,
+struct Program {
+    kind: ProgramKind,
     child: Option<Pid>,
     /// When to start it; `None` if it is running or must not be started.
     start_ms: Option<u64>,
@@ -51,7 +51,7 @@ struct Payload {
     kill_ms: Option<u64>,
 }
 
-enum PayloadKind {
+enum ProgramKind {
     /// The built-in test writer.
     Writer {
         /// The first data disk.
@@ -67,16 +67,16 @@ impl Workload {
     /// The workload as configured. With `wanted` = false nothing is mounted or started, because another system does that.
     pub fn new(cluster: &Cluster, emulate: Option<String>, wanted: bool, now_ms: u64) -> io::Result<Workload> {
         let mounts = Mounts::new(cluster, emulate.as_deref(), !wanted, now_ms)?;
-        let kind = match &cluster.payload {
-            config::Payload::Nothing => None,
-            config::Payload::Program(words) => Some(PayloadKind::Program(words.clone())),
-            config::Payload::Writer => {
-                cluster.data.first().map(|disk| PayloadKind::Writer { device: disk.device.clone(), emulate })
+        let kind = match &cluster.workload {
+            config::Workload::Nothing => None,
+            config::Workload::Program(words) => Some(ProgramKind::Program(words.clone())),
+            config::Workload::Writer => {
+                cluster.data.first().map(|disk| ProgramKind::Writer { device: disk.device.clone(), emulate })
             }
         };
-        let payload = kind.filter(|_| wanted);
-        let payload = payload.map(|kind| Payload { kind, child: None, start_ms: None, output: None, kill_ms: None });
-        Ok(Workload { mounts, payload, wanted, gate_open: false, closing: false })
+        let program = kind.filter(|_| wanted);
+        let program = program.map(|kind| Program { kind, child: None, start_ms: None, output: None, kill_ms: None });
+        Ok(Workload { mounts, program, wanted, gate_open: false, closing: false })
     }
 
     /// State of the mounts, for the status.
@@ -94,16 +94,16 @@ impl Workload {
 
     fn begin(&mut self, now_ms: u64) {
         self.mounts.open(now_ms);
-        if let Some(payload) = self.payload.as_mut().filter(|payload| payload.child.is_none()) {
-            payload.start_ms = Some(now_ms);
+        if let Some(program) = self.program.as_mut().filter(|program| program.child.is_none()) {
+            program.start_ms = Some(now_ms);
         }
     }
 
-    /// Stops the workload: first the payload, then the mounts in reverse order.
+    /// Stops the workload: first the program, then the mounts in reverse order.
     pub fn close(&mut self, now_ms: u64) {
         self.closing = true;
-        match &mut self.payload {
-            Some(payload) => payload.close(now_ms),
+        match &mut self.program {
+            Some(program) => program.close(now_ms),
             None => self.mounts.close(now_ms),
         }
     }
@@ -112,8 +112,8 @@ impl Workload {
     pub fn reopen(&mut self, now_ms: u64) {
         self.closing = false;
         self.mounts.reopen(now_ms);
-        if let Some(payload) = &mut self.payload {
-            payload.kill_ms = None;
+        if let Some(program) = &mut self.program {
+            program.kill_ms = None;
         }
         if self.gate_open {
             self.begin(now_ms);
@@ -132,48 +132,48 @@ impl Workload {
 
     /// True if everything has been stopped.
     pub fn is_closed(&self) -> bool {
-        self.payload.as_ref().is_none_or(|payload| payload.child.is_none()) && self.mounts.are_gone()
+        self.program.as_ref().is_none_or(|program| program.child.is_none()) && self.mounts.are_gone()
     }
 
     /// Makes all progress that is possible without blocking.
     pub fn turn(&mut self, now_ms: u64, node: NodeId, incarnation: Incarnation) {
         self.mounts.turn(now_ms);
-        let Some(payload) = &mut self.payload else { return };
-        if payload.kill_ms.is_some_and(|kill_ms| now_ms >= kill_ms) {
-            payload.kill();
+        let Some(program) = &mut self.program else { return };
+        if program.kill_ms.is_some_and(|kill_ms| now_ms >= kill_ms) {
+            program.kill();
         }
-        if payload.is_closing() && payload.child.is_none() {
+        if program.is_closing() && program.child.is_none() {
             self.mounts.close(now_ms);
         }
-        if let Some(output) = &mut payload.output {
+        if let Some(output) = &mut program.output {
             output.take(PIECES_MAX);
         }
-        if payload.start_ms.is_some_and(|start_ms| now_ms >= start_ms) && self.mounts.are_there() {
-            payload.start(now_ms, node, incarnation);
+        if program.start_ms.is_some_and(|start_ms| now_ms >= start_ms) && self.mounts.are_there() {
+            program.start(now_ms, node, incarnation);
         }
     }
 
     /// True if this child belongs to the workload.
     pub fn has_child(&self, pid: Pid) -> bool {
-        self.mounts.has_child(pid) || self.payload.as_ref().is_some_and(|payload| payload.child == Some(pid))
+        self.mounts.has_child(pid) || self.program.as_ref().is_some_and(|program| program.child == Some(pid))
     }
 
-    /// Checks needed only once per second: whether the payload has ended, and whether mounts have changed.
+    /// Checks needed only once per second: whether the program has ended, and whether mounts have changed.
     pub fn poll_children(&mut self, now_ms: u64) {
         self.mounts.poll_table(now_ms);
-        if let Some(payload) = &mut self.payload {
-            payload.reap(now_ms);
+        if let Some(program) = &mut self.program {
+            program.reap(now_ms);
         }
     }
 }
 
-impl Payload {
+impl Program {
     fn start(&mut self, now_ms: u64, node: NodeId, incarnation: Incarnation) {
         let started = match &self.kind {
-            PayloadKind::Writer { device, emulate } => {
-                gate::start_payload(device, node, incarnation, emulate.as_deref()).map(|child| (child, None))
+            ProgramKind::Writer { device, emulate } => {
+                gate::start_writer(device, node, incarnation, emulate.as_deref()).map(|child| (child, None))
             }
-            PayloadKind::Program(words) => {
+            ProgramKind::Program(words) => {
                 gate::start_program(words.split('\0')).map(|(child, pipe)| (child, Some(Output::new(pipe))))
             }
         };
@@ -182,27 +182,27 @@ impl Payload {
                 self.start_ms = None;
                 self.child = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
                 self.output = output;
-                if let PayloadKind::Program(words) = &self.kind {
-                    log::info!("starting payload {}", Words(words));
+                if let ProgramKind::Program(words) = &self.kind {
+                    log::info!("starting workload {}", Words(words));
                 }
             }
             Err(error) => {
                 self.start_ms = Some(now_ms + RETRY_MS);
-                log::error!("cannot start payload: {error}; retrying in {RETRY_MS} ms");
+                log::error!("cannot start workload: {error}; retrying in {RETRY_MS} ms");
             }
         }
     }
 
-    /// Asks the payload to exit, and prevents a restart.
+    /// Asks the program to exit, and prevents a restart.
     fn close(&mut self, now_ms: u64) {
         self.start_ms = None;
         self.kill_ms = Some(now_ms + KILL_MS);
         if let Some(pid) = self.child {
-            log::info!("sending SIGTERM to payload");
+            log::info!("sending SIGTERM to workload");
             // A program leads its own process group; signal the whole group.
             let _ = match self.kind {
-                PayloadKind::Program(_) => rustix::process::kill_process_group(pid, Signal::TERM),
-                PayloadKind::Writer { .. } => rustix::process::kill_process(pid, Signal::TERM),
+                ProgramKind::Program(_) => rustix::process::kill_process_group(pid, Signal::TERM),
+                ProgramKind::Writer { .. } => rustix::process::kill_process(pid, Signal::TERM),
             };
         }
     }
@@ -214,18 +214,18 @@ impl Payload {
     fn kill(&mut self) {
         self.kill_ms = Some(u64::MAX);
         if let Some(pid) = self.child {
-            log::warn!("payload did not exit within {} s; killing it", KILL_MS / 1_000);
+            log::warn!("workload did not exit within {} s; killing it", KILL_MS / 1_000);
             let _ = match self.kind {
-                PayloadKind::Program(_) => rustix::process::kill_process_group(pid, Signal::KILL),
-                PayloadKind::Writer { .. } => rustix::process::kill_process(pid, Signal::KILL),
+                ProgramKind::Program(_) => rustix::process::kill_process_group(pid, Signal::KILL),
+                ProgramKind::Writer { .. } => rustix::process::kill_process(pid, Signal::KILL),
             };
         }
     }
 
-    /// Reaps the payload if it has ended.
+    /// Reaps the program if it has ended.
     fn reap(&mut self, now_ms: u64) {
         let Some(pid) = self.child.filter(|pid| process::has_ended(*pid)) else { return };
-        if matches!(self.kind, PayloadKind::Program(_)) {
+        if matches!(self.kind, ProgramKind::Program(_)) {
             // Must happen before the child is reaped. Until then the ids of the process and its group cannot be reused.
             program::kill_group_of(pid);
         }
@@ -236,11 +236,11 @@ impl Payload {
         let code = process::reap(pid).flatten();
         self.child = None;
         if self.is_closing() {
-            return log::info!("payload exited");
+            return log::info!("workload exited");
         }
         match code {
-            Some(code) => log::error!("payload exited with code {code}; restarting in {RETRY_MS} ms"),
-            None => log::error!("payload was killed by a signal; restarting in {RETRY_MS} ms"),
+            Some(code) => log::error!("workload exited with code {code}; restarting in {RETRY_MS} ms"),
+            None => log::error!("workload was killed by a signal; restarting in {RETRY_MS} ms"),
         }
         self.start_ms = Some(now_ms + RETRY_MS);
     }
@@ -280,7 +280,7 @@ impl Output {
 
     fn end_line(&mut self) {
         if !self.line.trim_end().is_empty() {
-            log::info!("payload: {}", self.line.trim_end());
+            log::info!("workload: {}", self.line.trim_end());
         }
         self.line.clear();
     }
@@ -292,15 +292,15 @@ mod tests {
     use crate::config::build::Loopback;
 
     impl Workload {
-        /// Takes this process for the running payload, or none.
-        pub(in crate::agent) fn fake_payload(&mut self, child: Option<Pid>) {
-            let kind = PayloadKind::Writer { device: Default::default(), emulate: None };
-            self.payload = Some(Payload { kind, child, start_ms: None, output: None, kill_ms: None });
+        /// Takes this process for the running program, or none.
+        pub(in crate::agent) fn fake_workload(&mut self, child: Option<Pid>) {
+            let kind = ProgramKind::Writer { device: Default::default(), emulate: None };
+            self.program = Some(Program { kind, child, start_ms: None, output: None, kill_ms: None });
         }
     }
 
     fn starts(workload: &Workload) -> Option<u64> {
-        workload.payload.as_ref().unwrap().start_ms
+        workload.program.as_ref().unwrap().start_ms
     }
 
     #[test]

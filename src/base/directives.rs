@@ -102,10 +102,10 @@ impl Directive {
 
     /// Carries out a request about this service.
     fn amend(&mut self, request: ServiceRequest) {
-        let forgiven = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::FAULT_RESET_USED;
+        let cleared = Flags::STOPPED | Flags::CONFLICT | Flags::RESET_USED | Flags::FAULT_RESET_USED;
         match request.verb {
-            Verb::Start | Verb::Move => (self.flags, self.moved_to) = (self.flags - forgiven, request.node),
-            Verb::Restart => self.flags -= forgiven,
+            Verb::Start | Verb::Move => (self.flags, self.moved_to) = (self.flags - cleared, request.node),
+            Verb::Restart => self.flags -= cleared,
             Verb::Stop => (self.flags, self.moved_to) = (self.flags | Flags::STOPPED, None),
             Verb::Freeze => self.flags |= Flags::FROZEN,
             Verb::Thaw => self.flags -= Flags::FROZEN,
@@ -124,7 +124,7 @@ pub struct Directives {
     entries: [(ServiceId, Directive); SERVICES_MAX],
     /// Nodes that run no services.
     pub drained: NodeSet,
-    /// The last request. Every member sees every request, because the next one waits for a released view.
+    /// The last request. Every member sees every request, because the next one waits for an active view.
     pub last: Option<Amendment>,
 }
 

@@ -2,7 +2,7 @@
 
 /// Highest node id, and the largest number of nodes.
 pub const NODES_MAX: usize = 64;
-/// Data disks with reservations. `View::lost_disks` has a bit for each, in frames and on the quorum disk.
+/// Data disks with reservations. `View::cleared_disks` has a bit for each, in frames and on the quorum disk.
 pub const DATA_DISKS_MAX: usize = 8;
 /// Paths of a data disk that belongs to dm-multipath. Each has its own thread.
 pub const PATHS_MAX: usize = 16;
@@ -47,18 +47,18 @@ pub const HOOK_QUEUE_MAX: usize = 16;
 /// Bytes of the event description passed to a hook. Longer ones are truncated.
 pub const HOOK_TEXT_BYTES_MAX: usize = 200;
 /// DLM lockspaces of the whole cluster.
-pub const SPACES_MAX: usize = 32;
+pub const LOCKSPACES_MAX: usize = 32;
 /// Lockspaces whose reports fit into one frame.
-pub const PAGE_SPACES_MAX: usize = 8;
+pub const PAGE_LOCKSPACES_MAX: usize = 8;
 /// Bytes of a lockspace name (the kernel's DLM_LOCKSPACE_LEN).
-pub const SPACE_NAME_BYTES_MAX: usize = 64;
+pub const LOCKSPACE_NAME_BYTES_MAX: usize = 64;
 /// Bytes of an encoded configuration, including its envelope.
 pub const BLOB_BYTES_MAX: usize = 16 * 1024;
 /// Events kept in the event log.
 pub const TRACE_RING: usize = 128;
 /// Actions that one step of the core may emit. One half is for a reply to every peer and an order for every lockspace,
 /// the other for a heartbeat to every peer and a repeated order. Both have room for services, disks, and some spare.
-pub const ACTIONS_MAX: usize = 2 * (NODES_MAX + SPACES_MAX + SERVICES_MAX + 16);
+pub const ACTIONS_MAX: usize = 2 * (NODES_MAX + LOCKSPACES_MAX + SERVICES_MAX + 16);
 /// How many times the watchdog is fed within its timeout.
 pub const WATCHDOG_FEEDS: u64 = 4;
 /// POSIX locks of the whole cluster. A request beyond that fails with ENOLCK.

@@ -7,7 +7,7 @@ use super::NodeId;
 /// A byte range of a file that a process has locked or requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Plock {
-    /// The file system's lockspace, as `SpaceName::id`.
+    /// The file system's lockspace, as `LockspaceName::id`.
     pub space: u32,
     /// Inode number of the file.
     pub inode: u64,
@@ -73,7 +73,7 @@ pub enum PlockItem {
         /// The byte range.
         lock: Plock,
     },
-    /// The node has left this lockspace (`SpaceName::id`) and dropped all its locks and requests there.
+    /// The node has left this lockspace (`LockspaceName::id`) and dropped all its locks and requests there.
     Leaves(u32),
 }
 

@@ -39,24 +39,24 @@ pub struct ViewId {
     /// The ballot under which the view was proposed.
     pub term: Term,
     /// Increases from each view to its successor.
-    pub epoch: u64,
+    pub sequence: u64,
 }
 
 impl ViewId {
     /// Less than every real view.
-    pub const ZERO: ViewId = ViewId { term: Term::ZERO, epoch: 0 };
-    /// The low bits of an epoch count the views. The others rank it above the epochs that all nodes have forgotten.
+    pub const ZERO: ViewId = ViewId { term: Term::ZERO, sequence: 0 };
+    /// The low bits of the sequence number count the views. The others rank it above the sequences that all nodes have forgotten.
     pub const NUMBER_BITS: u32 = 24;
 
     /// The number by which people know the view. Unlike the id, it restarts if the cluster forgets all views.
     pub const fn number(self) -> u64 {
-        self.epoch % (1 << ViewId::NUMBER_BITS)
+        self.sequence % (1 << ViewId::NUMBER_BITS)
     }
 }
 
 impl fmt::Display for ViewId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.epoch, self.term)
+        write!(f, "{}/{}", self.sequence, self.term)
     }
 }
 
@@ -102,7 +102,7 @@ pub struct View {
     /// missing key does not prove it fenced, because its REGISTER may still be in flight.
     pub reregister: NodeSet,
     /// The data disks on which to register again; bit d is data disk d.
-    pub lost_disks: u8,
+    pub cleared_disks: u8,
     /// Members that were present when a view was committed by a quorum that may have lost the record of an eviction.
     /// These members may have been evicted without this view knowing, so they must not re-register a missing key.
     pub forgotten: NodeSet,
@@ -130,7 +130,7 @@ impl View {
             members: NodeSet::EMPTY,
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            lost_disks: 0,
+            cleared_disks: 0,
             forgotten: NodeSet::EMPTY,
             incarnations: Incarnations::NONE,
             holds_qdisk: false,
@@ -152,22 +152,22 @@ impl View {
     }
 
     /// True if the view excludes this incarnation: it is known and not a member.
-    pub fn condemns(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub fn evicts(&self, node: NodeId, incarnation: Incarnation) -> bool {
         incarnation <= self.incarnations.of(node) && !self.has_member(node, incarnation)
     }
 
-    /// True if a key of this incarnation has to be removed: the view condemns the incarnation, or the key is bogus.
-    pub fn condemns_key(&self, node: NodeId, incarnation: Incarnation) -> bool {
-        self.condemns(node, incarnation) || !(incarnation.is_plausible() || self.has_member(node, incarnation))
+    /// True if a key of this incarnation has to be removed: the view evicts the incarnation, or the key is bogus.
+    pub fn evicts_key(&self, node: NodeId, incarnation: Incarnation) -> bool {
+        self.evicts(node, incarnation) || !(incarnation.is_plausible() || self.has_member(node, incarnation))
     }
 
     /// True if the view tells this node to register again on this data disk. False for nodes that may have been evicted unnoticed.
     pub fn reregisters(&self, node: NodeId, disk: usize) -> bool {
-        self.reregister.without(self.forgotten).contains(node) && self.lost_disks & 1 << disk != 0
+        self.reregister.without(self.forgotten).contains(node) && self.cleared_disks & 1 << disk != 0
     }
 
     /// The configuration that is known to be active when this view has reached this phase.
-    pub fn config_in_force(&self, phase: Phase) -> ConfigStamp {
+    pub fn active_config(&self, phase: Phase) -> ConfigStamp {
         let is_changing = self.config_before != ConfigStamp::NONE && phase < Phase::Committed;
         if is_changing { self.config_before } else { self.config }
     }
@@ -183,16 +183,16 @@ impl View {
 #[repr(u8)]
 pub enum Phase {
     /// Abandoned by its proposer before it was committed. It never takes effect, and no view is built on it.
-    Withdrawn = 0,
+    Abandoned = 0,
     /// Accepted by this node. It may or may not be committed.
     Accepted = 1,
     /// Accepted by a quorum.
     Committed = 2,
     /// All evicted nodes are proven fenced, and every member has stopped acting on older views.
-    Released = 3,
+    Active = 3,
 }
 
-/// A view and its predecessor. The predecessor stays valid if the view is withdrawn.
+/// A view and its predecessor. The predecessor stays valid if the view is abandoned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposal {
     /// The view.

@@ -78,7 +78,7 @@ pub struct DismissCommand {
     pub socket: Option<String>,
 }
 
-/// Announce that this node may stand still, as in a live migration or a backup. Until the time is over it is not evicted
+/// Announce that this node may be paused, as in a live migration or a backup. Until the time is over it is not evicted
 /// for that, nor fenced if it dies. Returns when all members know. Exit code 1: refused; 7: a member has not answered in 10 s.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "expect-pause", example = "quorate expect-pause 30s")]
@@ -95,7 +95,7 @@ fn parse_pause(time: &str) -> Result<u32, String> {
     pause_s(time).ok_or_else(|| "write a time such as 30s or 2m, up to 10m".into())
 }
 
-/// Stop the services and the payload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
+/// Stop the services and the workload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
 /// something is still in use; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "leave")]

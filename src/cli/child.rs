@@ -1,4 +1,4 @@
-//! Tasks that need a process of their own: mounting, running the payload's program, and operations on resources.
+//! Tasks that need a process of their own: mounting, running the workload's program, and operations on resources.
 
 use std::io::{self, Write};
 

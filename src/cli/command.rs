@@ -19,7 +19,7 @@ use super::show::{
 };
 use super::system::SystemCommand;
 use super::wait::WaitCommand;
-use crate::ui::options::{AgentCommand, PayloadCommand};
+use crate::ui::options::{AgentCommand, WriterCommand};
 
 /// Membership, quorum disk and SCSI-3 fencing for a few VMs on shared disks. Exit codes: 0 done (status: quorate), 1 not
 /// quorate or not done, 2 bad command line, 3 no agent, 4 not allowed, 5 bad configuration, 6 device, 7 timeout, 8 agent
@@ -38,7 +38,7 @@ pub struct Arguments {
 pub enum Command {
     Setup(SetupCommand),
     Agent(AgentCommand),
-    Payload(PayloadCommand),
+    Workload(WriterCommand),
     Child(ChildCommand),
     Config(ConfigCommand),
     Mount(MountCommand),

@@ -50,7 +50,7 @@ const INSTALLED: &str = "/etc/quorate/config";
     example = "quorate config new node2 node3 [-o FILE.toml]\nquorate config check FILE.toml --after OLD\nquorate config compile FILE.toml -o COMPILED\nquorate config show [COMPILED] | --running\nquorate config diff OLD NEW\nquorate config apply FILE.toml; quorate config status\nquorate config password\nquorate config import cluster.conf -o FILE.toml --address n1=10.0.0.1/24 --data lun:0",
     error_code(
         1,
-        "diff: they differ; apply: not confirmed, or in force but its heuristics or services fail; status: one is staged and not in force yet"
+        "diff: they differ; apply: not confirmed, or active but its heuristics or services fail; status: one is staged and not active yet"
     ),
     error_code(3, "show --running, apply, status: no agent"),
     error_code(
@@ -99,7 +99,7 @@ pub struct ConfigCommand {
     /// apply: do not ask
     #[argh(switch)]
     pub yes: bool,
-    /// apply: seconds to wait until it is in force (default 60), and then for its services (default 300)
+    /// apply: seconds to wait until it is active (default 60), and then for its services (default 300)
     #[argh(option)]
     pub timeout: Option<u64>,
 }

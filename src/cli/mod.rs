@@ -40,13 +40,13 @@ use std::process::ExitCode;
 use argh::FromArgs;
 
 use crate::base::nearest::nearest;
-use crate::ui::options::{AgentCommand, PayloadCommand};
+use crate::ui::options::{AgentCommand, WriterCommand};
 use crate::ui::printable::Printable;
 use crate::ui::{Exit, Noun, usage};
 use command::{Arguments, Command};
 
 /// Commands that the binary runs itself. No user types them.
-pub const INTERNAL: [&str; 3] = ["payload-writer", "child", "read-area"];
+pub const INTERNAL: [&str; 3] = ["test-writer", "child", "read-area"];
 
 /// The answer to `quorate` without a command.
 const OVERVIEW: &str = "\
@@ -79,10 +79,10 @@ fn commands() -> impl Iterator<Item = &'static str> {
     <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
 }
 
-/// Parses the command line and runs the command. `agent` and `payload` run the agent and its payload writer.
+/// Parses the command line and runs the command. `agent` and `workload` run the agent and its workload writer.
 pub fn main(
     agent: impl FnOnce(AgentCommand) -> ExitCode,
-    payload: impl FnOnce(PayloadCommand) -> ExitCode,
+    workload: impl FnOnce(WriterCommand) -> ExitCode,
 ) -> ExitCode {
     let words: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
     let Ok(words) = words else {
@@ -124,7 +124,7 @@ pub fn main(
     };
     match command {
         Command::Agent(command) => agent(command),
-        Command::Payload(command) => payload(command),
+        Command::Workload(command) => workload(command),
         Command::Child(command) => command.run().into(),
         Command::Config(command) => command.run().into(),
         Command::Setup(command) => command.run().into(),

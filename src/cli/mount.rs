@@ -51,7 +51,7 @@ pub struct MountCommand {
     pub socket: Option<String>,
 }
 
-/// Unmount a file system. Waits as long as the cluster takes to release it, and lists the processes that use it.
+/// Unmount a file system. Waits as long as the cluster takes to activate it, and lists the processes that use it.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "umount")]
 pub struct UmountCommand {
@@ -131,7 +131,7 @@ impl MountCommand {
         Ok(Spec { device, directory: directory.to_owned(), kind: Some(kind), options })
     }
 
-    /// Waits until the gate is open and the view released, and reports what the agent is waiting for.
+    /// Waits until the gate is open and the view active, and reports what the agent is waiting for.
     fn wait_for_gate(&self, until: Option<Instant>) -> Result<(), socket::Failure> {
         let mut told: Option<(String, Instant)> = None;
         loop {

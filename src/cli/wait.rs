@@ -11,13 +11,13 @@ use crate::ui::socket;
 /// Polling interval.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Wait until this node's cluster is quorate, or its view released. Exit code 7: timed out.
+/// Wait until this node's cluster is quorate, or its view active. Exit code 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "wait")]
 pub struct WaitCommand {
     /// until all evicted nodes are proven fenced, and shared storage may be used
     #[argh(switch)]
-    pub released: bool,
+    pub active: bool,
     /// until there is quorum
     #[argh(switch)]
     pub quorate: bool,
@@ -35,11 +35,11 @@ pub struct WaitCommand {
 impl WaitCommand {
     /// Waits.
     pub fn run(&self) -> Exit {
-        let goal = match (self.released, self.quorate) {
-            (true, _) => Goal::Released,
+        let goal = match (self.active, self.quorate) {
+            (true, _) => Goal::Active,
             (false, true) => Goal::Quorate,
             (false, false) => {
-                eprintln!("quorate wait: use --released or --quorate");
+                eprintln!("quorate wait: use --active or --quorate");
                 return Exit::Usage;
             }
         };

@@ -89,7 +89,7 @@ impl Cx {
         self.identity().key()
     }
 
-    /// The key of the incarnation of `node` that this view admits or condemns.
+    /// The key of the incarnation of `node` that this view admits or evicts.
     pub fn key_in(&self, view: &View, node: NodeId) -> PrKey {
         PrKey::new(self.settings.cluster, node, view.incarnations.of(node))
     }

@@ -7,8 +7,8 @@ use crate::base::directives::ServiceRequest;
 use crate::base::limits::{ACTIONS_MAX, DATA_DISKS_MAX, SERVICES_MAX};
 use crate::base::service::{Operation, Outcome};
 use crate::base::{
-    CRC32C, ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, ServiceId, SpaceCommand, SpaceError,
-    SpaceName, ViewId,
+    CRC32C, ConfigStamp, Incarnation, Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet,
+    Nonce, ServiceId, ViewId,
 };
 use crate::config;
 use crate::disk::{DiskError, Image, Slot};
@@ -33,7 +33,7 @@ pub enum Event<'a> {
     },
     /// An authentic frame that has the incarnation of the sender's session but another nonce: a second agent uses the
     /// same incarnation.
-    Twin {
+    Clone {
         /// The sender.
         from: NodeId,
         /// The incarnation.
@@ -64,13 +64,13 @@ pub enum Event<'a> {
     },
     /// An operator requests the eviction of this member. Ignored if `Node::may_fence` refuses it.
     Fence(NodeId),
-    /// An operator confirms that the machine of this node is off. Ignored if `Node::may_acknowledge` refuses it.
-    Acknowledge(NodeId),
+    /// An operator confirms that the machine of this node is off. Ignored if `Node::may_confirm_off` refuses it.
+    ConfirmOff(NodeId),
     /// An operator has seen this node's `LastingAlarms`.
     Dismiss,
     /// An operator admits this node although it has failed repeatedly.
     Admit(NodeId),
-    /// The operator expects this node to stand still at some time within this many ms.
+    /// The operator expects this node to be paused at some time within this many ms.
     ExpectPause(u32),
     /// This node has to leave. Nothing on the machine can write to the shared disks any more. It leaves even if the
     /// others lose quorum; `Node::may_leave` checks for that in advance.
@@ -80,22 +80,22 @@ pub enum Event<'a> {
     /// A complete and verified configuration that may follow the present one.
     Config(&'a Settings),
     /// The kernel waits to enter a lockspace. May be repeated, but not while a command for this lockspace is in flight.
-    SpaceOnline(SpaceName),
+    LockspaceOnline(LockspaceName),
     /// The kernel waits to leave a lockspace. May be repeated.
-    SpaceOffline {
+    LockspaceOffline {
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// Its file system has withdrawn and left a dirty journal, which the other nodes must replay.
         failed: bool,
     },
     /// The lockspace has vanished from the kernel without a command to leave it.
-    SpaceGone(SpaceName),
-    /// The result of `Space` or `Disconnect`.
-    SpaceDone {
+    LockspaceGone(LockspaceName),
+    /// The result of `Lockspace` or `Disconnect`.
+    LockspaceDone {
         /// The number of that action.
         op: Op,
         /// The result.
-        result: Result<(), SpaceError>,
+        result: Result<(), LockspaceError>,
     },
     /// The operating system has finished booting, or is about to go down.
     System(System),
@@ -172,18 +172,18 @@ pub enum Action {
         /// The command.
         command: PrCommand,
     },
-    /// Give the kernel a command for one of its lockspaces. The result is `SpaceDone`. At most one `Space` or
+    /// Give the kernel a command for one of its lockspaces. The result is `LockspaceDone`. At most one `Lockspace` or
     /// `Disconnect` is in flight.
-    Space {
+    Lockspace {
         /// Number of the operation.
         op: Op,
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// The command.
-        command: SpaceCommand,
+        command: LockspaceCommand,
     },
     /// End all connections of the kernel's DLM except those to these nodes in these incarnations. The result is
-    /// `SpaceDone`.
+    /// `LockspaceDone`.
     Disconnect {
         /// Number of the operation.
         op: Op,
@@ -208,7 +208,7 @@ pub enum Action {
     },
     /// Let the OS mount the shared storage. Emitted at most once in an incarnation.
     OpenGate {
-        /// The released view.
+        /// The active view.
         view: ViewId,
     },
     /// Reset the machine now, without sync. The core emits no action after this one.
@@ -254,7 +254,7 @@ pub enum SelfFence {
     Overtaken(Incarnation),
     /// The file system of this lockspace has withdrawn and left a dirty journal. The other nodes replay only the
     /// journals of fenced nodes.
-    JournalLeft(SpaceName),
+    JournalLeft(LockspaceName),
     /// This service cannot be stopped, and a view orders the reset so that another node can run it.
     ServiceStuck(ServiceId),
     /// This service cannot run here after a disk fault, and a view orders the reset so that another node can run it.

@@ -4,7 +4,7 @@ use super::cx::Cx;
 use super::state::State;
 use super::state::qdisk::Cycle;
 use crate::base::{ConfigStamp, Incarnation, Incarnations, NodeId, NodeSet, Nonce, Term, View, ViewId};
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 use crate::wire::Heartbeat;
 
 /// The incarnation of all nodes in `view`.
@@ -21,7 +21,7 @@ pub fn view(counter: u64, members: &[u8]) -> View {
     let mut incarnations = Incarnations::NONE;
     (1..=3).for_each(|number| incarnations.raise(id(number), INCARNATION));
     View {
-        id: ViewId { term: Term { counter, node: Some(id(2)), incarnation: INCARNATION }, epoch: counter },
+        id: ViewId { term: Term { counter, node: Some(id(2)), incarnation: INCARNATION }, sequence: counter },
         members: members.iter().map(|&number| id(number)).collect(),
         incarnations,
         holds_qdisk: true,
@@ -31,14 +31,14 @@ pub fn view(counter: u64, members: &[u8]) -> View {
     }
 }
 
-/// Node 1 at 10 s, with fencing by watchdog: a member of the released view 4 with nodes 2 and 3. Its gate is shut.
+/// Node 1 at 10 s, with fencing by watchdog: a member of the active view 4 with nodes 2 and 3. Its gate is shut.
 pub fn member_with_watchdog() -> (Cx, State) {
     let Cx { mut settings, boot, .. } = Cx::of_test(3);
     (settings.fencing.watchdog, settings.data_disks) = (Some(crate::config::defaults::WATCHDOG), 0);
     let cx = Cx { incarnation: INCARNATION, ..Cx::new(settings, boot, 10_000) };
     let (mut state, view) = (State::new(&cx), view(4, &[1, 2, 3]));
     state.member.follow(&view);
-    state.member.released(&view, 0);
+    state.member.wait_active(&view, 0);
     state.member.acknowledge_view();
     state.qdisk.pretend(DISK, None);
     cx.others().iter().for_each(|node| _ = state.peers.open(node, INCARNATION, Nonce(2), 0));
@@ -46,9 +46,9 @@ pub fn member_with_watchdog() -> (Cx, State) {
 }
 
 /// A peer's first heartbeat. It echoes this node's first.
-pub fn heartbeat(committed: ViewId, standing: Standing) -> Heartbeat {
+pub fn heartbeat(committed: ViewId, flags: NodeFlags) -> Heartbeat {
     let cx = Cx::of_test(3);
-    let blank = super::rules::standing::heartbeat(&cx, &State::new(&cx), standing);
+    let blank = super::rules::flags::heartbeat(&cx, &State::new(&cx), flags);
     Heartbeat { number: 1, echo: 1, committed, ..blank }
 }
 

@@ -8,7 +8,7 @@
 //! | `policy` | who acts, and when | its own timers |
 //! | `node` | the wiring: it asks `policy`, then `rules`, and applies the result | everything |
 //!
-//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules` and `votes` for the conditions, `node::release`
+//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules` and `votes` for the conditions, `node::activation`
 //! for their order, and `state::disks` for the registration and the drain. Neither `policy` nor `status` matters for
 //! that. `lockspaces`, `services` and `plocks` are machines of their own that follow the views.
 //!
@@ -18,10 +18,10 @@
 //!   not, and may have forgotten promises in a reboot.
 //! - *Victim*: an evicted incarnation that is not proven fenced yet.
 //! - *Base*: the view that a new one follows.
-//! - A view *condemns* every incarnation that it knows and does not have as a member. Keys of these are preempted.
-//! - *Fresh check*: the coordinator confirms that its view is still the newest (`state::proposer`).
+//! - A view *evicts* every incarnation that it knows and does not have as a member. Keys of these are preempted.
+//! - *Leadership check*: the coordinator confirms that its view is still the newest (`state::proposer`).
 //! - *Cycle*: a write of this node's slot, and then a read of the whole quorum disk (`state::qdisk`).
-//! - *Standing*: what a node says about itself in its heartbeats and its slot (`disk::Standing`).
+//! - *NodeFlags*: what a node says about itself in its heartbeats and its slot (`disk::NodeFlags`).
 
 mod cx;
 pub mod event;
@@ -43,4 +43,4 @@ pub mod votes;
 pub use event::{Action, Actions, Boot, Event, Settings};
 pub use node::Node;
 pub use policy::detector::PAUSE_MS_MAX;
-pub use policy::outage::ISOLATION_MS;
+pub use policy::outage::HOLD_DOWN_MS;

@@ -13,8 +13,8 @@ pub enum RequestRefused {
     Unknown,
     /// A node does not evict itself: it leaves.
     Myself,
-    /// This node is not a member of a released view.
-    NotReleased,
+    /// This node is not a member of an active view.
+    NotActive,
     /// The node is not a member.
     NotMember,
     /// The remaining members would have no quorum.
@@ -34,7 +34,7 @@ pub enum RequestRefused {
     NotAwaited,
     /// The node has no admission delay to lift.
     NotKeptOut,
-    /// The node is heard and runs another configuration, so it is not off.
+    /// The node is heard and runs a different configuration, so it is not off.
     Runs,
 }
 
@@ -64,11 +64,11 @@ pub struct Departure {
     pub reason: DepartureReason,
     /// When this node learned that the view is committed.
     pub since_ms: u64,
-    /// When this node learned that the view, or a later one, is released. The incarnation was proven fenced before
+    /// When this node learned that the view, or a later one, is active. The incarnation was proven fenced before
     /// that.
-    pub released_ms: Option<u64>,
+    pub activated_ms: Option<u64>,
     /// An operator has admitted the node since then, in spite of its failures.
-    pub forgiven: bool,
+    pub tolerated: bool,
 }
 
 /// Faults that may be over, and that an operator has to know of all the same. They stay until `Event::Dismiss`.

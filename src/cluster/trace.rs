@@ -4,7 +4,7 @@ use super::event::{SelfFence, TargetRefusal};
 use crate::base::directives::{Amendment, ServiceRequest};
 use crate::base::service::{Failure, State};
 use crate::base::{
-    Change, ConfigStamp, Incarnation, NodeId, NodeSet, PrKey, ServiceId, SpaceError, SpaceName, Term, ViewId,
+    Change, ConfigStamp, Incarnation, LockspaceError, LockspaceName, NodeId, NodeSet, PrKey, ServiceId, Term, ViewId,
 };
 use crate::disk::{DiskError, HeaderFault};
 use crate::scsi::PrError;
@@ -17,7 +17,7 @@ pub enum Trace {
     /// A peer is alive: heartbeats pass in both directions.
     PeerUp(NodeId, Incarnation),
     /// A peer has not echoed any heartbeat sent within the suspect time.
-    PeerLost(NodeId),
+    PeerUnreachable(NodeId),
     /// A peer is heard again after being silent for more than half the suspect time.
     Silent {
         /// The peer.
@@ -27,18 +27,18 @@ pub enum Trace {
         /// Length at which it would count as lost.
         limit_ms: u64,
     },
-    /// A peer may stand still within this many ms.
+    /// A peer may be paused within this many ms.
     PauseAnnounced(NodeId, u32),
     /// This node tries to become the coordinator.
     Proposing(Term),
     /// This partition waits, because the quorum disk shows a stronger one. Names a node of the stronger one.
     HeadStart(NodeId),
-    /// A proposal was withdrawn.
-    Withdrawn(ViewId),
+    /// A proposal was abandoned.
+    Abandoned(ViewId),
     /// A view was committed.
     Committed(ViewId, NodeSet),
-    /// A view was released.
-    Released(ViewId, NodeSet),
+    /// A view was activated.
+    Activated(ViewId, NodeSet),
     /// The next view evicts this incarnation.
     Evicting(NodeId, Incarnation),
     /// A key was preempted.
@@ -99,7 +99,7 @@ pub enum Trace {
     /// rewritten.
     QdiskRepaired(Option<NodeId>),
     /// The named node's slot on the quorum disk is damaged, and this node has no cached copy.
-    QdiskSlotLost(NodeId),
+    QdiskSlotUnrecoverable(NodeId),
     /// An operation on the quorum disk is overdue.
     QdiskHung,
     /// A view names a different quorum disk from its predecessor's.
@@ -139,7 +139,7 @@ pub enum Trace {
         /// The nodes whose keys they are.
         owners: NodeSet,
     },
-    /// A peer runs another configuration, and its votes do not count.
+    /// A peer runs a different configuration, and its votes do not count.
     OtherConfig(NodeId, ConfigStamp),
     /// A configuration is staged. It becomes active once a view is committed with it.
     ConfigStaged(ConfigStamp),
@@ -159,30 +159,30 @@ pub enum Trace {
     /// Alarm: a step was cut short, because its polls kept changing something.
     StepUnfinished,
     /// The kernel waits to enter a lockspace.
-    SpaceEntering(SpaceName),
+    LockspaceEntering(LockspaceName),
     /// The kernel waits to leave a lockspace.
-    SpaceLeaving(SpaceName),
+    LockspaceLeaving(LockspaceName),
     /// The kernel's request to enter was refused, because there is no room for another lockspace.
-    SpaceRefused(SpaceName),
+    LockspaceRefused(LockspaceName),
     /// The kernel was ordered to stop granting locks.
-    SpaceStopping(SpaceName),
+    LockspaceStopping(LockspaceName),
     /// The kernel was given the members of a lockspace, and may grant locks.
-    SpaceStarting {
+    LockspaceStarting {
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// The change.
         change: Change,
         /// The members.
         members: NodeSet,
     },
     /// The kernel has left a lockspace.
-    SpaceLeft(SpaceName),
+    LockspaceLeft(LockspaceName),
     /// A command to the kernel has failed.
-    SpaceFailed {
+    LockspaceFailed {
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// The error.
-        error: SpaceError,
+        error: LockspaceError,
     },
     /// Something happened to a service.
     Service(ServiceEvent),
@@ -191,7 +191,7 @@ pub enum Trace {
     /// That request was not carried out in time.
     FenceNotDone(NodeId),
     /// An operator has confirmed that this incarnation has ended.
-    VouchedFor(NodeId, Incarnation),
+    ConfirmedOff(NodeId, Incarnation),
     /// The given node has failed repeatedly, so its admission is delayed.
     AdmissionDelayed(NodeId),
     /// This node was asked to leave.

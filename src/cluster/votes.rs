@@ -7,7 +7,7 @@ use crate::base::{NodeId, NodeSet};
 
 /// The votes for a term or a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct Ballot {
+pub struct Votes {
     /// Nodes that agreed and are warm: they have been members in their present incarnation.
     pub warm: NodeSet,
     /// Nodes that agreed and are cold: they have not been members yet.
@@ -16,7 +16,7 @@ pub struct Ballot {
     pub qdisk: bool,
 }
 
-impl Ballot {
+impl Votes {
     /// Adds the vote of a node.
     pub fn add(&mut self, node: NodeId, warm: bool) {
         if warm {
@@ -55,14 +55,14 @@ pub fn quorum(settings: &Settings) -> u32 {
 /// - All voting nodes agree.
 /// - No quorum disk is configured. Then a second history is possible, and the keys on the data disks keep the data
 ///   safe.
-pub fn is_quorum(settings: &Settings, ballot: Ballot, first: bool) -> bool {
+pub fn is_quorum(settings: &Settings, votes: Votes, first: bool) -> bool {
     let needed = quorum(settings);
-    let warm = votes_of(settings, ballot.warm);
-    let all = warm + votes_of(settings, ballot.cold);
+    let warm = votes_of(settings, votes.warm);
+    let all = warm + votes_of(settings, votes.cold);
     let voting: NodeSet = settings.nodes.iter().filter(|node| settings.votes[node.index()] > 0).collect();
-    let all_agree = voting.is_subset(ballot.nodes());
+    let all_agree = voting.is_subset(votes.nodes());
     match settings.qdisk {
-        Some(qdisk) if ballot.qdisk => all + u32::from(qdisk.votes) >= needed,
+        Some(qdisk) if votes.qdisk => all + u32::from(qdisk.votes) >= needed,
         Some(_) => warm >= needed || (all_agree && all >= needed),
         None if settings.wait_for_all && first && warm < needed => all_agree,
         None => all >= needed,
@@ -71,12 +71,12 @@ pub fn is_quorum(settings: &Settings, ballot: Ballot, first: bool) -> bool {
 
 /// Does this quorum need cold votes even if the votes of its quorum disk are counted? Then it may miss a view that was
 /// committed without the disk.
-pub fn needs_cold_votes_for_view(settings: &Settings, ballot: Ballot) -> bool {
-    let qdisk = settings.qdisk.filter(|_| ballot.qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
-    votes_of(settings, ballot.warm) + qdisk < quorum(settings)
+pub fn needs_cold_votes_for_view(settings: &Settings, votes: Votes) -> bool {
+    let qdisk = settings.qdisk.filter(|_| votes.qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
+    votes_of(settings, votes.warm) + qdisk < quorum(settings)
 }
 
 /// Does this quorum lack the quorum disk and depend on cold votes? If so, it may miss a view that evicted a node.
-pub fn needs_cold_votes_for_eviction(settings: &Settings, ballot: Ballot) -> bool {
-    !ballot.qdisk && votes_of(settings, ballot.warm) < quorum(settings)
+pub fn needs_cold_votes_for_eviction(settings: &Settings, votes: Votes) -> bool {
+    !votes.qdisk && votes_of(settings, votes.warm) < quorum(settings)
 }

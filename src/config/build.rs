@@ -6,13 +6,13 @@ use heapless::{String, Vec};
 
 use super::refusal::{CheckError, refuse};
 use super::service::Services;
-use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Payload, Qdisk, TIMING, Timing, check, defaults};
+use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Qdisk, TIMING, Timing, Workload, check, defaults};
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, Key, NodeId};
 
 /// Timing for loopback clusters, the demo and the lab's VMs: nothing stalls there by accident, and tests have to wait out the
 /// timeouts.
-pub const LAB_TIMING: Timing = Timing { forgive_ms: 800, join_wait_ms: 3000, ..TIMING };
+pub const LAB_TIMING: Timing = Timing { max_pause_ms: 800, join_wait_ms: 3000, ..TIMING };
 const _: () = assert!(LAB_TIMING.check().is_ok());
 
 /// A cluster of nodes on one machine, with files as disks. The result can be changed; `blob::encode` checks it.
@@ -81,7 +81,7 @@ impl Loopback<'_> {
             fencing: FENCING,
             wait_for_all: false,
             mounts: Vec::new(),
-            payload: Payload::Writer,
+            workload: Workload::Writer,
             hooks: Vec::new(),
             console: Console::OPEN,
             services: Services::NONE,

@@ -8,7 +8,7 @@ use crate::base::NodeId;
 /// The way out for a change that a running cluster cannot make.
 pub const REBOOT: &str = "build new images and boot all nodes from them";
 
-/// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, payload, hooks, `[console]` and
+/// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload, hooks, `[console]` and
 /// MAC addresses take effect at a node's next boot and are no reason to refuse.
 ///
 /// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data disk.
@@ -96,7 +96,7 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
         fencing,
         wait_for_all,
         mounts: _,
-        payload: _,
+        workload: _,
         hooks: _,
         console: _,
         services,
@@ -113,12 +113,13 @@ pub fn take_over(running: &mut Cluster, next: &Cluster) {
 
 /// Checks that nodes with the old and with the new timing do not suspect each other while the change is under way.
 fn timing(before: &Timing, after: &Timing) -> Result<(), CheckError> {
-    for (patience, pace) in [(before, after), (after, before)] {
-        let (silence_ms, heartbeat_ms) = (patience.silence_ms(), pace.heartbeat_ms);
+    for (detector, pace) in [(before, after), (after, before)] {
+        let (silence_ms, heartbeat_ms) = (detector.silence_ms(), pace.heartbeat_ms);
         if silence_ms < 3 * u64::from(heartbeat_ms) {
             // The geometric mean changes the time by the same factor in both steps.
-            let between_ms = (before.standstill_ms() * after.standstill_ms()).isqrt().next_multiple_of(100).max(200);
-            return refuse!("timing.forgive_ms"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {silence_ms} ms"; "apply a [timing] with only forgive_ms = {between_ms} first");
+            let between_ms =
+                (before.tolerated_pause_ms() * after.tolerated_pause_ms()).isqrt().next_multiple_of(100).max(200);
+            return refuse!("timing.max_pause_ms"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {silence_ms} ms"; "apply a [timing] with only max_pause_ms = {between_ms} first");
         }
     }
     Ok(())

@@ -121,7 +121,7 @@ fn nodes(cluster: &Cluster, report: &mut dyn Report) {
         if let Some(mac) = node.mac
             && (mac[0] & 1 != 0 || mac == [0; 6])
         {
-            report.note(refuse!("node[{at}].mac"; "this is a multicast address or all zeros, which no network card has"; "write the card's own address, e.g. \"52:54:00:00:00:01\""));
+            report.note(refuse!("node[{at}].mac"; "this is a multicast address or all zeros, which no network interface has"; "write the interface's own address, e.g. \"52:54:00:00:00:01\""));
         }
         for (earlier, other) in nodes.iter().take(index).enumerate().map(|(i, n)| (i + 1, n)) {
             let id = node.id;
@@ -132,7 +132,7 @@ fn nodes(cluster: &Cluster, report: &mut dyn Report) {
                 report.note(refuse!("node[{at}].name"; "node[{earlier}] already has the name \"{name}\""; "write the host name of this node"));
             }
             if node.mac.is_some() && other.mac == node.mac {
-                report.note(refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own card: it tells the machine which node it is"));
+                report.note(refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own interface: it tells the machine which node it is"));
             }
             for (which, address) in node.addresses.iter().enumerate() {
                 if other.addresses.iter().any(|theirs| same_socket(theirs, address)) {
@@ -168,7 +168,7 @@ fn node_addresses(at: usize, node: &Node, report: &mut dyn Report) {
         let (which, Address { ip, port, prefix }) = (index + 1, address);
         let bits = if ip.is_ipv4() { 32 } else { 128 };
         if !is_unicast(*ip) {
-            report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is not a unicast address"; "write the address of this node's network card"));
+            report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is not a unicast address"; "write the address of this node's network interface"));
         }
         if *port == 0 {
             report.note(refuse!("node[{at}].addresses[{which}]"; "0 is not a UDP port"; "write a port from 1 to 65535, or none for that of cluster.port"));
@@ -274,9 +274,9 @@ pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
 }
 
 fn timing(timing: &Timing) -> Result<(), CheckError> {
-    let forgiven_ms = timing.standstill_ms();
-    if timing.forgive_max_ms.is_some_and(|ms| u64::from(ms) <= forgiven_ms) {
-        return refuse!("timing.forgive_max_ms"; "{forgiven_ms} ms are always forgiven"; "write more, or lower forgive_ms");
+    let tolerated_ms = timing.tolerated_pause_ms();
+    if timing.max_learned_pause_ms.is_some_and(|ms| u64::from(ms) <= tolerated_ms) {
+        return refuse!("timing.max_learned_pause_ms"; "{tolerated_ms} ms are always tolerated"; "write more, or lower max_pause_ms");
     }
     let Err(TimingFault { key, is, limit, limit_ms, effect }) = timing.check() else { return Ok(()) };
     let write = if is == "above" { "less" } else { "more" };
@@ -284,8 +284,8 @@ fn timing(timing: &Timing) -> Result<(), CheckError> {
 }
 
 fn fencing(timing: &Timing, fencing: &Fencing) -> Result<(), CheckError> {
-    if fencing.watchdog.is_some() && timing.forgive_max_ms.is_some() {
-        return refuse!("timing.forgive_max_ms"; "with method = \"watchdog\" a node that stands still for longer is reset by its watchdog"; "remove the line");
+    if fencing.watchdog.is_some() && timing.max_learned_pause_ms.is_some() {
+        return refuse!("timing.max_learned_pause_ms"; "with method = \"watchdog\" a node that is paused for longer is reset by its watchdog"; "remove the line");
     }
     Ok(())
 }
@@ -308,7 +308,7 @@ pub struct TimingFault {
 impl Timing {
     /// For this long a service stays with an owner whose disk has failed, although another node has all disks. Paths
     /// come back, and the hand-over costs the owner a reset. 30 s by default.
-    pub const fn disk_patience_ms(&self) -> u64 {
+    pub const fn disk_fault_delay_ms(&self) -> u64 {
         6 * self.io_timeout_ms as u64
     }
 
@@ -323,7 +323,7 @@ impl Timing {
     ///          loss, hence heartbeat <= max_pause / 4.
     /// T+3250   silence_ms: they have lost it, and their next write to the quorum disk says so.
     /// T+4200   suspect_ms = max_pause + 6 * heartbeat: they have lost it even if it still sends, but does not hear them.
-    /// T+4700   One disk_interval later every partition's standing on the quorum disk is newer than the failure, and the weaker one
+    /// T+4700   One disk_interval later every partition's flags on the quorum disk are newer than the failure, and the weaker one
     ///          yields. Hence disk_interval <= suspect.
     /// T+5000   join_wait: a starting cluster has heard every node that is up (T+4200) and read its slot (T+4700) before it continues
     ///          without the others. Hence join_wait >= suspect + disk_interval.
@@ -344,18 +344,18 @@ impl Timing {
     /// 3000     It continues and sends that one, with an old echo.
     /// 3200     It sends the next one. Our first heartbeat since it continued arrives just too late for it.
     /// 3400     It echoes that one, after 3800 ms of silence.
-    /// 4000     Upper bound if this process was paused before: one heartbeat of that counts (`Peers::stood_still`).
+    /// 4000     Upper bound if this process was paused before: one heartbeat of that counts (`Peers::discount_stall`).
     /// 4200     One more heartbeat for the network and for event loops that wake late.
     /// ```
     pub const fn check(&self) -> Result<(), TimingFault> {
         let suspect_ms = self.suspect_ms();
         let (disk, io) = (self.disk_interval_ms as u64, self.io_timeout_ms as u64);
-        let (key, is, limit, limit_ms, effect) = if self.heartbeat_ms > self.forgive_ms / 4 {
+        let (key, is, limit, limit_ms, effect) = if self.heartbeat_ms > self.max_pause_ms / 4 {
             let effect = "a few lost frames would evict a node";
-            ("heartbeat_ms", "above", "forgive_ms / 4", self.standstill_ms() / 4, effect)
+            ("heartbeat_ms", "above", "max_pause_ms / 4", self.tolerated_pause_ms() / 4, effect)
         } else if disk > suspect_ms {
             let effect = "after a split the quorum disk would still show the state before it";
-            ("disk_interval_ms", "above", "forgive_ms + 6 * heartbeat_ms", suspect_ms, effect)
+            ("disk_interval_ms", "above", "max_pause_ms + 6 * heartbeat_ms", suspect_ms, effect)
         } else if io < 2 * disk {
             let effect = "a short delay of the disk would count as its loss";
             ("io_timeout_ms", "below", "2 * disk_interval_ms", 2 * disk, effect)
@@ -364,7 +364,7 @@ impl Timing {
             ("fence_timeout_ms", "below", "2 * io_timeout_ms", 2 * io, effect)
         } else if (self.join_wait_ms as u64) < suspect_ms + disk {
             let effect = "a starting cluster would continue without nodes that are up";
-            ("join_wait_ms", "below", "forgive_ms + 6 * heartbeat_ms + disk_interval_ms", suspect_ms + disk, effect)
+            ("join_wait_ms", "below", "max_pause_ms + 6 * heartbeat_ms + disk_interval_ms", suspect_ms + disk, effect)
         } else {
             return Ok(());
         };

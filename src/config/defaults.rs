@@ -11,7 +11,7 @@ pub const PORT: u16 = 5405;
 pub const NODE_VOTES: u16 = 1;
 /// Seconds of inactivity after which a console logs out.
 pub const CONSOLE_IDLE_S: u32 = 600;
-/// The built-in writer, as `program` of `[payload]`.
+/// The built-in writer, as `program` of `[workload]`.
 pub const WRITER: &str = "writer";
 /// File system of a mount.
 pub const FILE_SYSTEM: &str = "gfs2";
@@ -93,28 +93,28 @@ pub const fn check_ms(kind: &Kind) -> u32 {
     }
 }
 
-/// The standstill that is forgiven by default. Live migrations, backups and busy neighbours stop a VM for seconds.
-pub const FORGIVE_MS: u32 = 3000;
-/// How much longer than a standstill a peer's echo can be missing, in heartbeats; see `Timing::check`.
+/// The pause that is tolerated by default. Live migrations, backups and busy neighbours stop a VM for seconds.
+pub const MAX_PAUSE_MS: u32 = 3000;
+/// How much longer than a pause a peer's echo can be missing, in heartbeats; see `Timing::check`.
 pub const ECHO_HEARTBEATS: u32 = 6;
 
-/// With 15 heartbeats to the forgiven standstill, a death is noticed 5 % after that on average.
-pub const fn heartbeat_ms(forgive_ms: u32) -> u32 {
-    match forgive_ms {
+/// With 15 heartbeats to the tolerated pause, a death is noticed 5 % after that on average.
+pub const fn heartbeat_ms(max_pause_ms: u32) -> u32 {
+    match max_pause_ms {
         ..300 => 20,
         7500.. => 500,
         ms => ms / 15,
     }
 }
 
-/// The quorum disk is formatted for this interval, so it follows `forgive_ms` only where it has to.
-pub const fn disk_interval_ms(forgive_ms: u32) -> u32 {
-    if forgive_ms < 500 { forgive_ms } else { 500 }
+/// The quorum disk is formatted for this interval, so it follows `max_pause_ms` only where it has to.
+pub const fn disk_interval_ms(max_pause_ms: u32) -> u32 {
+    if max_pause_ms < 500 { max_pause_ms } else { 500 }
 }
 
 /// The wait for all nodes of a starting cluster.
-pub const fn join_wait_ms(forgive_ms: u32, heartbeat_ms: u32, disk_interval_ms: u32) -> u32 {
-    match heartbeat_ms.saturating_mul(ECHO_HEARTBEATS).saturating_add(forgive_ms).saturating_add(disk_interval_ms) {
+pub const fn join_wait_ms(max_pause_ms: u32, heartbeat_ms: u32, disk_interval_ms: u32) -> u32 {
+    match heartbeat_ms.saturating_mul(ECHO_HEARTBEATS).saturating_add(max_pause_ms).saturating_add(disk_interval_ms) {
         ..5000 => 5000,
         least_ms => least_ms,
     }

@@ -14,11 +14,11 @@ pub enum Kind {
     Quorate,
     /// The node has lost quorum, and all activity is blocked.
     Inquorate,
-    /// A view was released.
-    Released,
+    /// A view was activated.
+    Active,
     /// This node's gate opened.
     GateOpen,
-    /// A node became a member of the released view.
+    /// A node became a member of the active view.
     NodeJoined,
     /// A node left on request.
     NodeLeft,
@@ -51,7 +51,7 @@ impl Kind {
     pub const ALL: [Kind; 17] = [
         Kind::Quorate,
         Kind::Inquorate,
-        Kind::Released,
+        Kind::Active,
         Kind::GateOpen,
         Kind::NodeJoined,
         Kind::NodeLeft,
@@ -73,7 +73,7 @@ impl Kind {
         match self {
             Kind::Quorate => "quorate",
             Kind::Inquorate => "inquorate",
-            Kind::Released => "released",
+            Kind::Active => "active",
             Kind::GateOpen => "gate-open",
             Kind::NodeJoined => "node-joined",
             Kind::NodeLeft => "node-left",

@@ -27,7 +27,7 @@ pub mod watchdog;
 
 pub use console::Login;
 pub use heuristic::Probe;
-pub use mount::Payload;
+pub use mount::Workload;
 pub use refusal::CheckError;
 pub use tables::{
     Cluster, Console, DataDisk, FENCING, Fencing, Heuristic, Hook, Mount, Node, Qdisk, Resource, Service, TIMING,
@@ -86,15 +86,15 @@ impl Qdisk {
 impl Timing {
     /// A peer is suspected when it has echoed nothing that was sent within this time.
     pub const fn suspect_ms(&self) -> u64 {
-        self.standstill_ms() + self.echo_lag_ms()
+        self.tolerated_pause_ms() + self.echo_lag_ms()
     }
 
     /// The longest pause for which a node is never evicted.
-    pub const fn standstill_ms(&self) -> u64 {
-        self.forgive_ms as u64
+    pub const fn tolerated_pause_ms(&self) -> u64 {
+        self.max_pause_ms as u64
     }
 
-    /// How much longer than a standstill a peer's echo can be missing.
+    /// How much longer than a pause a peer's echo can be missing.
     pub const fn echo_lag_ms(&self) -> u64 {
         defaults::ECHO_HEARTBEATS as u64 * self.heartbeat_ms as u64
     }
@@ -104,18 +104,18 @@ impl Timing {
         self.heartbeat_ms as u64 / 4
     }
 
-    /// A peer is lost when no frame of it has arrived for this long: a standstill that begins just before a heartbeat
+    /// A peer is lost when no frame of it has arrived for this long: a pause that begins just before a heartbeat
     /// is due.
     pub const fn silence_ms(&self) -> u64 {
-        self.standstill_ms() + self.heartbeat_ms as u64 + self.jitter_ms()
+        self.tolerated_pause_ms() + self.heartbeat_ms as u64 + self.jitter_ms()
     }
 
-    /// The timing of a configuration that sets nothing but `forgive_ms`.
-    pub const fn forgiving(forgive_ms: u32) -> Timing {
+    /// The timing of a configuration that sets nothing but `max_pause_ms`.
+    pub const fn tolerating(max_pause_ms: u32) -> Timing {
         let (heartbeat_ms, disk_interval_ms) =
-            (defaults::heartbeat_ms(forgive_ms), defaults::disk_interval_ms(forgive_ms));
-        let join_wait_ms = defaults::join_wait_ms(forgive_ms, heartbeat_ms, disk_interval_ms);
-        Timing { forgive_ms, heartbeat_ms, disk_interval_ms, join_wait_ms, ..TIMING }
+            (defaults::heartbeat_ms(max_pause_ms), defaults::disk_interval_ms(max_pause_ms));
+        let join_wait_ms = defaults::join_wait_ms(max_pause_ms, heartbeat_ms, disk_interval_ms);
+        Timing { max_pause_ms, heartbeat_ms, disk_interval_ms, join_wait_ms, ..TIMING }
     }
 }
 

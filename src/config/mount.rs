@@ -1,4 +1,4 @@
-//! File systems that a node mounts when its gate opens, and the payload that it starts then. Both are local to each node: they are not
+//! File systems that a node mounts when its gate opens, and the workload that it starts then. Both are local to each node: they are not
 //! part of the configuration's stamp, and nodes that differ here still vote together.
 
 use core::fmt::Display;
@@ -40,7 +40,7 @@ fn is_without_dlm(option: &str) -> bool {
 
 /// The program that a node runs behind its gate, once everything is mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Payload {
+pub enum Workload {
     /// There is none.
     Nothing,
     /// The built-in writer, which fills the first data disk with stamps, to show that fencing works.
@@ -49,7 +49,7 @@ pub enum Payload {
     Program(String<COMMAND_BYTES_MAX>),
 }
 
-/// Checks mounts and payload.
+/// Checks mounts and workload.
 pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (index, mount) in cluster.mounts.iter().enumerate() {
         let at = index + 1;
@@ -79,15 +79,15 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
         let kind = &mount.kind;
         report.note(known_type(&place, kind));
         if !SHARED.contains(&kind.as_str()) {
-            report.note(refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node mounts at a time, or use gfs2. A disk local to each machine can be mounted by the payload"));
+            report.note(refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node mounts at a time, or use gfs2. A disk local to each machine can be mounted by the workload"));
         }
     }
-    report.note(match &cluster.payload {
-        Payload::Writer if !cluster.mounts.is_empty() => {
-            refuse!("payload.program"; "the writer would overwrite the mounted file systems"; "remove [payload], or name another program")
+    report.note(match &cluster.workload {
+        Workload::Writer if !cluster.mounts.is_empty() => {
+            refuse!("workload.program"; "the writer would overwrite the mounted file systems"; "remove [workload], or name another program")
         }
-        Payload::Program(line) => program::check(&"payload.program", line),
-        Payload::Nothing | Payload::Writer => Ok(()),
+        Workload::Program(line) => program::check(&"workload.program", line),
+        Workload::Nothing | Workload::Writer => Ok(()),
     });
 }
 

@@ -26,7 +26,7 @@ use super::hook::{Kind, Kinds, Words};
 use super::keys::{Key, Takes};
 use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
-use super::{Address, Cluster, Demand, Login, Payload, Watchdog, check, program, show};
+use super::{Address, Cluster, Demand, Login, Watchdog, Workload, check, program, show};
 use crate::base::limits::{COMMAND_BYTES_MAX, NODES_MAX};
 use crate::base::{ClusterId, NodeId};
 use entries::Entries;
@@ -437,22 +437,22 @@ impl Read for Probe {
     }
 }
 
-impl Read for Payload {
+impl Read for Workload {
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         if !at.is_written() {
             return Ok(None);
         }
         let (program, arguments) = (at.part("program"), at.part("arguments"));
-        let payload = match program.needed()? {
-            "none" => Payload::Nothing,
-            WRITER => Payload::Writer,
-            _ => return command(&program, &arguments).map(|words| Some(Payload::Program(words))),
+        let workload = match program.needed()? {
+            "none" => Workload::Nothing,
+            WRITER => Workload::Writer,
+            _ => return command(&program, &arguments).map(|words| Some(Workload::Program(words))),
         };
         if arguments.elements().next().is_some() {
             let (place, program) = (&arguments.place, program.needed()?);
             return refuse!("{place}"; "program = \"{program}\" takes no arguments"; "remove them, or name a program by its path");
         }
-        Ok(Some(payload))
+        Ok(Some(workload))
     }
 }
 

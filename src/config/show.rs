@@ -11,7 +11,7 @@ use super::hook::Kinds;
 use super::keys::{Key, Setting};
 use super::program::CommandLine;
 use super::service::{Kind, Services};
-use super::{Address, Cluster, Demand, Login, Payload, Timing, Watchdog};
+use super::{Address, Cluster, Demand, Login, Timing, Watchdog, Workload};
 use crate::base::{ClusterId, NodeId, ServiceSet};
 
 /// Shown in place of a key or a password.
@@ -312,13 +312,13 @@ impl Show for CommandLine {
     }
 }
 
-impl Show for Payload {
+impl Show for Workload {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
-        out.table = Table::single("payload");
+        out.table = Table::single("workload");
         match self {
-            Payload::Nothing => Ok(()),
-            Payload::Writer => out.command(key, "program", WRITER),
-            Payload::Program(words) => out.command(key, "program", words),
+            Workload::Nothing => Ok(()),
+            Workload::Writer => out.command(key, "program", WRITER),
+            Workload::Program(words) => out.command(key, "program", words),
         }
     }
 }

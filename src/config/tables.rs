@@ -9,7 +9,7 @@ use super::hook::Kinds;
 use super::keys::{ANY, Key, NEEDED, Setting, Takes, table};
 use super::program::CommandLine;
 use super::service::{Kind, PREFERRED_MAX, Services};
-use super::{Address, Demand, Login, Payload, Probe, Watchdog};
+use super::{Address, Demand, Login, Probe, Watchdog, Workload};
 use crate::base::limits::{
     DATA_DISKS_MAX, HEURISTICS_MAX, HOOKS_MAX, LABEL_BYTES_MAX, MOUNTS_MAX, NAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX,
     PATH_BYTES_MAX, RESOURCES_MAX,
@@ -25,10 +25,10 @@ table! {
         id: ClusterId = ClusterId(defaults::cluster_id(&name)) => "derived from `name`, as cman did", 1..=u16::MAX;
         /// Version of the configuration. Raise it with every change.
         version: u32 = 1, 1..=u32::MAX;
-        /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` generates one. Nodes drop frames signed with another key, and anybody who has it can fence every
+        /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` generates one. Nodes drop frames signed with a different key, and anybody who has it can fence every
         /// node.
         key: [u8; 32];
-        /// The key that was in use before `key`. Nodes accept frames signed with it as well; see "Another key".
+        /// The key that was in use before `key`. Nodes accept frames signed with it as well; see "A new key".
         previous_key: Option<[u8; 32]>;
         /// UDP port of every node whose address has no port.
         port: u16 = defaults::PORT => "5405", 1..=u16::MAX;
@@ -47,7 +47,7 @@ table! {
         /// File systems that a node mounts when its gate opens, one after the other. No vote depends on them.
         mounts as "mount": Vec<Mount, MOUNTS_MAX>;
         /// The program that a node runs behind its gate. No vote depends on it.
-        payload: Payload = Payload::Nothing;
+        workload: Workload = Workload::Nothing;
         /// Programs that a node runs when something happens in the cluster. No vote depends on them.
         hooks as "hook": Vec<Hook, HOOKS_MAX>;
         /// Access to this node's consoles and to the agent's socket. No vote depends on it.
@@ -68,7 +68,7 @@ table! {
         votes: u16 = defaults::NODE_VOTES => "1", 0..=u16::MAX;
         /// One address for each network, at most two, the preferred one first: `ip`, `ip:port`, `ip/prefix` or `ip:port/prefix`. IPv6 with a port needs brackets. Without a prefix it is 24, or 64 with IPv6; for loopback addresses 8 or 128.
         addresses: Vec<Address, NETWORKS_MAX>;
-        /// MAC address of the network card on the first network, which tells a machine which node it is.
+        /// MAC address of the network interface on the first network, which tells a machine which node it is.
         mac: Option<[u8; 6]>;
     }
 }
@@ -187,20 +187,20 @@ table! {
     /// Timing of the protocol. The keys depend on each other: see [`Timing::check`].
     #[derive(Copy, Hash)]
     pub struct Timing = TIMING, "timing" {
-        /// A node that stands still or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
-        forgive_ms: u32 = defaults::FORGIVE_MS => "3000", 150..=45000;
-        /// A node that was seen to stand still is forgiven longer, up to this time.
-        forgive_max_ms: Option<u32> = None => "none", 150..=120000;
-        /// Time between two heartbeats. At most `forgive_ms / 4`.
-        heartbeat_ms: u32 = defaults::heartbeat_ms(forgive_ms) => "`forgive_ms / 15`, within 20 to 500", 20..=5000;
-        /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `forgive_ms + 6 * heartbeat_ms`.
-        disk_interval_ms: u32 = defaults::disk_interval_ms(forgive_ms) => "500, or `forgive_ms` if that is less", 50..=10000;
+        /// A node that is paused or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
+        max_pause_ms: u32 = defaults::MAX_PAUSE_MS => "3000", 150..=45000;
+        /// A node that was seen to be paused is tolerated longer, up to this time.
+        max_learned_pause_ms: Option<u32> = None => "none", 150..=120000;
+        /// Time between two heartbeats. At most `max_pause_ms / 4`.
+        heartbeat_ms: u32 = defaults::heartbeat_ms(max_pause_ms) => "`max_pause_ms / 15`, within 20 to 500", 20..=5000;
+        /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `max_pause_ms + 6 * heartbeat_ms`.
+        disk_interval_ms: u32 = defaults::disk_interval_ms(max_pause_ms) => "500, or `max_pause_ms` if that is less", 50..=10000;
         /// A disk command that takes longer has failed. At least `2 * disk_interval_ms`.
         io_timeout_ms: u32 = 5000, 500..=120000;
         /// A coordinator that has not proven a fence by then reports `cannot fence`, and another node tries. At least `2 * io_timeout_ms`.
         fence_timeout_ms: u32 = 10000, 1000..=600000;
-        /// A starting cluster waits this long for all nodes. At least `forgive_ms + 6 * heartbeat_ms + disk_interval_ms`.
-        join_wait_ms: u32 = defaults::join_wait_ms(forgive_ms, heartbeat_ms, disk_interval_ms) => "5000, or the least that is allowed", 110..=600000;
+        /// A starting cluster waits this long for all nodes. At least `max_pause_ms + 6 * heartbeat_ms + disk_interval_ms`.
+        join_wait_ms: u32 = defaults::join_wait_ms(max_pause_ms, heartbeat_ms, disk_interval_ms) => "5000, or the least that is allowed", 110..=600000;
     }
 }
 
@@ -287,7 +287,7 @@ impl Setting for CommandLine {
     ]);
 }
 
-impl Setting for Payload {
+impl Setting for Workload {
     const TAKES: Takes = Takes::Table(&[
         Key::new("program", Takes::Text, NEEDED, "Absolute path of an executable, `none`, or `writer`."),
         Key::new(

@@ -1,7 +1,7 @@
 //! Fencing by the victim's own watchdog, for data disks without persistent reservations.
 //!
 //! A node with an open gate feeds its watchdog only while it has recent proof that no view without it was announced. That proof is its
-//! renewal. A coordinator announces an eviction on the quorum disk, and releases the view only when the watchdog of every victim must have
+//! renewal. A coordinator announces an eviction on the quorum disk, and activates the view only when the watchdog of every victim must have
 //! fired. At the defaults, and with the `fence_timeout_ms` of configs/watchdog.toml:
 //!
 //! ```text

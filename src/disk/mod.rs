@@ -13,6 +13,7 @@
 
 pub mod config_area;
 mod expect;
+mod flags;
 pub mod foreign;
 pub mod header;
 pub mod image;
@@ -21,7 +22,6 @@ pub mod record;
 pub mod signature;
 pub mod slot;
 pub mod stamp;
-mod standing;
 mod views;
 
 pub use expect::Expect;
@@ -34,7 +34,7 @@ pub use signature::Signature;
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term};
 
-/// The state that a node publishes on the quorum disk: heartbeat, standing and Disk Paxos block in a single record. Thus a heartbeat is
+/// The state that a node publishes on the quorum disk: heartbeat, flags and Disk Paxos block in a single record. Thus a heartbeat is
 /// never newer than the promise written with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Slot {
@@ -62,7 +62,7 @@ pub struct Slot {
     /// Score of the node's heuristics.
     pub score: u16,
     /// Status bits.
-    pub standing: Standing,
+    pub flags: NodeFlags,
     /// UUID of the disk. It makes the slot invalid on any other disk, and identifies the disk when its header
     /// is damaged.
     pub disk: u128,
@@ -80,10 +80,10 @@ impl Slot {
             sequence: 0,
             promised: Term::ZERO,
             accepted: None,
-            phase: Phase::Withdrawn,
+            phase: Phase::Abandoned,
             hears: NodeSet::EMPTY,
             score: 0,
-            standing: Standing::empty(),
+            flags: NodeFlags::empty(),
             disk: 0,
         }
     }
@@ -91,10 +91,10 @@ impl Slot {
 
 /// Status bits that a node publishes in heartbeats and on its slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, serde::Serialize, serde::Deserialize)]
-pub struct Standing(pub u16);
+pub struct NodeFlags(pub u16);
 
 bitflags::bitflags! {
-    impl Standing: u16 {
+    impl NodeFlags: u16 {
         /// Has been a member of a committed view in this incarnation.
         const WARM = 1 << 0;
         /// Its key is registered on every data disk, and it has reported that.

@@ -9,7 +9,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::layout::RECORD_BYTES;
 use super::record::{CRC_OFFSET, Record, RecordError, VERSION, blank, check, is_blank, node, seal, verify};
 use super::views::{TermBytes, ViewBytes};
-use super::{Slot, SlotRead, Standing};
+use super::{NodeFlags, Slot, SlotRead};
 use crate::base::key::TAG_BYTES;
 use crate::base::{ClusterId, Incarnation, Key, NodeId, NodeSet, Nonce, Phase, Proposal};
 
@@ -33,7 +33,7 @@ struct SlotBytes {
     sequence: U64,
     promised: TermBytes,
     score: U16,
-    standing: U16,
+    flags: U16,
     hears: U64,
     disk: U128,
     view: ViewBytes,
@@ -93,7 +93,7 @@ pub fn encode(slot: &Slot, record: &mut Record) -> u8 {
     bytes.sequence = slot.sequence.into();
     bytes.promised.put(slot.promised);
     bytes.score = slot.score.into();
-    bytes.standing = slot.standing.bits().into();
+    bytes.flags = slot.flags.bits().into();
     bytes.hears = slot.hears.0.into();
     bytes.disk = slot.disk.into();
     if let Some(proposal) = &slot.accepted {
@@ -141,15 +141,15 @@ pub fn decode(record: &Record, owner: Owner, copy: u8) -> Result<Slot, RecordErr
         promised,
         accepted,
         phase: match bytes.phase {
-            0 => Phase::Withdrawn,
+            0 => Phase::Abandoned,
             1 => Phase::Accepted,
             2 => Phase::Committed,
-            3 => Phase::Released,
+            3 => Phase::Active,
             _ => return Err(RecordError::Value("phase")),
         },
         hears: NodeSet(bytes.hears.get()),
         score: bytes.score.get(),
-        standing: Standing::from_bits_retain(bytes.standing.get()),
+        flags: NodeFlags::from_bits_retain(bytes.flags.get()),
         disk: bytes.disk.get(),
     })
 }

@@ -1,4 +1,4 @@
-//! The block format of the test payload that stands in for an application. It records writer, incarnation and write number, so that a write
+//! The block format of the test workload that stands in for an application. It records writer, incarnation and write number, so that a write
 //! which reaches a data disk after its writer was fenced is visible on the disk.
 //!
 //! | bytes | content |
@@ -27,7 +27,7 @@ pub const REGIONS_OFFSET: u64 = 8 * 1024 * 1024;
 
 const CRC_AT: usize = STAMP_BYTES - 4;
 
-/// One write of the payload.
+/// One write of the workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     /// The writer.

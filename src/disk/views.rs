@@ -43,7 +43,7 @@ impl TermBytes {
 #[repr(C)]
 pub(super) struct ViewBytes {
     term: TermBytes,
-    epoch: U64,
+    sequence: U64,
     members: U64,
     victims: U64,
     reregister: U64,
@@ -54,7 +54,7 @@ pub(super) struct ViewBytes {
     config_before: [U32; 2],
     incarnations: [U32; NODES_MAX],
     holds_qdisk: u8,
-    lost_disks: u8,
+    cleared_disks: u8,
     reserved: [u8; 2],
     directives: [u8; Directives::BYTES],
 }
@@ -65,7 +65,7 @@ impl ViewBytes {
     pub(super) fn put(&mut self, view: &View) {
         let stamp = |config: ConfigStamp| [config.version.into(), config.digest.into()];
         self.term.put(view.id.term);
-        self.epoch = view.id.epoch.into();
+        self.sequence = view.id.sequence.into();
         self.members = view.members.0.into();
         self.victims = view.victims.0.into();
         self.reregister = view.reregister.0.into();
@@ -75,7 +75,7 @@ impl ViewBytes {
         self.config_before = stamp(view.config_before);
         self.incarnations = view.incarnations.0.map(|incarnation| incarnation.0.into());
         self.holds_qdisk = view.holds_qdisk.into();
-        self.lost_disks = view.lost_disks;
+        self.cleared_disks = view.cleared_disks;
         self.reserved = [0; 2];
         self.directives = view.directives.encode();
     }
@@ -84,11 +84,11 @@ impl ViewBytes {
         blank(&self.reserved)?;
         let stamp = |[version, digest]: [U32; 2]| ConfigStamp { version: version.get(), digest: digest.get() };
         Ok(View {
-            id: ViewId { term: self.term.get()?, epoch: self.epoch.get() },
+            id: ViewId { term: self.term.get()?, sequence: self.sequence.get() },
             members: NodeSet(self.members.get()),
             victims: NodeSet(self.victims.get()),
             reregister: NodeSet(self.reregister.get()),
-            lost_disks: self.lost_disks,
+            cleared_disks: self.cleared_disks,
             forgotten: NodeSet(self.forgotten.get()),
             incarnations: Incarnations(self.incarnations.map(|incarnation| Incarnation(incarnation.get()))),
             holds_qdisk: match self.holds_qdisk {

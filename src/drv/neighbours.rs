@@ -85,17 +85,17 @@ impl Claim {
     /// The MAC address of another machine that claimed the address since the last call. `cards` are the interfaces of this machine.
     pub fn owner(&self, cards: &[Interface]) -> Option<[u8; 6]> {
         let mut frame = [0; FRAME_BYTES_MAX];
-        let mut twin = None;
+        let mut clone = None;
         for _ in 0..FRAMES_PER_LOOK {
             let Ok((length, _)) = rustix::net::recv(&self.socket, &mut frame, RecvFlags::empty()) else { break };
             match owner_in(&frame[..length.min(FRAME_BYTES_MAX)], self.ip) {
                 None | Some(AZURE) => {}
                 Some(mac) if cards.iter().all(|card| card.mac != mac) => return Some(mac),
-                Some(mac) if frame.starts_with(&EVERYBODY) => twin = Some(mac),
+                Some(mac) if frame.starts_with(&EVERYBODY) => clone = Some(mac),
                 Some(_) => self.remembered.set(true),
             }
         }
-        twin.filter(|_| !self.remembered.get())
+        clone.filter(|_| !self.remembered.get())
     }
 
     /// Send errors are treated as frame loss.

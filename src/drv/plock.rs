@@ -36,7 +36,7 @@ pub struct Info {
     pub nodeid: i32,
     /// Answer: 0 or a negative errno. For `OP_GET` 1 means that there is a conflicting lock.
     pub rv: i32,
-    /// The lockspace, as `SpaceName::id`.
+    /// The lockspace, as `LockspaceName::id`.
     pub fsid: u32,
     /// Inode number.
     pub number: u64,

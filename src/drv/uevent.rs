@@ -10,7 +10,7 @@ use rustix::net::netlink::{KOBJECT_UEVENT, SocketAddrNetlink};
 use rustix::net::sockopt::{set_socket_recv_buffer_size, set_socket_recv_buffer_size_force};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, bind, recvfrom, socket_with};
 
-use crate::base::SpaceName;
+use crate::base::LockspaceName;
 
 /// The kernel's multicast group; group 2 is udev's.
 const GROUP: u32 = 1;
@@ -23,11 +23,11 @@ const EVENT_BYTES_MAX: usize = 8192;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Uevent {
     /// A lockspace is waiting to join.
-    Online(SpaceName),
+    Online(LockspaceName),
     /// A lockspace is waiting to leave.
     Offline {
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// Treat it as if this node had failed (RELEASE_RECOVER=1 of newer kernels). A withdrawn GFS2 has left a journal that nobody has
         /// replayed.
         failed: bool,
@@ -35,7 +35,7 @@ pub enum Uevent {
     /// A GFS2 is withdrawing and waits for an acknowledgement.
     Withdraws,
     /// A GFS2 has recovered the journal with this number.
-    Recovered(SpaceName, u16),
+    Recovered(LockspaceName, u16),
     /// Events were lost.
     Lost,
 }
@@ -112,11 +112,13 @@ pub fn parse(event: &[u8]) -> Option<Uevent> {
     let object = place?.rsplit('/').next()?;
     match (subsystem?, action?) {
         // The object name is the lockspace name, except that it cannot contain slashes.
-        ("dlm", "online") => SpaceName::new(object).map(Uevent::Online),
-        ("dlm", "offline") => SpaceName::new(object).map(|name| Uevent::Offline { name, failed: recover == Some("1") }),
+        ("dlm", "online") => LockspaceName::new(object).map(Uevent::Online),
+        ("dlm", "offline") => {
+            LockspaceName::new(object).map(|name| Uevent::Offline { name, failed: recover == Some("1") })
+        }
         ("gfs2", "offline") => Some(Uevent::Withdraws),
         ("gfs2", "change") if recovered => {
-            Some(Uevent::Recovered(SpaceName::new(object.split_once(':')?.1)?, journal?))
+            Some(Uevent::Recovered(LockspaceName::new(object.split_once(':')?.1)?, journal?))
         }
         _ => None,
     }
@@ -130,8 +132,8 @@ mod tests {
         parts.iter().flat_map(|part| part.bytes().chain([0])).collect()
     }
 
-    fn storage() -> SpaceName {
-        SpaceName::new("storage").unwrap()
+    fn storage() -> LockspaceName {
+        LockspaceName::new("storage").unwrap()
     }
 
     const ONLINE: [&str; 6] = [

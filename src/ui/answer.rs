@@ -16,7 +16,7 @@ use super::wrap::Wrap;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, NodeSet};
 use crate::cluster::status::NodeStatus;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
 /// Writes the answer to a query, for both consoles and socket clients. Writes nothing for an invalid line: the caller reports the error.
 pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
@@ -67,7 +67,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         }
         SocketQuery::Left => left(snapshot, out),
         SocketQuery::EventsSince(number) => events_since(number, snapshot, out),
-        SocketQuery::InForce(config) => in_force(config, snapshot, out),
+        SocketQuery::IsActive(config) => active(config, snapshot, out),
         // The agent's loop carries these out and answers with `done`.
         SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply | SocketQuery::SystemUp | SocketQuery::SystemDown => {
             head(Exit::Usage, out)
@@ -128,18 +128,18 @@ pub fn refuse_change(out: &mut dyn Write) -> fmt::Result {
     out.write_str("only root and the agent's user may do that; [console] read_group may only read\n")
 }
 
-/// `Ok` if the configuration is in force and this node's heuristics succeed. Otherwise `No` and what it is waiting for; `Config` if a later
+/// `Ok` if the configuration is active and this node's heuristics succeed. Otherwise `No` and what it is waiting for; `Config` if a later
 /// configuration has replaced it; `Device` if its heuristics fail.
-fn in_force(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let in_force = snapshot.status.config;
-    if in_force == asked {
+fn active(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let active = snapshot.status.config;
+    if active == asked {
         return heuristics(snapshot, out);
     }
-    head(if in_force.version >= asked.version { Exit::Config } else { Exit::No }, out)?;
+    head(if active.version >= asked.version { Exit::Config } else { Exit::No }, out)?;
     render::config_status(snapshot, out)
 }
 
-/// Reports whether the heuristics of the configuration in force succeed. A mistake in them costs every node the quorum disk's votes.
+/// Reports whether the heuristics of the active configuration succeed. A mistake in them costs every node the quorum disk's votes.
 fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let heuristics = snapshot.facts.heuristics;
     if !heuristics.is_settled() {
@@ -153,7 +153,7 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     if enough {
         return render::config_status(snapshot, out);
     }
-    let low = |row: &&NodeStatus| row.member && !row.standing.contains(Standing::SCORE_OK);
+    let low = |row: &&NodeStatus| row.member && !row.flags.contains(NodeFlags::SCORE_OK);
     let low = snapshot.status.nodes.iter().filter(low).map(|row| row.id).chain([snapshot.status.node]);
     writeln!(
         out,
@@ -178,7 +178,7 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Res
     let reached = match goal {
         Goal::Member => snapshot.members().contains(status.node),
         Goal::Quorate => status.quorate,
-        Goal::Released => snapshot.may_mount(),
+        Goal::Active => snapshot.may_mount(),
     };
     if reached {
         return head(Exit::Ok, out);
@@ -197,7 +197,7 @@ fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Resul
         return head(Exit::Ok, out);
     };
     head(Exit::No, out)?;
-    writeln!(out, "{} has not answered, so it may not forgive the pause", WithNames(snapshot, silent.id))
+    writeln!(out, "{} has not answered, so it may not tolerate the pause", WithNames(snapshot, silent.id))
 }
 
 fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
@@ -209,7 +209,7 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
     let mut departures = snapshot.facts.departures.iter();
     let last = departures.rfind(|departure| departure.node == id && departure.since_ms >= since_ms);
     let node = WithNames(snapshot, id);
-    match last.and_then(|last| Some(last.released_ms?.saturating_sub(last.since_ms))) {
+    match last.and_then(|last| Some(last.activated_ms?.saturating_sub(last.since_ms))) {
         Some(ms) => {
             head(Exit::Ok, out)?;
             writeln!(out, "{node} is fenced: after {ms} ms it was proven that it cannot write to the data disks.")

@@ -6,7 +6,7 @@ use super::date::WallClock;
 use super::remark::Remark;
 use super::request::{NodeName, Request, ServiceName, Word};
 use crate::base::directives::ServiceRequest;
-use crate::base::space::{SpaceError, SpaceName};
+use crate::base::lockspace::{LockspaceError, LockspaceName};
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, Durations, NodeId, NodeSet, ServiceId};
 use crate::cluster::plocks::Plocks;
@@ -15,7 +15,7 @@ use crate::cluster::services::{Overview, ServiceRefused};
 use crate::cluster::status::{NodeStatus, Stage, Status};
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
-use crate::config::defaults::FORGIVE_MS;
+use crate::config::defaults::MAX_PAUSE_MS;
 use crate::drv::mount::Fault;
 use crate::heuristics::{Note, Tracker};
 use crate::scsi::paths::PathCount;
@@ -48,7 +48,7 @@ pub struct AgentFacts<'a> {
     /// State of the configured mounts, in the order of the configuration.
     pub mounts: &'a [MountFacts],
     /// The lockspaces that this node's kernel is in, joining or leaving.
-    pub spaces: &'a [SpaceFacts],
+    pub spaces: &'a [LockspaceFacts],
     /// POSIX locks.
     pub plocks: &'a Plocks,
     /// The services.
@@ -78,12 +78,12 @@ pub struct AgentFacts<'a> {
 pub enum Mismatch {
     /// They are signed with an unknown key.
     Key,
-    /// They have another version of the frame format.
+    /// They have a different version of the frame format.
     Version,
     /// They have another cluster id.
     Cluster,
     /// They come from a second machine, while the first is still heard.
-    Twin,
+    Clone,
 }
 
 /// The core's knowledge of the services.
@@ -121,7 +121,7 @@ impl fmt::Debug for ServiceFacts<'_> {
 /// Progress of leaving the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leaving {
-    /// The payload is stopping, or a mount or lockspace remains.
+    /// The workload is stopping, or a mount or lockspace remains.
     Closing,
     /// Waiting for a view without this node.
     Asking,
@@ -206,7 +206,7 @@ pub enum MountWait {
     Turn,
     /// Its device must appear.
     Device,
-    /// An operator must mount it: this agent runs with `--no-payload`.
+    /// An operator must mount it: this agent runs with `--no-workload`.
     Hand,
 }
 
@@ -215,30 +215,30 @@ pub type DeviceNode = Word<40>;
 
 /// A lockspace of the kernel's DLM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SpaceFacts {
+pub struct LockspaceFacts {
     /// Its name.
-    pub name: SpaceName,
+    pub name: LockspaceName,
     /// The id that the kernels use in their messages.
     pub id: u32,
     /// Its members.
     pub members: NodeSet,
-    /// The last change of its members: the view's epoch, and the number within it.
+    /// The last change of its members: the view's sequence, and the number within it.
     pub change: (u64, u32),
     /// Its state.
-    pub state: SpaceState,
+    pub state: LockspaceState,
     /// The condition that it waits for, if any.
-    pub waits: Option<SpaceWait>,
+    pub waits: Option<LockspaceWait>,
     /// Start of this state, on the event log's clock.
     pub since_ms: u64,
     /// The kernel's last error, until its next success.
-    pub error: Option<SpaceError>,
+    pub error: Option<LockspaceError>,
     /// The device of its file system, if that has grown beyond the data disks.
     pub unfenced: Option<DeviceNode>,
 }
 
 /// State of a lockspace on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SpaceState {
+pub enum LockspaceState {
     /// The kernel wants to join it.
     Entering,
     /// The kernel knows the members and is starting.
@@ -257,11 +257,11 @@ pub enum SpaceState {
 
 /// The condition that a lockspace waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SpaceWait {
+pub enum LockspaceWait {
     /// Quorum.
     Quorum,
-    /// The release of the view, whose victims are not all proven fenced.
-    Release,
+    /// The activation of the view, whose victims are not all proven fenced.
+    Activation,
     /// These nodes must stop the lockspace.
     ToStop(NodeSet),
     /// These nodes must start the lockspace.
@@ -295,11 +295,11 @@ pub enum Happening {
     /// A former member is proven fenced. Every member logs this, whereas only the coordinator logs the steps.
     Fenced(Departure),
     /// GFS2 on this node has recovered the journal with this number.
-    JournalRecovered(SpaceName, u16),
+    JournalRecovered(LockspaceName, u16),
     /// The file system of this lockspace was not mounted, because its device is unknown or not entirely on data disks.
-    MountRefused(SpaceName, Option<DeviceNode>),
+    MountRefused(LockspaceName, Option<DeviceNode>),
     /// The device of this lockspace's mounted file system has grown beyond the data disks.
-    Unfenced(SpaceName, DeviceNode),
+    Unfenced(LockspaceName, DeviceNode),
     /// An operator's request was accepted.
     Requested(Request),
     /// An operator's configuration was accepted.
@@ -357,22 +357,22 @@ impl<'a> Snapshot<'a> {
         node.id == self.status.node || (node.alive && (node.member || !self.facts.departures.iter().any(is_gone)))
     }
 
-    /// For how long a member has been standing still, if that is noticeable and it is still forgiven.
-    pub fn standstill_ms(&self, node: &NodeStatus) -> Option<u64> {
+    /// For how long a member has been paused, if that is noticeable and it is still tolerated.
+    pub fn paused_ms(&self, node: &NodeStatus) -> Option<u64> {
         let timing = &self.facts.cluster.timing;
-        let noticeable_ms = timing.echo_lag_ms().max(FORGIVE_MS.into()).min(timing.silence_ms());
+        let noticeable_ms = timing.echo_lag_ms().max(MAX_PAUSE_MS.into()).min(timing.silence_ms());
         node.heard_ms_ago.filter(|ms| *ms > noticeable_ms && node.member && node.alive && node.id != self.status.node)
     }
 
     /// The mismatch that keeps this node from hearing a peer.
     pub fn mismatch(&self, node: NodeId) -> Option<Mismatch> {
-        self.facts.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Twin).map(|(_, why)| *why)
+        self.facts.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Clone).map(|(_, why)| *why)
     }
 
-    /// Whether shared storage may be mounted here. `gate`, `wait --released` and `mount` all give this answer.
+    /// Whether shared storage may be mounted here. `gate`, `wait --active` and `mount` all give this answer.
     pub fn may_mount(&self) -> bool {
-        // The view may be released before this node is admitted.
-        self.status.stage == Stage::Released && self.status.gate_open.is_some() && self.facts.leaving.is_none()
+        // The view may be activated before this node is admitted.
+        self.status.stage == Stage::Active && self.status.gate_open.is_some() && self.facts.leaving.is_none()
     }
 
     /// Configured peers that we are not hearing from.
@@ -385,7 +385,7 @@ impl<'a> Snapshot<'a> {
     pub fn is_on_qdisk(&self, node: &NodeStatus) -> bool {
         let timing = &self.facts.cluster.timing;
         let interval_ms = u64::from(timing.disk_interval_ms);
-        let fresh_ms = timing.standstill_ms().clamp(2 * interval_ms, 6 * interval_ms);
+        let fresh_ms = timing.tolerated_pause_ms().clamp(2 * interval_ms, 6 * interval_ms);
         let reads = self.status.qdisk.is_some_and(|qdisk| qdisk.usable);
         // The last write of a node that has left looks fresh for a while.
         let just_left = self.facts.departures.iter().any(|gone| {

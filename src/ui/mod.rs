@@ -26,7 +26,7 @@ pub mod wrap;
 
 pub use exit::Exit;
 pub use facts::{
-    AgentFacts, Counter, Happening, Memory, Mismatch, MountFacts, MountState, MountWait, Pace, ServiceFacts, Snapshot,
-    SpaceFacts, SpaceState, SpaceWait,
+    AgentFacts, Counter, Happening, LockspaceFacts, LockspaceState, LockspaceWait, Memory, Mismatch, MountFacts,
+    MountState, MountWait, Pace, ServiceFacts, Snapshot,
 };
 pub use noun::{Form, Noun};

@@ -1,4 +1,4 @@
-//! The options of the agent and of its payload writer.
+//! The options of the agent and of its workload writer.
 
 use argh::{ArgsInfo, FromArgs};
 
@@ -36,9 +36,9 @@ pub struct AgentCommand {
     pub console: Vec<String>,
     /// neither mount nor start anything when the gate opens
     #[argh(switch)]
-    pub no_payload: bool,
+    pub no_workload: bool,
     /// for an initramfs and for units: find this machine's agent, or start one that survives the switch to the real root;
-    /// it gives the network card its addresses, logs to the kernel log, and implies --no-payload
+    /// it gives the network interface its addresses, logs to the kernel log, and implies --no-workload
     #[argh(switch)]
     pub early: bool,
     /// exit with the process that started the agent (for test harnesses)
@@ -65,8 +65,8 @@ fn way(text: &str) -> Result<SelfFenceWay, String> {
 
 /// Write stamps to a data disk as fast as it takes them (the agent starts this when its gate opens).
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
-#[argh(subcommand, name = "payload-writer")]
-pub struct PayloadCommand {
+#[argh(subcommand, name = "test-writer")]
+pub struct WriterCommand {
     /// data disk, as the configuration names it
     #[argh(option)]
     pub device: String,

@@ -83,7 +83,7 @@ pub fn replaces_slot(request: &Request, snapshot: &Snapshot<'_>) -> bool {
 pub fn only_releases_services(request: &Request, snapshot: &Snapshot<'_>) -> bool {
     let is_awaited = |node| (snapshot.facts.services.may_request)(requests::ack(node)).is_ok();
     matches!(request, Request::Ack(name) if snapshot.find(name).is_some_and(is_awaited))
-        && snapshot.status.stage == Stage::Released
+        && snapshot.status.stage == Stage::Active
         && !replaces_slot(request, snapshot)
 }
 
@@ -137,7 +137,7 @@ impl Display for Consequences<'_> {
                 };
                 write!(
                     f,
-                    "This node stops its payload, unmounts what it mounted, and leaves the cluster{then}. It joins \
+                    "This node stops its workload, unmounts what it mounted, and leaves the cluster{then}. It joins \
                      again when the machine is rebooted."
                 )
             }
@@ -166,7 +166,7 @@ impl Display for Consequences<'_> {
 fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::Result {
     let WithNames(snapshot, id) = victim;
     write!(f, "Fence {victim}? ")?;
-    let is_silent = |node: &NodeStatus| !node.alive || snapshot.standstill_ms(node).is_some();
+    let is_silent = |node: &NodeStatus| !node.alive || snapshot.paused_ms(node).is_some();
     match snapshot.status.nodes.iter().find(|node| node.id == id && is_silent(node)) {
         None => f.write_str("It is online and will be reset, as by a power cut.")?,
         Some(node) => write!(
@@ -188,7 +188,7 @@ fn shutdown(request: Request, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) ->
         Request::Poweroff => "the machine is switched off",
         _ => "the machine restarts",
     };
-    write!(f, "This node stops its payload, unmounts what it mounted, and leaves the cluster. Then {then}.")?;
+    write!(f, "This node stops its workload, unmounts what it mounted, and leaves the cluster. Then {then}.")?;
     match refusal(Request::Leave, snapshot) {
         Some(Refusal::Stays(RequestRefused::Votes { .. })) => f.write_str(" THE OTHER NODES LOSE QUORUM."),
         _ => Ok(()),
@@ -202,7 +202,7 @@ pub enum Refusal {
     Emulated,
     /// The operating system shuts this machine down, not the agent.
     NotInit,
-    /// A pause cannot be forgiven, because watchdogs fence.
+    /// A pause cannot be tolerated, because watchdogs fence.
     WatchdogFences,
     /// The configuration has no such node.
     NoNode,
@@ -239,7 +239,7 @@ impl Display for Refusal {
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster ends when this one leaves. `leave now` leaves anyway.",
             ),
-            Refusal::Stays(RequestRefused::NotReleased | RequestRefused::NotMember) => f.write_str(
+            Refusal::Stays(RequestRefused::NotActive | RequestRefused::NotMember) => f.write_str(
                 "this node is not in an active view (see `status`), so the others cannot agree to its leaving. \
                  `leave now` leaves without asking them.",
             ),
@@ -255,7 +255,7 @@ impl Display for Refusal {
                 RequestRefused::Myself => f.write_str(
                     "a node does not fence itself. `leave` makes it leave the cluster; or fence it from another node.",
                 ),
-                RequestRefused::NotReleased => f.write_str(
+                RequestRefused::NotActive => f.write_str(
                     "this node is not in an active view (see `status`) and cannot evict others. Run it on one that \
                      is, or reset that machine.",
                 ),
@@ -277,7 +277,7 @@ impl Display for Refusal {
                     "that node is not kept out. If it does not join, `status` on that node shows what it is waiting for.",
                 ),
                 RequestRefused::Runs => f.write_str(
-                    "that node is running: this one hears it, with another configuration. Give both the same one (see `nodes`).",
+                    "that node is running: this one hears it, with a different configuration. Give both the same one (see `nodes`).",
                 ),
                 RequestRefused::NotAwaited => f.write_str(
                     "the cluster is not waiting for confirmation about that node: a disk proves that it is fenced, or \

@@ -123,10 +123,10 @@ impl Display for WithNames<'_, PrKey> {
 impl Display for Plain<Mismatch> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            Mismatch::Key => "uses another cluster key",
+            Mismatch::Key => "uses a different cluster key",
             Mismatch::Version => "runs an incompatible version of quorate",
             Mismatch::Cluster => "uses another cluster name or id",
-            Mismatch::Twin => "has a twin: a second machine sends as this node",
+            Mismatch::Clone => "has a clone: a second machine sends as this node",
         })
     }
 }
@@ -145,7 +145,7 @@ impl Display for WithNames<'_, (NodeId, Mismatch)> {
                  in a shell on a member does both"
             }
             Mismatch::Version => "Install the same version on every node, and reboot those that had another",
-            Mismatch::Twin => "Switch the copy off, or give it a node id of its own",
+            Mismatch::Clone => "Switch the copy off, or give it a node id of its own",
         };
         write!(f, " {}. {remedy}", Plain(why))
     }
@@ -196,10 +196,10 @@ impl Display for WithNames<'_, Disk> {
 /// One word for a phase.
 pub const fn phase(phase: Phase) -> &'static str {
     match phase {
-        Phase::Withdrawn => "withdrawn",
+        Phase::Abandoned => "abandoned",
         Phase::Accepted => "accepted",
         Phase::Committed => "committed",
-        Phase::Released => "released",
+        Phase::Active => "active",
     }
 }
 
@@ -209,9 +209,9 @@ pub const fn stage(stage: Stage) -> &'static str {
         Stage::Starting => "starting",
         Stage::Joining => "joining",
         Stage::Committed => "committed",
-        Stage::Released => "released",
+        Stage::Active => "active",
         Stage::Blocked => "blocked",
-        Stage::Excluded => "shut-out",
+        Stage::Excluded => "excluded",
         Stage::Fenced => "fenced",
         Stage::Leaving => "leaving",
         Stage::Left => "left",

@@ -37,7 +37,7 @@ impl Keys {
         Keys { keys: [Some(own), previous, None], config, peers: [Peer::default(); NODES_MAX] }
     }
 
-    /// Switches to another configuration.
+    /// Switches to a different configuration.
     pub fn follow(&mut self, config: ConfigStamp, own: Key, previous: Option<Key>) {
         let before = core::mem::replace(&mut self.keys, [Some(own), previous, None]);
         self.config = config;

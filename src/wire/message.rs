@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::base::directives::ServiceRequest;
-use crate::base::limits::{BLOB_BYTES_MAX, PAGE_SPACES_MAX, SERVICES_MAX};
+use crate::base::limits::{BLOB_BYTES_MAX, PAGE_LOCKSPACES_MAX, SERVICES_MAX};
 use crate::base::service::{Plan, ServiceReport};
 use crate::base::{
-    Change, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal,
-    SpaceName, Stay, Stays, Term, View, ViewId, serde_array,
+    Change, ConfigStamp, Incarnation, JoinGeneration, JoinGenerations, LockspaceName, NodeId, NodeSet, Nonce,
+    PLOCK_ITEMS, Phase, PlockAnswer, PlockItem, Proposal, Term, View, ViewId, serde_array,
 };
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
 /// All messages. The envelope contains the sender, its incarnation and the nonces of both nodes.
 ///
@@ -31,8 +31,8 @@ pub enum Message {
         accepted: Option<Proposal>,
         /// Progress of `accepted` as known to the sender.
         phase: Phase,
-        /// The sender's standing when it promised.
-        standing: Standing,
+        /// The sender's flags when it promised.
+        flags: NodeFlags,
     },
     /// Rejects a `Prepare` or an `Accept`, because a higher term is promised.
     Refuse {
@@ -41,7 +41,7 @@ pub enum Message {
         /// The promised term.
         promised: Term,
     },
-    /// Paxos phase 2. With a new round it also serves as the fresh check if the quorum has no quorum disk.
+    /// Paxos phase 2. With a new round it also serves as the leadership check if the quorum has no quorum disk.
     Accept {
         /// Replies are valid only for the round that requested them.
         round: u32,
@@ -54,14 +54,14 @@ pub enum Message {
         round: u32,
         /// The view.
         id: ViewId,
-        /// The sender's standing.
-        standing: Standing,
+        /// The sender's flags.
+        flags: NodeFlags,
     },
-    /// The view is committed or released. Repeated until acknowledged.
+    /// The view is committed or active. Repeated until acknowledged.
     Commit {
         /// The view.
         view: View,
-        /// `Committed` or `Released`.
+        /// `Committed` or `Active`.
         phase: Phase,
     },
     /// The sender has stopped everything that belongs to views older than this committed one.
@@ -78,28 +78,28 @@ pub enum Message {
         /// Identifies the report; the answer echoes it.
         nonce: Nonce,
     },
-    /// Lets the receiver open its gate. Sent after a fresh check and a READ KEYS that both began after its report had arrived.
+    /// Lets the receiver open its gate. Sent after a leadership check and a READ KEYS that both began after its report had arrived.
     JoinAnswer {
-        /// The released view.
+        /// The active view.
         id: ViewId,
         /// The nonce of the report.
         nonce: Nonce,
     },
     /// The sender abandoned this proposal before it was committed.
-    Withdrawn {
+    Abandoned {
         /// The proposal.
         id: ViewId,
     },
     /// To the coordinator: the state of the sender's lockspaces, in one or more pages. Repeated with every heartbeat.
-    Spaces(SpacesPage),
+    Lockspaces(LockspacesPage),
     /// From the coordinator: one step of a lockspace change. Repeated until the reports show it done.
-    SpaceOrder {
+    LockspaceOrder {
         /// The change.
         change: Change,
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// The step.
-        order: SpaceOrder,
+        order: LockspaceOrder,
     },
     /// To the coordinator: requests for POSIX locks. Repeated until acknowledged.
     PlockRequests {
@@ -171,7 +171,7 @@ pub enum Message {
     },
     /// A sign of life between heartbeats, or the announcement of a pause.
     Alive {
-        /// The sender may stand still at any time until this many ms from now.
+        /// The sender may be paused at any time until this many ms from now.
         pause_ms: u32,
     },
 }
@@ -198,7 +198,7 @@ const _: () = assert!(BLOB_BYTES_MAX <= u16::MAX as usize);
 
 /// One frame's share of a member's report on its lockspaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct SpacesPage {
+pub struct LockspacesPage {
     /// The committed view that the sender follows. It no longer starts changes from older views.
     pub view: ViewId,
     /// The version of the report, as in the sender's heartbeats. Only pages of one view and version belong together.
@@ -209,16 +209,16 @@ pub struct SpacesPage {
     pub count: u8,
     /// The lockspaces on this page.
     #[serde(with = "serde_array")]
-    pub spaces: [Option<SpaceReport>; PAGE_SPACES_MAX],
+    pub spaces: [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX],
 }
 
 /// The state of one lockspace on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct SpaceReport {
+pub struct LockspaceReport {
     /// The lockspace.
-    pub name: SpaceName,
+    pub name: LockspaceName,
     /// The sender's current stay in it.
-    pub stay: Stay,
+    pub generation: JoinGeneration,
     /// The kernel is waiting to leave.
     pub leaving: bool,
     /// The kernel may be granting locks, started by this change with these members.
@@ -232,7 +232,7 @@ pub struct SpaceReport {
 
 /// One step of a lockspace change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum SpaceOrder {
+pub enum LockspaceOrder {
     /// Stop granting locks.
     Stop,
     /// All members have stopped, and all failed nodes are proven fenced: start with these members. A node that stopped for this change and
@@ -241,11 +241,11 @@ pub enum SpaceOrder {
         /// The members, in the incarnations that the view admitted.
         members: NodeSet,
         /// The members' stays.
-        stays: Stays,
+        generations: JoinGenerations,
     },
 }
 
-/// The heartbeat: liveness, standing, and all state that must be repeated because other frames may get lost.
+/// The heartbeat: liveness, flags, and all state that must be repeated because other frames may get lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// Increases by one with every heartbeat of this incarnation.
@@ -258,16 +258,16 @@ pub struct Heartbeat {
     pub promised: Term,
     /// Highest committed view known.
     pub committed: ViewId,
-    /// True if that view is released.
-    pub released: bool,
+    /// True if that view is active.
+    pub active: bool,
     /// The committed view for which all older activity has stopped.
     pub acked_view: ViewId,
     /// Peers with working communication in both directions, and the sender itself.
     pub hears: NodeSet,
     /// The sender's heuristics score.
     pub score: u16,
-    /// Standing bits.
-    pub standing: Standing,
+    /// Flags.
+    pub flags: NodeFlags,
     /// The configuration that the sender runs.
     pub config: ConfigStamp,
     /// The staged configuration; `ConfigStamp::NONE` if none.

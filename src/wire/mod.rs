@@ -13,5 +13,7 @@ pub mod verifier;
 pub use crate::base::Key;
 pub use envelope::{Envelope, Sequences, seal, sender};
 pub use keys::Keys;
-pub use message::{EvictionRequest, Heartbeat, Message, ServicesReport, SpaceOrder, SpaceReport, SpacesPage};
+pub use message::{
+    EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, LockspacesPage, Message, ServicesReport,
+};
 pub use verifier::{Drops, Opened, Refusal, Unheard, Verifier};

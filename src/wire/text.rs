@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::{Message, SpaceOrder, SpaceReport, SpacesPage};
+use super::{LockspaceOrder, LockspaceReport, LockspacesPage, Message};
 use crate::base::{Phase, Proposal, View};
 
 struct ViewText<'a>(&'a View);
@@ -30,12 +30,12 @@ impl fmt::Display for ProposalText<'_> {
     }
 }
 
-struct SpaceText<'a>(&'a SpaceReport);
+struct LockspaceText<'a>(&'a LockspaceReport);
 
-impl fmt::Display for SpaceText<'_> {
+impl fmt::Display for LockspaceText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let SpaceReport { name, stay, leaving, running, stopped, failed } = self.0;
-        write!(f, " {name} stay {}", stay.0)?;
+        let LockspaceReport { name, generation, leaving, running, stopped, failed } = self.0;
+        write!(f, " {name} generation {}", generation.0)?;
         if let Some((change, members)) = running {
             write!(f, " runs {change} [{members}]")?;
         }
@@ -50,10 +50,10 @@ impl fmt::Display for SpaceText<'_> {
 
 fn phase(phase: Phase) -> &'static str {
     match phase {
-        Phase::Withdrawn => "withdrawn",
+        Phase::Abandoned => "abandoned",
         Phase::Accepted => "accepted",
         Phase::Committed => "committed",
-        Phase::Released => "released",
+        Phase::Active => "active",
     }
 }
 
@@ -67,36 +67,38 @@ impl fmt::Display for Message {
                 beat.echo,
                 beat.known_incarnation,
                 beat.promised,
-                if beat.released { "released" } else { "committed" },
+                if beat.active { "active" } else { "committed" },
                 beat.committed,
                 beat.acked_view,
                 beat.hears,
                 beat.score,
                 beat.config,
                 beat.spaces,
-                beat.standing
+                beat.flags
             ),
             Message::ShortHeartbeat { number, echo } => write!(f, "heartbeat {number} echo {echo}"),
             Message::Alive { pause_ms } => write!(f, "alive, may pause for {pause_ms} ms"),
             Message::Prepare { term } => write!(f, "prepare {term}"),
-            Message::Promise { term, accepted: Some(proposal), phase: far, standing } => {
-                write!(f, "promise {term} {standing} {} {}", phase(*far), ProposalText(proposal))
+            Message::Promise { term, accepted: Some(proposal), phase: far, flags } => {
+                write!(f, "promise {term} {flags} {} {}", phase(*far), ProposalText(proposal))
             }
-            Message::Promise { term, accepted: None, standing, .. } => write!(f, "promise {term} {standing} nothing"),
+            Message::Promise { term, accepted: None, flags, .. } => write!(f, "promise {term} {flags} nothing"),
             Message::Refuse { term, promised } => write!(f, "refuse {term} promised {promised}"),
             Message::Accept { round, proposal } => write!(f, "accept round {round} {}", ProposalText(proposal)),
-            Message::Accepted { round, id, standing } => write!(f, "accepted round {round} {id} {standing}"),
+            Message::Accepted { round, id, flags } => write!(f, "accepted round {round} {id} {flags}"),
             Message::Commit { view, phase: far } => write!(f, "{} {}", phase(*far), ViewText(view)),
             Message::Ack { id, spaces } => write!(f, "ack {id} spaces {spaces}"),
             Message::Registered { id, nonce } => write!(f, "registered {id} nonce {:016x}", nonce.0),
             Message::JoinAnswer { id, nonce } => write!(f, "join-answer {id} nonce {:016x}", nonce.0),
-            Message::Withdrawn { id } => write!(f, "withdrawn {id}"),
-            Message::Spaces(SpacesPage { view, version, index, count, spaces }) => {
+            Message::Abandoned { id } => write!(f, "abandoned {id}"),
+            Message::Lockspaces(LockspacesPage { view, version, index, count, spaces }) => {
                 write!(f, "spaces {version} under {view} page {index} of {count}")?;
-                spaces.iter().flatten().try_for_each(|space| SpaceText(space).fmt(f))
+                spaces.iter().flatten().try_for_each(|space| LockspaceText(space).fmt(f))
             }
-            Message::SpaceOrder { change, name, order: SpaceOrder::Stop } => write!(f, "stop {name} for {change}"),
-            Message::SpaceOrder { change, name, order: SpaceOrder::Start { members, .. } } => {
+            Message::LockspaceOrder { change, name, order: LockspaceOrder::Stop } => {
+                write!(f, "stop {name} for {change}")
+            }
+            Message::LockspaceOrder { change, name, order: LockspaceOrder::Start { members, .. } } => {
                 write!(f, "start {name} for {change} with [{members}]")
             }
             Message::PlockRequests { term, batch, items, heard } => {

@@ -17,7 +17,7 @@
 //! A session is a peer's (incarnation, nonce) with a window over its sequence numbers. A node's incarnation only increases, so frames from
 //! a lower incarnation are old, and a higher one replaces the session. A different nonce under the *same* incarnation is never accepted: it
 //! is a replay from an agent that was restarted within the incarnation, or a copy of the machine. A peer that really chose the same
-//! incarnation again is not locked out for good: the caller is told (`Unheard::twin`), and if the other instance is silent, the greeting
+//! incarnation again is not locked out for good: the caller is told (`Unheard::clone`), and if the other instance is silent, the greeting
 //! asks the peer to choose a higher incarnation.
 
 use core::fmt;
@@ -49,8 +49,8 @@ pub struct Unheard {
     pub node: NodeId,
     /// The nonce in its frame, which the greeting must contain.
     pub nonce: Nonce,
-    /// After `Refusal::Twin`: the incarnation that the sender claims.
-    pub twin: Option<Incarnation>,
+    /// After `Refusal::Clone`: the incarnation that the sender claims.
+    pub clone: Option<Incarnation>,
     /// The sender knows our nonce but has no incarnation yet, and asks which of its incarnations are known. Only nodes with an incarnation
     /// answer that.
     pub asks: bool,
@@ -93,7 +93,7 @@ pub enum Refusal {
     /// From an earlier incarnation of the sender.
     OldIncarnation,
     /// The session's incarnation with another nonce: a replay, or two nodes with the same id.
-    Twin,
+    Clone,
     /// Received before, or older than the sequence window.
     Replay,
 }
@@ -113,7 +113,7 @@ impl Refusal {
         Refusal::Stale,
         Refusal::Message,
         Refusal::OldIncarnation,
-        Refusal::Twin,
+        Refusal::Clone,
         Refusal::Replay,
     ];
 
@@ -132,7 +132,7 @@ impl Refusal {
             Refusal::Stale => "stale",
             Refusal::Message => "message",
             Refusal::OldIncarnation => "old-incarnation",
-            Refusal::Twin => "twin",
+            Refusal::Clone => "clone",
             Refusal::Replay => "replay",
         }
     }
@@ -185,7 +185,7 @@ impl Session {
             return Ok(Session::begin(incarnation, nonce, sequence));
         }
         if nonce != self.nonce {
-            return Err(Refusal::Twin);
+            return Err(Refusal::Clone);
         }
         if sequence > self.newest {
             let ahead = sequence - self.newest;
@@ -355,7 +355,7 @@ impl Verifier {
             self.keys.find(from, signed, tag).ok_or(if removed { Refusal::UnknownSender } else { Refusal::Tag })?;
         let (incarnation, nonce, sequence) =
             (Incarnation(head.incarnation.get()), Nonce(head.nonce.get()), head.sequence.get());
-        let unheard = Unheard { node: from, nonce, twin: None, asks: false, removed, key };
+        let unheard = Unheard { node: from, nonce, clone: None, asks: false, removed, key };
         if removed || !fresh {
             self.unheard = Some(unheard);
             return Err(if removed { Refusal::UnknownSender } else { Refusal::Stale });
@@ -369,8 +369,8 @@ impl Verifier {
                 let greeting = matches!(message, Message::Greeting { .. });
                 let asks = greeting && incarnation == Incarnation::NONE;
                 if *refusal != Refusal::Replay && (asks || !greeting) && !self.is_flooded() {
-                    let twin = (*refusal == Refusal::Twin).then_some(incarnation);
-                    self.unheard = Some(Unheard { twin, asks, ..unheard });
+                    let clone = (*refusal == Refusal::Clone).then_some(incarnation);
+                    self.unheard = Some(Unheard { clone, asks, ..unheard });
                 }
             })?,
         };

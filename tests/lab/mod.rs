@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::build::Loopback;
-use quorate::config::{Cluster, Payload, blob};
+use quorate::config::{Cluster, Workload, blob};
 use serde_json::Value;
 
 use crate::process::Agent;
@@ -21,7 +21,7 @@ const NODES_MAX: u8 = 4;
 
 /// For tests that start many processes: on a busy machine these can stall an agent for more than the lab's one second.
 pub fn tolerate_stalls(cluster: &mut Cluster) {
-    (cluster.timing.forgive_ms, cluster.timing.join_wait_ms) = (7000, 10_000);
+    (cluster.timing.max_pause_ms, cluster.timing.join_wait_ms) = (7000, 10_000);
 }
 
 /// A directory with the configuration and the disks, which other users can enter. It is removed when this is dropped.
@@ -55,7 +55,7 @@ impl Lab {
             let ip = Ipv4Addr::new(127, (1 + process / 256 % 250) as u8, (process % 256) as u8, last);
             node.addresses[0].ip = IpAddr::V4(ip);
         }
-        cluster.payload = Payload::Nothing;
+        cluster.workload = Workload::Nothing;
         cluster.timing.join_wait_ms = 2_000;
         edit(&mut cluster);
         let lab = Lab { folder, cluster };

@@ -10,8 +10,8 @@ use super::plan::Next;
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
-use crate::cluster::rules::standing::Stance;
-use crate::cluster::status::Forgiven;
+use crate::cluster::rules::flags::Stance;
+use crate::cluster::status::Tolerance;
 use crate::wire::EvictionRequest;
 
 /// These make a node send frames. If they lied, each frame would cause several more, without end. Frames that are
@@ -137,7 +137,7 @@ impl Lie for Next {
 }
 
 /// Only `status` shows this.
-impl Lie for (Option<u64>, u64, Forgiven) {
+impl Lie for (Option<u64>, u64, Tolerance) {
     fn lie(self, _: &Cx, _: &mut Dice) -> Self {
         self
     }

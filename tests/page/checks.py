@@ -11,7 +11,7 @@ CHECKS = []
 check = CHECKS.append
 
 COMMENT = "# Slow on purpose: a busy host must not fence a node. <img src=x>"
-TIMING = f"\n{COMMENT}\n[timing]\nforgive_ms = 14000  # 14 s\nheartbeat_ms = 200\njoin_wait_ms = 16000\nio_timeout_ms = 15000\nfence_timeout_ms = 40000\n"
+TIMING = f"\n{COMMENT}\n[timing]\nmax_pause_ms = 14000  # 14 s\nheartbeat_ms = 200\njoin_wait_ms = 16000\nio_timeout_ms = 15000\nfence_timeout_ms = 40000\n"
 
 
 def apply(page, *differences, result="Done"):
@@ -71,7 +71,7 @@ def start(lab, page):
 
 @check
 def edit_file(lab, page):
-    "file: differences first, then in force and on all machines"
+    "file: differences first, then active and on all machines"
     page.click("Configuration", "Edit the file")
     page.control("cluster.toml").send_keys(Keys.CONTROL, Keys.END, Keys.NULL, Keys.BACKSPACE * 5, "1000")
     page.click("Show differences")
@@ -161,10 +161,10 @@ def drift(lab, page):
     lab.node1.sh(f"sed -i 's/^join_wait_ms = 16000/join_wait_ms = 17000/' {SOURCE}")
     page.click("Apply")
     page.finish(f"Not completed {SOURCE} was changed meanwhile")
-    page.see("cluster.toml is not the configuration in force")
+    page.see("cluster.toml is not the active configuration")
     page.click("Apply the file")
     apply(page, "16000 -> 17000")
-    page.gone("not the configuration in force")
+    page.gone("not the active configuration")
 
 
 @check
@@ -185,7 +185,7 @@ def overview(lab, page):
 
 @check
 def failover(lab, page):
-    "a node fails: silence, view, fence, release, service"
+    "a node fails: silence, view, fence, activation, service"
     page.tab_to("Drain node2")
     if lab.screenshots:
         lab.node3.signal("STOP")
@@ -193,7 +193,7 @@ def failover(lab, page):
         lab.shoot("failing")
         page.tab_to("Drain node2")
     lab.node3.signal("KILL")
-    page.card("Timeline", "node3 fell silent", "Silence +", "View +", "Fence +", "Release +", "Service +")
+    page.card("Timeline", "node3 fell silent", "Silence +", "View +", "Fence +", "Activation +", "Service +")
     page.card("Services", "web Running node2")
     page.card("Redundancy", "1 more node may fail", "missing: node3")
     assert page.focused() == "Drain node2", "a refresh took the focus"
@@ -340,8 +340,8 @@ def quorum_disk(lab, page):
     page.see("A running cluster cannot make this change")
     lab.shoot("differences", for_docs=False)
     page.click("Save only")
-    page.finish("Saved, but not in force")
-    page.see("cluster.toml is not the configuration in force")
+    page.finish("Saved, but not active")
+    page.see("cluster.toml is not the active configuration")
 
 
 @check
@@ -352,7 +352,7 @@ def add_quorum_disk(lab, page):
     page.fill("Device", qdisk["device"])
     page.fill("Label", qdisk["label"])
     apply(page, "version")
-    page.gone("not the configuration in force")
+    page.gone("not the active configuration")
 
 
 @check

@@ -1,4 +1,4 @@
-"""Machines made of namespaces: each has its own name, network card, /etc, /var and /run.
+"""Machines made of namespaces: each has its own name, network interface, /etc, /var and /run.
 
 quorate, its setup and Cockpit are real. The programs in stand-ins/ replace what needs a whole machine or a SCSI disk.
 """

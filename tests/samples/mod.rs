@@ -8,7 +8,7 @@ use quorate::base::view::Incarnations;
 use quorate::base::{
     ClusterId, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, ServiceId, Term, View, ViewId,
 };
-use quorate::disk::{Expect, Header, Slot, Standing};
+use quorate::disk::{Expect, Header, NodeFlags, Slot};
 
 use crate::text;
 
@@ -26,17 +26,17 @@ pub fn term(counter: u64, id: u8) -> Term {
     Term { counter, node: Some(node(id)), incarnation: Incarnation(1_795_000_000 + u32::from(id)) }
 }
 
-pub fn view(epoch: u64) -> View {
+pub fn view(sequence: u64) -> View {
     let mut incarnations = Incarnations::NONE;
     for id in 1..=5 {
         incarnations.raise(node(id), Incarnation(1_795_000_000 + u32::from(id)));
     }
     View {
-        id: ViewId { term: term(3, 1), epoch },
+        id: ViewId { term: term(3, 1), sequence },
         members: nodes(&[1, 2, 3]),
         victims: nodes(&[4, 5]),
         reregister: nodes(&[2]),
-        lost_disks: 0b10,
+        cleared_disks: 0b10,
         forgotten: nodes(&[5]),
         incarnations,
         holds_qdisk: true,
@@ -78,7 +78,7 @@ pub fn view_max() -> View {
         members: NodeSet(u64::MAX),
         victims: NodeSet(u64::MAX),
         reregister: NodeSet(u64::MAX),
-        lost_disks: u8::MAX,
+        cleared_disks: u8::MAX,
         forgotten: NodeSet(u64::MAX),
         incarnations: Incarnations([Incarnation(u32::MAX); NODES_MAX]),
         holds_qdisk: true,
@@ -90,7 +90,7 @@ pub fn view_max() -> View {
 }
 
 pub fn view_id_max() -> ViewId {
-    ViewId { term: term_max(), epoch: u64::MAX }
+    ViewId { term: term_max(), sequence: u64::MAX }
 }
 
 pub fn term_max() -> Term {
@@ -110,7 +110,7 @@ pub fn slot(id: u8, sequence: u64) -> Slot {
         phase: Phase::Committed,
         hears: nodes(&[1, 2, 3]),
         score: 2,
-        standing: Standing::WARM | Standing::REGISTERED | Standing::QUORATE | Standing::QDISK_OK,
+        flags: NodeFlags::WARM | NodeFlags::REGISTERED | NodeFlags::QUORATE | NodeFlags::QDISK_OK,
         disk: header().uuid,
     }
 }

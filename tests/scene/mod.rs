@@ -4,7 +4,7 @@
 use quorate::base::trace::Ring;
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, SpaceError, SpaceName, Term, View, ViewId,
+    Change, ConfigStamp, Incarnation, LockspaceError, LockspaceName, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId,
 };
 use quorate::cluster::event::SelfFence;
 use quorate::cluster::plocks::Plocks;
@@ -13,17 +13,17 @@ use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Statu
 use quorate::cluster::trace::Trace;
 use quorate::config::Cluster;
 use quorate::config::schema::text;
-use quorate::disk::{DiskError, HeaderFault, Standing};
+use quorate::disk::{DiskError, HeaderFault, NodeFlags};
 use quorate::heuristics::{Outcome, Tracker};
 use quorate::scsi::{Held, PrError};
-use quorate::ui::{AgentFacts, Counter, Happening, Memory, MountFacts, Pace, Snapshot, SpaceFacts};
+use quorate::ui::{AgentFacts, Counter, Happening, LockspaceFacts, Memory, MountFacts, Pace, Snapshot};
 
 pub fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
 }
 
 pub fn view_id() -> ViewId {
-    ViewId { term: Term { counter: 3, node: Some(node(1)), incarnation: Incarnation(7) }, epoch: 12 }
+    ViewId { term: Term { counter: 3, node: Some(node(1)), incarnation: Incarnation(7) }, sequence: 12 }
 }
 
 pub fn set(ids: &[u8]) -> NodeSet {
@@ -38,7 +38,7 @@ pub fn cluster() -> Cluster {
 }
 
 /// The first step of the acceptance run: all five nodes are members, and node 5 holds the reservation.
-pub fn released() -> Status {
+pub fn active() -> Status {
     let cluster = cluster();
     let mut incarnations = Incarnations::NONE;
     let mut nodes = heapless::Vec::new();
@@ -55,10 +55,10 @@ pub fn released() -> Status {
             staged: ConfigStamp::NONE,
             other_config: None,
             incarnation: Incarnation(7),
-            standing: Standing::all().difference(Standing::CANNOT_FENCE),
+            flags: NodeFlags::all().difference(NodeFlags::CANNOT_FENCE),
             score: 2,
             heard_ms_ago: Some(40 * u64::from(id)),
-            forgiven: quorate::cluster::status::Forgiven::AsConfigured,
+            tolerated: quorate::cluster::status::Tolerance::AsConfigured,
             longest_silence_ms: [0, 412, 398, 3_140, 405][usize::from(id) - 1],
             slot_ms_ago: Some(90 * u64::from(id)),
             returned_keys: NodeSet::EMPTY,
@@ -74,7 +74,7 @@ pub fn released() -> Status {
         members: set(&[1, 2, 3, 4, 5]),
         victims: NodeSet::EMPTY,
         reregister: NodeSet::EMPTY,
-        lost_disks: 0,
+        cleared_disks: 0,
         forgotten: NodeSet::EMPTY,
         incarnations,
         holds_qdisk: true,
@@ -103,8 +103,8 @@ pub fn released() -> Status {
     Status {
         node: node(1),
         incarnation: Incarnation(7),
-        stage: Stage::Released,
-        view: Some((view, Phase::Released)),
+        stage: Stage::Active,
+        view: Some((view, Phase::Active)),
         promised: view.id.term,
         config: ConfigStamp { version: 1, digest: 0x5a5a_0001 },
         expected_votes: 9,
@@ -113,7 +113,7 @@ pub fn released() -> Status {
         qdisk_votes: Some(4),
         node_votes: 1,
         quorate: true,
-        standing: Standing::WARM,
+        flags: NodeFlags::WARM,
         score: 2,
         renewed_ms_ago: None,
         waiting_for: Waiting::Nothing,
@@ -142,7 +142,7 @@ pub fn released() -> Status {
 /// A failing cluster: two nodes left, no quorum, a foreign qdisk, a victim that is not fenced, a disk without PREEMPT
 /// AND ABORT.
 pub fn blocked() -> Status {
-    let mut status = released();
+    let mut status = active();
     status.node = node(2);
     status.incarnation = Incarnation(1_795_000_000);
     status.stage = Stage::Blocked;
@@ -184,18 +184,18 @@ pub fn blocked() -> Status {
 pub fn every_trace() -> Ring<Happening> {
     let key = PrKey::new(cluster().id, node(5), Incarnation(7));
     let foreign = PrKey(0xdead_beef);
-    let storage = SpaceName::new("storage").unwrap();
+    let storage = LockspaceName::new("storage").unwrap();
     let term = view_id().term;
     let mut traces = Ring::new();
     let all = [
         Trace::Started(Incarnation(7)),
         Trace::PeerUp(node(2), Incarnation(7)),
-        Trace::PeerLost(node(5)),
+        Trace::PeerUnreachable(node(5)),
         Trace::Proposing(term),
         Trace::HeadStart(node(3)),
-        Trace::Withdrawn(view_id()),
+        Trace::Abandoned(view_id()),
         Trace::Committed(view_id(), set(&[1, 2, 3, 4])),
-        Trace::Released(view_id(), set(&[1, 2, 3, 4])),
+        Trace::Activated(view_id(), set(&[1, 2, 3, 4])),
         Trace::Evicting(node(5), Incarnation(7)),
         Trace::Preempted { disk: 0, key },
         Trace::Proven(view_id()),
@@ -215,7 +215,7 @@ pub fn every_trace() -> Ring<Happening> {
         Trace::QdiskAdopted,
         Trace::QdiskRepaired(Some(node(4))),
         Trace::QdiskRepaired(None),
-        Trace::QdiskSlotLost(node(4)),
+        Trace::QdiskSlotUnrecoverable(node(4)),
         Trace::DataDiskError { disk: 0, error: PrError::UnitAttention { asc: 0x2a, ascq: 3 } },
         Trace::TargetRefused { disk: 0, why: TargetRefusal::NoPreemptAbort },
         Trace::TargetRefused { disk: 0, why: TargetRefusal::NoReservations(PrError::Busy) },
@@ -224,18 +224,18 @@ pub fn every_trace() -> Ring<Happening> {
         Trace::OtherConfig(node(5), ConfigStamp { version: 2, digest: 0x0b5e_55ed }),
         Trace::CloneNode(node(1)),
         Trace::Stalled { ms: 4200 },
-        Trace::SpaceEntering(storage),
-        Trace::SpaceStopping(storage),
-        Trace::SpaceStarting {
+        Trace::LockspaceEntering(storage),
+        Trace::LockspaceStopping(storage),
+        Trace::LockspaceStarting {
             name: storage,
             change: Change { view: view_id(), number: 2 },
             members: NodeSet(0b1_0111),
         },
-        Trace::SpaceLeaving(storage),
-        Trace::SpaceLeft(storage),
-        Trace::SpaceRefused(storage),
-        Trace::SpaceFailed { name: storage, error: SpaceError::Errno(-71) },
-        Trace::SpaceFailed { name: storage, error: SpaceError::Ignored },
+        Trace::LockspaceLeaving(storage),
+        Trace::LockspaceLeft(storage),
+        Trace::LockspaceRefused(storage),
+        Trace::LockspaceFailed { name: storage, error: LockspaceError::Errno(-71) },
+        Trace::LockspaceFailed { name: storage, error: LockspaceError::Ignored },
         Trace::Excluded(view_id()),
         Trace::SelfFence(SelfFence::Evicted(view_id())),
         Trace::SelfFence(SelfFence::KeyGone { disk: 0 }),
@@ -251,14 +251,14 @@ pub fn every_trace() -> Ring<Happening> {
 
 /// One departure of each kind; the last is not completed.
 pub fn departures() -> [Departure; 4] {
-    let gone = |id, reason, since_ms, released_ms| Departure {
+    let gone = |id, reason, since_ms, activated_ms| Departure {
         node: node(id),
         incarnation: Incarnation(6),
         view: view_id(),
         reason,
         since_ms,
-        released_ms,
-        forgiven: false,
+        activated_ms,
+        tolerated: false,
     };
     [
         gone(4, DepartureReason::Lost, 10_000, Some(10_733)),
@@ -289,9 +289,9 @@ pub fn tried(cluster: &Cluster, tries: u64, outcome: impl Fn(usize) -> Outcome) 
 
 pub fn with<T>(status: &Status, cluster: &Cluster, run: impl FnOnce(&Snapshot<'_>) -> T) -> T {
     // The complete list of events is needed in one sample only.
-    let traces = if status.stage == Stage::Released { every_trace() } else { Ring::new() };
+    let traces = if status.stage == Stage::Active { every_trace() } else { Ring::new() };
     let tracker = match status.stage {
-        Stage::Released => tried(cluster, 17, |_| Outcome::Good),
+        Stage::Active => tried(cluster, 17, |_| Outcome::Good),
         Stage::Blocked => tried(cluster, 3, |_| Outcome::Late),
         _ => tried(cluster, 0, |_| Outcome::Good),
     };
@@ -312,7 +312,7 @@ pub fn with_gate<T>(
     status: &Status,
     cluster: &Cluster,
     (tracker, traces): (&Tracker, &Ring<Happening>),
-    (mounts, spaces): (&[MountFacts], &[SpaceFacts]),
+    (mounts, spaces): (&[MountFacts], &[LockspaceFacts]),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
     with_plocks(status, cluster, (tracker, traces), (mounts, spaces, &Plocks::new(status.node)), run)
@@ -331,7 +331,7 @@ pub fn with_plocks<T>(
     status: &Status,
     cluster: &Cluster,
     (tracker, traces): (&Tracker, &Ring<Happening>),
-    (mounts, spaces, plocks): (&[MountFacts], &[SpaceFacts], &Plocks),
+    (mounts, spaces, plocks): (&[MountFacts], &[LockspaceFacts], &Plocks),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
     let departures = departures();

@@ -6,7 +6,7 @@ use quorate::ui::Snapshot;
 use quorate::ui::console::Console;
 use quorate::ui::query::Query;
 
-use crate::scene::{cluster, released, with};
+use crate::scene::{active, cluster, with};
 use crate::text::golden;
 
 /// A terminal that keeps all rows and supports the control sequences of the console.
@@ -148,5 +148,5 @@ impl<'a> Session<'a> {
 }
 
 pub fn in_session(run: impl FnOnce(&mut Session<'_>)) {
-    with(&released(), &cluster(), |snapshot| run(&mut Session::new(snapshot)));
+    with(&active(), &cluster(), |snapshot| run(&mut Session::new(snapshot)));
 }

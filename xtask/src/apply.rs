@@ -134,13 +134,13 @@ impl Stage {
         // As typed on a console: the agent itself reads the file.
         let said = self.socket(5).say(&format!("config apply {}", changed.display()))?.unwrap_or_default();
         ensure!(said.contains("Reading the file"), "node 5 replied {said:?}");
-        self.in_force("six nodes with another key", 3)?;
+        self.in_use("six nodes with a different key", 3)?;
         ensure!(self.incarnations(6)? == incarnations, "a node was restarted");
         self.agents[2].kill()?;
         self.step("without node 3", &[1, 2, 4, 5, 6], 9)?;
         self.agents[2].start()?;
         self.step("node 3 started with the old key and now has the new one", &[1, 2, 3, 4, 5, 6], 10)?;
-        self.in_force("all nodes have the new key", 3)?;
+        self.in_use("all nodes have the new key", 3)?;
 
         self.wait("the quorum disk has configuration 3", |stage| {
             let disk = stage.folder.join(QDISK);
@@ -155,7 +155,7 @@ impl Stage {
             &[1, 2, 3, 4, 5, 6],
             10,
         )?;
-        self.in_force("all nodes have the new key", 3)?;
+        self.in_use("all nodes have the new key", 3)?;
 
         self.stop_all()?;
         let kept = Unit::SMALLEST.area_bytes() as u64..Unit::SMALLEST.whole_bytes() as u64;
@@ -183,7 +183,7 @@ impl Stage {
         last.key = NEXT_KEY;
         let last = self.write("without-the-old-key", &last)?;
         self.quorate(1, &["config", "apply", "--yes", &last.to_string_lossy()])?;
-        self.in_force("all nodes have dropped the old key", 4)?;
+        self.in_use("all nodes have dropped the old key", 4)?;
         self.wait("the quorum disk has no copy for the old key", |stage| {
             Ok(opens(stage, &NEXT_KEY)? && !opens(stage, &KEY)?)
         })
@@ -198,7 +198,7 @@ impl Stage {
     }
 
     /// Waits until all six nodes use this version.
-    fn in_force(&mut self, what: &str, version: u32) -> Result<()> {
+    fn in_use(&mut self, what: &str, version: u32) -> Result<()> {
         self.wait(what, |stage| {
             for id in 1..=6 {
                 if stage.socket(id).status()?.is_none_or(|status| status.config_version != version) {
@@ -236,7 +236,7 @@ impl Stage {
             "--socket",
             &socket.0,
             "--die-with-parent",
-            "--no-payload",
+            "--no-workload",
         ];
         let words = words.map(String::from).into();
         let mut agent = Agent::new(id, &self.binary, words, socket, self.folder.join(format!("node{id}.log")));
@@ -262,7 +262,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Waits until these nodes are in one released view with open gates, and count this many votes.
+    /// Waits until these nodes are in one active view with open gates, and count this many votes.
     fn step(&mut self, what: &str, members: &[u8], votes: u32) -> Result<()> {
         self.wait(what, |stage| {
             let mut ids = Vec::new();
@@ -270,7 +270,7 @@ impl Stage {
                 let (Some(view), Some(status)) = (stage.socket(id).view()?, stage.socket(id).status()?) else {
                     return Ok(false);
                 };
-                if !view.is_released()
+                if !view.is_active()
                     || view.ids() != members
                     || status.gate_open.is_none()
                     || status.total_votes != votes

@@ -73,7 +73,7 @@ impl Watchdog {
     }
 }
 
-/// The network card.
+/// The network interface.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Network {

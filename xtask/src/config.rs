@@ -12,7 +12,7 @@ use quorate::cli::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::check::{EXAMPLE_KEY, EXAMPLE_SIGNING_KEY};
 use quorate::config::schema::text;
-use quorate::config::{Cluster, Demand, Payload, TIMING, Timing, blob, check, defaults};
+use quorate::config::{Cluster, Demand, TIMING, Timing, Workload, blob, check, defaults};
 use quorate::drv::clock;
 
 use crate::target::{Kind, nvmet};
@@ -66,13 +66,13 @@ impl Config {
     pub fn for_lab_with(name: &str, usual: &Timing) -> Result<Self> {
         let mut config = Self::load(name)?;
         let timing = &mut config.cluster.timing;
-        if (timing.heartbeat_ms, timing.forgive_ms, timing.join_wait_ms)
-            == (TIMING.heartbeat_ms, TIMING.forgive_ms, TIMING.join_wait_ms)
+        if (timing.heartbeat_ms, timing.max_pause_ms, timing.join_wait_ms)
+            == (TIMING.heartbeat_ms, TIMING.max_pause_ms, TIMING.join_wait_ms)
         {
-            (timing.forgive_ms, timing.join_wait_ms) = (usual.forgive_ms, usual.join_wait_ms);
+            (timing.max_pause_ms, timing.join_wait_ms) = (usual.max_pause_ms, usual.join_wait_ms);
         }
-        if config.cluster.mounts.is_empty() && config.cluster.payload == Payload::Nothing {
-            config.cluster.payload = Payload::Writer;
+        if config.cluster.mounts.is_empty() && config.cluster.workload == Workload::Nothing {
+            config.cluster.workload = Workload::Writer;
         }
         config.cluster()?;
         Ok(config)
@@ -128,7 +128,7 @@ impl Config {
 
     /// Runs the writer behind the gate.
     pub fn with_writer(mut self) -> Self {
-        self.cluster.payload = Payload::Writer;
+        self.cluster.workload = Workload::Writer;
         self
     }
 
@@ -140,7 +140,7 @@ impl Config {
 
     /// Sets the longest pause that evicts no node.
     pub fn with_max_pause(mut self, ms: u32) -> Self {
-        self.cluster.timing.forgive_ms = ms;
+        self.cluster.timing.max_pause_ms = ms;
         self
     }
 
@@ -163,8 +163,8 @@ impl Config {
     }
 
     /// Sets the workload.
-    pub fn with_payload(mut self, payload: Payload) -> Self {
-        self.cluster.payload = payload;
+    pub fn with_workload(mut self, workload: Workload) -> Self {
+        self.cluster.workload = workload;
         self
     }
 

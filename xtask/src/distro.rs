@@ -77,7 +77,7 @@ update-initramfs -u
 ";
 /// The administrator's systemd units.
 const UNITS: &str = "etc/systemd/system";
-/// Space for the system, and for the logs in an overlay.
+/// Lockspace for the system, and for the logs in an overlay.
 const DISK_MIB: u32 = 2048;
 
 /// Replaces the login. It evaluates each line of the console, as the lab's own guests do.
@@ -99,7 +99,7 @@ pub fn install(tool: Tool, config: &Config, label: &str, board: &Board, run: &Ru
     debian::ensure_for_systems()?;
     let tree = Tree::unpack(&base(tool)?, run)?;
     tree.add_agent(config, board)?;
-    let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-released.target";
+    let options = "noatime,_netdev,nofail,x-systemd.requires=quorate-active.target";
     tree.run(&format!("mkdir {MOUNT_POINT} && echo 'LABEL={label} {MOUNT_POINT} gfs2 {options} 0 0' >> /etc/fstab"))?;
     let service = SERVICE_UNIT.replace("@MOUNT@", MOUNT_POINT).replace("@SERVED@", SERVED).replace("@SERVES@", SERVES);
     tree.add_unit("lab-served.service", &service)?;

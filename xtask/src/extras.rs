@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use fs_err as fs;
-use quorate::config::{Cluster, Payload};
+use quorate::config::{Cluster, Workload};
 
 use crate::cpio::Archive;
 use crate::{build, debian, process};
@@ -58,9 +58,9 @@ impl Extras {
             self = self.with_module(&mount.kind);
             self.modules.extend((mount.kind == "ocfs2").then(|| "ocfs2_stack_user".into()));
         }
-        match &cluster.payload {
-            Payload::Program(line) if line.split('\0').next() == Some(GUEST) => self.with_guest(),
-            Payload::Program(_) | Payload::Writer | Payload::Nothing => Ok(self),
+        match &cluster.workload {
+            Workload::Program(line) if line.split('\0').next() == Some(GUEST) => self.with_guest(),
+            Workload::Program(_) | Workload::Writer | Workload::Nothing => Ok(self),
         }
     }
 

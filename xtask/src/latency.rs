@@ -41,7 +41,7 @@ impl Latency {
     pub fn run(self) -> Result<()> {
         ensure!(self.seconds > 0, "--seconds must be at least 1");
         let binary = self.binary.map_or_else(build::local, Ok)?;
-        let mut cluster = Cluster::prepare(NODES, &Options { binary: &binary, payload: false, patience: PATIENCE })?;
+        let mut cluster = Cluster::prepare(NODES, &Options { binary: &binary, workload: false, patience: PATIENCE })?;
         let done = measure(&mut cluster, Duration::from_secs(self.seconds), self.clients);
         match done {
             Ok(()) => cluster.remove_files(),
@@ -55,7 +55,7 @@ fn measure(cluster: &mut Cluster, time: Duration, clients: u8) -> Result<()> {
     for &id in &ids {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ids)?;
+    cluster.wait_active(&ids)?;
     let sockets: Vec<Socket> = ids.iter().map(|&id| cluster.agent(id).socket.clone()).collect();
     println!(
         "{NODES} agents with default timing, each queried every 100 ms. Times in us; turns and lateness are rounded up to the"

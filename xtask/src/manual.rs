@@ -181,7 +181,7 @@ fn command_page(commands: &Commands) -> Result<String> {
     for paragraph in [
         "A few Linux machines share SCSI disks. Their agents agree on who is a member, count votes with the help of a \
          quorum disk, and revoke every other node's access at the data disks themselves, using persistent \
-         reservations. Only when that is proven on every disk is the view `released`, and only then does a node open \
+         reservations. Only when that is proven on every disk is the view `active`, and only then does a node open \
          its `gate`: nothing that uses the shared storage starts earlier. A node that was cut off cannot write again \
          until it has been reset and readmitted.",
         "One binary provides the agent and all commands. Most commands query the local agent through a socket, which \
@@ -277,7 +277,7 @@ fn closing(page: &mut Page) {
         ("Check the health of the cluster:", "quorate status\nquorate nodes"),
         (
             "Wait in a script until the shared storage may be used, reporting progress every ten seconds:",
-            "quorate wait --released --tell 10 --timeout 300 || exit 1",
+            "quorate wait --active --tell 10 --timeout 300 || exit 1",
         ),
         (
             "Format a quorum disk for this node's configuration, before starting any node:",

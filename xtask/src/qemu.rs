@@ -176,7 +176,7 @@ impl Vm {
         }
     }
 
-    /// Adds the node's network card, connected to the switch.
+    /// Adds the node's network interface, connected to the switch.
     pub fn add_switched_nic(&mut self, board: &Board, node: u8, run: &RunDir) {
         self.add(&["-netdev", &switch::backend(run, node)]);
         if let Some(device) = &board.network.device {

@@ -15,7 +15,7 @@ use crate::target::Kind;
 use crate::{control, process, selftest};
 
 /// Emulated processors on a busy host stall for seconds, and boot far apart.
-const EMULATED_TIMING: Timing = Timing { forgive_ms: 9800, join_wait_ms: 30_000, ..TIMING };
+const EMULATED_TIMING: Timing = Timing { max_pause_ms: 9800, join_wait_ms: 30_000, ..TIMING };
 const _: () = assert!(EMULATED_TIMING.check().is_ok());
 
 /// Run clusters of QEMU VMs on shared disks with real SCSI-3 persistent reservations.

@@ -17,7 +17,7 @@ impl Agent {
             return;
         }
         let Agent { node, machine, configs, cluster, probes, emulate, .. } = self;
-        let Some(now) = configs.in_force(node) else { return };
+        let Some(now) = configs.in_use(node) else { return };
         machine.peers.follow(now);
         machine.nodes = node.settings().nodes;
         machine.turn_ms_max = u64::from(now.timing.heartbeat_ms);
@@ -29,7 +29,7 @@ impl Agent {
         self.fit_watchdog(clock::boottime_ms());
     }
 
-    /// Gives the watchdog a timeout that outlasts every standstill that the other nodes forgive.
+    /// Gives the watchdog a timeout that outlasts every pause that the other nodes tolerate.
     pub(super) fn fit_watchdog(&self, now_ms: u64) {
         let pause_ms = self.pause_until_ms.map_or(0, |until_ms| until_ms.saturating_sub(now_ms));
         watchdog::outlast_suspicion(&self.cluster, pause_ms.div_ceil(1000) as u32);

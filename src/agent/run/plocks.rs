@@ -3,9 +3,9 @@
 use super::Agent;
 use crate::agent::journal::Journal;
 use crate::agent::leaving::Leaving;
+use crate::agent::lockspaces::Lockspaces;
+use crate::agent::lockspaces::table::ENTRIES_MAX;
 use crate::agent::machine::Machine;
-use crate::agent::spaces::Spaces;
-use crate::agent::spaces::table::ENTRIES_MAX;
 use crate::base::{Incarnation, NodeId, NodeSet, Plock, PlockRequest, PlockResult};
 use crate::drv::clock;
 use crate::wire::Message;
@@ -26,7 +26,7 @@ impl Agent {
         let Machine { spaces, peers, incarnation, .. } = &mut **machine;
         if let Some(spaces) = spaces {
             let now: heapless::Vec<u32, ENTRIES_MAX> = spaces.states().iter().map(|entry| entry.name.id()).collect();
-            joined.iter().filter(|id| !now.contains(id)).for_each(|id| plocks.client.leave_space(*id));
+            joined.iter().filter(|id| !now.contains(id)).for_each(|id| plocks.client.leave_lockspace(*id));
             *joined = now;
             while plocks.client.has_room()
                 && let Some((request, lock)) = spaces.take_request()
@@ -59,7 +59,7 @@ impl Agent {
 }
 
 /// Passes answers to the kernel, and logs those with ENOLCK as events.
-fn answers(spaces: Option<&Spaces>, journal: &mut Journal) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
+fn answers(spaces: Option<&Lockspaces>, journal: &mut Journal) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
     move |request, lock, result| {
         if result == PlockResult::NoRoom {
             journal.note_plock_refused(clock::boottime_ms(), matches!(request, PlockRequest::Unlock { .. }));

@@ -97,7 +97,7 @@ impl Agent {
         match request {
             // The view may wait for that node, or services, or both. The core ignores the event that does not apply.
             Request::Ack(_) => node.into_iter().for_each(|node| {
-                self.step(Event::Acknowledge(node));
+                self.step(Event::ConfirmOff(node));
                 self.step(Event::ServiceRequest(requests::ack(node)));
             }),
             Request::Service(ServiceCommand { verb, service, force, .. }) => {

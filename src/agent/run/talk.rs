@@ -6,7 +6,7 @@ use super::{Agent, GATE_LINE_MS};
 use crate::agent::leaving::Leaving;
 use crate::agent::peers::Peers;
 use crate::agent::refusal::because;
-use crate::agent::{memory, space_facts};
+use crate::agent::{lockspace_facts, memory};
 use crate::drv::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
@@ -71,7 +71,7 @@ impl Agent {
                 preempts: journal.preempts(),
                 heuristics: tracker,
                 mounts: machine.workload.mounts(),
-                spaces: &space_facts::gather(node, machine.spaces.as_ref()),
+                spaces: &lockspace_facts::gather(node, machine.spaces.as_ref()),
                 plocks,
                 services: ServiceFacts {
                     overview: node.service_overview(),

@@ -21,15 +21,15 @@ impl Lone {
         // The kernel chooses the port.
         cluster.nodes[0].addresses[0].port = 0;
         let (node, emulate, socket) = (cluster.nodes[0].id, Some(folder.display().to_string()), folder.join("socket"));
-        let setup = Setup { cluster, node, boot_id: 1, emulate, payload: false, socket };
+        let setup = Setup { cluster, node, boot_id: 1, emulate, workload: false, socket };
         let mut agent = Agent::start(setup, Consoles::none()).unwrap();
-        agent.machine.spaces = Some(Spaces::fake());
+        agent.machine.spaces = Some(Lockspaces::fake());
         // The children of this process belong to other tests.
         agent.reap_ms = u64::MAX;
         Lone { agent, folder }
     }
 
-    fn spaces(&self) -> &Spaces {
+    fn spaces(&self) -> &Lockspaces {
         self.machine.spaces.as_ref().unwrap()
     }
 
@@ -80,7 +80,7 @@ fn lock_requests_are_work_only_while_they_can_be_taken() {
 #[test]
 fn work_that_is_due_does_not_keep_the_loop_from_sleeping() {
     let mut agent = Lone::start("due");
-    agent.machine.refused.push_back(Refused::Space(1)).unwrap();
+    agent.machine.refused.push_back(Refused::Lockspace(1)).unwrap();
     let now_ms = clock::boottime_ms();
     assert_eq!(agent.wake_ms(now_ms), now_ms + 1);
 }
@@ -101,17 +101,17 @@ fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
 }
 
 #[test]
-fn a_node_does_not_leave_while_its_payload_runs() {
-    let mut agent = Lone::start("payload");
-    let mut payload = std::process::Command::new("sleep").arg("600").spawn().unwrap();
-    agent.machine.workload.fake_payload(Some(rustix::process::Pid::from_child(&payload)));
+fn a_node_does_not_leave_while_its_workload_runs() {
+    let mut agent = Lone::start("workload");
+    let mut workload = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+    agent.machine.workload.fake_workload(Some(rustix::process::Pid::from_child(&workload)));
     agent.leave_further(0);
     let closes_unasked = agent.machine.workload.is_closing();
     agent.carry_out(0, Request::Poweroff, None);
     agent.leave_further(1);
-    let _ = (payload.kill(), payload.wait());
+    let _ = (workload.kill(), workload.wait());
     assert!(!closes_unasked && matches!(agent.leaving, Leaving::Closing { .. }) && agent.shutdown.is_some());
-    agent.machine.workload.fake_payload(None);
+    agent.machine.workload.fake_workload(None);
     agent.leave_further(2);
     assert_eq!((agent.leaving, agent.shutdown), (Leaving::Gone, Some(Request::Poweroff)));
 }

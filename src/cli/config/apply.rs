@@ -96,7 +96,7 @@ impl ConfigCommand {
                 Err(new) => complain(&failure.insert(new).1),
             }
         }
-        let why = "the configuration is in force, but not all services run as it says. To correct it or to go back, \
+        let why = "the configuration is active, but not all services run as it says. To correct it or to go back, \
                    apply one with a higher version.";
         failure.map_or(Ok(Exit::Ok), |(exit, _)| Err((exit, why.into())))
     }
@@ -120,7 +120,7 @@ impl ConfigCommand {
     fn running(&self, next: &Cluster) -> Result<Box<Cluster>, Failure> {
         let shown = self.fetch("config show")?;
         let status = self.fetch("config status")?;
-        let in_force = status.lines().next().unwrap_or_default();
+        let in_use = status.lines().next().unwrap_or_default();
         let running = text::cluster(&filled(&shown, next));
         let mut running =
             Box::new(running.map_err(|error| (Exit::Config, format!("the agent's configuration: {error}")))?);
@@ -128,7 +128,7 @@ impl ConfigCommand {
         if let Some(qdisk) = &mut running.qdisk {
             let shown = self.fetch("qdisk")?;
             let id = shown.lines().find_map(|line| line.strip_prefix("Key id: ")?.parse().ok());
-            key_check = id.ok_or((Exit::Config, "the agent runs another version".to_owned()))?;
+            key_check = id.ok_or((Exit::Config, "the agent runs a different version".to_owned()))?;
             let is_same = Settings::from_cluster(next).qdisk.is_some_and(|next| next.key_check == key_check);
             if let Some(next) = next.qdisk.as_ref().filter(|_| is_same) {
                 qdisk.signing_key = next.signing_key;
@@ -138,7 +138,7 @@ impl ConfigCommand {
             running.key = key;
             let mut settings = Settings::from_cluster(&running);
             settings.qdisk.iter_mut().for_each(|qdisk| qdisk.key_check = key_check);
-            if in_force.contains(&settings.stamp().to_string()) {
+            if in_use.contains(&settings.stamp().to_string()) {
                 break;
             }
         }
@@ -165,14 +165,14 @@ impl ConfigCommand {
         self.tell(SocketQuery::ConfigApply)
     }
 
-    /// Reports the progress until the configuration is in force here. `approvals`: the lines that it may need in
+    /// Reports the progress until the configuration is active here. `approvals`: the lines that it may need in
     /// each node's list of allowed resources.
     fn follow(&self, config: ConfigStamp, approvals: &str) -> Result<Exit, Failure> {
         let until = Instant::now() + Duration::from_secs(self.timeout.unwrap_or(TIMEOUT_S));
         let mut hint_at = (!approvals.is_empty()).then(|| until.min(Instant::now() + REFUSED_AFTER));
         let mut told = String::new();
         loop {
-            let (exit, text) = match socket::fetch(self.socket.as_deref(), SocketQuery::InForce(config)) {
+            let (exit, text) = match socket::fetch(self.socket.as_deref(), SocketQuery::IsActive(config)) {
                 // The agent may be briefly starved of CPU.
                 Err((Exit::Timeout, why)) => (Exit::No, format!("{why}\n")),
                 answer => answer?,
@@ -184,7 +184,7 @@ impl ConfigCommand {
             match exit {
                 Exit::Ok => return Ok(Exit::Ok),
                 Exit::No => {}
-                // The configuration is in force, and the answer names the failed heuristics.
+                // The configuration is active, and the answer names the failed heuristics.
                 Exit::Device => return Ok(Exit::No),
                 exit => return Err((exit, format!("configuration {config} was replaced by another one"))),
             }

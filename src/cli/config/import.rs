@@ -484,12 +484,12 @@ impl<'a> Import<'a> {
         let Some(totem) = self.first("totem") else { return };
         let Some(token) = self.number(totem, "token") else { return };
         self.line("\n[timing]");
-        let usual_ms = TIMING.forgive_ms;
-        self.line(&format!("# From totem's token. Without this line a node may stand still for {usual_ms} ms."));
-        let forgive_ms = token.clamp(150, 45_000);
-        self.number_key("forgive_ms", Some(forgive_ms));
+        let usual_ms = TIMING.max_pause_ms;
+        self.line(&format!("# From totem's token. Without this line a node may be paused for {usual_ms} ms."));
+        let max_pause_ms = token.clamp(150, 45_000);
+        self.number_key("max_pause_ms", Some(max_pause_ms));
         self.notes.push(format!(
-            "totem token=\"{token}\" (line {}) became forgive_ms = {forgive_ms}; if it was only raised for qdiskd, remove it.",
+            "totem token=\"{token}\" (line {}) became max_pause_ms = {max_pause_ms}; if it was only raised for qdiskd, remove it.",
             totem.line
         ));
     }

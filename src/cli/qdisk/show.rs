@@ -201,7 +201,7 @@ fn render_slots(image: &Image, watch: &Watch, out: &mut Wrap<'_>) -> fmt::Result
     if used(image).next().is_none() {
         return writeln!(out, "  no node has ever written to it");
     }
-    writeln!(out, "NODE INCARNATION   SEQUENCE AGE       SCORE PHASE     STANDING")?;
+    writeln!(out, "NODE INCARNATION   SEQUENCE AGE       SCORE PHASE     FLAGS")?;
     for node in used(image) {
         match &image.slots[node.index()] {
             SlotRead::Valid(slot) => render_slot(slot, watch.age(node), out)?,
@@ -218,7 +218,7 @@ fn render_slots(image: &Image, watch: &Watch, out: &mut Wrap<'_>) -> fmt::Result
 fn render_slot(slot: &Slot, age: SlotAge, out: &mut Wrap<'_>) -> fmt::Result {
     let (node, incarnation, sequence, score) = (slot.node.get(), slot.incarnation.0, slot.sequence, slot.score);
     let phase = slot.accepted.as_ref().map_or("-", |_| words::phase(slot.phase));
-    writeln!(out, "{node:>4} {incarnation:>11} {sequence:>10} {age:<9} {score:>5} {phase:<9} {}", slot.standing)?;
+    writeln!(out, "{node:>4} {incarnation:>11} {sequence:>10} {age:<9} {score:>5} {phase:<9} {}", slot.flags)?;
     let accepted = slot.accepted.as_ref().map_or("-".into(), |proposal| proposal.view.id.to_string());
     writeln!(out, "     promised {}  accepted {accepted}  hears {}", slot.promised, slot.hears)
 }
@@ -286,8 +286,8 @@ fn node_json(image: &Image, watch: &Watch, node: NodeId, json: &mut Json<'_>) ->
         json.number("incarnation", slot.incarnation.0)?;
         json.text("sequence", slot.sequence)?;
         json.number("score", slot.score)?;
-        json.list("standing", |list| {
-            let mut names = slot.standing.iter_names();
+        json.list("flags", |list| {
+            let mut names = slot.flags.iter_names();
             names.try_for_each(|(name, _)| list.text("", name.to_lowercase().replace('_', "-")))
         })?;
         json.list("hears", |list| slot.hears.iter().try_for_each(|node| list.number("", node.get())))?;

@@ -1,4 +1,4 @@
-//! Brings an existing configuration up to date: new nodes, new network cards, and its version.
+//! Brings an existing configuration up to date: new nodes, new network interfaces, and its version.
 
 use super::options::SetupCommand;
 use super::propose::{Choices, resolve};

@@ -96,8 +96,8 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
         }
         if machine.all("virtual").contains(card) {
             plan.warn(format!(
-                "{name} has {ip} on {card}, which is no network card. At boot the agent starts before bridges, bonds \
-                 and VLANs exist: choose the network of a plain card with --network."
+                "{name} has {ip} on {card}, which is no network interface. At boot the agent starts before bridges, bonds \
+                 and VLANs exist: choose the network of a plain interface with --network."
             ));
         }
     }
@@ -193,12 +193,12 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             // With other disks it is another cluster of the same name.
             if machine.has("member") || installed.as_ref().is_some_and(|theirs| theirs.data != cluster.data) {
                 plan.refuse(format!(
-                    "{name} is in a cluster with another key than {SOURCE} has. Use that cluster's file; to change its \
+                    "{name} is in a cluster with a different key than {SOURCE} has. Use that cluster's file; to change its \
                      key, keep the old one as previous_key. To take {name} out of it, {RELEASE}."
                 ));
             } else {
                 plan.warn(format!(
-                    "{name} has another cluster key, so no node can hear it. It gets the key of this file."
+                    "{name} has a different cluster key, so no node can hear it. It gets the key of this file."
                 ));
             }
         }

@@ -293,7 +293,7 @@ impl Planner<'_> {
                  on each of the present nodes, one at a time. Until then a failure of a new node blocks the file system."
             ));
         }
-        let options = "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-released.target";
+        let options = "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-active.target";
         let line = append(&format!("LABEL={} {directory} gfs2 {options} 0 0", self.storage.gfs2_label()), "/etc/fstab");
         plan.on_each(self.machines, &format!("Add {directory} to /etc/fstab"), Action::Run, &|machine| {
             lacks_fstab_line(self.storage.choices, machine)
@@ -306,7 +306,7 @@ impl Planner<'_> {
         if machine.has("member") || !machine.has("agent") {
             return !machine.has("agent") && machine.has("gate-was-open");
         }
-        // An agent with an older configuration could have taken the one in force from a member.
+        // An agent with an older configuration could have taken the active one from a member.
         has_other_key(machine, self.cluster) || self.runs_older(machine)
     }
 
@@ -322,7 +322,7 @@ impl Planner<'_> {
 
     fn join(&self, joins: &dyn Fn(&Survey) -> bool, plan: &mut Plan) {
         plan.on_each(self.machines, "Wait for the cluster", Action::Run, &|machine| {
-            (joins(machine) && !machine.has("member")).then(|| "quorate wait --released --timeout 180".into())
+            (joins(machine) && !machine.has("member")).then(|| "quorate wait --active --timeout 180".into())
         });
         let Some(directory) = &self.storage.choices.gfs2 else { return };
         // udev does not notice a label that another machine has written.

@@ -205,8 +205,8 @@ pub(super) fn write(choices: &Choices, machines: &[Survey], [key, signing_key]: 
         );
     }
     if machines[0].has("hypervisor microsoft") {
-        source.0 += "\n# Hyper-V pauses a VM for migrations and backups. This forgives 5 seconds.\n\
-                     [timing]\nforgive_ms = 5000\n";
+        source.0 += "\n# Hyper-V pauses a VM for migrations and backups. This tolerates 5 seconds.\n\
+                     [timing]\nmax_pause_ms = 5000\n";
     }
     if let Some(directory) = &choices.gfs2 {
         source.set_note("gfs2", directory);

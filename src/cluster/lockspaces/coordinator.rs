@@ -4,23 +4,23 @@
 use heapless::Vec;
 
 use super::{NodeState, Table, free_place};
-use crate::base::limits::{NODES_MAX, PAGE_SPACES_MAX, SPACES_MAX};
-use crate::base::{Change, NodeId, NodeSet, SpaceName, Stay, Stays, ViewId};
-use crate::wire::{SpaceOrder, SpaceReport, SpacesPage};
+use crate::base::limits::{LOCKSPACES_MAX, NODES_MAX, PAGE_LOCKSPACES_MAX};
+use crate::base::{Change, JoinGeneration, JoinGenerations, LockspaceName, NodeId, NodeSet, ViewId};
+use crate::wire::{LockspaceOrder, LockspaceReport, LockspacesPage};
 
 /// Pause after a change that failed in the kernel of some node.
 const FAILED_PAUSE_MS: u64 = 2_000;
 /// Pages of the longest report.
-const PAGES_MAX: u8 = SPACES_MAX.div_ceil(PAGE_SPACES_MAX) as u8;
+const PAGES_MAX: u8 = LOCKSPACES_MAX.div_ceil(PAGE_LOCKSPACES_MAX) as u8;
 /// A bit for each of them.
 const ALL_PAGES: u8 = (1 << PAGES_MAX) - 1;
 
 /// Orders to send: the receivers, the change, the lockspace, and the order. At most one for each lockspace.
-pub type Orders = Vec<(NodeSet, Change, SpaceName, SpaceOrder), SPACES_MAX>;
+pub type Orders = Vec<(NodeSet, Change, LockspaceName, LockspaceOrder), LOCKSPACES_MAX>;
 
 /// The lockspaces of all members. Empty when a view begins, and then filled by the reports of the members.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct SpaceCoordinator {
+pub struct LockspaceCoordinator {
     view: ViewId,
     /// Number of the last change under this view.
     number: u32,
@@ -39,7 +39,7 @@ pub struct SpaceCoordinator {
 /// One lockspace, and the current step of its change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Lockspace {
-    name: SpaceName,
+    name: LockspaceName,
     reports: [Option<NodeReport>; NODES_MAX],
     /// The latest change that any node has reported as running, and its members.
     latest: (Change, NodeSet),
@@ -47,10 +47,10 @@ struct Lockspace {
     not_before_ms: u64,
 }
 
-/// The report of one node on a lockspace. The fields are those of `SpaceReport`.
+/// The report of one node on a lockspace. The fields are those of `LockspaceReport`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct NodeReport {
-    stay: Stay,
+    generation: JoinGeneration,
     leaving: bool,
     /// The kernel runs `Lockspace::latest`.
     runs_latest: bool,
@@ -66,7 +66,7 @@ enum Step {
     /// All nodes with the lockspace are being stopped.
     Stopping { number: u32 },
     /// All were stopped. The `members` are being started, and the others leave.
-    Starting { number: u32, members: NodeSet, stays: Stays },
+    Starting { number: u32, members: NodeSet, generations: JoinGenerations },
 }
 
 /// Why a change waits, for the status.
@@ -78,16 +78,16 @@ pub enum WaitingFor {
     ToStop(NodeSet),
     /// The view has no quorum now.
     Quorum,
-    /// The view is not released: a victim is not proven fenced.
-    Release,
+    /// The view is not active: a victim is not proven fenced.
+    Activation,
     /// These nodes have not started, or not left.
     ToStart(NodeSet),
 }
 
-impl SpaceCoordinator {
+impl LockspaceCoordinator {
     /// A coordinator without a view.
-    pub fn new() -> SpaceCoordinator {
-        SpaceCoordinator {
+    pub fn new() -> LockspaceCoordinator {
+        LockspaceCoordinator {
             view: ViewId::ZERO,
             number: 0,
             followers: NodeSet::EMPTY,
@@ -102,7 +102,7 @@ impl SpaceCoordinator {
     /// Follows a view. Forgets everything if it differs from the previous one.
     pub fn follow(&mut self, view: ViewId) {
         if self.view != view {
-            *self = SpaceCoordinator { view, ..SpaceCoordinator::new() };
+            *self = LockspaceCoordinator { view, ..LockspaceCoordinator::new() };
         }
     }
 
@@ -116,8 +116,8 @@ impl SpaceCoordinator {
     }
 
     /// Records a page of a member's report, unless that is older than the last one.
-    pub fn reported(&mut self, from: NodeId, page: &SpacesPage) {
-        let SpacesPage { view, version, index, count, .. } = *page;
+    pub fn reported(&mut self, from: NodeId, page: &LockspacesPage) {
+        let LockspacesPage { view, version, index, count, .. } = *page;
         if index >= count || count > PAGES_MAX {
             return;
         }
@@ -141,7 +141,7 @@ impl SpaceCoordinator {
         }
     }
 
-    fn find_or_add(&mut self, name: SpaceName) -> Option<&mut Lockspace> {
+    fn find_or_add(&mut self, name: LockspaceName) -> Option<&mut Lockspace> {
         if let Some(index) = self.lockspaces.iter().position(|place| place.as_ref().is_some_and(|it| it.name == name)) {
             return self.lockspaces[index].as_mut();
         }
@@ -192,7 +192,7 @@ impl SpaceCoordinator {
     }
 
     /// Why the change of a lockspace waits; `None` if there is no change.
-    pub fn waiting_for(&self, state: &NodeState<'_>, name: SpaceName) -> Option<WaitingFor> {
+    pub fn waiting_for(&self, state: &NodeState<'_>, name: LockspaceName) -> Option<WaitingFor> {
         let lockspace = self.lockspaces.iter().flatten().find(|lockspace| lockspace.name == name)?;
         let unreported = self.unreported(state);
         match lockspace.step {
@@ -200,9 +200,9 @@ impl SpaceCoordinator {
             Step::Idle => None,
             Step::Stopping { number } => {
                 let running = lockspace.nodes().without(lockspace.stopped_for(number));
-                Some(match state.released {
+                Some(match state.active {
                     _ if !running.is_empty() => WaitingFor::ToStop(running),
-                    false => WaitingFor::Release,
+                    false => WaitingFor::Activation,
                     true => WaitingFor::Quorum,
                 })
             }
@@ -216,14 +216,14 @@ impl SpaceCoordinator {
     }
 }
 
-impl Default for SpaceCoordinator {
-    fn default() -> SpaceCoordinator {
-        SpaceCoordinator::new()
+impl Default for LockspaceCoordinator {
+    fn default() -> LockspaceCoordinator {
+        LockspaceCoordinator::new()
     }
 }
 
 impl Lockspace {
-    fn new(name: SpaceName) -> Lockspace {
+    fn new(name: LockspaceName) -> Lockspace {
         Lockspace {
             name,
             reports: [None; NODES_MAX],
@@ -233,14 +233,14 @@ impl Lockspace {
         }
     }
 
-    fn record(&mut self, from: NodeId, report: &SpaceReport) {
-        let SpaceReport { stay, leaving, running, stopped, failed, .. } = *report;
+    fn record(&mut self, from: NodeId, report: &LockspaceReport) {
+        let LockspaceReport { generation, leaving, running, stopped, failed, .. } = *report;
         if let Some(later) = running.filter(|(change, _)| *change > self.latest.0) {
             self.latest = later;
             self.reports.iter_mut().flatten().for_each(|other| other.runs_latest = false);
         }
         let runs_latest = running == Some(self.latest);
-        self.reports[from.index()] = Some(NodeReport { stay, leaving, runs_latest, stopped, failed });
+        self.reports[from.index()] = Some(NodeReport { generation, leaving, runs_latest, stopped, failed });
     }
 
     fn reports(&self) -> impl Iterator<Item = (NodeId, NodeReport)> + '_ {
@@ -274,15 +274,15 @@ impl Lockspace {
         }
         if let Step::Stopping { number } = self.step
             && self.stopped_for(number) == self.nodes()
-            && state.released
+            && state.active
             && state.quorate
         {
-            let (mut members, mut stays) = (NodeSet::EMPTY, Stays::NONE);
+            let (mut members, mut generations) = (NodeSet::EMPTY, JoinGenerations::NONE);
             for (node, report) in self.reports().filter(|(_, report)| !report.leaving) {
                 members.insert(node);
-                stays.0[node.index()] = report.stay;
+                generations.0[node.index()] = report.generation;
             }
-            self.step = Step::Starting { number, members, stays };
+            self.step = Step::Starting { number, members, generations };
         }
         self.step != before
     }
@@ -295,11 +295,11 @@ impl Lockspace {
 
     /// Nodes that have not carried out the start of the current change.
     fn unfinished(&self) -> NodeSet {
-        let Step::Starting { number, members, stays } = self.step else { return NodeSet::EMPTY };
+        let Step::Starting { number, members, generations } = self.step else { return NodeSet::EMPTY };
         let unfinished = self.reports().filter(|(node, report)| match members.contains(*node) {
             // A node whose stay differs from the one in the order waits for the next change. A failure ends this
             // change.
-            true => report.stay == stays.of(*node) && report.stopped == number && report.failed != number,
+            true => report.generation == generations.of(*node) && report.stopped == number && report.failed != number,
             // A node that has entered since then waits for the next change.
             false => report.leaving,
         });
@@ -307,12 +307,12 @@ impl Lockspace {
     }
 
     /// The order of the current step, for the nodes that have not carried it out. `None` if there is none left.
-    fn order(&self, view: ViewId) -> Option<(NodeSet, Change, SpaceName, SpaceOrder)> {
+    fn order(&self, view: ViewId) -> Option<(NodeSet, Change, LockspaceName, LockspaceOrder)> {
         let (to, number, order) = match self.step {
             Step::Idle => return None,
-            Step::Stopping { number } => (self.nodes().without(self.stopped_for(number)), number, SpaceOrder::Stop),
-            Step::Starting { number, members, stays } => {
-                (self.unfinished(), number, SpaceOrder::Start { members, stays })
+            Step::Stopping { number } => (self.nodes().without(self.stopped_for(number)), number, LockspaceOrder::Stop),
+            Step::Starting { number, members, generations } => {
+                (self.unfinished(), number, LockspaceOrder::Start { members, generations })
             }
         };
         (!to.is_empty()).then_some((to, Change { view, number }, self.name, order))

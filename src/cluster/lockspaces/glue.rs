@@ -2,24 +2,24 @@
 
 use heapless::Vec;
 
-use super::{KernelCommand, NodeState, Orders, SpaceCoordinator, SpaceStatus, Spaces, WaitingFor};
-use crate::base::limits::SPACES_MAX;
-use crate::base::{Change, NodeId, NodeSet, SpaceCommand, SpaceError, SpaceName, ViewId};
+use super::{KernelCommand, LocalLockspaces, LockspaceCoordinator, LockspaceStatus, NodeState, Orders, WaitingFor};
+use crate::base::limits::LOCKSPACES_MAX;
+use crate::base::{Change, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op, SelfFence};
 use crate::cluster::rules::quorum;
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::wire::{Message, SpaceOrder, SpacesPage};
+use crate::wire::{LockspaceOrder, LockspacesPage, Message};
 
 /// The lockspaces of this node's kernel, and the coordinator's part of their changes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lockspaces {
-    spaces: Spaces,
+    spaces: LocalLockspaces,
     /// View and version of the last report.
     reported: (ViewId, u32),
-    coordinator: SpaceCoordinator,
+    coordinator: LockspaceCoordinator,
 }
 
 /// The part of the node's state on which the lockspaces depend; `None` unless it is a member.
@@ -28,7 +28,7 @@ fn node_state<'a>(cx: &Cx, state: &'a State) -> Option<NodeState<'a>> {
         now_ms: cx.now_ms,
         me: cx.me(),
         view: state.member.joined(cx)?,
-        released: state.member.is_released(),
+        active: state.member.is_active(),
         quorate: quorum::is_quorate(cx, state),
         gate_open: state.member.gate_is_open(),
     })
@@ -40,7 +40,11 @@ fn is_member(cx: &Cx, state: &State, node: NodeId) -> bool {
 
 impl Lockspaces {
     pub fn new() -> Lockspaces {
-        Lockspaces { spaces: Spaces::new(), reported: (ViewId::ZERO, 0), coordinator: SpaceCoordinator::new() }
+        Lockspaces {
+            spaces: LocalLockspaces::new(),
+            reported: (ViewId::ZERO, 0),
+            coordinator: LockspaceCoordinator::new(),
+        }
     }
 
     /// The version of this node's report; 0 if it never had a lockspace.
@@ -58,7 +62,7 @@ impl Lockspaces {
     }
 
     /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
-    pub fn status(&self, cx: &Cx, state: &State) -> Vec<(SpaceStatus, Option<WaitingFor>), SPACES_MAX> {
+    pub fn status(&self, cx: &Cx, state: &State) -> Vec<(LockspaceStatus, Option<WaitingFor>), LOCKSPACES_MAX> {
         let node = quorum::led_view(state).and_then(|_| node_state(cx, state));
         self.spaces
             .status()
@@ -69,41 +73,41 @@ impl Lockspaces {
     // ---- the kernel -------------------------------------------------------------------------------------------------
 
     /// The kernel waits to enter a lockspace.
-    pub fn online(&mut self, name: SpaceName, step: &mut Step<'_>) {
+    pub fn online(&mut self, name: LockspaceName, step: &mut Step<'_>) {
         let known = self.spaces.contains(name);
         let fits = self.spaces.online(name, step.now_ms);
         if !known {
-            step.trace(if fits { Trace::SpaceEntering(name) } else { Trace::SpaceRefused(name) });
+            step.trace(if fits { Trace::LockspaceEntering(name) } else { Trace::LockspaceRefused(name) });
         }
     }
 
     /// The kernel waits to leave a lockspace. `failed`: its file system has withdrawn and has left a dirty journal.
     /// Then this node has to reset itself, because the other nodes replay only the journals of fenced nodes. Otherwise
     /// the next mount here would replay the journal, and write old metadata over newer blocks.
-    pub fn offline(&mut self, name: SpaceName, failed: bool, step: &mut Step<'_>) -> Result<(), SelfFence> {
+    pub fn offline(&mut self, name: LockspaceName, failed: bool, step: &mut Step<'_>) -> Result<(), SelfFence> {
         if failed {
             return Err(SelfFence::JournalLeft(name));
         }
         if self.spaces.offline(name, step.now_ms) {
-            step.trace(Trace::SpaceLeaving(name));
+            step.trace(Trace::LockspaceLeaving(name));
         }
         Ok(())
     }
 
     /// The lockspace no longer exists in the kernel.
-    pub fn gone(&mut self, name: SpaceName, step: &mut Step<'_>) {
+    pub fn gone(&mut self, name: LockspaceName, step: &mut Step<'_>) {
         if self.spaces.gone(name) {
-            step.trace(Trace::SpaceLeft(name));
+            step.trace(Trace::LockspaceLeft(name));
         }
     }
 
     /// Handles the result of a command to the kernel.
-    pub fn done(&mut self, op: Op, result: Result<(), SpaceError>, step: &mut Step<'_>) {
+    pub fn done(&mut self, op: Op, result: Result<(), LockspaceError>, step: &mut Step<'_>) {
         let Some((name, left)) = self.spaces.done(op, result, step.now_ms) else { return };
         match result {
-            Ok(()) if left => step.trace(Trace::SpaceLeft(name)),
+            Ok(()) if left => step.trace(Trace::LockspaceLeft(name)),
             Ok(()) => {}
-            Err(error) => step.trace(Trace::SpaceFailed { name, error }),
+            Err(error) => step.trace(Trace::LockspaceFailed { name, error }),
         }
     }
 
@@ -118,20 +122,20 @@ impl Lockspaces {
         if let Some(next) = self.spaces.next_command(&node, op) {
             step.counters.op = op;
             let (name, command) = match next {
-                KernelCommand::Space(name, command) => (name, command),
+                KernelCommand::Lockspace(name, command) => (name, command),
                 KernelCommand::Disconnect(cluster, incarnations) => {
                     return step.push(Action::Disconnect { op, cluster, incarnations });
                 }
             };
             match &command {
-                SpaceCommand::Stop => step.trace(Trace::SpaceStopping(name)),
-                SpaceCommand::Start { roster, .. } => {
+                LockspaceCommand::Stop => step.trace(Trace::LockspaceStopping(name)),
+                LockspaceCommand::Start { roster, .. } => {
                     let change = self.spaces.change_of(name);
-                    step.trace(Trace::SpaceStarting { name, change, members: roster.members });
+                    step.trace(Trace::LockspaceStarting { name, change, members: roster.members });
                 }
-                SpaceCommand::Leave | SpaceCommand::Refuse => {}
+                LockspaceCommand::Leave | LockspaceCommand::Refuse => {}
             }
-            step.push(Action::Space { op, name, command });
+            step.push(Action::Lockspace { op, name, command });
             step.progressed = true;
         }
         let report = (node.view.id, self.version());
@@ -162,14 +166,14 @@ impl Lockspaces {
             }
             let to = to.without(NodeSet::of(node.me));
             if !to.is_empty() {
-                step.send(to, Message::SpaceOrder { change: *change, name: *name, order: *order });
+                step.send(to, Message::LockspaceOrder { change: *change, name: *name, order: *order });
             }
         }
     }
 
     fn send_report(&self, node: &NodeState<'_>, step: &mut Step<'_>) {
         if let Some(coordinator) = node.view.coordinator().filter(|coordinator| *coordinator != node.me) {
-            self.spaces.report(node).for_each(|page| step.send(NodeSet::of(coordinator), Message::Spaces(page)));
+            self.spaces.report(node).for_each(|page| step.send(NodeSet::of(coordinator), Message::Lockspaces(page)));
         }
     }
 
@@ -187,7 +191,7 @@ impl Lockspaces {
     }
 
     /// Handles a page of a member's report.
-    pub fn reported(&mut self, cx: &Cx, state: &State, from: NodeId, page: &SpacesPage, step: &mut Step<'_>) {
+    pub fn reported(&mut self, cx: &Cx, state: &State, from: NodeId, page: &LockspacesPage, step: &mut Step<'_>) {
         if is_member(cx, state, from) {
             self.coordinator.reported(from, page);
             step.progressed = true;
@@ -207,7 +211,7 @@ impl Lockspaces {
         cx: &Cx,
         state: &State,
         from: NodeId,
-        (change, name, order): (Change, SpaceName, &SpaceOrder),
+        (change, name, order): (Change, LockspaceName, &LockspaceOrder),
         step: &mut Step<'_>,
     ) {
         let Some(node) = node_state(cx, state) else { return };

@@ -4,7 +4,7 @@
 //! members of a lockspace are stopped before any of them is started, all are given the same members, and a node that is
 //! removed without having left can no longer write to any disk.
 //!
-//! [`SpaceCoordinator`] runs on the coordinator and decides. [`Spaces`] runs on every node: it carries out the
+//! [`LockspaceCoordinator`] runs on the coordinator and decides. [`LocalLockspaces`] runs on every node: it carries out the
 //! coordinator's orders and reports. Both are separate state machines, so that tests can try every ordering of events.
 //! `glue` connects them with the node.
 //!
@@ -12,27 +12,27 @@
 //!
 //! 1. *Stop* goes to all nodes that have the lockspace. A node that has stopped for a change begins no older one.
 //! 2. *Start* goes to the same nodes once every member of the view has reported its lockspaces, all nodes with this
-//!    lockspace have stopped for this change, and the view is released.
+//!    lockspace have stopped for this change, and the view is active.
 //!
 //! A superseded coordinator may still send orders. They name its view, and a node ignores them once it follows a later
 //! one. The new coordinator begins no change before all members have announced that they follow its view. Nodes that
-//! still follow the older view are fenced before the new one is released.
+//! still follow the older view are fenced before the new one is active.
 //!
 //! A *stay* is the time from entering a lockspace to leaving it. It has a number, since a node may leave and come back
 //! while a message about its earlier stay is in flight.
 
 mod coordinator;
 pub(super) mod glue;
-mod spaces;
+mod local;
 
-pub use coordinator::{Orders, SpaceCoordinator, WaitingFor};
-pub use spaces::{Activity, KernelCommand, SpaceStatus, Spaces};
+pub use coordinator::{LockspaceCoordinator, Orders, WaitingFor};
+pub use local::{Activity, KernelCommand, LocalLockspaces, LockspaceStatus};
 
-use crate::base::limits::SPACES_MAX;
+use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{NodeId, View};
 
 /// Places for lockspaces. It grows on demand, because every step of the core walks through it.
-type Table<T> = heapless::Vec<Option<T>, SPACES_MAX>;
+type Table<T> = heapless::Vec<Option<T>, LOCKSPACES_MAX>;
 
 /// The index of the first free place; `None` if the table is full.
 fn free_place<T>(table: &mut Table<T>) -> Option<usize> {
@@ -48,8 +48,8 @@ pub struct NodeState<'a> {
     pub me: NodeId,
     /// The committed view, with this incarnation as a member.
     pub view: &'a View,
-    /// The view is released.
-    pub released: bool,
+    /// The view is active.
+    pub active: bool,
     /// The view has quorum now, and no other view that may be committed excludes this node.
     pub quorate: bool,
     /// This node's gate is open.

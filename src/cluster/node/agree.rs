@@ -12,8 +12,8 @@ use crate::cluster::state::acceptor::{Acceptance, ProposerRequest};
 use crate::cluster::state::proposer::{Leading, Preparing, Tally};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::cluster::votes::{Ballot, is_quorum};
-use crate::disk::Standing;
+use crate::cluster::votes::{Votes, is_quorum};
+use crate::disk::NodeFlags;
 use crate::wire::Message;
 
 impl Node {
@@ -36,7 +36,7 @@ impl Node {
         }
     }
 
-    /// Phase 2: a proposer asks to accept a view. A fresh check resends the committed view.
+    /// Phase 2: a proposer asks to accept a view. A leadership check resends the committed view.
     pub(super) fn on_accept(&mut self, from: NodeId, round: u32, proposal: &Proposal, step: &mut Step<'_>) {
         let (Node { cx, state, policy, .. }, id) = (&*self, proposal.view.id);
         let welcome = !election::follows_another(cx, state, policy, from);
@@ -45,7 +45,7 @@ impl Node {
             Reply::Refuse => {
                 step.send(NodeSet::of(from), Message::Refuse { term: id.term, promised: state.acceptor.promised() });
             }
-            // In a fresh check the acceptor may hold a later proposal, which was withdrawn.
+            // In a leadership check the acceptor may hold a later proposal, which was abandoned.
             Reply::Grant => {
                 if state.member.committed_id() == id || self.accept(proposal, step) {
                     self.queue_answer(from, ProposerRequest::Accept { round, id }, step);
@@ -54,7 +54,7 @@ impl Node {
         }
     }
 
-    /// Accepts a proposal whose term is not below the promised one. False if it was withdrawn or a later one was
+    /// Accepts a proposal whose term is not below the promised one. False if it was abandoned or a later one was
     /// accepted.
     fn accept(&mut self, proposal: &Proposal, step: &mut Step<'_>) -> bool {
         self.promise_term(proposal.view.id.term, step);
@@ -75,7 +75,7 @@ impl Node {
     pub(super) fn flush_answers(&mut self, step: &mut Step<'_>) {
         let written = self.state.qdisk.stored_version(&self.cx);
         while let Some((to, request)) = self.state.acceptor.next_answer(written) {
-            match paxos::answer(&self.state, request, self.standing()) {
+            match paxos::answer(&self.state, request, self.flags()) {
                 answer if to != self.cx.me() => step.send(NodeSet::of(to), answer),
                 Message::Refuse { .. } => {}
                 answer => self.on_answer(to, &answer, step),
@@ -127,11 +127,11 @@ impl Node {
     /// Handles a promise, an acceptance or a refusal. The acceptor may be this node.
     pub(super) fn on_answer(&mut self, from: NodeId, answer: &Message, step: &mut Step<'_>) {
         match *answer {
-            Message::Promise { term, ref accepted, phase, standing } => {
+            Message::Promise { term, ref accepted, phase, flags } => {
                 self.record_phase(accepted.as_ref(), phase, step);
-                self.on_promise(from, term, accepted.as_ref().map(|held| (held, phase)), standing, step);
+                self.on_promise(from, term, accepted.as_ref().map(|held| (held, phase)), flags, step);
             }
-            Message::Accepted { round, id, standing } => self.on_accepted(from, round, id, standing, step),
+            Message::Accepted { round, id, flags } => self.on_accepted(from, round, id, flags, step),
             Message::Refuse { term, promised } => self.on_refuse(term, promised, step),
             _ => unreachable!("the caller passes only answers"),
         }
@@ -143,16 +143,16 @@ impl Node {
         from: NodeId,
         term: Term,
         held: Option<(&Proposal, Phase)>,
-        standing: Standing,
+        flags: NodeFlags,
         step: &mut Step<'_>,
     ) {
         let Node { cx, state, policy, .. } = self;
         let shown = held.and_then(|(held, phase)| state.acceptor.effective(held, phase));
         state.acceptor.record_counter(held.map_or(0, |(held, _)| held.view.id.term.counter));
-        let (by, warm) = ((from, state.peers.incarnation_of(cx, from)), standing.contains(Standing::WARM));
+        let (by, warm) = ((from, state.peers.incarnation_of(cx, from)), flags.contains(NodeFlags::WARM));
         let Some(asked_ms) = state.proposer.count_promise(term, by, warm, shown) else { return };
         policy.detector.answer(from, asked_ms);
-        if standing.contains(Standing::GATE_OPEN) {
+        if flags.contains(NodeFlags::GATE_OPEN) {
             state.peers.record_open_gate(from, step.counters.op);
         }
         step.progressed = true;
@@ -176,22 +176,22 @@ impl Node {
             return self.send_prepare(step);
         }
         let Node { cx, state, policy, .. } = self;
-        let tally = Tally { ballot: paxos::promises(cx, state, preparing), ..preparing.tally() };
+        let tally = Tally { votes: paxos::promises(cx, state, preparing), ..preparing.tally() };
         let is_enough = election::has_enough_promises(cx, state, policy, &tally, step);
-        if is_enough && paxos::has_won(cx, state, preparing, tally.ballot) {
-            self.win_term(preparing, tally.ballot, step);
+        if is_enough && paxos::has_won(cx, state, preparing, tally.votes) {
+            self.win_term(preparing, tally.votes, step);
         } else if election::gives_up_term(cx, state, policy, &tally) {
             self.step_down(step);
         }
     }
 
     /// A quorum has promised the term: proposes its first view, unless the highest known view forbids it.
-    fn win_term(&mut self, preparing: &Preparing, ballot: Ballot, step: &mut Step<'_>) {
-        match paxos::first_view(&self.cx, &self.state, preparing, ballot) {
+    fn win_term(&mut self, preparing: &Preparing, votes: Votes, step: &mut Step<'_>) {
+        match paxos::first_view(&self.cx, &self.state, preparing, votes) {
             Ok(FirstView { base, joint, members }) => {
                 let evictions = self.policy.requests.evictions(&self.cx, &self.state);
                 self.state.proposer.win(base, self.cx.now_ms);
-                self.propose(members.without(evictions), ballot, joint, step);
+                self.propose(members.without(evictions), votes, joint, step);
             }
             Err(NoLead::CounterBelow(floor)) => {
                 self.state.acceptor.record_counter(floor);
@@ -223,15 +223,15 @@ impl Node {
         match plan::next(cx, state, policy, services.amended(view.id).is_some(), step) {
             Next::Stay => {}
             Next::Reconfigure => {
-                if let Some(ballot) = configs::votes_for_change(cx, state, view) {
-                    self.propose(ballot.warm, ballot, true, step);
+                if let Some(votes) = configs::votes_for_change(cx, state, view) {
+                    self.propose(votes.warm, votes, true, step);
                 }
             }
             Next::Members { members, lost } => {
-                let ballot = paxos::obtainable_votes(cx, state);
-                if is_quorum(&cx.settings, ballot, false) {
+                let votes = paxos::obtainable_votes(cx, state);
+                if is_quorum(&cx.settings, votes, false) {
                     lost.iter().for_each(|node| step.trace(Trace::Evicting(node, view.incarnations.of(node))));
-                    self.propose(members, ballot, false, step);
+                    self.propose(members, votes, false, step);
                 } else if quorum::could_be_quorate(cx, state) && policy.election.has_backed_off(cx) {
                     // The acceptance of a cold node counts only in a term that it has promised, so a new term may help.
                     self.send_prepare(step);
@@ -241,10 +241,10 @@ impl Node {
     }
 
     /// Proposes the next view of this term. The arguments are those of `rules::next_view::build`.
-    fn propose(&mut self, members: NodeSet, ballot: Ballot, joint: bool, step: &mut Step<'_>) {
+    fn propose(&mut self, members: NodeSet, votes: Votes, joint: bool, step: &mut Step<'_>) {
         let base = self.state.proposer.leading().and_then(Leading::base).copied();
         let directives = services::next_directives(&self.cx, &self.services, base.as_ref());
-        let Some(view) = next_view::build(&self.cx, &self.state, members, ballot, joint, directives) else {
+        let Some(view) = next_view::build(&self.cx, &self.state, members, votes, joint, directives) else {
             return self.step_down(step);
         };
         self.state.disks.inherit_aborts(base.as_ref(), &view);
@@ -257,9 +257,9 @@ impl Node {
         self.queue_answer(self.cx.me(), ProposerRequest::Accept { round, id: view.id }, step);
     }
 
-    /// Counts an acceptance, for the proposal or for a fresh check.
-    fn on_accepted(&mut self, from: NodeId, round: u32, id: ViewId, standing: Standing, step: &mut Step<'_>) {
-        let (Node { cx, state, policy, .. }, warm) = (self, standing.contains(Standing::WARM));
+    /// Counts an acceptance, for the proposal or for a leadership check.
+    fn on_accepted(&mut self, from: NodeId, round: u32, id: ViewId, flags: NodeFlags, step: &mut Step<'_>) {
+        let (Node { cx, state, policy, .. }, warm) = (self, flags.contains(NodeFlags::WARM));
         if state.proposer.leading().map(Leading::term) != Some(id.term) || !paxos::may_count(cx, state, from, warm) {
             return;
         }
@@ -270,14 +270,14 @@ impl Node {
         step.progressed |= state.proposer.count_check_acceptance(from, warm, round, id);
     }
 
-    /// Commits the proposal once a quorum has accepted it, or withdraws it after a while.
+    /// Commits the proposal once a quorum has accepted it, or abandons it after a while.
     fn poll_acceptances(&mut self, proposal: &Proposal, tally: &Tally, step: &mut Step<'_>) {
         let id = proposal.view.id;
         if paxos::is_committed(&self.cx, &self.state, proposal, tally) {
             self.commit(proposal, step);
         } else if election::gives_up_proposal(&self.cx, &self.state, tally) {
             let failures = self.state.proposer.fail();
-            self.withdraw(id, step);
+            self.abandon(id, step);
             // A term whose first view has failed has no view to lead.
             if failures >= 2 || self.state.member.committed_id().term != id.term {
                 self.step_down(step);

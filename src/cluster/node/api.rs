@@ -4,10 +4,10 @@ use heapless::Vec;
 
 use super::Node;
 use crate::base::directives::ServiceRequest;
-use crate::base::limits::SPACES_MAX;
+use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{ConfigStamp, Incarnation, NodeId, ServiceId, View};
 use crate::cluster::event::Settings;
-use crate::cluster::lockspaces::{SpaceStatus, WaitingFor};
+use crate::cluster::lockspaces::{LockspaceStatus, WaitingFor};
 use crate::cluster::policy::{flapping, outage, plan};
 use crate::cluster::requests::{Departure, RequestRefused};
 use crate::cluster::rules::{configs, incarnation, lease, proof, quorum};
@@ -18,7 +18,7 @@ use crate::wire::{EvictionRequest, Message};
 impl Node {
     /// A snapshot of the present state.
     pub fn status(&self, now_ms: u64) -> Status {
-        snapshot::of(&self.cx, &self.state, &self.policy, self.standing(), self.alarms, now_ms)
+        snapshot::of(&self.cx, &self.state, &self.policy, self.flags(), self.alarms, now_ms)
     }
 
     // ---- identity ---------------------------------------------------------------------------------------------------
@@ -56,10 +56,10 @@ impl Node {
         self.state.member.coordinator()
     }
 
-    /// The committed view if this incarnation is a member, and whether that view is released and has quorum.
+    /// The committed view if this incarnation is a member, and whether that view is active and has quorum.
     pub fn followed(&self) -> Option<(&View, bool)> {
         let view = self.state.member.joined(&self.cx)?;
-        Some((view, self.state.member.is_released() && quorum::is_quorate(&self.cx, &self.state)))
+        Some((view, self.state.member.is_active() && quorum::is_quorate(&self.cx, &self.state)))
     }
 
     /// The last incarnations that were evicted or have left, oldest first.
@@ -111,7 +111,7 @@ impl Node {
     ///
     /// # Errors
     /// The reason why not.
-    pub fn may_acknowledge(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
+    pub fn may_confirm_off(&self, node: NodeId) -> Result<EvictionRequest, RequestRefused> {
         proof::may_confirm_off(&self.cx, &self.state, node)
     }
 
@@ -156,12 +156,12 @@ impl Node {
     // ---- lockspaces and services ------------------------------------------------------------------------------------
 
     /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
-    pub fn spaces_status(&self) -> Vec<(SpaceStatus, Option<WaitingFor>), SPACES_MAX> {
+    pub fn lockspaces_status(&self) -> Vec<(LockspaceStatus, Option<WaitingFor>), LOCKSPACES_MAX> {
         self.lockspaces.status(&self.cx, &self.state)
     }
 
     /// Until when this node may answer on the addresses and ports of its services (rule V5). Every step may move this
-    /// time, in either direction. The caller withdraws them while it is in the past, also if no step is taken.
+    /// time, in either direction. The caller abandons them while it is in the past, also if no step is taken.
     pub fn service_lease_ms(&self) -> u64 {
         services::lease_ms(&self.cx, &self.state)
     }

@@ -5,7 +5,7 @@ use super::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::event::{SelfFence, Settings};
 use crate::cluster::policy::{flapping, plan};
-use crate::cluster::rules::{configs, departure, incarnation, lease, paxos, standing};
+use crate::cluster::rules::{configs, departure, flags, incarnation, lease, paxos};
 use crate::cluster::services::glue as services;
 use crate::cluster::state::peers::Session;
 use crate::cluster::step::Step;
@@ -38,7 +38,7 @@ impl Node {
             policy.outage.frame(cx, state, &policy.detector, from);
             match state.peers.open(from, incarnation, nonce, cx.now_ms) {
                 Session::Earlier => return,
-                Session::Twin => return self.on_twin(from, incarnation, step),
+                Session::Clone => return self.on_clone(from, incarnation, step),
                 Session::New => policy.detector.begin_session(from),
                 Session::Current => {}
             }
@@ -70,8 +70,8 @@ impl Node {
             Message::Promise { .. } | Message::Accepted { .. } | Message::Refuse { .. } => {
                 self.on_answer(from, message, step)
             }
-            Message::Withdrawn { id } if state.peers.is_senders_term(from, id.term) => self.record_withdrawn(id, step),
-            Message::Withdrawn { .. } => {}
+            Message::Abandoned { id } if state.peers.is_senders_term(from, id.term) => self.record_abandoned(id, step),
+            Message::Abandoned { .. } => {}
             Message::Commit { view, phase } => self.learn(&view, phase, step),
             Message::Ack { id, spaces } => {
                 lockspaces.announced(cx, state, from, id, spaces);
@@ -79,8 +79,8 @@ impl Node {
             }
             Message::Registered { id, nonce } => self.on_registered(from, id, nonce, step),
             Message::JoinAnswer { id, nonce } => self.on_join_answer(id, nonce, step),
-            Message::Spaces(page) => lockspaces.reported(cx, state, from, &page, step),
-            Message::SpaceOrder { change, name, order } => {
+            Message::Lockspaces(page) => lockspaces.reported(cx, state, from, &page, step),
+            Message::LockspaceOrder { change, name, order } => {
                 lockspaces.ordered(cx, state, from, (change, name, &order), step)
             }
             Message::Services(report) => services::reported(cx, state, &mut self.services, from, &report, step),
@@ -123,7 +123,7 @@ impl Node {
             step.trace(Trace::KeyReturnReported { by: from, owners });
         }
         state.acceptor.record_counter(heartbeat.promised.counter);
-        state.peers.record_standing(heartbeat.standing, cx.now_ms);
+        state.peers.record_flags(heartbeat.flags, cx.now_ms);
         self.lockspaces.announced(cx, state, from, heartbeat.committed, heartbeat.spaces);
         self.on_known_incarnation(heartbeat.known_incarnation, step);
         if self.cx.is_over() || !self.cx.has_incarnation() {
@@ -142,7 +142,7 @@ impl Node {
         if !step.heartbeat_now && !self.policy.heartbeats.is_due(&self.cx) {
             return;
         }
-        let own = self.standing();
+        let own = self.flags();
         let Node { cx, state, policy, .. } = self;
         policy.heartbeats.sent(cx, state);
         if cx.is_starting() {
@@ -156,11 +156,11 @@ impl Node {
             spaces: self.lockspaces.version(),
             eviction_request: departure::request(cx, state, policy.requests.wish(cx)),
             returned_keys: self.alarms.returned_keys,
-            ..standing::heartbeat(cx, state, own)
+            ..flags::heartbeat(cx, state, own)
         };
         let since = state.peers.number_heartbeat(&mut common, cx.now_ms);
         for node in cx.others().iter() {
-            step.send(NodeSet::of(node), standing::heartbeat_for(state, node, &common, since));
+            step.send(NodeSet::of(node), flags::heartbeat_for(state, node, &common, since));
         }
         if policy.heartbeats.repeats_pause(cx) {
             self.send_alive(self.state.peers.alive(), step);
@@ -181,7 +181,7 @@ impl Node {
         }
     }
 
-    /// Tells the peers that this node may stand still within the next `ms`.
+    /// Tells the peers that this node may be paused within the next `ms`.
     pub(super) fn announce_pause(&mut self, ms: u32, step: &mut Step<'_>) {
         self.policy.heartbeats.announce_pause(&self.cx, ms);
         self.send_alive(self.state.peers.alive(), step);
@@ -209,7 +209,7 @@ impl Node {
             // The slot lists the live peers. During a partition it is the other side's only source for that list.
             step.slot_changed();
             if !alive {
-                step.trace(Trace::PeerLost(node));
+                step.trace(Trace::PeerUnreachable(node));
                 continue;
             }
             policy.outage.peer_returned(cx, state);
@@ -244,9 +244,9 @@ impl Node {
     }
 
     /// Two agents use the same incarnation of a node, so two machines run as that node, or its agent was started twice.
-    pub(super) fn on_twin(&mut self, from: NodeId, incarnation: Incarnation, step: &mut Step<'_>) {
+    pub(super) fn on_clone(&mut self, from: NodeId, incarnation: Incarnation, step: &mut Step<'_>) {
         step.trace(Trace::CloneNode(from));
-        self.state.peers.record_twin(&self.cx, from, incarnation);
+        self.state.peers.record_clone(&self.cx, from, incarnation);
     }
 
     // ---- configurations ---------------------------------------------------------------------------------------------
@@ -257,7 +257,7 @@ impl Node {
         if configs::may_stage(&self.cx, &self.state, next, wanted) {
             self.state.configs.stage(next);
             // A queued answer may accept a view under the configuration that was staged before. That view was
-            // withdrawn.
+            // abandoned.
             self.state.acceptor.drop_answers();
             step.trace(Trace::ConfigStaged(next.stamp()));
             // The coordinator waits until all members have staged it.
@@ -288,7 +288,7 @@ mod tests {
     use crate::cluster::event::{Actions, Event};
     use crate::cluster::fixture::{self, id};
     use crate::cluster::state::acceptor::ProposerRequest;
-    use crate::disk::Standing;
+    use crate::disk::NodeFlags;
 
     const HEARTBEAT_MS: u64 = 200;
 
@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn a_heartbeat_renews_the_lease_from_when_the_echoed_one_was_sent() {
         let mut node = Node::with_watchdog();
-        let mut echo = fixture::heartbeat(node.state.member.committed_id(), Standing::empty());
+        let mut echo = fixture::heartbeat(node.state.member.committed_id(), NodeFlags::empty());
         assert_eq!(node.state.peers.number_heartbeat(&mut echo, 9_000), 1);
         node.in_step(|node, step| node.on_heartbeat(id(2), &echo, step));
         assert_eq!(node.state.lease.no_eviction_ms(id(2)), Some(9_000));

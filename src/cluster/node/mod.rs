@@ -6,16 +6,16 @@
 //! | file | content |
 //! |---|---|
 //! | `transitions` | the changes of state that several files share |
-//! | `release` | from a committed view to its release and to open gates |
+//! | `activation` | from a committed view to its activation and to open gates |
 //! | `agree` | promises, proposals and commits |
 //! | `storage` | the commands to the disks, and their answers |
 //! | `frames` | the network, the incarnation, and configurations |
 //! | `api` | the questions that the agent asks between steps |
 
+mod activation;
 mod agree;
 mod api;
 mod frames;
-mod release;
 mod storage;
 mod transitions;
 
@@ -118,24 +118,24 @@ impl Node {
             Event::Score(score) => self.cx.score = score,
             Event::Fence(node) => self.policy.requests.request_fence(&self.cx, &self.state, node, step),
             Event::Leave => self.begin_to_leave(step),
-            Event::Acknowledge(node) => self.confirm_off(node, step),
+            Event::ConfirmOff(node) => self.confirm_off(node, step),
             Event::Dismiss => self.alarms = LastingAlarms::default(),
-            Event::Admit(node) => self.state.departures.forgive(node),
+            Event::Admit(node) => self.state.departures.tolerate(node),
             Event::ExpectPause(ms) => self.announce_pause(ms, step),
             Event::Config(settings) => self.stage_config(settings, step),
             Event::Frame { from, incarnation, nonce, message } => {
                 self.on_frame(from, incarnation, nonce, message, step)
             }
-            Event::Twin { from, incarnation } => self.on_twin(from, incarnation, step),
+            Event::Clone { from, incarnation } => self.on_clone(from, incarnation, step),
             Event::QdiskWritten { op, result } => self.on_qdisk_written(op, result, step),
             Event::QdiskRead { op, result } => self.on_qdisk_read(op, result, step),
             Event::PrDone { disk, op, outcome } => self.on_disk_answer(disk.into(), op, outcome, step),
-            Event::SpaceOnline(name) => self.lockspaces.online(name, step),
-            Event::SpaceOffline { name, failed } => {
+            Event::LockspaceOnline(name) => self.lockspaces.online(name, step),
+            Event::LockspaceOffline { name, failed } => {
                 self.lockspaces.offline(name, failed, step).unwrap_or_else(|reason| self.self_fence(reason, step))
             }
-            Event::SpaceGone(name) => self.lockspaces.gone(name, step),
-            Event::SpaceDone { op, result } => self.lockspaces.done(op, result, step),
+            Event::LockspaceGone(name) => self.lockspaces.gone(name, step),
+            Event::LockspaceDone { op, result } => self.lockspaces.done(op, result, step),
             Event::System(system) => self.services.system = system,
             Event::ServiceRequest(request) => services::request(&self.cx, &self.state, &mut self.services, request),
             Event::ResourceDone { op, outcome } => self.services.done(op, outcome),
@@ -153,7 +153,7 @@ impl Node {
             self.poll_config(step);
             self.poll_membership(step);
             self.poll_proposer(step);
-            proof = self.poll_release(step);
+            proof = self.poll_activation(step);
             self.lockspaces.poll(&self.cx, &self.state, step);
             self.poll_services(step);
         }

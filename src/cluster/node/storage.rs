@@ -4,7 +4,7 @@ use super::Node;
 use crate::base::NodeSet;
 use crate::cluster::event::{Action, Op, SelfFence};
 use crate::cluster::policy::election;
-use crate::cluster::rules::{commands, exclusion, lease, register, returned_keys, standing};
+use crate::cluster::rules::{commands, exclusion, flags, lease, register, returned_keys};
 use crate::cluster::state::disks::{Consequence, SHARED_DISK};
 use crate::cluster::state::qdisk::{Cycle, Own, Written};
 use crate::cluster::step::Step;
@@ -70,11 +70,11 @@ impl Node {
             }
             Consequence::Nothing | Consequence::MayWrite | Consequence::Registered => {}
             Consequence::Unregistered => {
-                // The node will register again, and a fresh check has to come after its last REGISTER.
+                // The node will register again, and a leadership check has to come after its last REGISTER.
                 state.proposer.forget_checks(cx.now_ms);
                 state.member.forget_report();
-                // After the release no check precedes the coordinator's own gate, so it needs a new view.
-                if state.proposer.leading().is_some() && state.member.is_released() {
+                // After the activation no check precedes the coordinator's own gate, so it needs a new view.
+                if state.proposer.leading().is_some() && state.member.is_active() {
                     self.step_down(step);
                 }
             }
@@ -97,7 +97,7 @@ impl Node {
         }
         let refused = register::slot_would_be_refused(cx, state);
         if let Some(op) = state.qdisk.poll(cx, refused, step) {
-            let slot = standing::own_slot(&self.cx, &self.state, self.standing());
+            let slot = flags::own_slot(&self.cx, &self.state, self.flags());
             step.push(Action::QdiskWrite { op, not_after_ms: self.cx.not_after_ms(), slot });
         }
     }
@@ -114,10 +114,10 @@ impl Node {
     pub(super) fn on_qdisk_read(&mut self, op: Op, result: Result<&Image, DiskError>, step: &mut Step<'_>) {
         let Node { cx, state, policy, .. } = self;
         let Some((image, version)) = state.qdisk.begin_read(cx, op, result, step) else { return };
-        // A changed slot shows the standing of its owner, even if this node's own write was lost.
+        // A changed slot shows the flags of its owner, even if this node's own write was lost.
         for slot in image.slots.iter().filter_map(SlotRead::valid) {
             if state.qdisk.slots().of(slot.node).is_some_and(|before| before.sequence != slot.sequence) {
-                state.peers.record_standing(slot.standing, cx.now_ms);
+                state.peers.record_flags(slot.flags, cx.now_ms);
                 policy.detector.running(cx, slot.node);
             }
         }
@@ -194,7 +194,7 @@ mod tests {
         node.state.qdisk.pretend_read(9_000);
         let mut image = Box::new(Image::empty());
         image.header = Ok(HeaderFacts { uuid: DISK, adopted: true });
-        image.slots[0] = SlotRead::Valid(standing::own_slot(&node.cx, &node.state, node.standing()));
+        image.slots[0] = SlotRead::Valid(flags::own_slot(&node.cx, &node.state, node.flags()));
         image.slots[1] = SlotRead::Unreadable;
         node.in_step(|node, step| node.on_qdisk_read(1, Ok(&image), step));
         assert_eq!(node.state.lease.no_eviction_ms(id(2)), None, "the slot of node 2 is damaged");

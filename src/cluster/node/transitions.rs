@@ -6,11 +6,11 @@ use crate::base::{NodeSet, Phase, Proposal, Term, View, ViewId};
 use crate::cluster::cx::End;
 use crate::cluster::event::{Action, SelfFence};
 use crate::cluster::rules::gate::GatePermit;
-use crate::cluster::rules::{departure, register, standing};
+use crate::cluster::rules::{departure, flags, register};
 use crate::cluster::state::member::Learned;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::disk::{Slot, Standing};
+use crate::disk::{NodeFlags, Slot};
 use crate::wire::{EvictionRequest, Message};
 
 impl Node {
@@ -52,14 +52,14 @@ impl Node {
         // `deadline_ms` is never later than the next heartbeat. For any time beyond that, this process was stalled.
         let stalled_ms = ms.saturating_sub(self.cx.heartbeat_ms());
         if stalled_ms > 0 {
-            self.state.peers.stood_still(stalled_ms);
-            self.state.disks.stood_still(stalled_ms);
-            self.policy.detector.stood_still(&self.state, stalled_ms);
-            self.services.stood_still(stalled_ms);
+            self.state.peers.discount_stall(stalled_ms);
+            self.state.disks.discount_stall(stalled_ms);
+            self.policy.detector.discount_stall(&self.state, stalled_ms);
+            self.services.discount_stall(stalled_ms);
         }
         // The stall may have begun right after the last step.
         if self.policy.heartbeats.is_overdue(&self.cx) {
-            self.policy.detector.was_deaf(ms);
+            self.policy.detector.discount_missed_frames(ms);
         }
         // It has missed two disk intervals, or the others may have evicted it.
         if ms > self.cx.suspect_ms().min(2 * self.cx.disk_interval_ms()) {
@@ -98,41 +98,41 @@ impl Node {
         }
     }
 
-    /// Gives up this node's term. A proposal that is not committed is withdrawn.
+    /// Gives up this node's term. A proposal that is not committed is abandoned.
     pub(super) fn step_down(&mut self, step: &mut Step<'_>) {
         let had_term = !self.state.proposer.is_idle();
         if let Some(id) = self.state.proposer.resign() {
-            self.withdraw(id, step);
+            self.abandon(id, step);
         }
         self.policy.election.stepped_down(&self.cx, had_term, step);
         step.progressed |= had_term;
     }
 
-    /// Withdraws a proposal of this node that is not committed, and tells the other nodes. The next write of this
+    /// Abandons a proposal of this node that is not committed, and tells the other nodes. The next write of this
     /// node's slot shows it, too.
-    pub(super) fn withdraw(&mut self, id: ViewId, step: &mut Step<'_>) {
-        self.record_withdrawn(id, step);
-        step.trace(Trace::Withdrawn(id));
-        step.send(self.state.peers.alive(), Message::Withdrawn { id });
+    pub(super) fn abandon(&mut self, id: ViewId, step: &mut Step<'_>) {
+        self.record_abandoned(id, step);
+        step.trace(Trace::Abandoned(id));
+        step.send(self.state.peers.alive(), Message::Abandoned { id });
     }
 
-    /// Records a withdrawal. The proposal can no longer be accepted or serve as the base of a view.
-    pub(super) fn record_withdrawn(&mut self, id: ViewId, step: &mut Step<'_>) {
-        if self.state.acceptor.withdraw(id) {
+    /// Records an abandonment. The proposal can no longer be accepted or serve as the base of a view.
+    pub(super) fn record_abandoned(&mut self, id: ViewId, step: &mut Step<'_>) {
+        if self.state.acceptor.abandon(id) {
             step.slot_changed();
         }
-        self.state.member.withdrawn(id);
-        self.state.configs.withdrawn(id);
-        if self.state.acceptor.record_withdrawn(id) {
-            self.state.proposer.withdrawn(id);
+        self.state.member.abandoned(id);
+        self.state.configs.abandoned(id);
+        if self.state.acceptor.record_abandoned(id) {
+            self.state.proposer.abandoned(id);
             step.progressed = true;
         }
     }
 
-    /// Records the withdrawal that a slot or a promise shows, if it shows one.
+    /// Records the abandonment that a slot or a promise shows, if it shows one.
     pub(super) fn record_phase(&mut self, held: Option<&Proposal>, phase: Phase, step: &mut Step<'_>) {
-        if let Some(held) = held.filter(|_| phase == Phase::Withdrawn) {
-            self.record_withdrawn(held.view.id, step);
+        if let Some(held) = held.filter(|_| phase == Phase::Abandoned) {
+            self.record_abandoned(held.view.id, step);
         }
     }
 
@@ -150,16 +150,16 @@ impl Node {
 
     // ---- views ------------------------------------------------------------------------------------------------------
 
-    /// Handles a view that is committed or released. Older views and lower phases are ignored.
+    /// Handles a view that is committed or active. Older views and lower phases are ignored.
     pub(super) fn learn(&mut self, view: &View, phase: Phase, step: &mut Step<'_>) {
         match self.state.member.classify(&self.cx, view, phase) {
             _ if self.cx.is_over() => {}
             Learned::Old => {}
-            Learned::Released => {
+            Learned::Active => {
                 self.state.acceptor.learn(view, phase);
                 step.slot_changed();
                 step.progressed = true;
-                self.record_release(view, step);
+                self.record_activation(view, step);
             }
             Learned::Follow => self.follow(view, phase, step),
             Learned::Evicted => self.leave_or_self_fence(SelfFence::Evicted(view.id), view.id, step),
@@ -185,8 +185,8 @@ impl Node {
         step.slot_changed();
         step.progressed = true;
         step.trace(Trace::Committed(view.id, view.members));
-        if phase == Phase::Released {
-            self.record_release(view, step);
+        if phase == Phase::Active {
+            self.record_activation(view, step);
         }
         if self.cx.is_member_of(view) {
             self.become_member(before.as_ref(), view, step);
@@ -202,11 +202,11 @@ impl Node {
         state.disks.note_evicted_writer(cx, gone, is_clean);
     }
 
-    fn record_release(&mut self, view: &View, step: &mut Step<'_>) {
-        self.state.member.released(view, step.counters.op);
-        self.state.departures.released(self.cx.now_ms);
-        self.state.disks.released(&self.cx, step.counters.op);
-        step.trace(Trace::Released(view.id, view.members));
+    fn record_activation(&mut self, view: &View, step: &mut Step<'_>) {
+        self.state.member.wait_active(view, step.counters.op);
+        self.state.departures.wait_active(self.cx.now_ms);
+        self.state.disks.wait_active(&self.cx, step.counters.op);
+        step.trace(Trace::Activated(view.id, view.members));
     }
 
     /// The view has this incarnation as a member. It acts on no older one any more, and says so.
@@ -277,7 +277,7 @@ impl Node {
     }
 
     /// This node's state, as its heartbeats and its slot on the quorum disk report it.
-    pub(super) fn standing(&self) -> Standing {
-        standing::of(&self.cx, &self.state, self.policy.election.stance(&self.cx), self.services.has_taint())
+    pub(super) fn flags(&self) -> NodeFlags {
+        flags::of(&self.cx, &self.state, self.policy.election.stance(&self.cx), self.services.has_taint())
     }
 }

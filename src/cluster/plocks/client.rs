@@ -5,7 +5,7 @@ use heapless::Vec;
 
 use super::REPEAT_MS;
 use super::table::{Entry, Full, Table};
-use crate::base::limits::{PLOCK_ENTRIES_MAX, PLOCK_OPS_MAX, SPACES_MAX};
+use crate::base::limits::{LOCKSPACES_MAX, PLOCK_ENTRIES_MAX, PLOCK_OPS_MAX};
 use crate::base::{
     Incarnation, NodeId, PLOCK_ITEMS, Plock, PlockAnswer, PlockItem, PlockRequest, PlockResult, Term, View,
 };
@@ -63,7 +63,7 @@ pub struct Client {
     held: Table<PLOCK_ENTRIES_MAX>,
     refusals: u32,
     /// Lockspaces that this node has left without the server knowing yet.
-    left_spaces: Vec<u32, SPACES_MAX>,
+    left_lockspaces: Vec<u32, LOCKSPACES_MAX>,
     /// If a signal interrupts a wait for a lock, the kernel reports that by an unlock with `closes`. Kernels before Linux
     /// 6.6 do so; newer ones send `Cancel`.
     pub closes_interrupt: bool,
@@ -79,7 +79,7 @@ impl Client {
             number: 0,
             held: Table::new(),
             refusals: 0,
-            left_spaces: Vec::new(),
+            left_lockspaces: Vec::new(),
             closes_interrupt: false,
         }
     }
@@ -134,13 +134,13 @@ impl Client {
     }
 
     /// The kernel has left a lockspace, and has dropped all its locks and requests.
-    pub fn leave_space(&mut self, space: u32) {
+    pub fn leave_lockspace(&mut self, space: u32) {
         self.forget(|lock| lock.space == space);
         self.ops.retain(|op| op.lock.space != space);
-        if !self.left_spaces.contains(&space) {
-            // Full only if `SPACES_MAX` other lockspaces were left since the last batch. Then the server keeps the
+        if !self.left_lockspaces.contains(&space) {
+            // Full only if `LOCKSPACES_MAX` other lockspaces were left since the last batch. Then the server keeps the
             // locks of this one until its term ends.
-            let _ = self.left_spaces.push(space);
+            let _ = self.left_lockspaces.push(space);
         }
     }
 
@@ -205,7 +205,7 @@ impl Client {
     /// Begins a session with the server of a new term.
     fn begin(&mut self, now_ms: u64, server: NodeId, term: Term) {
         // A new server knows neither the lockspaces that were left nor the outstanding requests.
-        self.left_spaces.clear();
+        self.left_lockspaces.clear();
         self.ops.iter_mut().for_each(|op| op.sent = false);
         self.session = Some(Session {
             server,
@@ -278,7 +278,7 @@ impl Client {
     /// Builds the next batch if the last one was acknowledged. A session begins with the locks that are held, followed
     /// by `Ready`. After that come the lockspaces that were left, and the requests.
     fn compose(&mut self, now_ms: u64) {
-        let Client { session: Some(session), held, ops, left_spaces, .. } = self else { return };
+        let Client { session: Some(session), held, ops, left_lockspaces, .. } = self else { return };
         if session.items.is_some() {
             return;
         }
@@ -292,7 +292,7 @@ impl Client {
             session.ready_sent = items.push(PlockItem::Ready).is_ok();
         } else if session.ready {
             while !items.is_full()
-                && let Some(space) = left_spaces.pop()
+                && let Some(space) = left_lockspaces.pop()
             {
                 let _ = items.push(PlockItem::Leaves(space));
             }

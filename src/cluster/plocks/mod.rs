@@ -13,7 +13,7 @@
 //!
 //! - A node takes answers only from the coordinator of the view that it follows. So once it has reported its locks to
 //!   one coordinator, no earlier one can grant it more.
-//! - A coordinator serves only while its view is released. So all nodes outside the view are proven fenced.
+//! - A coordinator serves only while its view is active. So all nodes outside the view are proven fenced.
 
 mod client;
 mod server;
@@ -55,7 +55,7 @@ impl Plocks {
         }
     }
 
-    /// Follows the committed view; `None` if this node is not a member. `active`: the view is released and quorate.
+    /// Follows the committed view; `None` if this node is not a member. `active`: the view is active and quorate.
     pub fn follow(&mut self, now_ms: u64, incarnation: Incarnation, view: Option<&View>, active: bool) {
         if (self.incarnation, self.view.as_ref(), self.active) == (incarnation, view, active) {
             return;

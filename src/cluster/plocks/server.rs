@@ -49,7 +49,7 @@ struct Member {
 pub struct Server {
     /// The term in which this node is the coordinator; `None` if another node is.
     term: Option<Term>,
-    /// The view is released and quorate.
+    /// The view is active and quorate.
     active: bool,
     members: [Option<Member>; NODES_MAX],
     table: Table<PLOCK_ENTRIES_MAX>,
@@ -105,7 +105,7 @@ impl Server {
         }
     }
 
-    /// Follows a view of which this node is the coordinator. `active`: the view is quorate and released, so nodes
+    /// Follows a view of which this node is the coordinator. `active`: the view is quorate and active, so nodes
     /// outside it cannot write any more.
     pub fn follow(&mut self, now_ms: u64, view: &View, active: bool) {
         if self.term != Some(view.id.term) {
@@ -121,7 +121,7 @@ impl Server {
                 continue;
             }
             if place.is_some() {
-                // The locks of a former member are void once the view is released, and no request is served before
+                // The locks of a former member are void once the view is active, and no request is served before
                 // that.
                 self.table.retain(|entry| entry.node != node);
                 self.waiters.retain(|waiter| waiter.node != node);

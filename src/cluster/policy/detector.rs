@@ -1,7 +1,7 @@
 //! The failure detector: how long a silent peer still counts as alive (docs/timing.md).
 //!
-//! A peer is alive while it is heard and echoes this node's heartbeats. The configured standstill is always forgiven. A
-//! peer gets longer if it has announced a pause or was seen to need it, but only while it really stands still: the two
+//! A peer is alive while it is heard and echoes this node's heartbeats. The configured pause is always tolerated. A
+//! peer gets longer if it has announced a pause or was seen to need it, but only while it really is paused: the two
 //! sides of a partition must lose each other at about the same time.
 
 use super::requests::Requests;
@@ -11,17 +11,17 @@ use crate::base::{NodeId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::peers::Echo;
-use crate::cluster::status::Forgiven;
+use crate::cluster::status::Tolerance;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::config::defaults::FORGIVE_MS;
+use crate::config::defaults::MAX_PAUSE_MS;
 
 /// The longest pause that can be announced.
 pub const PAUSE_MS_MAX: u32 = 600_000;
 /// Time that nodes may need to hear each other again once the network works. After some seconds of silence Linux has
 /// dropped their MAC addresses from its ARP cache, and asks for them once a second (`retrans_time_ms` of arp(7)).
 pub(super) const RETURN_MS: u64 = 3_000;
-/// Until it has watched its peers for this long, a node with `forgive_max_ms` forgives at least the default.
+/// Until it has watched its peers for this long, a node with `max_learned_pause_ms` tolerates at least the default.
 const LEARNING_MS: u64 = 3_600_000;
 
 /// The signs of life of one peer.
@@ -35,11 +35,11 @@ struct Watch {
     /// The times between its frames. They show an admin how close it has come to its eviction.
     silences: LastHour,
     /// Those silences in which it did not write to the quorum disk either.
-    standstills: LastTwoDays,
-    /// It has announced that it may stand still until then.
+    pauses: LastTwoDays,
+    /// It has announced that it may be paused until then.
     pause_until_ms: u64,
-    /// When it was last seen in a standstill that is announced or learned.
-    excused_ms: u64,
+    /// When it was last seen in a pause that is announced or learned.
+    paused_ms: u64,
     /// The first and the last of a series of signs that it runs although its echo is overdue.
     running_ms: Option<(u64, u64)>,
     /// Since its last frame, a view or an operator has evicted it. It gets no extra time for a pause then.
@@ -51,28 +51,28 @@ impl Watch {
         echoed_ms: None,
         heard_ms: None,
         silences: LastHour::NONE,
-        standstills: LastTwoDays::NONE,
+        pauses: LastTwoDays::NONE,
         pause_until_ms: 0,
-        excused_ms: 0,
+        paused_ms: 0,
         running_ms: None,
         given_up: false,
     };
 
     /// The last moment at which the peer counts as heard unless another frame arrives.
     fn heard_until_ms(&self, cx: &Cx) -> Option<u64> {
-        Some((self.heard_ms? + cx.settings.timing.silence_ms()).max(self.excused_until_ms(cx)))
+        Some((self.heard_ms? + cx.settings.timing.silence_ms()).max(self.tolerated_until_ms(cx)))
     }
 
     /// The last moment at which it counts as alive unless it is heard again, and echoes a newer heartbeat.
     fn alive_until_ms(&self, cx: &Cx) -> Option<u64> {
-        let echoed_until_ms = (self.echoed_ms? + cx.suspect_ms()).max(self.excused_until_ms(cx));
+        let echoed_until_ms = (self.echoed_ms? + cx.suspect_ms()).max(self.tolerated_until_ms(cx));
         Some(self.heard_until_ms(cx)?.min(echoed_until_ms))
     }
 
-    /// The end of the longer standstill that it is forgiven; 0 if it has none.
-    fn excused_until_ms(&self, cx: &Cx) -> u64 {
+    /// The end of the longer pause that it is tolerated; 0 if it has none.
+    fn tolerated_until_ms(&self, cx: &Cx) -> u64 {
         let learned_until_ms = match (self.learned(cx), self.echoed_ms) {
-            (Forgiven::Learning(ms) | Forgiven::Learned(ms), Some(echoed_ms)) => echoed_ms + ms,
+            (Tolerance::Learning(ms) | Tolerance::Learned(ms), Some(echoed_ms)) => echoed_ms + ms,
             _ => 0,
         };
         let until_ms = learned_until_ms.max(self.pause_until_ms);
@@ -80,7 +80,7 @@ impl Watch {
             return 0;
         }
         let until_ms = until_ms + cx.settings.timing.echo_lag_ms();
-        // The usual limits have expired during the standstill, and the network may return later than the machine.
+        // The usual limits have expired during the pause, and the network may return later than the machine.
         let resumed_ms = self.resumed_ms(cx).filter(|at_ms| *at_ms <= until_ms);
         let reconnected_ms = resumed_ms.map_or(0, |at_ms| at_ms + cx.suspect_ms().max(RETURN_MS));
         if self.runs_unheard(cx) { reconnected_ms } else { until_ms.max(reconnected_ms) }
@@ -97,20 +97,20 @@ impl Watch {
         self.running_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= cx.settings.timing.echo_lag_ms())
     }
 
-    fn learned(&self, cx: &Cx) -> Forgiven {
+    fn learned(&self, cx: &Cx) -> Tolerance {
         let timing = &cx.settings.timing;
-        let Some(most_ms) = timing.forgive_max_ms.map(u64::from) else { return Forgiven::AsConfigured };
-        let needed_ms = most_ms.min(2 * self.standstills.longest_ms(cx.now_ms));
-        let at_first_ms = if cx.waited_ms() < LEARNING_MS { most_ms.min(FORGIVE_MS.into()) } else { 0 };
+        let Some(most_ms) = timing.max_learned_pause_ms.map(u64::from) else { return Tolerance::AsConfigured };
+        let needed_ms = most_ms.min(2 * self.pauses.longest_ms(cx.now_ms));
+        let at_first_ms = if cx.waited_ms() < LEARNING_MS { most_ms.min(MAX_PAUSE_MS.into()) } else { 0 };
         match needed_ms.max(at_first_ms) {
-            ms if ms <= timing.standstill_ms() => Forgiven::AsConfigured,
-            ms if ms == needed_ms => Forgiven::Learned(ms),
-            ms => Forgiven::Learning(ms),
+            ms if ms <= timing.tolerated_pause_ms() => Tolerance::AsConfigured,
+            ms if ms == needed_ms => Tolerance::Learned(ms),
+            ms => Tolerance::Learning(ms),
         }
     }
 }
 
-/// For this long after a peer's last echo, its frames and its slot may still date from before a standstill.
+/// For this long after a peer's last echo, its frames and its slot may still date from before a pause.
 fn sign_lag_ms(cx: &Cx) -> u64 {
     cx.settings.timing.echo_lag_ms() / 2 + 2 * cx.disk_interval_ms()
 }
@@ -136,20 +136,20 @@ impl Detector {
 
     // ---- verdicts ---------------------------------------------------------------------------------------------------
 
-    /// Is this peer alive now? Also notes that it stands still and is excused for it: no wait for its answer may expire
+    /// Is this peer alive now? Also notes that it is paused and that this is tolerated: no wait for its answer may expire
     /// meanwhile.
     pub fn poll(&mut self, cx: &Cx, state: &State, requests: &Requests, node: NodeId) -> bool {
         let watch = self.of_mut(node);
         // A request counts only while its sender is alive, so a silent leaver would be lost for its own request, and
         // alive again without it. Only its next frame takes this decision back.
         let incarnation = state.peers.of(node).incarnation;
-        let is_evicted = |view: &View| view.condemns(node, incarnation) || requests.evictions(cx, state).contains(node);
-        if watch.excused_until_ms(cx) > 0 && state.member.committed().is_some_and(is_evicted) {
+        let is_evicted = |view: &View| view.evicts(node, incarnation) || requests.evictions(cx, state).contains(node);
+        if watch.tolerated_until_ms(cx) > 0 && state.member.committed().is_some_and(is_evicted) {
             watch.given_up = true;
         }
         let is_overdue = watch.echoed_ms.is_some_and(|at_ms| cx.now_ms > at_ms + cx.settings.timing.echo_lag_ms());
-        if is_overdue && cx.now_ms <= watch.excused_until_ms(cx) {
-            watch.excused_ms = cx.now_ms;
+        if is_overdue && cx.now_ms <= watch.tolerated_until_ms(cx) {
+            watch.paused_ms = cx.now_ms;
         }
         watch.alive_until_ms(cx) >= Some(cx.now_ms)
     }
@@ -181,14 +181,14 @@ impl Detector {
         self.of(node).alive_until_ms(cx)
     }
 
-    /// For how long after its last echo a peer is excused; 0 if it is not.
-    pub(super) fn excused_for_ms(&self, cx: &Cx, node: NodeId) -> u64 {
-        self.of(node).excused_until_ms(cx).saturating_sub(self.echoed_ms(node).unwrap_or(0))
+    /// For how long after its last echo a peer is tolerated; 0 if it is not.
+    pub(super) fn tolerated_for_ms(&self, cx: &Cx, node: NodeId) -> u64 {
+        self.of(node).tolerated_until_ms(cx).saturating_sub(self.echoed_ms(node).unwrap_or(0))
     }
 
     /// For how long a peer has been able to answer a request that was sent at `since_ms`.
     pub(super) fn answer_overdue_ms(&self, cx: &Cx, node: NodeId, since_ms: u64) -> u64 {
-        cx.now_ms - since_ms.max(self.of(node).excused_ms)
+        cx.now_ms - since_ms.max(self.of(node).paused_ms)
     }
 
     /// When the link to this peer comes into doubt: after half the suspect time without an echo.
@@ -196,23 +196,23 @@ impl Detector {
         self.echoed_ms(node).unwrap_or(cx.started_ms) + cx.suspect_ms() / 2
     }
 
-    /// For `status`: the age of a peer's last echo, its longest silence in the last hour, and what it is forgiven.
-    pub fn report(&self, cx: &Cx, node: NodeId, now_ms: u64) -> (Option<u64>, u64, Forgiven) {
+    /// For `status`: the age of a peer's last echo, its longest silence in the last hour, and what it is tolerated.
+    pub fn report(&self, cx: &Cx, node: NodeId, now_ms: u64) -> (Option<u64>, u64, Tolerance) {
         let watch = self.of(node);
-        let forgiven = match watch.pause_until_ms.saturating_sub(cx.now_ms) {
-            0 if node == cx.me() => Forgiven::AsConfigured,
+        let tolerated = match watch.pause_until_ms.saturating_sub(cx.now_ms) {
+            0 if node == cx.me() => Tolerance::AsConfigured,
             0 => watch.learned(cx),
-            left_ms => Forgiven::Announced(left_ms),
+            left_ms => Tolerance::Announced(left_ms),
         };
-        (watch.echoed_ms.map(|at_ms| now_ms.saturating_sub(at_ms)), watch.silences.longest_ms(now_ms), forgiven)
+        (watch.echoed_ms.map(|at_ms| now_ms.saturating_sub(at_ms)), watch.silences.longest_ms(now_ms), tolerated)
     }
 
     // ---- signs of life ----------------------------------------------------------------------------------------------
 
     /// The peer has restarted. Only the record of its silences is kept.
     pub fn begin_session(&mut self, node: NodeId) {
-        let Watch { silences, standstills, .. } = *self.of(node);
-        *self.of_mut(node) = Watch { silences, standstills, ..Watch::UNKNOWN };
+        let Watch { silences, pauses, .. } = *self.of(node);
+        *self.of_mut(node) = Watch { silences, pauses, ..Watch::UNKNOWN };
     }
 
     /// Forgets a node that was removed from the configuration.
@@ -227,17 +227,18 @@ impl Detector {
         self.running(cx, node);
         let watch = self.of_mut(node);
         let before_ms = watch.heard_ms.unwrap_or(now_ms);
-        let stood_still = !watch.runs_unheard(cx) && watching_ms.is_some_and(|since_ms| since_ms <= before_ms);
+        let was_paused = !watch.runs_unheard(cx) && watching_ms.is_some_and(|since_ms| since_ms <= before_ms);
         (watch.heard_ms, watch.given_up) = (Some(now_ms), false);
         let (ms, limit_ms) = (now_ms.saturating_sub(before_ms), until_ms.unwrap_or(0).saturating_sub(before_ms));
         // A lost peer has its own events.
         if watch.silences.record(now_ms, ms, timing.silence_ms() / 2) && state.peers.is_alive(node) {
             step.trace(Trace::Silent { node, ms, limit_ms });
         }
-        // A standstill that could never be forgiven is no reason to wait longer for a dead node.
-        let forgivable = timing.forgive_max_ms.is_some_and(|most_ms| ms <= u64::from(most_ms + timing.heartbeat_ms));
-        if stood_still && forgivable && watch.pause_until_ms <= before_ms {
-            watch.standstills.record(now_ms, ms, u64::MAX);
+        // A pause that could never be tolerated is no reason to wait longer for a dead node.
+        let tolerable =
+            timing.max_learned_pause_ms.is_some_and(|most_ms| ms <= u64::from(most_ms + timing.heartbeat_ms));
+        if was_paused && tolerable && watch.pause_until_ms <= before_ms {
+            watch.pauses.record(now_ms, ms, u64::MAX);
         }
     }
 
@@ -279,7 +280,7 @@ impl Detector {
 
     /// Discounts a local stall of `ms` from the peers' silence. Hosts pause VMs one after another, so this stall and
     /// the next VM's would otherwise add up.
-    pub fn stood_still(&mut self, state: &State, ms: u64) {
+    pub fn discount_stall(&mut self, state: &State, ms: u64) {
         for node in state.peers.alive().iter() {
             let watch = self.of_mut(node);
             watch.echoed_ms = watch.echoed_ms.map(|at_ms| at_ms + ms);
@@ -287,7 +288,7 @@ impl Detector {
     }
 
     /// Discounts a time in which this node may have missed frames.
-    pub fn was_deaf(&mut self, ms: u64) {
+    pub fn discount_missed_frames(&mut self, ms: u64) {
         self.watches.iter_mut().flat_map(|watch| &mut watch.heard_ms).for_each(|at_ms| *at_ms += ms);
     }
 

@@ -6,13 +6,13 @@
 use super::{Policy, outage, partition};
 use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
-use crate::cluster::rules::standing::Stance;
-use crate::cluster::rules::{aborts, paxos, quorum, register, standing};
+use crate::cluster::rules::flags::Stance;
+use crate::cluster::rules::{aborts, flags, paxos, quorum, register};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::state::proposer::Tally;
 use crate::cluster::step::Step;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
 /// Cap on the exponent of the randomized exponential back-off after a failed term.
 const DOUBLINGS_MAX: u8 = 3;
@@ -117,10 +117,9 @@ pub fn living_coordinator(cx: &Cx, state: &State, policy: &Policy) -> Option<Nod
         let leads = state.proposer.leading().is_some_and(|leading| leading.term() == view.id.term);
         return (leads && quorum::is_quorate(cx, state)).then_some(coordinator);
     }
-    let standing = state.peers.of(coordinator).standing();
+    let flags = state.peers.of(coordinator).flags();
     let present = policy.detector.is_heard(cx, coordinator) && state.peers.is_member_of(cx, view, coordinator);
-    (present && standing.contains(Standing::QUORATE) && !standing.contains(Standing::CANNOT_FENCE))
-        .then_some(coordinator)
+    (present && flags.contains(NodeFlags::QUORATE) && !flags.contains(NodeFlags::CANNOT_FENCE)).then_some(coordinator)
 }
 
 /// Does this node follow a live coordinator other than `from`? If so, it rejects a takeover by `from`.
@@ -145,7 +144,7 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
     let Some(rank) = rank(cx, state, policy) else { return false };
     // After an outage the turns begin when the missing nodes have had their grace period. Otherwise the whole partition
     // would propose at once. So a node has to track the outage even before its turn.
-    let isolated = policy.outage.poll_isolation(cx, state, &policy.detector, since_ms);
+    let isolated = policy.outage.poll_hold_down(cx, state, &policy.detector, since_ms);
     let Policy { outage, election, detector, .. } = &*policy;
     let outage_end_ms = if outage::misses_members(state) { outage.grace_until_ms(cx) } else { outage.grace_from_ms() };
     let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, evictions));
@@ -154,7 +153,7 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
         && !isolated
         && is_worth_proposing(cx, state, policy, since_ms)
         && !outage.expects_more_losses(cx, state, detector, since_ms)
-        && !partition::must_give_head_start(cx, state, outage, since_ms, step)
+        && !partition::must_delay_fencing(cx, state, outage, since_ms, step)
 }
 
 /// Is the coordinator heard although it does not report quorum? Then it gets one more suspect time to regain it, unless
@@ -183,23 +182,23 @@ fn is_worth_proposing(cx: &Cx, state: &State, policy: &Policy, since_ms: u64) ->
 
 /// The number of nodes that may propose before this one. Registered warm nodes with working paths to the disks come
 /// first, then other warm ones, then cold ones, then nodes with a broken path, and last those that cannot fence. Ids
-/// decide within each group. `None` if the committed view condemns this incarnation.
+/// decide within each group. `None` if the committed view evicts this incarnation.
 fn rank(cx: &Cx, state: &State, policy: &Policy) -> Option<u64> {
-    if state.member.committed().is_some_and(|view| view.condemns(cx.me(), cx.incarnation)) {
+    if state.member.committed().is_some_and(|view| view.evicts(cx.me(), cx.incarnation)) {
         return None;
     }
-    let group = |standing: Standing| {
-        let paths = standing.contains(Standing::DATA_OK) && (!cx.has_qdisk() || standing.contains(Standing::QDISK_OK));
-        match (standing.contains(Standing::WARM), standing.contains(Standing::REGISTERED)) {
-            _ if standing.contains(Standing::CANNOT_FENCE) => 4,
+    let group = |flags: NodeFlags| {
+        let paths = flags.contains(NodeFlags::DATA_OK) && (!cx.has_qdisk() || flags.contains(NodeFlags::QDISK_OK));
+        match (flags.contains(NodeFlags::WARM), flags.contains(NodeFlags::REGISTERED)) {
+            _ if flags.contains(NodeFlags::CANNOT_FENCE) => 4,
             _ if !paths => 3,
             (false, _) => 2,
             (true, false) => 1,
             (true, true) => 0,
         }
     };
-    let mine = (group(standing::of(cx, state, policy.election.stance(cx), false)), cx.me());
-    let before = state.peers.alive().iter().filter(|peer| (group(state.peers.of(*peer).standing()), *peer) < mine);
+    let mine = (group(flags::of(cx, state, policy.election.stance(cx), false)), cx.me());
+    let before = state.peers.alive().iter().filter(|peer| (group(state.peers.of(*peer).flags()), *peer) < mine);
     Some(before.count() as u64)
 }
 
@@ -212,7 +211,7 @@ fn waits_for_others(cx: &Cx, state: &State) -> bool {
     let incomplete = !cx.others().is_subset(alive) && cx.waited_ms() < wait_ms;
     // Nodes with a working quorum disk rank higher. Until all have finished their first cycle on it, several nodes
     // would each rank themselves first.
-    let has_qdisk = |node: NodeId| peers.of(node).standing().contains(Standing::QDISK_OK);
+    let has_qdisk = |node: NodeId| peers.of(node).flags().contains(NodeFlags::QDISK_OK);
     let ranked = !cx.has_qdisk() || (state.qdisk.is_usable(cx) && alive.iter().all(has_qdisk));
     // A peer refuses a proposer that it does not hear yet, and the next attempt takes a heartbeat.
     let hears_us = |node| peers.of(node).heartbeat.is_some_and(|last| last.hears.contains(cx.me()));
@@ -233,11 +232,11 @@ pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &
     let Policy { outage, election, detector, .. } = policy;
     let since_ms = *election.split_since_ms.get_or_insert(cx.now_ms);
     // Call this first: it records the end of the network outage, from which the other waits are measured.
-    let isolated = outage.poll_isolation(cx, state, detector, since_ms);
+    let isolated = outage.poll_hold_down(cx, state, detector, since_ms);
     if !isolated && outage.expects_more_losses(cx, state, detector, since_ms) {
         return false;
     }
-    let waits = isolated || partition::must_give_head_start(cx, state, outage, since_ms, step);
+    let waits = isolated || partition::must_delay_fencing(cx, state, outage, since_ms, step);
     election.delay_evictions(waits, step);
     !waits
 }
@@ -247,10 +246,10 @@ pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &
 /// For how long the living peers that have not promised have been able to, beyond the time that they get. A member that
 /// does not promise is evicted, so that is the full suspect time for which it may stay silent.
 fn promises_overdue_ms(cx: &Cx, state: &State, policy: &Policy, tally: &Tally) -> Option<u64> {
-    let unanswered = state.peers.alive().without(tally.ballot.nodes());
+    let unanswered = state.peers.alive().without(tally.votes.nodes());
     let waited_ms = unanswered.iter().map(|node| policy.detector.answer_overdue_ms(cx, node, tally.since_ms)).min();
-    let patience_ms = cx.suspect_ms() + state.qdisk.slot_lag_ms(cx);
-    waited_ms.unwrap_or(cx.now_ms - tally.since_ms).checked_sub(patience_ms)
+    let delay_ms = cx.suspect_ms() + state.qdisk.slot_lag_ms(cx);
+    waited_ms.unwrap_or(cx.now_ms - tally.since_ms).checked_sub(delay_ms)
 }
 
 /// Should this node go on with the promises that it has, if they are a quorum? `tally` has that of the quorum disk too.
@@ -258,10 +257,10 @@ pub fn has_enough_promises(cx: &Cx, state: &State, policy: &mut Policy, tally: &
     // The missing nodes may have turned out to be the stronger partition, or the network may have failed since.
     let since_ms = policy.election.leaderless_since_ms.unwrap_or(tally.since_ms);
     let may_go_on_without = promises_overdue_ms(cx, state, policy, tally).is_some()
-        && !partition::must_give_head_start(cx, state, &policy.outage, since_ms, step);
-    let isolated = policy.outage.poll_isolation(cx, state, &policy.detector, since_ms);
-    let qdisk_answered = tally.ballot.qdisk || !quorum::may_claim_qdisk(cx, state);
-    let all_promised = qdisk_answered && state.peers.alive().is_subset(tally.ballot.nodes());
+        && !partition::must_delay_fencing(cx, state, &policy.outage, since_ms, step);
+    let isolated = policy.outage.poll_hold_down(cx, state, &policy.detector, since_ms);
+    let qdisk_answered = tally.votes.qdisk || !quorum::may_claim_qdisk(cx, state);
+    let all_promised = qdisk_answered && state.peers.alive().is_subset(tally.votes.nodes());
     !isolated && (all_promised || may_go_on_without)
 }
 
@@ -277,19 +276,19 @@ pub fn gives_up_proposal(cx: &Cx, state: &State, tally: &Tally) -> bool {
 
 /// Should another node try to fence the victims of this view?
 pub fn gives_up_fencing(cx: &Cx, state: &State, view: &View) -> bool {
-    let Some(release) = state.proposer.release() else { return false };
+    let Some(activation) = state.proposer.activation() else { return false };
     // A target gives up all frozen victims at about the same time, so their waits do not add up.
     let abort_ms = state.disks.iter().filter_map(DataDisk::slow_abort).map(|slow| u64::from(slow.within_ms)).max();
-    let since_ms = release.since_ms().max(state.disks.drain_end_ms(cx));
+    let since_ms = activation.since_ms().max(state.disks.drain_end_ms(cx));
     // No successor could prove a lost abort either, and it would lose the proofs that this node has.
     let late = cx.now_ms > since_ms + cx.fence_timeout_ms() + abort_ms.unwrap_or(0)
         && aborts::unprovable(state, view).is_empty();
-    (late || others_reach_the_disks(cx, state, view)) && !release.was_proven()
+    (late || others_reach_the_disks(cx, state, view)) && !activation.was_proven()
 }
 
 /// Has this node lost a data disk, while another member reaches all of them? That member can fence at once.
 fn others_reach_the_disks(cx: &Cx, state: &State, view: &View) -> bool {
-    let able = Standing::WARM | Standing::REGISTERED | Standing::DATA_OK;
+    let able = NodeFlags::WARM | NodeFlags::REGISTERED | NodeFlags::DATA_OK;
     state.disks.iter().any(|disk| disk.is_unreachable(cx))
-        && view.members.intersection(state.peers.alive()).iter().any(|it| state.peers.of(it).standing().contains(able))
+        && view.members.intersection(state.peers.alive()).iter().any(|it| state.peers.of(it).flags().contains(able))
 }

@@ -31,7 +31,7 @@ pub fn kept_out_ms(cx: &Cx, state: &State, node: NodeId) -> u64 {
 fn failed_alone(cx: &Cx, departures: &[Departure], gone: &Departure) -> bool {
     let lost_with_it = |other: &Departure| other.view == gone.view && other.node != gone.node;
     gone.reason == DepartureReason::Lost
-        && !gone.forgiven
+        && !gone.tolerated
         && cx.now_ms < gone.since_ms + REMEMBERED_MS
         && !departures.iter().any(lost_with_it)
 }
@@ -52,9 +52,11 @@ mod tests {
             let cx = Cx { now_ms: age_s * 1000, ..Cx::of_test(3) };
             let mut state = State::new(&cx);
             state.peers.set_alive(id(2), true, cx.now_ms);
-            for (epoch, node) in (0..failures).flat_map(|epoch| (2..2 + lost).map(move |node| (epoch, id(node)))) {
+            for (sequence, node) in
+                (0..failures).flat_map(|sequence| (2..2 + lost).map(move |node| (sequence, id(node))))
+            {
                 let gone = EvictionRequest { node, incarnation: Incarnation(1) };
-                state.departures.record(gone, ViewId { epoch, ..ViewId::ZERO }, DepartureReason::Lost, 0);
+                state.departures.record(gone, ViewId { sequence, ..ViewId::ZERO }, DepartureReason::Lost, 0);
             }
             assert_eq!(kept_out_ms(&cx, &state, id(2)), wait_s * 1000, "{row:?}");
         }

@@ -15,7 +15,7 @@ pub struct Heartbeats {
     next_ms: u64,
     /// When `take_reminders` last named any peer.
     reminded_ms: u64,
-    /// This node may stand still until then.
+    /// This node may be paused until then.
     pause_until_ms: u64,
     /// The latest end of any pause that this node has announced, even if it was cancelled.
     announced_until_ms: u64,
@@ -68,7 +68,7 @@ impl Heartbeats {
 
     // ---- pauses -----------------------------------------------------------------------------------------------------
 
-    /// This node may stand still within the next `ms`. Replaces an earlier announcement.
+    /// This node may be paused within the next `ms`. Replaces an earlier announcement.
     pub fn announce_pause(&mut self, cx: &Cx, ms: u32) {
         self.pause_until_ms = cx.now_ms + u64::from(ms);
         self.announced_until_ms = self.announced_until_ms.max(self.pause_until_ms);
@@ -91,7 +91,7 @@ impl Heartbeats {
     fn reminder_ms(&self, cx: &Cx, detector: &Detector, node: NodeId) -> Option<u64> {
         let timing = &cx.settings.timing;
         let echoed_ms = detector.echoed_ms(node)?;
-        let at_ms = (echoed_ms + timing.standstill_ms()).max(self.reminded_ms + timing.jitter_ms() / 2);
+        let at_ms = (echoed_ms + timing.tolerated_pause_ms()).max(self.reminded_ms + timing.jitter_ms() / 2);
         (at_ms <= echoed_ms + timing.suspect_ms()).then_some(at_ms)
     }
 

@@ -3,7 +3,7 @@
 //! A switch that restarts disconnects all nodes at the same moment, and with the quorum disk's votes a single node may
 //! have quorum. So before a node evicts others that still write to the quorum disk, it checks its own network: the
 //! heuristics must have passed since the silence began. A partition with fewer votes than the silent nodes also waits
-//! for `ISOLATION_MS`.
+//! for `HOLD_DOWN_MS`.
 //!
 //! With the default timing, for a node that hears nobody:
 //!
@@ -11,8 +11,8 @@
 //!  0 s    the switch goes silent
 //!  2.1 s  half the suspect time: the heuristics run at once
 //!  3.3 s  the peers are lost; if their slots have stopped changing too, they are evicted
-//! 18.3 s  `ISOLATION_MS` is over, and the grace period begins
-//! 22.5 s  they are evicted if the heuristics have passed, after a head start for any stronger partition
+//! 18.3 s  `HOLD_DOWN_MS` is over, and the grace period begins
+//! 22.5 s  they are evicted if the heuristics have passed, after a fencing delay in favour of any stronger partition
 //! ```
 
 use super::detector::{Detector, RETURN_MS};
@@ -20,11 +20,11 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::rules::quorum;
 use crate::cluster::state::State;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
 /// The time that other nodes get to recover from a fault that they may share with this one: a silent network, or lost
 /// paths to the quorum disk. Most such outages are shorter.
-pub const ISOLATION_MS: u64 = 15_000;
+pub const HOLD_DOWN_MS: u64 = 15_000;
 
 /// The last outages of this node's network and of its paths to the quorum disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
@@ -57,7 +57,7 @@ impl Outage {
             }
         } else if self.usable_since_ms.take().is_some() {
             // If the disk fails again soon after it first recovered, that is the same outage.
-            let bounces = self.first_return_ms.is_some_and(|back_ms| cx.now_ms < back_ms + ISOLATION_MS);
+            let bounces = self.first_return_ms.is_some_and(|back_ms| cx.now_ms < back_ms + HOLD_DOWN_MS);
             if !bounces {
                 (self.outage_since_ms, self.first_return_ms) = (state.qdisk.last_good_ms(), None);
             }
@@ -106,12 +106,12 @@ impl Outage {
     }
 
     /// Nodes that write to the quorum disk but are not heard on the network. After an outage of the disk, nodes regain
-    /// access one by one. So nodes that wrote before the outage are included for `ISOLATION_MS` after its end.
+    /// access one by one. So nodes that wrote before the outage are included for `HOLD_DOWN_MS` after its end.
     pub fn alive_on_disk_only(&self, cx: &Cx, state: &State) -> NodeSet {
         // A stall of this length does not cause an eviction, so a slot up to this old counts as alive.
-        let (slots, alive_ms) = (state.qdisk.slots(), cx.fresh_ms().max(cx.settings.timing.standstill_ms()));
+        let (slots, alive_ms) = (state.qdisk.slots(), cx.fresh_ms().max(cx.settings.timing.tolerated_pause_ms()));
         let fresh = slots.fresh(cx.now_ms, alive_ms);
-        let back_ms = self.usable_since_ms.filter(|back_ms| cx.now_ms < back_ms + ISOLATION_MS);
+        let back_ms = self.usable_since_ms.filter(|back_ms| cx.now_ms < back_ms + HOLD_DOWN_MS);
         let not_back = back_ms.zip(self.outage_since_ms).map_or(NodeSet::EMPTY, |(back_ms, away_ms)| {
             // The first read after the outage may show writes from before it, and does not count.
             let seen_since = slots.fresh(cx.now_ms, (cx.now_ms - back_ms).saturating_sub(1));
@@ -137,8 +137,8 @@ impl Outage {
     ///
     /// A fault of the whole network leaves no majority of the nodes connected, so a majority never waits. A smaller
     /// partition waits until its heuristics have passed since the silence began. If the silent nodes have more votes
-    /// than the partition, it also waits for `ISOLATION_MS`. Silent nodes whose own heuristics fail are not counted.
-    pub(super) fn poll_isolation(&mut self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {
+    /// than the partition, it also waits for `HOLD_DOWN_MS`. Silent nodes whose own heuristics fail are not counted.
+    pub(super) fn poll_hold_down(&mut self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {
         if !state.qdisk.is_usable(cx) || quorum::is_quorum_without_qdisk(cx, state) {
             return false;
         }
@@ -146,9 +146,9 @@ impl Outage {
         let doubted_ms = || silent.iter().map(|node| detector.doubted_at_ms(cx, node));
         let unconfirmed = cx.needs_heuristics() && doubted_ms().any(|at_ms| cx.score.passed_ms <= Some(at_ms));
         let has_network =
-            |node: &NodeId| state.qdisk.slots().standing_of(*node).is_some_and(|it| !it.contains(Standing::UNANSWERED));
+            |node: &NodeId| state.qdisk.slots().flags_of(*node).is_some_and(|it| !it.contains(NodeFlags::UNANSWERED));
         let silent_votes = cx.votes(silent.iter().filter(has_network).collect(), false);
-        let outvoted = silent_votes > cx.votes(state.peers.hears(), false) && cx.now_ms < since_ms + ISOLATION_MS;
+        let outvoted = silent_votes > cx.votes(state.peers.hears(), false) && cx.now_ms < since_ms + HOLD_DOWN_MS;
         if outvoted {
             self.grace_from_ms = Some(cx.now_ms);
         }
@@ -156,25 +156,25 @@ impl Outage {
     }
 
     /// Did a peer that was doubted at this time go silent in an outage that this node had too, and from which this node
-    /// recovered less than `ISOLATION_MS` ago? A switch enables its ports one after the other.
+    /// recovered less than `HOLD_DOWN_MS` ago? A switch enables its ports one after the other.
     fn may_still_recover(&self, cx: &Cx, state: &State, doubted_ms: u64) -> bool {
         let Some((began_ms, ended_ms)) = self.long_break_ms else { return false };
         // A heuristic or a disk command needs some time to fail, so the peer may have been doubted first.
         let same_outage = (began_ms.saturating_sub(cx.suspect_ms())..ended_ms).contains(&doubted_ms);
-        state.member.is_warm() && same_outage && cx.now_ms < ended_ms + ISOLATION_MS
+        state.member.is_warm() && same_outage && cx.now_ms < ended_ms + HOLD_DOWN_MS
     }
 
     /// Does the quorum disk show a node with an open gate that this starting partition does not hear? Such a node must
     /// not be evicted, because a node that starts loses nothing by waiting. If it has no quorum, the wait ends after
-    /// `ISOLATION_MS`, counted from when this node can claim the quorum disk's votes.
+    /// `HOLD_DOWN_MS`, counted from when this node can claim the quorum disk's votes.
     pub(super) fn running_node_is_unheard(&self, cx: &Cx, state: &State, since_ms: u64) -> bool {
-        let is_recent = cx.now_ms < since_ms.max(self.claimable_since_ms.unwrap_or(0)) + ISOLATION_MS;
+        let is_recent = cx.now_ms < since_ms.max(self.claimable_since_ms.unwrap_or(0)) + HOLD_DOWN_MS;
         let any_is_warm = state.member.is_warm() || state.peers.alive().iter().any(|it| state.peers.of(it).is_warm());
-        let runs = |it: Standing| it.contains(Standing::GATE_OPEN) && (it.contains(Standing::QUORATE) || is_recent);
+        let runs = |it: NodeFlags| it.contains(NodeFlags::GATE_OPEN) && (it.contains(NodeFlags::QUORATE) || is_recent);
         let unheard = || self.alive_on_disk_only(cx, state).iter();
         !any_is_warm
             && state.qdisk.is_usable(cx)
-            && unheard().any(|node| state.qdisk.slots().standing_of(node).is_some_and(runs))
+            && unheard().any(|node| state.qdisk.slots().flags_of(node).is_some_and(runs))
     }
 
     /// Must an eviction wait, because more peers may be lost soon? `since_ms`: when the first one was.
@@ -182,14 +182,14 @@ impl Outage {
     /// A partition cuts off all remote nodes at once, but their timeouts expire up to two heartbeats apart. If this
     /// node acted on the first, it would count the rest as its own side, mistake that side for the stronger one, and
     /// evict working nodes. So it waits while any live peer has been silent for half the suspect time. Packet loss can
-    /// look the same, so the wait is capped at one suspect time, or the longer standstill that the peer is forgiven.
+    /// look the same, so the wait is capped at one suspect time, or the longer pause that the peer is tolerated.
     ///
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {
         if misses_members(state) && cx.now_ms < self.grace_until_ms(cx) {
             return true;
         }
-        let is_awaited = |node| cx.now_ms < since_ms + cx.suspect_ms().max(detector.excused_for_ms(cx, node));
+        let is_awaited = |node| cx.now_ms < since_ms + cx.suspect_ms().max(detector.tolerated_for_ms(cx, node));
         state.peers.alive().iter().any(|node| !detector.is_punctual(cx, node) && is_awaited(node))
     }
 }
@@ -200,8 +200,8 @@ pub(super) fn misses_members(state: &State) -> bool {
 }
 
 /// When this node last began to doubt the network to a peer. The agent then runs the heuristics at once, to learn
-/// whether this node's own network works. `None` if that was more than `ISOLATION_MS` ago: the regular runs suffice.
+/// whether this node's own network works. `None` if that was more than `HOLD_DOWN_MS` ago: the regular runs suffice.
 pub fn doubts_since_ms(cx: &Cx, detector: &Detector) -> Option<u64> {
-    let is_recent = |at_ms: &u64| (*at_ms..at_ms + ISOLATION_MS).contains(&cx.now_ms);
+    let is_recent = |at_ms: &u64| (*at_ms..at_ms + HOLD_DOWN_MS).contains(&cx.now_ms);
     cx.others().iter().map(|node| detector.doubted_at_ms(cx, node)).filter(is_recent).max()
 }

@@ -6,10 +6,10 @@ use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
 /// For this many disk intervals a weaker partition waits for a stronger one to evict it.
-const HEAD_START_INTERVALS: u64 = 4;
+const FENCING_DELAY_INTERVALS: u64 = 4;
 
 /// Strength of a partition. The votes are compared first, then which side has the present coordinator, then the lowest
 /// id.
@@ -20,16 +20,10 @@ struct Strength {
     lowest: core::cmp::Reverse<u8>,
 }
 
-/// Is a stronger partition still within its head start to evict this node? `since_ms`: start of the wait.
-pub(super) fn must_give_head_start(
-    cx: &Cx,
-    state: &State,
-    outage: &Outage,
-    since_ms: u64,
-    step: &mut Step<'_>,
-) -> bool {
+/// Is a stronger partition still within the fencing delay that lets it evict this node? `since_ms`: start of the wait.
+pub(super) fn must_delay_fencing(cx: &Cx, state: &State, outage: &Outage, since_ms: u64, step: &mut Step<'_>) -> bool {
     // While the disk was down, partitions could neither see nor evict each other.
-    let until_ms = since_ms.max(outage.grace_until_ms(cx)) + HEAD_START_INTERVALS * cx.disk_interval_ms();
+    let until_ms = since_ms.max(outage.grace_until_ms(cx)) + FENCING_DELAY_INTERVALS * cx.disk_interval_ms();
     if !state.qdisk.is_usable(cx) || cx.now_ms >= until_ms {
         return false;
     }
@@ -44,8 +38,8 @@ pub(super) fn qdisk_shows_coordinator(cx: &Cx, state: &State) -> bool {
     state.qdisk.is_usable(cx)
         && fresh(cx, state).contains(coordinator)
         && view.has_member(coordinator, slot.incarnation)
-        && slot.standing.contains(Standing::QUORATE)
-        && !slot.standing.contains(Standing::CANNOT_FENCE)
+        && slot.flags.contains(NodeFlags::QUORATE)
+        && !slot.flags.contains(NodeFlags::CANNOT_FENCE)
         && (!state.member.is_warm() || stronger(cx, state).is_some())
 }
 
@@ -73,8 +67,8 @@ fn strength(cx: &Cx, state: &State, side: NodeSet, mine: bool) -> Strength {
         if *node == cx.me() {
             return cx.score_ok();
         }
-        let heard = state.peers.of(*node).heartbeat.filter(|_| mine).map(|heartbeat| heartbeat.standing);
-        heard.or(state.qdisk.slots().standing_of(*node)).is_some_and(|standing| standing.contains(Standing::SCORE_OK))
+        let heard = state.peers.of(*node).heartbeat.filter(|_| mine).map(|heartbeat| heartbeat.flags);
+        heard.or(state.qdisk.slots().flags_of(*node)).is_some_and(|flags| flags.contains(NodeFlags::SCORE_OK))
     };
     Strength {
         votes: cx.votes(side.iter().filter(scored).collect(), false),

@@ -8,7 +8,7 @@ use crate::base::{ConfigStamp, NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::rules::{configs, proof, quorum, register, reregister};
 use crate::cluster::state::State;
-use crate::cluster::state::proposer::Release;
+use crate::cluster::state::proposer::Activation;
 use crate::cluster::step::Step;
 
 /// The coordinator's next proposal.
@@ -57,12 +57,12 @@ fn staying(cx: &Cx, state: &State, policy: &Policy, view: &View) -> NodeSet {
     present.without(unfit_members(cx, state, policy, view).union(policy.requests.evictions(cx, state)))
 }
 
-/// Members that would hold up the release although they are reachable: their key is missing or about to lose its
+/// Members that would hold up the activation although they are reachable: their key is missing or about to lose its
 /// access, or they have not acknowledged the view in time.
 fn unfit_members(cx: &Cx, state: &State, policy: &Policy, view: &View) -> NodeSet {
     let missing = state.disks.iter().map(|disk| proof::missing_keys(cx, state, view, disk));
     let mut unfit = missing.fold(register::members_beside_earlier_key(cx, state, view), NodeSet::union);
-    if let Some(since_ms) = state.proposer.release().map(Release::since_ms) {
+    if let Some(since_ms) = state.proposer.activation().map(Activation::since_ms) {
         let is_late = |node: &NodeId| policy.detector.answer_overdue_ms(cx, *node, since_ms) > cx.suspect_ms() * 2;
         unfit = unfit.union(register::unacknowledged(cx, state, view).iter().filter(is_late).collect());
     }
@@ -73,19 +73,19 @@ fn unfit_members(cx: &Cx, state: &State, policy: &Policy, view: &View) -> NodeSe
 fn joining(cx: &Cx, state: &State, view: &View, staying: NodeSet) -> NodeSet {
     let incarnation_of = |node| state.peers.incarnation_of(cx, node);
     let has_key = |node| state.disks.owners(cx).any(|owner| owner == (node, incarnation_of(node)));
-    let is_welcome = |node: &NodeId| match state.member.is_released() {
+    let is_welcome = |node: &NodeId| match state.member.is_active() {
         _ if staying != view.members => true,
         // A flapping node is delayed only while the cluster is otherwise undisturbed.
         true => flapping::kept_out_ms(cx, state, *node) == 0,
-        // Before the release a node joins only if it has a key on a disk already, which would be condemned otherwise.
+        // Before the activation a node joins only if it has a key on a disk already, which would be evicted otherwise.
         false => has_key(*node),
     };
     let outside = state.peers.hears().without(staying).iter();
     outside.filter(|node| incarnation_of(*node) > view.incarnations.of(*node)).filter(is_welcome).collect()
 }
 
-/// Does a disk hold a key whose incarnation is not a member, not condemned, and not about to join? If so, a new view
-/// must condemn it.
+/// Does a disk hold a key whose incarnation is not a member, not evicted, and not about to join? If so, a new view
+/// must evict it.
 fn has_unknown_keys(cx: &Cx, state: &State, view: &View, next_members: NodeSet) -> bool {
     state.disks.owners(cx).any(|(node, incarnation)| {
         let joins = next_members.contains(node) && state.peers.incarnation_of(cx, node) == incarnation;
@@ -95,29 +95,29 @@ fn has_unknown_keys(cx: &Cx, state: &State, view: &View, next_members: NodeSet) 
 
 /// Has the quorum disk become usable, or unusable, since the view was proposed?
 fn qdisk_has_changed(cx: &Cx, state: &State, view: &View) -> bool {
-    let (qdisk, released, may_claim) = (&state.qdisk, state.member.is_released(), quorum::may_claim_qdisk(cx, state));
+    let (qdisk, active, may_claim) = (&state.qdisk, state.member.is_active(), quorum::may_claim_qdisk(cx, state));
     let has_majority = || quorum::is_quorum_without_qdisk(cx, state);
     // With a disk that takes seconds to answer, these proposals would fail one after the other, and meanwhile no node
     // could join.
     let gained = !view.holds_qdisk && may_claim && qdisk.cycle_took_ms() <= cx.suspect_ms();
-    let adopts = released && qdisk.is_usable(cx) && !quorum::qdisk_is_adopted(cx, state) && has_majority();
+    let adopts = active && qdisk.is_usable(cx) && !quorum::qdisk_is_adopted(cx, state) && has_majority();
     // The disk is unresponsive or was replaced, or the score is too low to claim it. Nothing can confirm this view.
     let lost = !(may_claim && qdisk.uuid() == view.qdisk_uuid);
     // A member may write its damaged slot again only under a view without the disk's votes.
     let lost_slots = qdisk.good_cycle().map_or(NodeSet::EMPTY, |cycle| cycle.lost).intersection(view.members);
     let unreadable = qdisk.own_slot_is_unreadable() || (!lost_slots.is_empty() && has_majority());
-    gained || adopts || (view.holds_qdisk && lost && (!released || unreadable))
+    gained || adopts || (view.holds_qdisk && lost && (!active || unreadable))
 }
 
 /// Does the order to register again need to cover more members or disks, or has it been completed?
 fn reregister_order_has_changed(cx: &Cx, state: &State, view: &View) -> bool {
     let members = reregister::members_without_keys(cx, state, view);
     let more =
-        !members.is_subset(view.reregister) || (!members.is_empty() && state.disks.lost() & !view.lost_disks != 0);
+        !members.is_subset(view.reregister) || (!members.is_empty() && state.disks.lost() & !view.cleared_disks != 0);
     let mut ordered = view.reregister.intersection(view.members).iter();
     let is_complete =
         !view.reregister.is_empty() && ordered.all(|it| reregister::has_reregistered(cx, state, view, it));
-    more || (state.member.is_released() && is_complete)
+    more || (state.member.is_active() && is_complete)
 }
 
 // ---- configurations -------------------------------------------------------------------------------------------------

@@ -44,7 +44,7 @@ impl Requests {
         if let Some((pending, _)) = self.fence.filter(|(pending, _)| pending.node != node) {
             return Err(RequestRefused::Pending(pending.node));
         }
-        let view = state.member.joined(cx).filter(|_| state.member.is_released()).ok_or(RequestRefused::NotReleased)?;
+        let view = state.member.joined(cx).filter(|_| state.member.is_active()).ok_or(RequestRefused::NotActive)?;
         if !view.members.contains(node) {
             return Err(RequestRefused::NotMember);
         }

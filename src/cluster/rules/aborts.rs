@@ -14,16 +14,16 @@ use crate::cluster::state::disks::DataDisk;
 use crate::scsi::PrCommand;
 
 /// The latest incarnation of a node that must not write under this view.
-fn last_condemned(view: &View, node: NodeId) -> Incarnation {
+fn last_evicted(view: &View, node: NodeId) -> Incarnation {
     Incarnation(view.incarnations.of(node).0.saturating_sub(view.members.contains(node).into()))
 }
 
 /// Has this victim rebooted, or has an operator confirmed that it is off?
 pub fn has_ended(state: &State, view: &View, node: NodeId) -> bool {
-    state.peers.of(node).incarnation > view.incarnations.of(node) || state.member.is_vouched(view, node)
+    state.peers.of(node).incarnation > view.incarnations.of(node) || state.member.is_confirmed_off(view, node)
 }
 
-/// The nodes with a condemned incarnation whose abort may still be running on this disk.
+/// The nodes with an evicted incarnation whose abort may still be running on this disk.
 fn unaborted(state: &State, view: &View, disk: &DataDisk) -> NodeSet {
     let candidates = match disk.slow_abort().filter(|_| disk.supports_abort()) {
         None => NodeSet::EMPTY,
@@ -35,7 +35,7 @@ fn unaborted(state: &State, view: &View, disk: &DataDisk) -> NodeSet {
             begun.iter().filter(|node| !has_ended(state, view, *node)).collect()
         }
     };
-    candidates.iter().filter(|node| !disk.abort_has_ended(*node, last_condemned(view, *node))).collect()
+    candidates.iter().filter(|node| !disk.abort_has_ended(*node, last_evicted(view, *node))).collect()
 }
 
 /// The victims that may still have writes in flight on any disk, even if their keys are gone.
@@ -57,7 +57,7 @@ pub fn unprovable(state: &State, view: &View) -> NodeSet {
 pub fn repeated(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> Option<PrCommand> {
     disk.slow_abort().filter(|slow| slow.in_order)?;
     let node = unaborted(state, view, disk).first()?;
-    let victim = PrKey::new(cx.settings.cluster, node, last_condemned(view, node));
+    let victim = PrKey::new(cx.settings.cluster, node, last_evicted(view, node));
     Some(PrCommand::PreemptAbort { own: cx.own_key(), victim })
 }
 

@@ -19,7 +19,7 @@ pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<P
         register: disk.registration() == Registration::Absent && register::may_register(cx, state, index, early),
         unregister: register::must_register_again(cx, state, index),
         gate_open: state.member.gate_is_open(),
-        ports: state.member.works_under_released_view(),
+        ports: state.member.works_under_active_view(),
         // This node may have just unregistered from another disk, to register there again.
         fence: if register::is_registered(state) { fence() } else { None },
     })
@@ -35,7 +35,7 @@ pub fn facts(cx: &Cx, state: &State, index: usize) -> Facts {
         starting: cx.is_starting(),
         warm: state.member.is_warm(),
         gate_open: state.member.gate_is_open(),
-        in_released_view: state.member.works_under_released_view(),
+        in_active_view: state.member.works_under_active_view(),
         ordered: state.member.is_ordered_to_register(cx, index),
         members_registered_op: members.filter_map(|node| state.peers.of(node).registered_op).min(),
         held_by_earlier_key: state.disks.held_by_earlier_key(cx).is_some(),

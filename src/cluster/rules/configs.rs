@@ -6,8 +6,8 @@ use crate::cluster::cx::Cx;
 use crate::cluster::event::Settings;
 use crate::cluster::state::State;
 use crate::cluster::state::configs::NamedConfigs;
-use crate::cluster::votes::{Ballot, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
-use crate::disk::Standing;
+use crate::cluster::votes::{Votes, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
+use crate::disk::NodeFlags;
 use crate::wire::Message;
 
 /// The configurations named by the highest view that is, or may be, committed.
@@ -68,7 +68,7 @@ pub fn has(cx: &Cx, state: &State, node: NodeId, config: ConfigStamp) -> bool {
 /// activated the new configuration and members that have not still count each other.
 pub fn foreign(cx: &Cx, state: &State, node: NodeId) -> Option<ConfigStamp> {
     let heartbeat = state.peers.of(node).heartbeat.as_ref()?;
-    let is_ahead = state.configs.is_staged(heartbeat.config) && heartbeat.standing.contains(Standing::WARM);
+    let is_ahead = state.configs.is_staged(heartbeat.config) && heartbeat.flags.contains(NodeFlags::WARM);
     let is_behind = heartbeat.staged == cx.config && state.member.is_warm();
     (heartbeat.config != cx.config && !is_ahead && !is_behind).then_some(heartbeat.config)
 }
@@ -100,19 +100,19 @@ pub fn may_activate(cx: &Cx, state: &State, founders: Option<ConfigStamp>) -> bo
 
 /// The votes for a view that changes from `view` to the staged configuration. `None` if that has to wait: it must not
 /// evict a member, nor depend on cold votes.
-pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Ballot> {
+pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Votes> {
     let (configs, next) = (&state.configs, state.configs.staged()?);
-    let undisturbed = state.member.is_released()
+    let undisturbed = state.member.is_active()
         && !state.member.is_leaving()
         && view.reregister.is_empty()
         && quorum::is_quorate(cx, state);
     if !undisturbed || !all_can_follow(cx, state, view, next) {
         return None;
     }
-    let ballot = Ballot { warm: view.members, cold: NodeSet::EMPTY, qdisk: quorum::may_claim_qdisk(cx, state) };
-    let needs_cold_votes = configs.by_either(cx, true, needs_cold_votes_for_eviction, ballot)
-        || (cx.uses_watchdog() && configs.by_either(cx, true, needs_cold_votes_for_view, ballot));
-    (!needs_cold_votes && configs.is_quorum_for(cx, configs.staged_stamp(), ballot, false)).then_some(ballot)
+    let votes = Votes { warm: view.members, cold: NodeSet::EMPTY, qdisk: quorum::may_claim_qdisk(cx, state) };
+    let needs_cold_votes = configs.by_either(cx, true, needs_cold_votes_for_eviction, votes)
+        || (cx.uses_watchdog() && configs.by_either(cx, true, needs_cold_votes_for_view, votes));
+    (!needs_cold_votes && configs.is_quorum_for(cx, configs.staged_stamp(), votes, false)).then_some(votes)
 }
 
 /// Are all members alive, do they remain in the configuration `next`, and have they staged it? And are the nodes that

@@ -4,7 +4,7 @@ use crate::base::{NodeId, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::DepartureReason;
 use crate::cluster::state::State;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 use crate::wire::EvictionRequest;
 
 /// Is this node leaving, with no command to a data disk in flight? A late REGISTER would bring back the key that the
@@ -34,7 +34,7 @@ fn has_left(state: &State, gone: EvictionRequest) -> bool {
 
 /// Has this member left with all its writes answered? After a disk fault it cannot know that.
 pub fn has_left_cleanly(state: &State, gone: EvictionRequest) -> bool {
-    has_left(state, gone) && !state.peers.of(gone.node).standing().contains(Standing::DISK_FAULT)
+    has_left(state, gone) && !state.peers.of(gone.node).flags().contains(NodeFlags::DISK_FAULT)
 }
 
 /// Why this member is not in the view `new`. `own`: the request of this node's operator.
@@ -56,8 +56,8 @@ pub fn reason(
 
 /// Does the new coordinator of a view with this base know all nodes that may have writes queued?
 ///
-/// A node with an open gate has missed none: a view is released only when that node has acknowledged it or was fenced.
-/// Any other node knows all writers only of a base that was released.
+/// A node with an open gate has missed none: a view is active only when that node has acknowledged it or was fenced.
+/// Any other node knows all writers only of a base that was activated.
 pub fn knows_all_writers(state: &State, base: Option<&View>) -> bool {
-    state.member.gate_is_open() || base.is_some_and(|base| state.member.has_released(base))
+    state.member.gate_is_open() || base.is_some_and(|base| state.member.has_activated(base))
 }

@@ -10,14 +10,14 @@ use crate::disk::Slot;
 /// The highest view on the quorum disk that excludes this incarnation and may be committed. Views that are known to be
 /// committed are not searched here: the node learns them.
 pub fn on_qdisk(cx: &Cx, state: &State) -> Option<ViewId> {
-    let is_open = |id: &ViewId| *id > state.member.committed_id() && !state.acceptor.is_withdrawn(*id);
+    let is_open = |id: &ViewId| *id > state.member.committed_id() && !state.acceptor.is_abandoned(*id);
     let excludes =
-        |view: &View| view.condemns(cx.me(), cx.incarnation) || (state.member.is_warm() && !cx.is_member_of(view));
+        |view: &View| view.evicts(cx.me(), cx.incarnation) || (state.member.is_warm() && !cx.is_member_of(view));
     let uncertain = state.qdisk.slots().proposals(cx).filter_map(|(held, phase)| match phase {
         Phase::Accepted => Some(&held.view),
         // The slot no longer shows whether the predecessor was committed.
-        Phase::Withdrawn => held.base.as_ref(),
-        Phase::Committed | Phase::Released => None,
+        Phase::Abandoned => held.base.as_ref(),
+        Phase::Committed | Phase::Active => None,
     });
     let excluding = uncertain.filter(|view| excludes(view)).map(|view| view.id);
     excluding.filter(|id| is_open(id) && !proposer_moved_on(state, *id)).max()
@@ -29,20 +29,20 @@ fn proposer_slot(state: &State, id: ViewId) -> Option<&Slot> {
 }
 
 /// Does the proposing incarnation's slot hold a different proposal that is not based on this view? If so, the view was
-/// withdrawn, even if an acceptor's slot does not show that yet.
+/// abandoned, even if an acceptor's slot does not show that yet.
 fn proposer_moved_on(state: &State, id: ViewId) -> bool {
     let other = |held: &Proposal| held.view.id != id && held.base.is_none_or(|base| base.id != id);
     proposer_slot(state, id).is_some_and(|slot| slot.accepted.as_ref().is_some_and(other))
 }
 
-/// Is the proposer of this view alive? Then it will report whether the view was committed or withdrawn. A later
+/// Is the proposer of this view alive? Then it will report whether the view was committed or abandoned. A later
 /// incarnation of the proposer does not know.
 pub fn proposer_will_tell(state: &State, id: ViewId) -> bool {
     let proposer = id.term.node.filter(|node| state.peers.is_alive(*node));
     proposer.is_some_and(|node| state.peers.of(node).incarnation == id.term.incarnation)
 }
 
-/// Has this node waited long enough for the withdrawal of the view, so that it counts as committed?
+/// Has this node waited long enough for the abandonment of the view, so that it counts as committed?
 pub fn is_final(cx: &Cx, state: &State, exclusion: PendingExclusion) -> bool {
     let read_again = exclusion.reads >= 2 || !state.qdisk.is_usable(cx);
     cx.now_ms - exclusion.since_ms >= 2 * cx.disk_interval_ms() && read_again
@@ -70,14 +70,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_from_before_a_standstill_do_not_reset_a_node() {
+    fn reads_from_before_a_pause_do_not_reset_a_node() {
         let mut cx = Cx::of_test(3);
         let mut state = State::new(&cx);
         state.member.exclude(ViewId::ZERO, 0);
         cx.now_ms = 10 * cx.disk_interval_ms();
         assert!(is_final(&cx, &state, state.member.exclusion().unwrap()));
         state.member.stalled(cx.now_ms);
-        assert!(!is_final(&cx, &state, state.member.exclusion().unwrap()), "it may have been withdrawn meanwhile");
+        assert!(!is_final(&cx, &state, state.member.exclusion().unwrap()), "it may have been abandoned meanwhile");
     }
 
     #[test]

@@ -1,28 +1,28 @@
 //! When a node may use the shared storage (I6).
 //!
-//! The coordinator opens its gate when it releases its view. Any other member reports that it is registered. The
-//! coordinator then makes a fresh check and reads the keys on all disks before it answers. Its earlier knowledge may be
-//! outdated: another coordinator may have evicted the member since the release.
+//! The coordinator opens its gate when it activates its view. Any other member reports that it is registered. The
+//! coordinator then makes a leadership check and reads the keys on all disks before it answers. Its earlier knowledge may be
+//! outdated: another coordinator may have evicted the member since the activation.
 
 use super::{lease, quorum, register};
 use crate::base::{NodeId, NodeSet, Nonce, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::peers::Report;
-use crate::cluster::state::proposer::Release;
+use crate::cluster::state::proposer::Activation;
 
 /// The permission to open the gate. Only this file can make one.
 #[derive(Debug)]
 pub struct GatePermit(ViewId);
 
 impl GatePermit {
-    /// The released view.
+    /// The active view.
     pub fn view(&self) -> ViewId {
         self.0
     }
 }
 
-/// The permit of the coordinator. It has released the view itself, after checks that followed its own REGISTER.
+/// The permit of the coordinator. It has activated the view itself, after checks that followed its own REGISTER.
 pub fn of_coordinator(cx: &Cx, state: &State) -> Option<GatePermit> {
     quorum::led_view(state).and_then(|_| permit(cx, state))
 }
@@ -32,9 +32,9 @@ pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<Gat
     permit(cx, state).filter(|_| answer_is_current(cx, state, id, nonce))
 }
 
-/// Both permits require that the gate is shut, and this node is a registered member of a released view.
+/// Both permits require that the gate is shut, and this node is a registered member of an active view.
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
-    let view = state.member.joined(cx).filter(|_| state.member.is_released() && !state.member.gate_is_open())?;
+    let view = state.member.joined(cx).filter(|_| state.member.is_active() && !state.member.gate_is_open())?;
     (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))
 }
 
@@ -50,7 +50,7 @@ pub fn report_is_due(cx: &Cx, state: &State) -> Option<(NodeId, ViewId)> {
     (due && register::can_write_everywhere(cx, state) && state.disks.lost() == 0).then_some((coordinator, view.id))
 }
 
-/// Does the coordinator's answer belong to this node's present view and registration? Then that view is released.
+/// Does the coordinator's answer belong to this node's present view and registration? Then that view is active.
 pub fn answer_is_current(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> bool {
     let same_view = state.member.joined(cx).is_some_and(|view| view.id == id);
     let current = same_view && state.acceptor.promised() <= id.term && !state.member.is_excluded();
@@ -67,13 +67,17 @@ pub fn waiting_members(cx: &Cx, state: &State, view: &View) -> NodeSet {
 
 /// Were the keys of all disks read since the present round of joins began?
 pub fn keys_are_read(state: &State) -> bool {
-    state.proposer.release().and_then(Release::joiners_keys_after).is_some_and(|op| state.disks.were_read_after(op))
+    state
+        .proposer
+        .activation()
+        .and_then(Activation::joiners_keys_after)
+        .is_some_and(|op| state.disks.were_read_after(op))
 }
 
-/// May this report be answered, after the fresh check and the reads of its round? A member whose key is missing gets no
+/// May this report be answered, after the leadership check and the reads of its round? A member whose key is missing gets no
 /// answer, and reports again.
 pub fn may_answer(cx: &Cx, state: &State, view: &View, node: NodeId, report: &Report) -> bool {
-    assert!(state.member.has_released(view), "I6: only a released view opens gates");
+    assert!(state.member.has_activated(view), "I6: only an active view opens gates");
     let on_all = state.disks.iter().all(|disk| disk.lists(cx.key_in(view, node)));
     on_all && report.id == view.id
 }

@@ -52,7 +52,7 @@ fn own_slot_is_idle(cx: &Cx, state: &State) -> bool {
     let Some((first_ms, last_ms)) = state.qdisk.read_ms() else { return !cx.has_qdisk() || state.qdisk.is_foreign() };
     // If other slots show a running cluster, the original may be a member that is merely paused.
     let cluster_runs = state.peers.quorate_shown_ms() > cx.started_ms;
-    let pause_ms = if cluster_runs { cx.settings.timing.standstill_ms() } else { 0 };
+    let pause_ms = if cluster_runs { cx.settings.timing.tolerated_pause_ms() } else { 0 };
     !state.startup.has_seen_own_slot() || last_ms - first_ms >= cx.fresh_ms() + pause_ms
 }
 

@@ -29,7 +29,7 @@ use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::proposer::Announcement;
 use crate::cluster::state::qdisk::Cycle;
-use crate::disk::{Image, Standing};
+use crate::disk::{Image, NodeFlags};
 
 // ---- the node -------------------------------------------------------------------------------------------------------
 
@@ -69,7 +69,7 @@ pub fn evidence_of_cycle(cx: &Cx, state: &State, cycle: &Cycle, image: &Image) -
 /// Does the proposal in a slot contain a view that is newer than the committed one and excludes this node? The base of
 /// the proposal counts, too: it may have been announced in that slot before the proposal replaced it.
 fn excludes_us(cx: &Cx, state: &State, held: &Proposal, phase: Phase) -> bool {
-    let proposed = Some(&held.view).filter(|_| phase > Phase::Withdrawn);
+    let proposed = Some(&held.view).filter(|_| phase > Phase::Abandoned);
     proposed.into_iter().chain(&held.base).any(|view| view.id > state.member.committed_id() && !cx.is_member_of(view))
 }
 
@@ -92,17 +92,17 @@ pub fn heartbeat_is_evidence(cx: &Cx, state: &State, from: NodeId) -> bool {
 pub fn victims_running(cx: &Cx, state: &State, view: &View) -> NodeSet {
     let rebooted = |node: NodeId| {
         let (evicted, peer) = (view.incarnations.of(node), state.peers.of(node));
-        let gate_shut = peer.has_echoed_within(cx, cx.suspect_ms()) && !peer.standing().contains(Standing::GATE_OPEN);
+        let gate_shut = peer.has_echoed_within(cx, cx.suspect_ms()) && !peer.flags().contains(NodeFlags::GATE_OPEN);
         evicted != Incarnation::NONE && peer.incarnation > evicted && gate_shut
     };
     let victims = if cx.uses_watchdog() { view.victims } else { NodeSet::EMPTY };
-    victims.iter().filter(|node| !rebooted(*node) && !state.member.is_vouched(view, *node)).collect()
+    victims.iter().filter(|node| !rebooted(*node) && !state.member.is_confirmed_off(view, *node)).collect()
 }
 
 /// Time until the last victim's watchdog must have fired. `None` before the view is announced, or if this node does not
 /// lead it.
 pub fn watchdogs_fire_in_ms(cx: &Cx, state: &State, view: &View) -> Option<u64> {
-    let Announcement::Made { at_ms } = state.proposer.release()?.announcement() else { return None };
+    let Announcement::Made { at_ms } = state.proposer.activation()?.announcement() else { return None };
     let lease_ms = cx.settings.fencing.watchdog?.lease_ms(&cx.settings.timing);
     let left_ms = |node| (last_renewal_ms(state, node, at_ms) + lease_ms).saturating_sub(cx.now_ms);
     Some(victims_running(cx, state, view).iter().map(left_ms).max().unwrap_or(0))
@@ -151,7 +151,7 @@ mod tests {
         for (incarnation, committed, counts) in [(5, 4, true), (5, 5, false), (6, 4, false)] {
             let (cx, mut state) = member();
             state.peers.open(id(2), Incarnation(incarnation), Nonce(2), 0);
-            state.peers.record_heartbeat(id(2), &heartbeat(view(committed, &[2]).id, Standing::empty()), 0);
+            state.peers.record_heartbeat(id(2), &heartbeat(view(committed, &[2]).id, NodeFlags::empty()), 0);
             assert_eq!(heartbeat_is_evidence(&cx, &state, id(2)), counts, "{incarnation} {committed}");
         }
     }
@@ -172,12 +172,12 @@ mod tests {
         let (cx, state) = member();
         let (ours, without, other) = (view(4, &[1, 2, 3]), view(5, &[2, 3]), view(6, &[2]));
         let excludes = |view, base, phase| excludes_us(&cx, &state, &Proposal { view, base }, phase);
-        assert!(!excludes(ours, None, Phase::Released));
-        assert!(!excludes(view(3, &[2, 3]), None, Phase::Released), "older than ours");
+        assert!(!excludes(ours, None, Phase::Active));
+        assert!(!excludes(view(3, &[2, 3]), None, Phase::Active), "older than ours");
         assert!(!excludes(view(5, &[1, 2]), Some(ours), Phase::Accepted), "we are a member");
         assert!(excludes(without, Some(ours), Phase::Committed));
-        assert!(!excludes(without, Some(ours), Phase::Withdrawn), "the view was withdrawn");
-        assert!(excludes(other, Some(without), Phase::Withdrawn), "its base was not withdrawn");
+        assert!(!excludes(without, Some(ours), Phase::Abandoned), "the view was abandoned");
+        assert!(excludes(other, Some(without), Phase::Abandoned), "its base was not abandoned");
     }
 
     #[test]
@@ -203,20 +203,20 @@ mod tests {
     #[test]
     fn only_a_later_incarnation_with_its_gate_shut_is_a_reboot() {
         let mut evicting = View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) };
-        let running = |incarnation: u32, recent: bool, standing: Standing, evicting: &View| {
+        let running = |incarnation: u32, recent: bool, flags: NodeFlags, evicting: &View| {
             let (cx, mut state) = member();
             state.peers.open(id(3), Incarnation(incarnation), Nonce(2), 0);
-            let mut echo = heartbeat(evicting.id, standing);
+            let mut echo = heartbeat(evicting.id, flags);
             state.peers.number_heartbeat(&mut echo, if recent { cx.now_ms } else { 0 });
             state.peers.record_heartbeat(id(3), &echo, 0);
             state.peers.set_alive(id(3), true, 0);
             !victims_running(&cx, &state, evicting).is_empty()
         };
-        assert!(running(5, true, Standing::empty(), &evicting), "the same incarnation");
-        assert!(!running(6, true, Standing::empty(), &evicting));
-        assert!(running(6, false, Standing::empty(), &evicting), "its heartbeat is old, although it counts as alive");
-        assert!(running(6, true, Standing::GATE_OPEN, &evicting), "another view has admitted it");
+        assert!(running(5, true, NodeFlags::empty(), &evicting), "the same incarnation");
+        assert!(!running(6, true, NodeFlags::empty(), &evicting));
+        assert!(running(6, false, NodeFlags::empty(), &evicting), "its heartbeat is old, although it counts as alive");
+        assert!(running(6, true, NodeFlags::GATE_OPEN, &evicting), "another view has admitted it");
         evicting.incarnations = crate::base::Incarnations::NONE;
-        assert!(running(6, true, Standing::empty(), &evicting), "the view names no incarnation of node 3");
+        assert!(running(6, true, NodeFlags::empty(), &evicting), "the view names no incarnation of node 3");
     }
 }

@@ -20,13 +20,14 @@
 //! | `paxos` | what is promised, accepted and committed |
 //! | `next_view` | the contents of a view |
 //! | `exclusion` | when a node has to consider itself evicted |
-//! | `standing` | what a node says about itself |
+//! | `flags` | what a node says about itself |
 
 pub mod aborts;
 pub mod commands;
 pub mod configs;
 pub mod departure;
 pub mod exclusion;
+pub mod flags;
 pub mod gate;
 pub mod incarnation;
 pub mod lease;
@@ -37,4 +38,3 @@ pub mod quorum;
 pub mod register;
 pub mod reregister;
 pub mod returned_keys;
-pub mod standing;

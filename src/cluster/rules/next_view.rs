@@ -5,16 +5,16 @@ use crate::base::{ConfigStamp, Directives, Incarnations, NodeId, NodeSet, View, 
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::proposer::Leading;
-use crate::cluster::votes::{Ballot, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
+use crate::cluster::votes::{Votes, needs_cold_votes_for_eviction, needs_cold_votes_for_view};
 
 /// The successor of the proposer's base, with those of `wanted` that may be members. `ballot`: the votes that it is
 /// expected to get. `joint`: it changes to the staged configuration. `None` if this node may not be a member itself, or
-/// on epoch overflow.
+/// on sequence overflow.
 pub fn build(
     cx: &Cx,
     state: &State,
     wanted: NodeSet,
-    ballot: Ballot,
+    votes: Votes,
     joint: bool,
     directives: Directives,
 ) -> Option<View> {
@@ -23,24 +23,24 @@ pub fn build(
     let config = if joint { state.configs.staged_stamp() } else { cx.config };
     // `ballot` says which nodes are warm, and so which have to be named in `forgotten`. It knows only those that have
     // promised or are alive.
-    let known = wanted.intersection(ballot.nodes().union(state.peers.hears()));
+    let known = wanted.intersection(votes.nodes().union(state.peers.hears()));
     let members: NodeSet = known.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();
     let incarnations = incarnations(cx, state, base, members);
-    let may_miss = |test| state.configs.by_either(cx, joint, test, ballot);
+    let may_miss = |test| state.configs.by_either(cx, joint, test, votes);
     let mut view = View {
-        id: ViewId { term: leading.term(), epoch: epoch(leading, &incarnations, ballot.qdisk)? },
+        id: ViewId { term: leading.term(), sequence: sequence(leading, &incarnations, votes.qdisk)? },
         members,
         victims: victims(cx, state, base, members, may_miss(needs_cold_votes_for_view)),
         reregister: NodeSet::EMPTY,
-        lost_disks: 0,
+        cleared_disks: 0,
         // The quorum may have missed a view that evicted some of these members (see `View::forgotten`).
         forgotten: match may_miss(needs_cold_votes_for_eviction) {
-            true => members.intersection(ballot.warm),
+            true => members.intersection(votes.warm),
             false => base.map_or(NodeSet::EMPTY, |base| base.forgotten).intersection(members),
         },
         incarnations,
-        holds_qdisk: ballot.qdisk,
-        qdisk_uuid: qdisk_uuid(cx, state, base, ballot.qdisk),
+        holds_qdisk: votes.qdisk,
+        qdisk_uuid: qdisk_uuid(cx, state, base, votes.qdisk),
         config,
         config_before: match base {
             _ if joint => cx.config,
@@ -52,7 +52,7 @@ pub fn build(
         directives,
     };
     if let Some(base) = base {
-        (view.reregister, view.lost_disks) = reregister::order(cx, state, base, &view);
+        (view.reregister, view.cleared_disks) = reregister::order(cx, state, base, &view);
         let may_admit = |node| base.may_admit(node, view.incarnations.of(node));
         assert!(members.iter().all(may_admit), "B9: an evicted incarnation never returns");
     }
@@ -62,17 +62,17 @@ pub fn build(
 /// May the present incarnation of this node be a member of a view under `config` that follows `base`?
 fn may_join(cx: &Cx, state: &State, base: Option<&View>, node: NodeId, config: ConfigStamp) -> bool {
     let was_evicted = base.is_some_and(|base| !base.may_admit(node, state.peers.incarnation_of(cx, node)));
-    // A view cannot admit a node that already runs in a later incarnation: it would have to condemn both.
+    // A view cannot admit a node that already runs in a later incarnation: it would have to evict both.
     !was_evicted && !incarnation::has_later_key(cx, state, node) && configs::has(cx, state, node, config)
 }
 
-/// The incarnations admitted or condemned by the next view or its predecessors.
+/// The incarnations admitted or evicted by the next view or its predecessors.
 fn incarnations(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -> Incarnations {
     let mut incarnations = base.map_or(Incarnations::NONE, |base| base.incarnations);
     for node in members.iter() {
         incarnations.raise(node, state.peers.incarnation_of(cx, node));
     }
-    // An incarnation that has a key and is not admitted now is condemned.
+    // An incarnation that has a key and is not admitted now is evicted.
     for (node, incarnation) in state.disks.owners(cx) {
         if !members.contains(node) && incarnation.is_plausible() {
             incarnations.raise(node, incarnation);
@@ -81,12 +81,12 @@ fn incarnations(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet) -
     incarnations
 }
 
-/// The nodes that must be proven fenced before the next view is released. `may_miss_a_view`: its quorum needs cold
+/// The nodes that must be proven fenced before the next view is active. `may_miss_a_view`: its quorum needs cold
 /// votes.
 fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet, may_miss_a_view: bool) -> NodeSet {
     let mut victims = base.map_or(NodeSet::EMPTY, |base| {
-        // The victims of a released view are fenced.
-        if state.member.has_released(base) { base.members } else { base.members.union(base.victims) }
+        // The victims of an active view are fenced.
+        if state.member.has_activated(base) { base.members } else { base.members.union(base.victims) }
     });
     // Members of a view unknown to this node may still be writing. Reservation keys would identify them, but watchdog
     // fencing has none, so every node is a potential victim.
@@ -97,16 +97,16 @@ fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet, may_mi
     victims.without(members)
 }
 
-/// The epoch of the next view: higher than that of the base and of every proposal in this term. `None` on overflow.
-fn epoch(leading: &Leading, incarnations: &Incarnations, holds_qdisk: bool) -> Option<u64> {
-    let mut epoch = leading.last_epoch().checked_add(1)?;
+/// The sequence of the next view: higher than that of the base and of every proposal in this term. `None` on overflow.
+fn sequence(leading: &Leading, incarnations: &Incarnations, holds_qdisk: bool) -> Option<u64> {
+    let mut sequence = leading.last_sequence().checked_add(1)?;
     if !holds_qdisk {
         // Without the disk a quorum may have forgotten all views, and would use their ids again. Incarnations only
         // grow, and so does their sum. The low bits keep counting, for `ViewId::number`.
         let sum: u64 = incarnations.0.iter().map(|incarnation| u64::from(incarnation.0)).sum();
-        epoch = epoch.max((sum << ViewId::NUMBER_BITS) + ViewId { term: leading.term(), epoch }.number());
+        sequence = sequence.max((sum << ViewId::NUMBER_BITS) + ViewId { term: leading.term(), sequence }.number());
     }
-    Some(epoch)
+    Some(sequence)
 }
 
 /// The quorum disk that the next view names. Another one is adopted only by a quorum that does not need its votes.

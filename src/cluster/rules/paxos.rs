@@ -12,8 +12,8 @@ use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::acceptor::ProposerRequest;
 use crate::cluster::state::proposer::{Check, Preparing, Tally, higher};
-use crate::cluster::votes::{Ballot, is_quorum, needs_cold_votes_for_eviction};
-use crate::disk::Standing;
+use crate::cluster::votes::{Votes, is_quorum, needs_cold_votes_for_eviction};
+use crate::disk::NodeFlags;
 use crate::wire::{Heartbeat, Message};
 
 // ---- the acceptor ---------------------------------------------------------------------------------------------------
@@ -45,15 +45,15 @@ pub fn judge_accept(cx: &Cx, state: &State, from: NodeId, view: &View, welcome: 
 }
 
 /// The answer to a request that was granted, now that the slot is written. A higher promise may have come in between.
-pub fn answer(state: &State, request: ProposerRequest, standing: Standing) -> Message {
+pub fn answer(state: &State, request: ProposerRequest, flags: NodeFlags) -> Message {
     let (acceptor, promised) = (&state.acceptor, state.acceptor.promised());
     match request {
         ProposerRequest::Promise(term) if term == promised => {
-            Message::Promise { term, accepted: acceptor.accepted().copied(), phase: acceptor.phase(), standing }
+            Message::Promise { term, accepted: acceptor.accepted().copied(), phase: acceptor.phase(), flags }
         }
         ProposerRequest::Promise(term) => Message::Refuse { term, promised },
         ProposerRequest::Accept { id, .. } if id.term < promised => Message::Refuse { term: id.term, promised },
-        ProposerRequest::Accept { round, id } => Message::Accepted { round, id, standing },
+        ProposerRequest::Accept { round, id } => Message::Accepted { round, id, flags },
     }
 }
 
@@ -86,18 +86,18 @@ pub fn is_superseded(state: &State, term: Term) -> bool {
 }
 
 /// The promises for the term, with that of the quorum disk.
-pub fn promises(cx: &Cx, state: &State, preparing: &Preparing) -> Ballot {
-    let Tally { version, ballot, .. } = preparing.tally();
-    Ballot { qdisk: quorum::may_claim_qdisk(cx, state) && state.qdisk.confirms(version, preparing.term()), ..ballot }
+pub fn promises(cx: &Cx, state: &State, preparing: &Preparing) -> Votes {
+    let Tally { version, votes, .. } = preparing.tally();
+    Votes { qdisk: quorum::may_claim_qdisk(cx, state) && state.qdisk.confirms(version, preparing.term()), ..votes }
 }
 
 /// Has a quorum promised the term, this node included, and were the keys on all data disks read since it began?
-pub fn has_won(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot) -> bool {
+pub fn has_won(cx: &Cx, state: &State, preparing: &Preparing, votes: Votes) -> bool {
     let keys_read = state.disks.were_read_after(preparing.keys_after()) && state.disks.are_usable();
     // If the base changes to the staged configuration, a quorum of both configurations is needed.
     let base = preparing.base();
     let config = base.filter(|base| state.configs.changes_to_staged(cx, base)).map_or(cx.config, |base| base.config);
-    keys_read && ballot.nodes().contains(cx.me()) && state.configs.is_quorum_for(cx, config, ballot, base.is_none())
+    keys_read && votes.nodes().contains(cx.me()) && state.configs.is_quorum_for(cx, config, votes, base.is_none())
 }
 
 /// The first view of a term that was won.
@@ -125,9 +125,9 @@ pub enum NoLead {
 }
 
 /// The first view of a term that `has_won`, unless the highest known view forbids one.
-pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot) -> Result<FirstView, NoLead> {
-    let floor = counter_floor(cx, state, ballot.nodes());
-    if !ballot.qdisk && preparing.term().counter < floor {
+pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, votes: Votes) -> Result<FirstView, NoLead> {
+    let floor = counter_floor(cx, state, votes.nodes());
+    if !votes.qdisk && preparing.term().counter < floor {
         return Err(NoLead::CounterBelow(floor));
     }
     let base = highest_view(cx, state, preparing);
@@ -135,7 +135,7 @@ pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot)
     if let Some(ahead) = base.filter(|base| !joint && base.config.version > cx.config.version) {
         return Err(NoLead::ConfigMissing(*ahead));
     }
-    let lacks_votes = joint && !state.configs.is_quorum_for(cx, state.configs.staged_stamp(), ballot, false);
+    let lacks_votes = joint && !state.configs.is_quorum_for(cx, state.configs.staged_stamp(), votes, false);
     // The request to leave may have arrived after the term began. Another node will propose.
     if lacks_votes || state.member.is_leaving() {
         return Err(NoLead::Unfit);
@@ -148,7 +148,7 @@ pub fn first_view(cx: &Cx, state: &State, preparing: &Preparing, ballot: Ballot)
         base.is_none_or(|base| base.may_admit(*node, incarnation))
             && state.peers.incarnation_of(cx, *node) == incarnation
     };
-    Ok(FirstView { base: base.copied(), joint, members: ballot.nodes().iter().filter(may_join).collect() })
+    Ok(FirstView { base: base.copied(), joint, members: votes.nodes().iter().filter(may_join).collect() })
 }
 
 /// The highest view in the promises and on the quorum disk.
@@ -168,15 +168,15 @@ pub fn may_count(cx: &Cx, state: &State, from: NodeId, warm: bool) -> bool {
 }
 
 /// The votes that a further proposal of the present term can get.
-pub fn obtainable_votes(cx: &Cx, state: &State) -> Ballot {
-    let mut ballot = Ballot { qdisk: quorum::may_claim_qdisk(cx, state), ..Ballot::default() };
+pub fn obtainable_votes(cx: &Cx, state: &State) -> Votes {
+    let mut votes = Votes { qdisk: quorum::may_claim_qdisk(cx, state), ..Votes::default() };
     for node in state.peers.hears().iter() {
         let warm = node == cx.me() || state.peers.of(node).is_warm();
         if may_count(cx, state, node, warm) {
-            ballot.add(node, warm);
+            votes.add(node, warm);
         }
     }
-    ballot
+    votes
 }
 
 /// Has a cycle that wrote slot `version` or later confirmed this view, with a score that allows to count the disk?
@@ -187,36 +187,36 @@ fn qdisk_confirms(cx: &Cx, state: &State, view: &View, version: u64) -> bool {
 /// Has a quorum accepted the proposal?
 pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, tally: &Tally) -> bool {
     let view = &proposal.view;
-    let ballot = Ballot { qdisk: view.holds_qdisk && qdisk_confirms(cx, state, view, tally.version), ..tally.ballot };
-    let lacks_qdisk = view.holds_qdisk && !ballot.qdisk;
+    let votes = Votes { qdisk: view.holds_qdisk && qdisk_confirms(cx, state, view, tally.version), ..tally.votes };
+    let lacks_qdisk = view.holds_qdisk && !votes.qdisk;
     // A quorum that needs cold votes may have missed an eviction, so `View::forgotten` must name every warm member. If
     // the proposer expected more warm votes and named none, the view is not committed.
-    let unmarked = !view.members.intersection(ballot.warm).is_subset(view.forgotten);
+    let unmarked = !view.members.intersection(votes.warm).is_subset(view.forgotten);
     let joint = view.config != cx.config;
-    let forgets_a_member = unmarked && state.configs.by_either(cx, joint, needs_cold_votes_for_eviction, ballot);
-    !lacks_qdisk && !forgets_a_member && state.configs.is_quorum_for(cx, view.config, ballot, proposal.base.is_none())
+    let forgets_a_member = unmarked && state.configs.by_either(cx, joint, needs_cold_votes_for_eviction, votes);
+    !lacks_qdisk && !forgets_a_member && state.configs.is_quorum_for(cx, view.config, votes, proposal.base.is_none())
 }
 
-/// Does a fresh check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a quorum
+/// Does a leadership check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a quorum
 /// with this node. Otherwise the others may have won a term without either of the two.
 pub fn check_needs_nodes(cx: &Cx, view: &View) -> bool {
-    let alone = Ballot { warm: NodeSet::of(cx.me()), cold: NodeSet::EMPTY, qdisk: true };
+    let alone = Votes { warm: NodeSet::of(cx.me()), cold: NodeSet::EMPTY, qdisk: true };
     !view.holds_qdisk || !is_quorum(&cx.settings, alone, false)
 }
 
-/// Does this fresh check show that the view is still the newest one?
+/// Does this leadership check show that the view is still the newest one?
 pub fn check_has_passed(cx: &Cx, state: &State, view: &View, check: Check) -> bool {
     match check {
         Check::Idle => false,
-        Check::Pending { version, ballot, .. } => {
+        Check::Pending { version, votes, .. } => {
             let qdisk = version.is_some_and(|version| qdisk_confirms(cx, state, view, version));
-            qdisk == view.holds_qdisk && is_quorum(&cx.settings, Ballot { qdisk, ..ballot }, false)
+            qdisk == view.holds_qdisk && is_quorum(&cx.settings, Votes { qdisk, ..votes }, false)
         }
         Check::Done => true,
     }
 }
 
-/// The committed view as a proposal. The base is unknown if the acceptor holds a later, withdrawn proposal.
+/// The committed view as a proposal. The base is unknown if the acceptor holds a later, abandoned proposal.
 pub fn committed_proposal(state: &State, view: &View) -> Proposal {
     let held = state.acceptor.accepted().filter(|held| held.view.id == view.id);
     Proposal { view: *view, base: held.and_then(|held| held.base) }
@@ -228,28 +228,28 @@ pub fn committed_proposal(state: &State, view: &View) -> Proposal {
 pub fn unanswered(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
     let alive = state.peers.alive();
     let (to, message) = if let Some(preparing) = state.proposer.preparing() {
-        (alive.without(preparing.tally().ballot.nodes()), Message::Prepare { term: preparing.term() })
+        (alive.without(preparing.tally().votes.nodes()), Message::Prepare { term: preparing.term() })
     } else if let Some((proposal, round, tally)) = state.proposer.outstanding() {
-        (alive.without(tally.ballot.nodes()), Message::Accept { round: *round, proposal: *proposal })
+        (alive.without(tally.votes.nodes()), Message::Accept { round: *round, proposal: *proposal })
     } else {
-        missed_withdrawal(cx, state)?
+        missed_abandonment(cx, state)?
     };
     (!to.is_empty()).then_some((to, message))
 }
 
-/// The withdrawal of the last proposal, for peers that have its configuration staged. If such a peer has missed the
-/// withdrawal, it stages no later configuration.
-fn missed_withdrawal(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
+/// The abandonment of the last proposal, for peers that have its configuration staged. If such a peer has missed the
+/// abandonment, it stages no later configuration.
+fn missed_abandonment(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
     state.proposer.leading()?;
-    let held = state.acceptor.accepted().filter(|_| state.acceptor.phase() == Phase::Withdrawn)?;
+    let held = state.acceptor.accepted().filter(|_| state.acceptor.phase() == Phase::Abandoned)?;
     let has_staged = |node: &NodeId| configs::of(cx, state, *node).1 == held.view.config;
-    Some((state.peers.alive().iter().filter(has_staged).collect(), Message::Withdrawn { id: held.view.id }))
+    Some((state.peers.alive().iter().filter(has_staged).collect(), Message::Abandoned { id: held.view.id }))
 }
 
 /// The committed view for the sender of this heartbeat, if it knows less. This also answers a node that finds itself
 /// excluded by a view and has to learn whether that view was committed.
 pub fn news_for(state: &State, heartbeat: &Heartbeat) -> Option<Message> {
     let view = state.member.committed()?;
-    let knows_less = (heartbeat.committed, heartbeat.released) < (view.id, state.member.is_released());
+    let knows_less = (heartbeat.committed, heartbeat.active) < (view.id, state.member.is_active());
     knows_less.then(|| Message::Commit { view: *view, phase: state.member.phase() })
 }

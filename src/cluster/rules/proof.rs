@@ -1,11 +1,11 @@
 //! When the victims of a committed view are fenced (I3, I4).
 //!
-//! After a fresh check the coordinator removes each key that the view condemns, and reads keys and reservation as
+//! After a leadership check the coordinator removes each key that the view evicts, and reads keys and reservation as
 //! proof, on every data disk (`of_keys`). Then it waits for what a missing key does not stop (`late_writers`).
 //!
 //! A key does not name a machine. With sg_persist, somebody can register a node's path under a key of another cluster.
 //! The node's own key is gone then, as if the node were fenced, but it can still write. So a foreign key blocks every
-//! release, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to no
+//! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to no
 //! node, or unless all nodes are members.
 
 use super::{aborts, lease, quorum, register};
@@ -78,15 +78,15 @@ fn is_superseded(cx: &Cx, view: &View, key: PrKey) -> bool {
 /// no others, and a member holds the reservation.
 fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     let (disk, cluster) = (&state.disks[index], cx.settings.cluster);
-    let release = state.proposer.release().expect("only the coordinator proves");
+    let activation = state.proposer.activation().expect("only the coordinator proves");
     let command = |command| Proof::Command(index, command);
-    if !disk.was_read_after(release.keys_after(index)) {
+    if !disk.was_read_after(activation.keys_after(index)) {
         return command(PrCommand::ReadKeys);
     }
     if !disk.lists(cx.own_key()) {
         // If the target has lost all keys, this node was not fenced. The next view orders the members to register
         // again.
-        return if disk.has_lost_keys() { Proof::Wait } else { Proof::KeyGone(disk.index()) };
+        return if disk.keys_are_cleared() { Proof::Wait } else { Proof::KeyGone(disk.index()) };
     }
     if disk.foreign_key(cluster).is_some() {
         if disk.ports_are_old() {
@@ -101,9 +101,9 @@ fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     // On LIO this node has to register again once its own earlier key is gone, which it cannot do as the holder.
     let first = disk.earlier_keys_of(cx.identity()).next().filter(|_| disk.is_lio());
     if let Some(victim) = first.or(disk.keys().iter().copied().find(is_no_member)) {
-        // A key that this view does not condemn needs a new view first.
-        let condemned = may_preempt(cx, state, view, victim);
-        return if condemned { command(disk.preempt(cx.own_key(), victim)) } else { Proof::Wait };
+        // A key that this view does not evict needs a new view first.
+        let evicted = may_preempt(cx, state, view, victim);
+        return if evicted { command(disk.preempt(cx.own_key(), victim)) } else { Proof::Wait };
     }
     if let Some(abort) = aborts::repeated(cx, state, view, disk) {
         return command(abort);
@@ -123,17 +123,17 @@ fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     }
 }
 
-/// Does the view condemn this key, and does no member lose its access with it?
+/// Does the view evict this key, and does no member lose its access with it?
 fn may_preempt(cx: &Cx, state: &State, view: &View, key: PrKey) -> bool {
     let spared = register::members_beside_earlier_key(cx, state, view);
-    let is_condemned = |(node, incarnation)| view.condemns_key(node, incarnation) && !spared.contains(node);
-    key.owner(cx.settings.cluster).is_some_and(is_condemned)
+    let is_evicted = |(node, incarnation)| view.evicts_key(node, incarnation) && !spared.contains(node);
+    key.owner(cx.settings.cluster).is_some_and(is_evicted)
 }
 
 /// Members whose key was missing from this disk's last READ KEYS although they had already registered or opened their
 /// gate. Excludes members ordered to register again, since their keys will return.
 pub fn missing_keys(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> NodeSet {
-    if disk.has_lost_keys() {
+    if disk.keys_are_cleared() {
         return NodeSet::EMPTY;
     }
     let ordered = view.reregister.without(view.forgotten).union(NodeSet::of(cx.me()));
@@ -184,9 +184,9 @@ pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
 
 /// Could a victim that was ordered to register again still have a REGISTER in flight? If so, a missing key does not
 /// prove it fenced. The victim is fenced once its key was read on each of the affected disks and is gone again, once it
-/// has rebooted, or if an operator vouches for it.
+/// has rebooted, or if an operator confirms that it is off.
 fn expects_registers(state: &State, view: &View) -> bool {
-    let affected = || state.disks.iter().filter(|disk| view.lost_disks & 1 << disk.index() != 0);
+    let affected = || state.disks.iter().filter(|disk| view.cleared_disks & 1 << disk.index() != 0);
     let pending = |node| affected().any(|disk| !disk.has_shown_ordered_key(node));
     let ordered = view.victims.intersection(view.reregister);
     ordered.iter().any(|node| pending(node) && !aborts::has_ended(state, view, node))
@@ -201,7 +201,7 @@ pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionR
     if !cx.settings.nodes.contains(node) {
         return Err(RequestRefused::Unknown);
     }
-    if state.qdisk.slot_is_lost(cx, node) {
+    if state.qdisk.slot_is_unrecoverable(cx, node) {
         let peer = state.peers.of(node);
         // The slot may be intact but signed with the key of the peer's configuration.
         let confirmed = EvictionRequest { node, incarnation: peer.known };
@@ -213,7 +213,7 @@ pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionR
     let incarnation = view.incarnations.of(node);
     let unprovable = view.victims.intersection(view.reregister).union(aborts::unprovable(state, view));
     let awaited = unprovable.union(lease::victims_running(cx, state, view)).contains(node);
-    if state.member.is_released() || !awaited || incarnation == Incarnation::NONE {
+    if state.member.is_active() || !awaited || incarnation == Incarnation::NONE {
         return Err(RequestRefused::NotAwaited);
     }
     Ok(EvictionRequest { node, incarnation })
@@ -225,7 +225,7 @@ mod tests {
     use crate::cluster::fixture::id;
 
     #[test]
-    fn each_condition_alone_makes_a_foreign_key_block_the_release() {
+    fn each_condition_alone_makes_a_foreign_key_block_the_activation() {
         // The key was first seen at 100 ms on port 9. Columns: the victim's port, when it was last heard.
         let table = [
             (Some(2), Some(101), "harmless"),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_keys_whose_ports_were_not_read_block_the_release() {
+    fn foreign_keys_whose_ports_were_not_read_block_the_activation() {
         let (cx, view) = (Cx::of_test(2), View { victims: NodeSet::of(id(2)), ..View::of_test() });
         let state = State::new(&cx);
         assert!(!foreign_keys_are_harmless(&cx, &state, &view, &state.disks[0]));

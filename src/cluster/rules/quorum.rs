@@ -6,13 +6,13 @@
 use crate::base::{NodeId, NodeSet, Phase, Proposal, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
-use crate::cluster::votes::{Ballot, is_quorum};
-use crate::disk::Standing;
+use crate::cluster::votes::{Votes, is_quorum};
+use crate::disk::NodeFlags;
 
 /// The committed view, if this node coordinates it and has not proposed the next one.
 pub fn led_view(state: &State) -> Option<&View> {
-    let release = state.proposer.release().filter(|_| state.proposer.outstanding().is_none())?;
-    state.member.committed().filter(|view| view.id == release.id())
+    let activation = state.proposer.activation().filter(|_| state.proposer.outstanding().is_none())?;
+    state.member.committed().filter(|view| view.id == activation.id())
 }
 
 /// Was this quorum disk adopted, by a committed view or by the operator who formatted it? Until then its votes do not
@@ -47,25 +47,25 @@ pub fn present_votes(cx: &Cx, state: &State) -> (u32, bool) {
 
 /// Does the coordinator count the quorum disk's votes, and is it alive? Then this node counts them, too.
 fn qdisk_counts_through(cx: &Cx, state: &State, view: &View) -> bool {
-    let counts = Standing::QUORATE | Standing::QDISK_OK | Standing::SCORE_OK;
+    let counts = NodeFlags::QUORATE | NodeFlags::QDISK_OK | NodeFlags::SCORE_OK;
     match view.coordinator() {
         Some(coordinator) if coordinator == cx.me() => !state.proposer.is_idle() && may_claim_qdisk(cx, state),
-        Some(other) => state.peers.is_alive(other) && state.peers.of(other).standing().contains(counts),
+        Some(other) => state.peers.is_alive(other) && state.peers.of(other).flags().contains(counts),
         None => false,
     }
 }
 
-/// Is this node a member of a committed view that has quorum now? Released or not.
+/// Is this node a member of a committed view that has quorum now? Active or not.
 pub fn is_quorate(cx: &Cx, state: &State) -> bool {
     present_votes(cx, state).0 >= cx.quorum() && !state.member.is_excluded()
 }
 
 /// Would the living nodes be a quorum if all of them agreed, with or without the quorum disk?
 pub fn living_are_quorum(cx: &Cx, state: &State, qdisk: bool, first: bool) -> bool {
-    let mut ballot = Ballot { qdisk, ..Ballot::default() };
-    ballot.add(cx.me(), state.member.is_warm());
-    state.peers.alive().iter().for_each(|peer| ballot.add(peer, state.peers.of(peer).is_warm()));
-    is_quorum(&cx.settings, ballot, first)
+    let mut votes = Votes { qdisk, ..Votes::default() };
+    votes.add(cx.me(), state.member.is_warm());
+    state.peers.alive().iter().for_each(|peer| votes.add(peer, state.peers.of(peer).is_warm()));
+    is_quorum(&cx.settings, votes, first)
 }
 
 /// Would the living nodes and, if this node may claim it, the quorum disk be a quorum?
@@ -83,6 +83,6 @@ pub fn is_quorum_without_qdisk(cx: &Cx, state: &State) -> bool {
 pub fn votes_without(cx: &Cx, state: &State, view: &View, evicted: NodeSet) -> u32 {
     let remaining = view.members.intersection(state.peers.hears()).without(evicted);
     let claimed_here = !evicted.contains(cx.me()) && may_claim_qdisk(cx, state);
-    let may_claim = |node: NodeId| state.peers.of(node).standing().contains(Standing::QDISK_OK | Standing::SCORE_OK);
+    let may_claim = |node: NodeId| state.peers.of(node).flags().contains(NodeFlags::QDISK_OK | NodeFlags::SCORE_OK);
     cx.votes(remaining, claimed_here || (qdisk_is_adopted(cx, state) && remaining.iter().any(may_claim)))
 }

@@ -1,7 +1,7 @@
 //! Orders to register again after a target has lost all keys.
 //!
 //! A missing key normally means that its owner was fenced, and a node never registers twice. So a view has to name the
-//! members that may, and on which disks (`View::reregister`, `View::lost_disks`).
+//! members that may, and on which disks (`View::reregister`, `View::cleared_disks`).
 
 use super::register;
 use crate::base::{NodeId, NodeSet, View};
@@ -11,14 +11,14 @@ use crate::cluster::state::disks::DataDisk;
 
 /// The members that a view has to order to register again: they were registered on all disks that have lost their keys.
 pub fn members_without_keys(cx: &Cx, state: &State, view: &View) -> NodeSet {
-    let lost_disks = state.disks.lost();
+    let cleared_disks = state.disks.lost();
     // An order covers all of its nodes on all of its disks. If it included a disk that still has a node's key, that
     // node could mistake a fence there for key loss. So finish any order for other disks first.
-    if lost_disks == 0 || (!view.reregister.is_empty() && view.lost_disks & !lost_disks != 0) {
+    if cleared_disks == 0 || (!view.reregister.is_empty() && view.cleared_disks & !cleared_disks != 0) {
         return NodeSet::EMPTY;
     }
     let lost = |node: &NodeId| {
-        let mut disks = state.disks.iter().filter(|disk| disk.has_lost_keys());
+        let mut disks = state.disks.iter().filter(|disk| disk.keys_are_cleared());
         disks.all(|disk| had_registered(cx, state, view, *node, disk))
     };
     view.members.without(view.forgotten).iter().filter(lost).collect()
@@ -33,7 +33,7 @@ fn had_registered(cx: &Cx, state: &State, view: &View, node: NodeId, disk: &Data
     state.peers.of(node).registered_op.is_some_and(|op| disk.was_read_after(op)) && !disk.lists(cx.key_in(view, node))
 }
 
-/// `View::reregister` and `View::lost_disks` for `next`, the successor of `base`. The order names the members that have
+/// `View::reregister` and `View::cleared_disks` for `next`, the successor of `base`. The order names the members that have
 /// lost their keys since the base, and the nodes of the base's order that have not reported yet.
 pub fn order(cx: &Cx, state: &State, base: &View, next: &View) -> (NodeSet, u8) {
     let added = members_without_keys(cx, state, base).without(next.forgotten);
@@ -45,7 +45,7 @@ pub fn order(cx: &Cx, state: &State, base: &View, next: &View) -> (NodeSet, u8) 
     };
     let unfinished: NodeSet = base.reregister.iter().filter(is_unfinished).collect();
     let nodes = unfinished.union(added.intersection(next.members));
-    let open = if base.reregister.intersection(nodes).is_empty() { 0 } else { base.lost_disks };
+    let open = if base.reregister.intersection(nodes).is_empty() { 0 } else { base.cleared_disks };
     let new = if added.is_empty() || nodes.is_empty() { 0 } else { state.disks.lost() };
     (nodes, open | new)
 }

@@ -20,8 +20,8 @@ pub struct Context<'a> {
     pub specs: &'a [ServiceSpec],
     /// Timing of the protocol.
     pub timing: Timing,
-    /// The view is released.
-    pub released: bool,
+    /// The view is active.
+    pub active: bool,
     /// The view has quorum now.
     pub quorate: bool,
     /// This node's gate is open.
@@ -41,7 +41,7 @@ pub struct Context<'a> {
 impl Context<'_> {
     /// May resources be started? All nodes outside the view are fenced then, and this one is not known to be.
     pub(super) fn may_start(&self) -> bool {
-        self.released && self.quorate
+        self.active && self.quorate
     }
 }
 

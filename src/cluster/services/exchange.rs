@@ -106,7 +106,7 @@ impl Services {
     }
 
     /// A stall does not end a taint, since a clock that has jumped looks the same.
-    pub fn stood_still(&mut self, ms: u64) {
+    pub fn discount_stall(&mut self, ms: u64) {
         let supervisor = &mut self.supervisor;
         let taints = supervisor.instances.iter_mut().map(|instance| &mut instance.fault_ms);
         taints.chain([&mut supervisor.outdated_fault_ms]).flatten().for_each(|fault_ms| *fault_ms += ms);

@@ -15,7 +15,7 @@ use crate::wire::{Message, ServicesReport};
 
 /// Without quorum, the lease ends this many disk intervals after a READ KEYS was issued that listed the node's key.
 const LEASE_INTERVALS: u64 = 2;
-/// That command was issued before the fence, so the lease of an evicted node has ended this many after the release.
+/// That command was issued before the fence, so the lease of an evicted node has ended this many after the activation.
 const TAKEOVER_INTERVALS: u64 = LEASE_INTERVALS + 1;
 
 impl Effects for Step<'_> {
@@ -45,7 +45,7 @@ fn context<'a>(cx: &'a Cx, state: &'a State, services: &Services) -> Option<Cont
         view,
         specs: &cx.settings.services,
         timing: cx.settings.timing,
-        released: state.member.is_released(),
+        active: state.member.is_active(),
         quorate: quorum::is_quorate(cx, state),
         gate_open: state.member.gate_is_open(),
         disks_ok: state.disks.are_usable(),
@@ -103,7 +103,7 @@ pub fn lease_ms(cx: &Cx, state: &State) -> u64 {
     if quorum::is_quorate(cx, state) || feeds {
         return cx.now_ms + cx.suspect_ms();
     }
-    // One disk is enough: no view without this node is released while any disk has its key.
+    // One disk is enough: no view without this node is active while any disk has its key.
     let read_ms = state.disks.iter().filter_map(DataDisk::own_key_ms).max();
     read_ms.map_or(0, |read_ms| read_ms + LEASE_INTERVALS * cx.disk_interval_ms())
 }

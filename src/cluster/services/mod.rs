@@ -11,7 +11,7 @@
 //!   service as held from before the first start until the last stop has succeeded.
 //! - The planner makes the next plan only when every member has reported for the present one. It names a new owner
 //!   only if the present plan names none, and no other member holds the service.
-//! - Both happen only under a released view, so all nodes that do not report are fenced.
+//! - Both happen only under an active view, so all nodes that do not report are fenced.
 //! - After a disk fault a node is *tainted*: its writes may outlive its stop. Only that node may start the service,
 //!   until it is fenced or its disks have worked for a while.
 //!

@@ -113,7 +113,7 @@ impl Planner {
             let helps = |node: &NodeId| overview.is_stranded(service, *node) && overview.kept(service, *node).is_none();
             let node = cx.resettable.iter().find(helps);
             let has_waited =
-                has_lasted(&mut self.stranded_since_ms[service], node.is_some(), cx.timing.disk_patience_ms(), cx);
+                has_lasted(&mut self.stranded_since_ms[service], node.is_some(), cx.timing.disk_fault_delay_ms(), cx);
             // A start on working disks gets its time: it may be the recovery of a database.
             let is_starting = |node: NodeId| {
                 let report = overview.report(service, node);
@@ -187,8 +187,8 @@ impl Planner {
         let reports = || overview.holders(service).iter().map(|node| overview.report(service, node));
         let troubled = reports().any(|report| report.obstacle.is_some() || report.state == State::Stuck);
         let of_disks = reports().any(|report| report.tainted || report.obstacle == Some(Obstacle::NoDisk));
-        let patience_ms = if of_disks { cx.timing.disk_patience_ms() } else { cx.timing.io_timeout_ms.into() };
-        has_lasted(&mut self.trouble_since_ms[service], troubled && overview.best(service).is_some(), patience_ms, cx)
+        let delay_ms = if of_disks { cx.timing.disk_fault_delay_ms() } else { cx.timing.io_timeout_ms.into() };
+        has_lasted(&mut self.trouble_since_ms[service], troubled && overview.best(service).is_some(), delay_ms, cx)
     }
 }
 

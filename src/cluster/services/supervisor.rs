@@ -63,7 +63,7 @@ impl Supervisor {
             }
             instance.poll(duty, self.obstacle, cx, effects);
         }
-        let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + cx.timing.disk_patience_ms();
+        let is_over = |fault_ms: u64| cx.now_ms >= fault_ms + cx.timing.disk_fault_delay_ms();
         let fault_ms = self.outdated_fault_ms.map(|fault_ms| if cx.disks_ok { fault_ms } else { cx.now_ms });
         self.outdated_fault_ms = fault_ms.filter(|fault_ms| !is_over(*fault_ms));
         self.follow_config(cx);

@@ -1,4 +1,4 @@
-//! The acceptor: the promised term, the accepted proposal, the withdrawn ones, and the answers that are sent
+//! The acceptor: the promised term, the accepted proposal, the abandoned ones, and the answers that are sent
 //! once the quorum disk has stored them. `rules::paxos` has the rules.
 
 use heapless::Vec;
@@ -7,8 +7,8 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{NodeId, Phase, Proposal, Term, View, ViewId};
 use crate::disk::Slot;
 
-/// Size of the withdrawal history. Overflow is harmless: a later view may be based on one that never took effect.
-const WITHDRAWN_MAX: usize = 8;
+/// Size of the abandonment history. Overflow is harmless: a later view may be based on one that never took effect.
+const ABANDONED_MAX: usize = 8;
 
 /// The promise and the accepted proposal of this node. Its next incarnation reads both from the slot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -16,7 +16,7 @@ pub struct Acceptor {
     promised: Term,
     accepted: Option<Proposal>,
     phase: Phase,
-    withdrawn: Vec<ViewId, WITHDRAWN_MAX>,
+    abandoned: Vec<ViewId, ABANDONED_MAX>,
     answers: Vec<Answer, NODES_MAX>,
     counter_seen: u64,
 }
@@ -53,7 +53,7 @@ pub enum Acceptance {
     New,
     /// It had been accepted before.
     Repeated,
-    /// Not accepted: it was withdrawn, or a later one was accepted.
+    /// Not accepted: it was abandoned, or a later one was accepted.
     Refused,
 }
 
@@ -64,7 +64,7 @@ impl Acceptor {
             promised: Term::ZERO,
             accepted: None,
             phase: Phase::Accepted,
-            withdrawn: Vec::new(),
+            abandoned: Vec::new(),
             answers: Vec::new(),
             counter_seen: 0,
         }
@@ -109,7 +109,7 @@ impl Acceptor {
         assert!(id.term >= self.promised, "the caller refuses lower terms");
         match &self.accepted {
             Some(held) if held.view.id > id => Acceptance::Refused,
-            Some(held) if held.view.id == id && self.phase == Phase::Withdrawn => Acceptance::Refused,
+            Some(held) if held.view.id == id && self.phase == Phase::Abandoned => Acceptance::Refused,
             Some(held) if held.view.id == id => Acceptance::Repeated,
             Some(_) | None => {
                 (self.accepted, self.phase) = (Some(*proposal), Phase::Accepted);
@@ -118,7 +118,7 @@ impl Acceptor {
         }
     }
 
-    /// Replaces an older accepted view by this one, which is committed or released. If it is the same view, raises its
+    /// Replaces an older accepted view by this one, which is committed or active. If it is the same view, raises its
     /// phase.
     pub fn learn(&mut self, view: &View, phase: Phase) {
         if self.accepted.is_none_or(|held| held.view.id < view.id) {
@@ -139,37 +139,37 @@ impl Acceptor {
         }
     }
 
-    /// Marks the accepted proposal as withdrawn. False if another one is accepted, or if this one is committed.
-    pub fn withdraw(&mut self, id: ViewId) -> bool {
+    /// Marks the accepted proposal as abandoned. False if another one is accepted, or if this one is committed.
+    pub fn abandon(&mut self, id: ViewId) -> bool {
         let held = self.phase == Phase::Accepted && self.accepted.is_some_and(|held| held.view.id == id);
         if held {
-            self.phase = Phase::Withdrawn;
+            self.phase = Phase::Abandoned;
         }
         held
     }
 
-    /// Remembers that a proposal was withdrawn, whether or not it was accepted here. False if that was known.
-    pub fn record_withdrawn(&mut self, id: ViewId) -> bool {
-        if self.is_withdrawn(id) {
+    /// Remembers that a proposal was abandoned, whether or not it was accepted here. False if that was known.
+    pub fn record_abandoned(&mut self, id: ViewId) -> bool {
+        if self.is_abandoned(id) {
             return false;
         }
-        if self.withdrawn.is_full() {
-            self.withdrawn.remove(0);
+        if self.abandoned.is_full() {
+            self.abandoned.remove(0);
         }
         // Cannot fail: room was just made.
-        let _ = self.withdrawn.push(id);
+        let _ = self.abandoned.push(id);
         true
     }
 
-    /// Is this proposal known to be withdrawn?
-    pub fn is_withdrawn(&self, id: ViewId) -> bool {
-        self.withdrawn.contains(&id)
+    /// Is this proposal known to be abandoned?
+    pub fn is_abandoned(&self, id: ViewId) -> bool {
+        self.abandoned.contains(&id)
     }
 
-    /// The base that this proposal imposes on later views: the proposed view or, if it was withdrawn, its own base.
+    /// The base that this proposal imposes on later views: the proposed view or, if it was abandoned, its own base.
     pub fn effective<'a>(&self, proposal: &'a Proposal, phase: Phase) -> Option<&'a View> {
-        let withdrawn = phase == Phase::Withdrawn || self.is_withdrawn(proposal.view.id);
-        if withdrawn { proposal.base.as_ref() } else { Some(&proposal.view) }
+        let abandoned = phase == Phase::Abandoned || self.is_abandoned(proposal.view.id);
+        if abandoned { proposal.base.as_ref() } else { Some(&proposal.view) }
     }
 
     /// `effective` of the proposal that this node has accepted.

@@ -7,7 +7,7 @@
 use crate::base::{ConfigStamp, Phase, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Settings;
-use crate::cluster::votes::{Ballot, is_quorum};
+use crate::cluster::votes::{Votes, is_quorum};
 
 /// The configurations that a view names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -22,7 +22,7 @@ pub struct NamedConfigs {
 impl NamedConfigs {
     /// The configurations of `view`, given that it is known to have reached `phase`.
     pub fn of(view: &View, phase: Phase) -> NamedConfigs {
-        NamedConfigs { active: view.config_in_force(phase), pending: view.config }
+        NamedConfigs { active: view.active_config(phase), pending: view.config }
     }
 }
 
@@ -86,16 +86,16 @@ impl Configs {
     // ---- joint quorums ----------------------------------------------------------------------------------------------
 
     /// Does `test` hold under the active configuration or, for a `joint` view, under the staged one?
-    pub fn by_either(&self, cx: &Cx, joint: bool, test: fn(&Settings, Ballot) -> bool, ballot: Ballot) -> bool {
-        test(&cx.settings, ballot) || self.staged().is_some_and(|next| joint && test(next, ballot))
+    pub fn by_either(&self, cx: &Cx, joint: bool, test: fn(&Settings, Votes) -> bool, votes: Votes) -> bool {
+        test(&cx.settings, votes) || self.staged().is_some_and(|next| joint && test(next, votes))
     }
 
     /// Is this a quorum for a view under this configuration? If that is the staged one, the ballot must be a quorum
     /// under the active one as well.
-    pub fn is_quorum_for(&self, cx: &Cx, config: ConfigStamp, ballot: Ballot, first: bool) -> bool {
+    pub fn is_quorum_for(&self, cx: &Cx, config: ConfigStamp, votes: Votes, first: bool) -> bool {
         let next = self.staged().filter(|_| self.is_staged(config));
         let known = config == cx.config || next.is_some();
-        known && is_quorum(&cx.settings, ballot, first) && next.is_none_or(|next| is_quorum(next, ballot, first))
+        known && is_quorum(&cx.settings, votes, first) && next.is_none_or(|next| is_quorum(next, votes, first))
     }
 
     // ---- configurations that this node lacks ------------------------------------------------------------------------
@@ -113,8 +113,8 @@ impl Configs {
         self.in_promises = None;
     }
 
-    /// A withdrawn view names no configuration.
-    pub fn withdrawn(&mut self, id: ViewId) {
+    /// An abandoned view names no configuration.
+    pub fn abandoned(&mut self, id: ViewId) {
         self.in_promises.take_if(|(view, _)| *view == id);
     }
 

@@ -20,7 +20,7 @@ impl Departures {
     /// The latest time at which this node learned that an evicted member is fenced; 0 if there was none.
     pub fn last_fence_ms(&self) -> u64 {
         let evicted = self.all.iter().filter(|departure| departure.reason != DepartureReason::Left);
-        evicted.filter_map(|departure| departure.released_ms).max().unwrap_or(0)
+        evicted.filter_map(|departure| departure.activated_ms).max().unwrap_or(0)
     }
 
     /// Records that the committed view `view` lacks the member `gone`.
@@ -30,18 +30,18 @@ impl Departures {
         }
         let EvictionRequest { node, incarnation } = gone;
         let departure =
-            Departure { node, incarnation, view, reason, since_ms: now_ms, released_ms: None, forgiven: false };
+            Departure { node, incarnation, view, reason, since_ms: now_ms, activated_ms: None, tolerated: false };
         // Cannot fail: room was just made.
         let _ = self.all.push(departure);
     }
 
-    /// The committed view is released, so all members that were evicted until now are fenced.
-    pub fn released(&mut self, now_ms: u64) {
-        self.all.iter_mut().for_each(|departure| _ = departure.released_ms.get_or_insert(now_ms));
+    /// The committed view is active, so all members that were evicted until now are fenced.
+    pub fn wait_active(&mut self, now_ms: u64) {
+        self.all.iter_mut().for_each(|departure| _ = departure.activated_ms.get_or_insert(now_ms));
     }
 
     /// An operator admits this node in spite of its failures.
-    pub fn forgive(&mut self, node: NodeId) {
-        self.all.iter_mut().filter(|gone| gone.node == node).for_each(|gone| gone.forgiven = true);
+    pub fn tolerate(&mut self, node: NodeId) {
+        self.all.iter_mut().filter(|gone| gone.node == node).for_each(|gone| gone.tolerated = true);
     }
 }

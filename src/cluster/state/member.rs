@@ -1,7 +1,7 @@
 //! This node as a member: the committed view that it follows, its gate, and the ways out of the cluster.
 //!
-//! A view that was only seen on a slot or in a promise may still be withdrawn. If it excludes this node, the exclusion
-//! is *pending*: the node neither proposes nor registers, and resets itself only after a wait for the withdrawal.
+//! A view that was only seen on a slot or in a promise may still be abandoned. If it excludes this node, the exclusion
+//! is *pending*: the node neither proposes nor registers, and resets itself only after a wait for the abandonment.
 
 use crate::base::{Incarnation, Incarnations, NodeId, Nonce, Phase, View, ViewId};
 use crate::cluster::cx::Cx;
@@ -13,10 +13,10 @@ use crate::cluster::step::Step;
 pub struct Member {
     /// The highest committed view that this node knows.
     committed: Option<View>,
-    /// The phase of `committed`: `Committed` or `Released`.
+    /// The phase of `committed`: `Committed` or `Active`.
     phase: Phase,
-    /// The last view that this node knows to be released, and the last operation that was issued before it knew.
-    last_release: Option<(View, Op)>,
+    /// The last view that this node knows to be activated, and the last operation that was issued before it knew.
+    last_activation: Option<(View, Op)>,
     /// The last view that had this incarnation as a member. It acts on no older one.
     acked_view: Option<ViewId>,
     /// Nonce of this node's report that it is registered, echoed in the answer; 0 before the first report.
@@ -29,7 +29,7 @@ pub struct Member {
     /// Nothing on this machine can write to the shared disks any more, and the node waits for a view without it.
     leaves: bool,
     /// Per node, the latest incarnation that an operator has confirmed dead. Covers all earlier ones too.
-    vouched: Incarnations,
+    confirmed_off: Incarnations,
     /// Whether this node had quorum when it last looked, to log changes.
     was_quorate: bool,
 }
@@ -49,13 +49,13 @@ pub struct PendingExclusion {
 pub enum Learned {
     /// Nothing: the node knows as much already.
     Old,
-    /// The view that it follows is released.
-    Released,
+    /// The view that it follows is active.
+    Active,
     /// A newer view, of which it is a member or which it may still join.
     Follow,
     /// It was a member, and is none in this view.
     Evicted,
-    /// The view knows a later incarnation of this node, or condemns this one before it has joined.
+    /// The view knows a later incarnation of this node, or evicts this one before it has joined.
     Overtaken,
 }
 
@@ -64,14 +64,14 @@ impl Member {
         Member {
             committed: None,
             phase: Phase::Committed,
-            last_release: None,
+            last_activation: None,
             acked_view: None,
             report_nonce: Nonce(0),
             gate: None,
             exclusion: None,
             excluding_base: None,
             leaves: false,
-            vouched: Incarnations::NONE,
+            confirmed_off: Incarnations::NONE,
             was_quorate: false,
         }
     }
@@ -97,23 +97,23 @@ impl Member {
         self.committed()?.coordinator()
     }
 
-    /// The phase of the committed view: `Committed` or `Released`.
+    /// The phase of the committed view: `Committed` or `Active`.
     pub fn phase(&self) -> Phase {
         self.phase
     }
 
-    pub fn is_released(&self) -> bool {
-        self.phase == Phase::Released
+    pub fn is_active(&self) -> bool {
+        self.phase == Phase::Active
     }
 
-    /// Is this the committed view, and is it released? Then its victims are fenced.
-    pub fn has_released(&self, view: &View) -> bool {
-        self.is_released() && self.committed_id() == view.id
+    /// Is this the committed view, and is it activated? Then its victims are fenced.
+    pub fn has_activated(&self, view: &View) -> bool {
+        self.is_active() && self.committed_id() == view.id
     }
 
-    /// The last view that this node knows to be released, and the last operation that was issued before it knew.
-    pub fn last_release(&self) -> Option<&(View, Op)> {
-        self.last_release.as_ref()
+    /// The last view that this node knows to be activated, and the last operation that was issued before it knew.
+    pub fn last_activation(&self) -> Option<&(View, Op)> {
+        self.last_activation.as_ref()
     }
 
     /// True if this incarnation has been a member. It then remembers everything that it promised.
@@ -135,25 +135,25 @@ impl Member {
     pub fn classify(&self, cx: &Cx, view: &View, phase: Phase) -> Learned {
         match self.committed() {
             _ if phase < Phase::Committed => Learned::Old,
-            Some(known) if view.id == known.id && phase > self.phase => Learned::Released,
+            Some(known) if view.id == known.id && phase > self.phase => Learned::Active,
             Some(known) if view.id <= known.id => Learned::Old,
             _ if cx.is_member_of(view) => Learned::Follow,
             _ if self.is_warm() => Learned::Evicted,
-            _ if view.condemns(cx.me(), cx.incarnation) => Learned::Overtaken,
+            _ if view.evicts(cx.me(), cx.incarnation) => Learned::Overtaken,
             _ => Learned::Follow,
         }
     }
 
-    /// Follows a newer committed view. It is not released until `released` says so.
+    /// Follows a newer committed view. It is not active until `active` says so.
     pub fn follow(&mut self, view: &View) {
         assert!(self.committed().is_none_or(|known| known.id < view.id), "a node follows no older view");
         (self.committed, self.phase, self.exclusion) = (Some(*view), Phase::Committed, None);
     }
 
-    /// The committed view is released. `op`: the last operation that was issued.
-    pub fn released(&mut self, view: &View, op: Op) {
-        assert!(self.committed().is_some_and(|known| known.id == view.id), "only the committed view is released");
-        (self.phase, self.last_release) = (Phase::Released, Some((*view, op)));
+    /// The committed view is active. `op`: the last operation that was issued.
+    pub fn wait_active(&mut self, view: &View, op: Op) {
+        assert!(self.committed().is_some_and(|known| known.id == view.id), "only the committed view is active");
+        (self.phase, self.last_activation) = (Phase::Active, Some((*view, op)));
     }
 
     /// This node is a member of the committed view, and acts on no older one. True if it is its first.
@@ -177,14 +177,14 @@ impl Member {
         self.gate
     }
 
-    /// Is the gate open, and is the committed view released?
-    pub fn works_under_released_view(&self) -> bool {
-        self.gate_is_open() && self.is_released()
+    /// Is the gate open, and is the committed view active?
+    pub fn works_under_active_view(&self) -> bool {
+        self.gate_is_open() && self.is_active()
     }
 
     pub fn open_gate(&mut self, id: ViewId, now_ms: u64) {
         assert!(self.gate.is_none(), "a gate opens once");
-        assert!(self.is_released() && self.acked_view == Some(id), "I6: a gate opens on a member of a released view");
+        assert!(self.is_active() && self.acked_view == Some(id), "I6: a gate opens on a member of an active view");
         self.gate = Some((id, now_ms));
     }
 
@@ -235,8 +235,8 @@ impl Member {
         self.exclusion = None;
     }
 
-    /// A withdrawn view excludes no node.
-    pub fn withdrawn(&mut self, id: ViewId) {
+    /// An abandoned view excludes no node.
+    pub fn abandoned(&mut self, id: ViewId) {
         self.exclusion.take_if(|exclusion| exclusion.id == id);
     }
 
@@ -245,7 +245,7 @@ impl Member {
         self.excluding_base.replace(id) == Some(id)
     }
 
-    /// The view may have been withdrawn during the stall, so the wait for that starts again.
+    /// The view may have been abandoned during the stall, so the wait for that starts again.
     pub fn stalled(&mut self, now_ms: u64) {
         self.exclusion.iter_mut().for_each(|exclusion| (exclusion.since_ms, exclusion.reads) = (now_ms, 0));
     }
@@ -263,13 +263,13 @@ impl Member {
     }
 
     /// Has an operator confirmed that the incarnation which the view evicts has ended?
-    pub fn is_vouched(&self, view: &View, node: NodeId) -> bool {
-        let condemned = view.incarnations.of(node);
-        condemned != Incarnation::NONE && self.vouched.of(node) >= condemned
+    pub fn is_confirmed_off(&self, view: &View, node: NodeId) -> bool {
+        let evicted = view.incarnations.of(node);
+        evicted != Incarnation::NONE && self.confirmed_off.of(node) >= evicted
     }
 
     /// An operator confirms that this incarnation, and every earlier one, has ended.
-    pub fn vouch(&mut self, node: NodeId, incarnation: Incarnation) {
-        self.vouched.raise(node, incarnation);
+    pub fn confirm_off(&mut self, node: NodeId, incarnation: Incarnation) {
+        self.confirmed_off.raise(node, incarnation);
     }
 }

@@ -9,7 +9,7 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Nonce, Term, View, ViewId};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Op;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 use crate::wire::{EvictionRequest, Heartbeat};
 
 /// Number of recent heartbeats whose send time is kept. Echoes of older ones are ignored.
@@ -74,13 +74,13 @@ impl Peer {
         gate_op: None,
     };
 
-    /// The standing in its last heartbeat; empty if there was none.
-    pub fn standing(&self) -> Standing {
-        self.heartbeat.as_ref().map_or(Standing::empty(), |heartbeat| heartbeat.standing)
+    /// The flags in its last heartbeat; empty if there was none.
+    pub fn flags(&self) -> NodeFlags {
+        self.heartbeat.as_ref().map_or(NodeFlags::empty(), |heartbeat| heartbeat.flags)
     }
 
     pub fn is_warm(&self) -> bool {
-        self.standing().contains(Standing::WARM)
+        self.flags().contains(NodeFlags::WARM)
     }
 
     /// The request in its last heartbeat.
@@ -155,7 +155,7 @@ pub enum Session {
     /// The session of an earlier incarnation.
     Earlier,
     /// The latest incarnation with another nonce: two machines run as one node.
-    Twin,
+    Clone,
 }
 
 impl Peers {
@@ -258,7 +258,7 @@ impl Peers {
     }
 
     /// Records that this process was stalled for `ms`.
-    pub fn stood_still(&mut self, ms: u64) {
+    pub fn discount_stall(&mut self, ms: u64) {
         self.stalled_ms += ms;
     }
 
@@ -269,7 +269,7 @@ impl Peers {
         let peer = &mut self.all[node.index()];
         let session = match incarnation.cmp(&peer.incarnation) {
             Ordering::Less => return Session::Earlier,
-            Ordering::Equal if nonce != peer.nonce => return Session::Twin,
+            Ordering::Equal if nonce != peer.nonce => return Session::Clone,
             Ordering::Equal => Session::Current,
             Ordering::Greater => {
                 *peer = Peer { incarnation, nonce, known: peer.known.max(incarnation), ..Peer::UNKNOWN };
@@ -289,9 +289,8 @@ impl Peers {
             return None;
         }
         peer.heartbeat = Some(*heartbeat);
-        peer.registered_op =
-            heartbeat.standing.contains(Standing::REGISTERED).then(|| peer.registered_op.unwrap_or(op));
-        if heartbeat.standing.contains(Standing::GATE_OPEN) {
+        peer.registered_op = heartbeat.flags.contains(NodeFlags::REGISTERED).then(|| peer.registered_op.unwrap_or(op));
+        if heartbeat.flags.contains(NodeFlags::GATE_OPEN) {
             peer.gate_op.get_or_insert(op);
         }
         peer.acked_view = peer.acked_view.max(heartbeat.acked_view);
@@ -305,8 +304,8 @@ impl Peers {
     }
 
     /// Notes whether another node has quorum, according to its heartbeat or to a slot that has changed.
-    pub fn record_standing(&mut self, standing: Standing, now_ms: u64) {
-        if standing.contains(Standing::QUORATE) {
+    pub fn record_flags(&mut self, flags: NodeFlags, now_ms: u64) {
+        if flags.contains(NodeFlags::QUORATE) {
             self.quorate_shown_ms = now_ms;
         }
     }
@@ -319,7 +318,7 @@ impl Peers {
 
     /// Two agents use this incarnation of a node. No view would ever admit the second one. If the first is silent,
     /// greetings tell the second to choose a higher incarnation.
-    pub fn record_twin(&mut self, cx: &Cx, node: NodeId, incarnation: Incarnation) {
+    pub fn record_clone(&mut self, cx: &Cx, node: NodeId, incarnation: Incarnation) {
         let peer = self.of(node);
         if peer.incarnation == incarnation && !peer.has_sent_within(cx, cx.suspect_ms()) {
             self.record_incarnation(node, Incarnation(incarnation.0.saturating_add(1)));
@@ -341,7 +340,7 @@ impl Peers {
     pub fn record_report(&mut self, node: NodeId, id: ViewId, nonce: Nonce, reregisters: bool, op: Op) {
         let peer = self.of_mut(node);
         peer.report = Some(Report { id, nonce, handled: false });
-        // The heartbeat with `Standing::REGISTERED` may be lost. A member that has to register again may have done so
+        // The heartbeat with `NodeFlags::REGISTERED` may be lost. A member that has to register again may have done so
         // between two heartbeats, and keys that were read before this report do not show it.
         if reregisters || peer.registered_op.is_none() {
             peer.registered_op = Some(op);

@@ -1,13 +1,13 @@
 //! The proposer: the promises for a new term, the proposal under vote, and the progress of the committed view towards
-//! its release.
+//! its activation.
 //!
-//! A *fresh check* proves that no quorum had promised a higher term when the check began. For that a quorum has to
+//! A *leadership check* proves that no quorum had promised a higher term when the check began. For that a quorum has to
 //! confirm the view once more: the quorum disk by a cycle, and other nodes by a round of acceptances.
 
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{Incarnation, Incarnations, NodeId, NodeSet, Proposal, Term, View, ViewId};
 use crate::cluster::event::Op;
-use crate::cluster::votes::Ballot;
+use crate::cluster::votes::Votes;
 
 /// This node as a proposer.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -33,7 +33,7 @@ pub struct Tally {
     /// The first version of this node's slot that contains the term or the proposal.
     pub version: u64,
     /// The nodes that agreed.
-    pub ballot: Ballot,
+    pub votes: Votes,
 }
 
 /// Phase 1: the promises for one term.
@@ -46,7 +46,7 @@ pub struct Preparing {
     /// The incarnation in which each node promised; 0 if it did not.
     incarnations: Incarnations,
     base: Option<View>,
-    base_withdrawn: bool,
+    base_abandoned: bool,
 }
 
 impl Preparing {
@@ -68,9 +68,9 @@ impl Preparing {
         self.base.as_ref()
     }
 
-    /// Was that view withdrawn after a promise had shown it?
+    /// Was that view abandoned after a promise had shown it?
     pub fn has_lost_its_base(&self) -> bool {
-        self.base_withdrawn
+        self.base_abandoned
     }
 }
 
@@ -81,15 +81,15 @@ pub struct Leading {
     /// As in `Preparing`.
     incarnations: Incarnations,
     base: Option<View>,
-    /// Highest epoch proposed in this term. The epoch of a withdrawn proposal is not used again.
-    epoch: u64,
+    /// Highest sequence proposed in this term. The sequence of an abandoned proposal is not used again.
+    sequence: u64,
     /// Number of the last round of `Message::Accept`.
     round: u32,
-    /// The proposal that is neither committed nor withdrawn, with its round. Only acceptances of that round count.
+    /// The proposal that is neither committed nor abandoned, with its round. Only acceptances of that round count.
     outstanding: Option<(Proposal, u32, Tally)>,
-    /// Number of proposals withdrawn since the last committed one.
+    /// Number of proposals abandoned since the last committed one.
     failures: u32,
-    release: Release,
+    activation: Activation,
 }
 
 impl Leading {
@@ -102,15 +102,15 @@ impl Leading {
         self.base.as_ref()
     }
 
-    /// The highest epoch of the base and of all proposals in this term.
-    pub fn last_epoch(&self) -> u64 {
-        self.base().map_or(0, |base| base.id.epoch).max(self.epoch)
+    /// The highest sequence of the base and of all proposals in this term.
+    pub fn last_sequence(&self) -> u64 {
+        self.base().map_or(0, |base| base.id.sequence).max(self.sequence)
     }
 }
 
-/// Progress from the commit of a view to its release, and the joins after that.
+/// Progress from the commit of a view to its activation, and the joins after that.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Release {
+pub struct Activation {
     id: ViewId,
     since_ms: u64,
     /// Indexed by `CheckFor`.
@@ -123,9 +123,9 @@ pub struct Release {
     joiners: (NodeSet, Op),
 }
 
-impl Release {
-    fn new(id: ViewId, now_ms: u64) -> Release {
-        Release {
+impl Activation {
+    fn new(id: ViewId, now_ms: u64) -> Activation {
+        Activation {
             id,
             since_ms: now_ms,
             checks: [Check::Idle; 3],
@@ -156,7 +156,7 @@ impl Release {
 
     /// Only a READ KEYS issued after this operation counts as proof on this disk.
     pub fn keys_after(&self, index: usize) -> Op {
-        self.keys_after.expect("B1: the proof follows a fresh check")[index]
+        self.keys_after.expect("B1: the proof follows a leadership check")[index]
     }
 
     pub fn announcement(&self) -> Announcement {
@@ -175,18 +175,18 @@ impl Release {
     }
 }
 
-/// The purpose of a fresh check.
+/// The purpose of a leadership check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CheckFor {
     /// Between this node's last REGISTER and the first PREEMPT.
     Fencing,
-    /// Between the proof and the release.
-    Release,
+    /// Between the proof and the activation.
+    Activation,
     /// Between the reports of members and the answers that open their gates.
     Joining,
 }
 
-/// A fresh check.
+/// A leadership check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Check {
     /// Not begun.
@@ -198,7 +198,7 @@ pub enum Check {
         /// If other nodes are asked: only their acceptances of this round count.
         round: Option<u32>,
         /// This node, and those that have accepted.
-        ballot: Ballot,
+        votes: Votes,
     },
     /// Successful.
     Done,
@@ -252,17 +252,17 @@ impl Proposer {
         }
     }
 
-    /// The proposal that is neither committed nor withdrawn, its round, and the acceptances.
+    /// The proposal that is neither committed nor abandoned, its round, and the acceptances.
     pub fn outstanding(&self) -> Option<&(Proposal, u32, Tally)> {
         self.leading()?.outstanding.as_ref()
     }
 
     /// The progress of the last view that this node has committed.
-    pub fn release(&self) -> Option<&Release> {
-        Some(&self.leading()?.release)
+    pub fn activation(&self) -> Option<&Activation> {
+        Some(&self.leading()?.activation)
     }
 
-    /// Gives up the term. Returns the proposal that has to be withdrawn.
+    /// Gives up the term. Returns the proposal that has to be abandoned.
     pub fn resign(&mut self) -> Option<ViewId> {
         let outstanding = self.outstanding().map(|(proposal, ..)| proposal.view.id);
         self.role = Role::Idle;
@@ -274,10 +274,9 @@ impl Proposer {
     /// Begins a term. `version`: the first version of this node's slot that contains it.
     pub fn begin(&mut self, term: Term, version: u64, keys_after: Op, now_ms: u64) {
         assert!(self.term() < Some(term), "a node's terms grow");
-        assert!(self.outstanding().is_none(), "a proposal is committed or withdrawn before the next term");
-        let (tally, incarnations) =
-            (Tally { since_ms: now_ms, version, ballot: Ballot::default() }, Incarnations::NONE);
-        let preparing = Preparing { term, tally, keys_after, incarnations, base: None, base_withdrawn: false };
+        assert!(self.outstanding().is_none(), "a proposal is committed or abandoned before the next term");
+        let (tally, incarnations) = (Tally { since_ms: now_ms, version, votes: Votes::default() }, Incarnations::NONE);
+        let preparing = Preparing { term, tally, keys_after, incarnations, base: None, base_abandoned: false };
         self.role = Role::Preparing(preparing);
     }
 
@@ -294,24 +293,25 @@ impl Proposer {
         if preparing.term != term {
             return None;
         }
-        preparing.tally.ballot.add(from, warm);
+        preparing.tally.votes.add(from, warm);
         preparing.incarnations.0[from.index()] = incarnation;
         preparing.base = higher(preparing.base.as_ref(), shown).copied();
         Some(preparing.tally.since_ms)
     }
 
-    /// A view was withdrawn, and so is no base.
-    pub fn withdrawn(&mut self, id: ViewId) {
+    /// A view was abandoned, and so is no base.
+    pub fn abandoned(&mut self, id: ViewId) {
         if let Role::Preparing(preparing) = &mut self.role {
-            preparing.base_withdrawn |= preparing.base.is_some_and(|base| base.id == id);
+            preparing.base_abandoned |= preparing.base.is_some_and(|base| base.id == id);
         }
     }
 
     /// A quorum has promised the term. Its first view follows `base`.
     pub fn win(&mut self, base: Option<View>, now_ms: u64) {
         let Preparing { term, incarnations, .. } = *self.preparing().expect("a term is won by its promises");
-        let release = Release::new(ViewId::ZERO, now_ms);
-        let leading = Leading { term, incarnations, base, epoch: 0, round: 0, outstanding: None, failures: 0, release };
+        let activation = Activation::new(ViewId::ZERO, now_ms);
+        let leading =
+            Leading { term, incarnations, base, sequence: 0, round: 0, outstanding: None, failures: 0, activation };
         self.role = Role::Leading(leading);
     }
 
@@ -322,10 +322,10 @@ impl Proposer {
     pub fn propose(&mut self, proposal: &Proposal, version: u64, now_ms: u64) -> u32 {
         let (leading, id) = (self.leading_mut(), proposal.view.id);
         assert!(leading.outstanding.is_none(), "one proposal at a time");
-        assert!(id.term == leading.term && id.epoch > leading.last_epoch(), "I1: no two views have one name");
-        leading.epoch = id.epoch;
+        assert!(id.term == leading.term && id.sequence > leading.last_sequence(), "I1: no two views have one name");
+        leading.sequence = id.sequence;
         leading.round += 1;
-        let tally = Tally { since_ms: now_ms, version, ballot: Ballot::default() };
+        let tally = Tally { since_ms: now_ms, version, votes: Votes::default() };
         leading.outstanding = Some((*proposal, leading.round, tally));
         leading.round
     }
@@ -334,7 +334,7 @@ impl Proposer {
     pub fn count_acceptance(&mut self, from: NodeId, warm: bool, round: u32, id: ViewId) -> Option<u64> {
         let outstanding = self.leading_mut().outstanding.as_mut();
         let (.., tally) = outstanding.filter(|(proposal, asked, _)| *asked == round && proposal.view.id == id)?;
-        tally.ballot.add(from, warm);
+        tally.votes.add(from, warm);
         Some(tally.since_ms)
     }
 
@@ -342,10 +342,10 @@ impl Proposer {
     pub fn commit(&mut self, now_ms: u64) {
         let leading = self.leading_mut();
         let (Proposal { view, .. }, ..) = leading.outstanding.take().expect("a proposal is committed once");
-        (leading.failures, leading.base, leading.release) = (0, Some(view), Release::new(view.id, now_ms));
+        (leading.failures, leading.base, leading.activation) = (0, Some(view), Activation::new(view.id, now_ms));
     }
 
-    /// The proposal is withdrawn. Returns how many were since the last committed one.
+    /// The proposal is abandoned. Returns how many were since the last committed one.
     pub fn fail(&mut self) -> u32 {
         let leading = self.leading_mut();
         leading.outstanding = None;
@@ -353,84 +353,83 @@ impl Proposer {
         leading.failures
     }
 
-    // ---- fresh checks -----------------------------------------------------------------------------------------------
+    // ---- leadership checks -----------------------------------------------------------------------------------------------
 
     /// Begins a check. `version`: see `Check::Pending`. Returns the number of its round if it `asks_nodes`.
     pub fn begin_check(&mut self, which: CheckFor, me: NodeId, version: Option<u64>, asks_nodes: bool) -> Option<u32> {
         let leading = self.leading_mut();
         leading.round += u32::from(asks_nodes);
-        let (round, ballot) =
-            (asks_nodes.then_some(leading.round), Ballot { warm: NodeSet::of(me), ..Ballot::default() });
-        leading.release.checks[which as usize] = Check::Pending { version, round, ballot };
+        let (round, votes) = (asks_nodes.then_some(leading.round), Votes { warm: NodeSet::of(me), ..Votes::default() });
+        leading.activation.checks[which as usize] = Check::Pending { version, round, votes };
         round
     }
 
     /// Counts an acceptance for a check. False if none has that round.
     pub fn count_check_acceptance(&mut self, from: NodeId, warm: bool, of_round: u32, id: ViewId) -> bool {
-        let release = &mut self.leading_mut().release;
-        let ballot = release.checks.iter_mut().find_map(|check| match check {
-            Check::Pending { round, ballot, .. } if *round == Some(of_round) && release.id == id => Some(ballot),
+        let activation = &mut self.leading_mut().activation;
+        let votes = activation.checks.iter_mut().find_map(|check| match check {
+            Check::Pending { round, votes, .. } if *round == Some(of_round) && activation.id == id => Some(votes),
             _ => None,
         });
-        ballot.map(|ballot| ballot.add(from, warm)).is_some()
+        votes.map(|votes| votes.add(from, warm)).is_some()
     }
 
     pub fn pass_check(&mut self, which: CheckFor) {
-        self.leading_mut().release.checks[which as usize] = Check::Done;
+        self.leading_mut().activation.checks[which as usize] = Check::Done;
     }
 
     /// Restarts the proof and all checks. A long stall and an UNREGISTER of this node both invalidate earlier results.
     pub fn forget_checks(&mut self, now_ms: u64) {
         if let Role::Leading(leading) = &mut self.role {
-            leading.release = Release::new(leading.release.id, now_ms);
+            leading.activation = Activation::new(leading.activation.id, now_ms);
         }
     }
 
-    // ---- from the commit to the release -----------------------------------------------------------------------------
+    // ---- from the commit to the activation -----------------------------------------------------------------------------
 
     /// Begins the proof, unless it has begun. Keys that were read up to the operation `op` do not count.
-    pub fn begin_proof(&mut self, op: Op) -> &Release {
-        let release = &mut self.leading_mut().release;
-        release.keys_after.get_or_insert([op; DATA_DISKS_MAX]);
-        release
+    pub fn begin_proof(&mut self, op: Op) -> &Activation {
+        let activation = &mut self.leading_mut().activation;
+        activation.keys_after.get_or_insert([op; DATA_DISKS_MAX]);
+        activation
     }
 
     /// The PREEMPT `op` has returned. Even if it failed, the keys have to be read again, and the proof starts again.
     pub fn record_preempt(&mut self, index: usize, op: Op) {
-        let Role::Leading(Leading { release, .. }) = &mut self.role else { return };
-        if let Some(keys_after) = &mut release.keys_after {
+        let Role::Leading(Leading { activation, .. }) = &mut self.role else { return };
+        if let Some(keys_after) = &mut activation.keys_after {
             keys_after[index] = keys_after[index].max(op);
         }
-        release.checks[CheckFor::Release as usize] = Check::Idle;
+        activation.checks[CheckFor::Activation as usize] = Check::Idle;
     }
 
     pub fn announce(&mut self, announcement: Announcement) {
-        self.leading_mut().release.announcement = announcement;
+        self.leading_mut().activation.announcement = announcement;
     }
 
     /// The proof is complete. True the first time.
     pub fn mark_proven(&mut self) -> bool {
-        !core::mem::replace(&mut self.leading_mut().release.was_proven, true)
+        !core::mem::replace(&mut self.leading_mut().activation.was_proven, true)
     }
 
     // ---- joins ------------------------------------------------------------------------------------------------------
 
     /// Begins to answer the reports of these members, with a new check and with keys that are read after `keys_after`.
     pub fn begin_joins(&mut self, nodes: NodeSet, keys_after: Op) {
-        let release = &mut self.leading_mut().release;
-        (release.joiners, release.checks[CheckFor::Joining as usize]) = ((nodes, keys_after), Check::Idle);
+        let activation = &mut self.leading_mut().activation;
+        (activation.joiners, activation.checks[CheckFor::Joining as usize]) = ((nodes, keys_after), Check::Idle);
     }
 
     /// Leaves a member to the next round.
     pub fn postpone_join(&mut self, node: NodeId) {
         if let Role::Leading(leading) = &mut self.role {
-            leading.release.joiners.0.remove(node);
+            leading.activation.joiners.0.remove(node);
         }
     }
 
     /// Ends the round, and returns its members.
     pub fn end_joins(&mut self) -> NodeSet {
-        core::mem::take(&mut self.leading_mut().release.joiners.0)
+        core::mem::take(&mut self.leading_mut().activation.joiners.0)
     }
 }
 
@@ -449,7 +448,7 @@ impl Proposer {
         let mut proposer = Proposer::new();
         proposer.begin(id.term, 0, 0, now_ms);
         proposer.win(None, now_ms);
-        proposer.leading_mut().release.id = id;
+        proposer.leading_mut().activation.id = id;
         proposer
     }
 }

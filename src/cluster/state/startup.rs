@@ -88,7 +88,7 @@ impl Startup {
         }
         if let Some(ago_ms) = heard_ms_ago {
             // Allow time for a paused machine to resume and be heard, and for this one to query the peers again.
-            let silence_ms = cx.settings.timing.standstill_ms() + 2 * cx.inquiry_ms();
+            let silence_ms = cx.settings.timing.tolerated_pause_ms() + 2 * cx.inquiry_ms();
             let until_ms = (cx.now_ms + silence_ms).saturating_sub(ago_ms.into());
             self.may_be_paused_until_ms = self.may_be_paused_until_ms.max(until_ms);
         }

@@ -11,7 +11,7 @@ use super::requests::{LastingAlarms, RequestRefused};
 use super::trace::DrainWait;
 use crate::base::limits::{DATA_DISKS_MAX, KEYS_MAX, NODES_MAX};
 use crate::base::{ConfigStamp, Incarnation, NodeId, NodeSet, Phase, PrKey, Term, View, ViewId};
-use crate::disk::{DiskError, HeaderFault, Standing};
+use crate::disk::{DiskError, HeaderFault, NodeFlags};
 use crate::scsi::{Held, PrError};
 
 /// Everything the status commands print.
@@ -23,7 +23,7 @@ pub struct Status {
     pub incarnation: Incarnation,
     /// Its stage.
     pub stage: Stage,
-    /// The highest committed view known, and whether it is released.
+    /// The highest committed view known, and whether it is active.
     pub view: Option<(View, Phase)>,
     /// Highest term promised.
     pub promised: Term,
@@ -41,8 +41,8 @@ pub struct Status {
     pub node_votes: u16,
     /// Does the view have quorum now?
     pub quorate: bool,
-    /// This node's standing.
-    pub standing: Standing,
+    /// This node's flags.
+    pub flags: NodeFlags,
     /// This node's score.
     pub score: u16,
     /// Age of the watchdog lease (see `rules::lease`); `None` with reservation fencing.
@@ -70,10 +70,10 @@ pub enum Stage {
     Starting,
     /// Waits to be admitted to a view.
     Joining,
-    /// Member of a committed view that is not released yet.
+    /// Member of a committed view that is not active yet.
     Committed,
-    /// Member of a released view.
-    Released,
+    /// Member of an active view.
+    Active,
     /// Member of a view that has lost quorum.
     Blocked,
     /// A view excludes the node, which has yet to learn whether that view was committed.
@@ -102,13 +102,13 @@ pub enum Waiting {
         /// Votes needed.
         need: u32,
     },
-    /// The named node, which coordinates or may propose a view. It has to admit this one, or release its view.
+    /// The named node, which coordinates or may propose a view. It has to admit this one, or activate its view.
     Coordinator(NodeId),
     /// The network to these nodes. The quorum disk shows them alive, so they are not evicted yet.
     Network(NodeSet),
     /// Another machine runs as this node.
     Copy,
-    /// More votes. The named node has some, but it runs another configuration.
+    /// More votes. The named node has some, but it runs a different configuration.
     OtherConfig {
         /// The node.
         node: NodeId,
@@ -174,16 +174,16 @@ pub enum Waiting {
     JoinAnswer,
 }
 
-/// The standstill that a peer is forgiven at present, with the reason.
+/// The pause that a peer is tolerated at present, with the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Forgiven {
-    /// `forgive_ms`.
+pub enum Tolerance {
+    /// `max_pause_ms`.
     AsConfigured,
     /// This many ms, because this node has not watched it for long.
     Learning(u64),
-    /// This many ms, because of an earlier standstill.
+    /// This many ms, because of an earlier pause.
     Learned(u64),
-    /// Any standstill within this many ms from now.
+    /// Any pause within this many ms from now.
     Announced(u64),
 }
 
@@ -206,16 +206,16 @@ pub struct NodeStatus {
     pub other_config: Option<ConfigStamp>,
     /// Latest incarnation heard.
     pub incarnation: Incarnation,
-    /// The standing in its last heartbeat.
-    pub standing: Standing,
+    /// The flags in its last heartbeat.
+    pub flags: NodeFlags,
     /// The score in its last heartbeat.
     pub score: u16,
     /// Age of the newest heartbeat of this node that it has echoed; `None` if it has echoed none.
     pub heard_ms_ago: Option<u64>,
     /// Its longest silence in the last hour; 0 for this node.
     pub longest_silence_ms: u64,
-    /// The standstill that it is forgiven.
-    pub forgiven: Forgiven,
+    /// The pause that it is tolerated.
+    pub tolerated: Tolerance,
     /// Age of the last change of its slot on the quorum disk. For this node: age of the last good cycle. `None` if
     /// there was none.
     pub slot_ms_ago: Option<u64>,

@@ -1,6 +1,6 @@
 //! Collects a `Status`.
 
-use super::{Forgiven, NodeStatus, Stage, Status, waiting};
+use super::{NodeStatus, Stage, Status, Tolerance, waiting};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::cx::{Cx, End};
 use crate::cluster::policy::{Policy, flapping};
@@ -8,21 +8,21 @@ use crate::cluster::requests::LastingAlarms;
 use crate::cluster::rules::{configs, lease, proof, quorum};
 use crate::cluster::state::State;
 use crate::cluster::votes;
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
-/// The status at `now_ms`. `standing`: as in this node's heartbeats.
-pub fn of(cx: &Cx, state: &State, policy: &Policy, standing: Standing, alarms: LastingAlarms, now_ms: u64) -> Status {
+/// The status at `now_ms`. `flags`: as in this node's heartbeats.
+pub fn of(cx: &Cx, state: &State, policy: &Policy, flags: NodeFlags, alarms: LastingAlarms, now_ms: u64) -> Status {
     let now_ms = now_ms.max(cx.now_ms);
     let (total_votes, qdisk_counts) = quorum::present_votes(cx, state);
     let of_node = |node| match node_status(cx, state, policy, node, now_ms) {
         peer if node != cx.me() => peer,
         own => NodeStatus {
             alive: true,
-            standing,
+            flags,
             score: cx.score.sum,
-            forgiven: match policy.heartbeats.pause_left_ms(cx) {
-                0 => Forgiven::AsConfigured,
-                left_ms => Forgiven::Announced(left_ms),
+            tolerated: match policy.heartbeats.pause_left_ms(cx) {
+                0 => Tolerance::AsConfigured,
+                left_ms => Tolerance::Announced(left_ms),
             },
             slot_ms_ago: state.qdisk.last_good_ms().map(|at_ms| now_ms.saturating_sub(at_ms)),
             returned_keys: alarms.returned_keys,
@@ -43,7 +43,7 @@ pub fn of(cx: &Cx, state: &State, policy: &Policy, standing: Standing, alarms: L
         qdisk_votes: cx.settings.qdisk.filter(|_| qdisk_counts).map(|qdisk| qdisk.votes),
         node_votes: cx.settings.votes[cx.me().index()],
         quorate: quorum::is_quorate(cx, state),
-        standing,
+        flags,
         score: cx.score.sum,
         renewed_ms_ago: lease::renewed_ms(cx, state).map(|at_ms| now_ms.saturating_sub(at_ms)),
         waiting_for: waiting::reason(cx, state, policy),
@@ -65,7 +65,7 @@ fn stage(cx: &Cx, state: &State) -> Stage {
         None if state.member.is_excluded() => Stage::Excluded,
         None if state.member.joined(cx).is_none() => Stage::Joining,
         None if !quorum::is_quorate(cx, state) => Stage::Blocked,
-        None if state.member.is_released() => Stage::Released,
+        None if state.member.is_active() => Stage::Active,
         None => Stage::Committed,
     }
 }
@@ -75,7 +75,7 @@ fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u6
     let (peer, alive, view) = (state.peers.of(node), state.peers.is_alive(node), state.member.committed());
     let member = view.is_some_and(|view| state.peers.is_member_of(cx, view, node));
     let (config, staged) = configs::of(cx, state, node);
-    let (heard_ms_ago, longest_silence_ms, forgiven) = policy.detector.report(cx, node, now_ms);
+    let (heard_ms_ago, longest_silence_ms, tolerated) = policy.detector.report(cx, node, now_ms);
     NodeStatus {
         id: node,
         votes: cx.settings.votes[node.index()],
@@ -85,16 +85,16 @@ fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u6
         staged,
         other_config: peer.foreign_config.filter(|_| policy.detector.is_heard(cx, node)),
         incarnation: state.peers.incarnation_of(cx, node),
-        standing: peer.standing(),
+        flags: peer.flags(),
         score: peer.heartbeat.map_or(0, |last| last.score),
         heard_ms_ago,
         longest_silence_ms,
-        forgiven,
+        tolerated,
         slot_ms_ago: state.qdisk.slots().changed_ms(node).map(|at_ms| now_ms.saturating_sub(at_ms)),
         returned_keys: if alive { peer.returned_keys() } else { NodeSet::EMPTY },
         ack_refused: proof::may_confirm_off(cx, state, node).err(),
         kept_out_ms: if alive && !member { flapping::kept_out_ms(cx, state, node) } else { 0 },
         fence_refused: policy.requests.may_fence(cx, state, node).err(),
-        victim: !state.member.is_released() && view.is_some_and(|view| view.victims.contains(node)),
+        victim: !state.member.is_active() && view.is_some_and(|view| view.victims.contains(node)),
     }
 }

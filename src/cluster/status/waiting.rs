@@ -36,8 +36,8 @@ fn to_start(cx: &Cx, state: &State) -> Waiting {
 /// The fault of this data disk.
 fn for_disk(cx: &Cx, state: &State, data: &DataDisk) -> Option<Waiting> {
     let disk = data.index();
-    // A foreign key blocks only the release of a view.
-    let foreign = data.foreign_key(cx.settings.cluster).filter(|_| !state.member.works_under_released_view());
+    // A foreign key blocks only the activation of a view.
+    let foreign = data.foreign_key(cx.settings.cluster).filter(|_| !state.member.works_under_active_view());
     let refused = data.refusal().map(|why| Waiting::TargetRefused { disk, why });
     let silent = (!data.is_usable()).then_some(Waiting::DataDisk { disk });
     refused.or(foreign.map(|key| Waiting::ForeignKey { disk, key })).or(silent)
@@ -63,7 +63,7 @@ fn to_join(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
     if state.qdisk.refused_write().is_some() { Waiting::SlotRefused } else { for_votes(cx, state) }
 }
 
-/// The first node that is heard and runs another configuration.
+/// The first node that is heard and runs a different configuration.
 fn for_other_config(cx: &Cx, state: &State, policy: &Policy) -> Option<Waiting> {
     let mut heard = cx.others().iter().filter(|node| policy.detector.is_heard(cx, *node));
     let (node, theirs) = heard.find_map(|node| Some((node, state.peers.of(node).foreign_config?)))?;
@@ -82,7 +82,7 @@ fn for_votes(cx: &Cx, state: &State) -> Waiting {
 
 /// Why this member of the view is blocked; `Nothing` if it is not.
 fn in_view(cx: &Cx, state: &State, policy: &Policy, view: &View) -> Waiting {
-    let alone = !state.member.is_released() && state.peers.alive().is_empty();
+    let alone = !state.member.is_active() && state.peers.alive().is_empty();
     if let Some(disk) = state.disks.held_by_earlier_key(cx).filter(|_| alone) {
         return Waiting::EarlierKey { disk };
     }
@@ -93,14 +93,14 @@ fn in_view(cx: &Cx, state: &State, policy: &Policy, view: &View) -> Waiting {
     match for_network(cx, state, policy) {
         Some(network) if policy.election.stance(cx).delays => network,
         _ if !register::is_registered(state) => Waiting::Registering,
-        _ if !state.member.is_released() => for_release(cx, state, view),
+        _ if !state.member.is_active() => for_activation(cx, state, view),
         _ if !state.member.gate_is_open() => Waiting::JoinAnswer,
         _ => Waiting::Nothing,
     }
 }
 
-/// The reason why the committed view is not released. Only the coordinator knows the details.
-fn for_release(cx: &Cx, state: &State, view: &View) -> Waiting {
+/// The reason why the committed view is not active. Only the coordinator knows the details.
+fn for_activation(cx: &Cx, state: &State, view: &View) -> Waiting {
     if quorum::led_view(state).is_none() {
         return view.coordinator().map_or(Waiting::Nothing, Waiting::Coordinator);
     }

@@ -5,7 +5,7 @@ use core::fmt::Display;
 use super::{Kind, Resource, Service, overlap};
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
-use crate::config::{Cluster, Payload, is_unicast, mount};
+use crate::config::{Cluster, Workload, is_unicast, mount};
 
 /// The types of systemd units that can be started and stopped.
 const UNIT_TYPES: [&str; 6] = ["service", "socket", "target", "timer", "path", "mount"];
@@ -87,8 +87,8 @@ fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn R
 /// Mistakes that do not end the check of the resource go to `report`.
 fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dyn Report) -> Result<(), CheckError> {
     match kind {
-        Kind::Lvm(_) | Kind::Mount { .. } if cluster.payload == Payload::Writer => {
-            refuse!("payload.program"; "the writer would overwrite the data of {place}"; "remove [payload], or name another program")
+        Kind::Lvm(_) | Kind::Mount { .. } if cluster.workload == Workload::Writer => {
+            refuse!("workload.program"; "the writer would overwrite the data of {place}"; "remove [workload], or name another program")
         }
         Kind::Lvm(group) if !is_word(group, "-_.+") => {
             refuse!("{place}.group"; "{group:?} is not the name of a volume group"; "write a name that `vgs` shows, without /dev and without a volume")
@@ -111,7 +111,7 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dy
             }
         }
         Kind::Address { address, .. } if !is_unicast(*address) || address.to_canonical() != *address => {
-            refuse!("{place}.address"; "{address} cannot be given to a network card"; "write a free unicast address in the clients' network")
+            refuse!("{place}.address"; "{address} cannot be given to a network interface"; "write a free unicast address in the clients' network")
         }
         Kind::Address { address, prefix, interface } => {
             let bits = if address.is_ipv4() { 32 } else { 128 };
@@ -137,7 +137,7 @@ fn unit(place: &dyn Display, name: &str) -> Result<(), CheckError> {
     if !is_word(stem, "-_.:@\\") || stem.ends_with('@') || !UNIT_TYPES.contains(&suffix) {
         return refuse!("{place}.unit"; "{name:?} is not the full name of a unit that can be started"; "write it as `systemctl list-units` shows it, e.g. \"apache2.service\"");
     }
-    if matches!(stem, "quorate" | "quorate-released" | "quorate-services") {
+    if matches!(stem, "quorate" | "quorate-active" | "quorate-services") {
         return refuse!("{place}.unit"; "{name} must run on every node"; "write the unit of the application");
     }
     Ok(())

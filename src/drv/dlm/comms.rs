@@ -59,8 +59,8 @@ impl Comms {
     ) -> Result<NodeSet, FileError> {
         let mut kept = NodeSet::EMPTY;
         for node in nodes_in(files, FOLDER)?.iter() {
-            let stays = cluster.contains(node) && self.made[node.index()] == Some(incarnations.of(node));
-            if stays || node == self.node {
+            let generations = cluster.contains(node) && self.made[node.index()] == Some(incarnations.of(node));
+            if generations || node == self.node {
                 kept.insert(node);
             } else {
                 rmdir(files, &folder(node))?;

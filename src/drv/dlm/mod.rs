@@ -8,11 +8,11 @@
 
 pub mod comms;
 pub mod files;
-mod space;
+mod lockspace;
 mod user;
 mod withdraw;
 
-pub use space::is_leaving;
+pub use lockspace::is_leaving;
 pub use user::{User, user_of};
 pub use withdraw::{Withdrawals, journals_left, replay_skipped};
 
@@ -23,14 +23,14 @@ use rustix::io::Errno;
 
 use self::comms::Comms;
 use self::files::{Files, System, clear, mkdir, read, write};
-use self::space::Members;
-use crate::base::limits::{NODES_MAX, SPACES_MAX};
-use crate::base::space::{Roster, SpaceCommand, SpaceError, SpaceName};
+use self::lockspace::Members;
+use crate::base::limits::{LOCKSPACES_MAX, NODES_MAX};
+use crate::base::lockspace::{LockspaceCommand, LockspaceError, LockspaceName, Roster};
 use crate::base::{Incarnations, NodeId, NodeSet};
 use crate::drv::file_error::{Cause, FileError, Path, is_absent, path};
 
 /// Contains a directory for each lockspace in use.
-pub const SPACES: &str = "/sys/kernel/dlm";
+pub const LOCKSPACES: &str = "/sys/kernel/dlm";
 /// The error of a mount whose lockspace the agent refuses.
 pub const REFUSED: Errno = Errno::ACCESS;
 /// Mount point of configfs.
@@ -91,7 +91,7 @@ impl fmt::Display for OpenError {
 pub struct Dlm<F: Files = System> {
     files: F,
     comms: Comms,
-    spaces: heapless::Vec<Members, SPACES_MAX>,
+    spaces: heapless::Vec<Members, LOCKSPACES_MAX>,
 }
 
 impl Dlm {
@@ -105,12 +105,12 @@ impl<F: Files> Dlm<F> {
     /// Initializes the DLM in the order of dlm_controld: remove old entries, then set the name, the monitor device and this node.
     pub fn open_with(mut files: F, setup: &Setup<'_>) -> Result<Dlm<F>, OpenError> {
         let mut in_use = Path::new();
-        let listed = files.folders(SPACES, &mut |name, _| {
-            in_use = path(&[SPACES, "/", core::str::from_utf8(name).unwrap_or("?")]);
+        let listed = files.folders(LOCKSPACES, &mut |name, _| {
+            in_use = path(&[LOCKSPACES, "/", core::str::from_utf8(name).unwrap_or("?")]);
         });
         match listed {
             Err(Errno::NOENT) => return Err(OpenError::NoModule),
-            Err(errno) => return Err(FileError::errno("list", SPACES, errno).into()),
+            Err(errno) => return Err(FileError::errno("list", LOCKSPACES, errno).into()),
             Ok(()) if !in_use.is_empty() => return Err(OpenError::InUse(in_use)),
             Ok(()) => {}
         }
@@ -154,14 +154,14 @@ impl<F: Files> Dlm<F> {
     }
 
     /// Executes one command. Blocks until the kernel has done it.
-    pub fn command(&mut self, name: SpaceName, command: &SpaceCommand) -> Result<(), FileError> {
+    pub fn command(&mut self, name: LockspaceName, command: &LockspaceCommand) -> Result<(), FileError> {
         match command {
-            SpaceCommand::Stop => self.stop(name),
-            SpaceCommand::Start { roster, cluster, incarnations, entering } => {
+            LockspaceCommand::Stop => self.stop(name),
+            LockspaceCommand::Start { roster, cluster, incarnations, entering } => {
                 self.start(name, roster, *cluster, incarnations, *entering)
             }
-            SpaceCommand::Leave => self.leave(name),
-            SpaceCommand::Refuse => self.refuse(name, REFUSED),
+            LockspaceCommand::Leave => self.leave(name),
+            LockspaceCommand::Refuse => self.refuse(name, REFUSED),
         }
     }
 
@@ -172,21 +172,21 @@ impl<F: Files> Dlm<F> {
     }
 
     /// Stops the lockspace. No locks are granted after this returns.
-    pub fn stop(&mut self, name: SpaceName) -> Result<(), FileError> {
-        space::control(&mut self.files, name, "0")
+    pub fn stop(&mut self, name: LockspaceName) -> Result<(), FileError> {
+        lockspace::control(&mut self.files, name, "0")
     }
 
     /// Sets the members of a stopped lockspace and starts its recovery.
     pub fn start(
         &mut self,
-        name: SpaceName,
+        name: LockspaceName,
         roster: &Roster,
         cluster: NodeSet,
         incarnations: &Incarnations,
         entering: bool,
     ) -> Result<(), FileError> {
         let files = &mut self.files;
-        space::must_be_stopped(files, name)?;
+        lockspace::must_be_stopped(files, name)?;
         self.comms.set(files, cluster, incarnations)?;
         let index = match self.spaces.iter().position(|members| members.name() == name) {
             Some(index) => index,
@@ -202,34 +202,34 @@ impl<F: Files> Dlm<F> {
         }
         members.set(files, roster)?;
         if entering {
-            space::set_id(files, name)?;
+            lockspace::set_id(files, name)?;
         }
-        space::start(files, name)?;
+        lockspace::start(files, name)?;
         if entering {
-            space::event_done(files, name, 0)?;
+            lockspace::event_done(files, name, 0)?;
         }
         Ok(())
     }
 
     /// Removes a lockspace's members and completes the kernel's request to leave. If the lockspace no longer exists, its members are
     /// removed too before the error is returned.
-    pub fn leave(&mut self, name: SpaceName) -> Result<(), FileError> {
-        let stopped = space::control(&mut self.files, name, "0");
+    pub fn leave(&mut self, name: LockspaceName) -> Result<(), FileError> {
+        let stopped = lockspace::control(&mut self.files, name, "0");
         if stopped.as_ref().is_err_and(|error| !error.is_absent()) {
             return stopped;
         }
         self.forget(name)?;
         stopped?;
-        space::event_done(&mut self.files, name, 0)
+        lockspace::event_done(&mut self.files, name, 0)
     }
 
     /// Makes a mount that is waiting to join fail with this error.
-    pub fn refuse(&mut self, name: SpaceName, errno: Errno) -> Result<(), FileError> {
+    pub fn refuse(&mut self, name: LockspaceName, errno: Errno) -> Result<(), FileError> {
         self.forget(name)?;
         refuse(&mut self.files, name, errno)
     }
 
-    fn forget(&mut self, name: SpaceName) -> Result<(), FileError> {
+    fn forget(&mut self, name: LockspaceName) -> Result<(), FileError> {
         let Some(index) = self.spaces.iter().position(|members| members.name() == name) else { return Ok(()) };
         self.spaces[index].take_away(&mut self.files)?;
         self.spaces.swap_remove(index);
@@ -239,11 +239,11 @@ impl<F: Files> Dlm<F> {
 
 impl FileError {
     /// The error as reported to the core and shown in the status.
-    pub fn space_error(&self) -> SpaceError {
+    pub fn lockspace_error(&self) -> LockspaceError {
         match self.cause {
-            Cause::Errno(errno) if is_absent(errno) && self.path.starts_with(SPACES) => SpaceError::Gone,
-            Cause::Errno(errno) => SpaceError::Errno(errno.raw_os_error()),
-            Cause::Ignored(_) => SpaceError::Ignored,
+            Cause::Errno(errno) if is_absent(errno) && self.path.starts_with(LOCKSPACES) => LockspaceError::Gone,
+            Cause::Errno(errno) => LockspaceError::Errno(errno.raw_os_error()),
+            Cause::Ignored(_) => LockspaceError::Ignored,
         }
     }
 }
@@ -252,7 +252,7 @@ impl FileError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Seen {
     /// Its name.
-    pub name: SpaceName,
+    pub name: LockspaceName,
     /// Inode number of its directory, which differs for every lockspace that the kernel creates.
     pub inode: u64,
     /// State of its recovery.
@@ -276,25 +276,25 @@ impl Progress {
 }
 
 /// Maximum lockspaces examined per scan. Any others are found once some of these are gone.
-pub const SEEN_MAX: usize = 2 * SPACES_MAX;
+pub const SEEN_MAX: usize = 2 * LOCKSPACES_MAX;
 
 /// Makes a mount that is waiting to join a lockspace fail with this error. Other nodes are not involved.
-pub fn refuse(files: &mut impl Files, name: SpaceName, errno: Errno) -> Result<(), FileError> {
-    space::event_done(files, name, -errno.raw_os_error())
+pub fn refuse(files: &mut impl Files, name: LockspaceName, errno: Errno) -> Result<(), FileError> {
+    lockspace::event_done(files, name, -errno.raw_os_error())
 }
 
 /// Lists all lockspaces in use, except those with invalid names.
 pub fn scan(files: &mut impl Files, each: &mut dyn FnMut(Seen)) -> Result<(), FileError> {
-    let mut found = heapless::Vec::<(SpaceName, u64), SEEN_MAX>::new();
-    let listed = files.folders(SPACES, &mut |name, inode| {
-        if let Some(name) = core::str::from_utf8(name).ok().and_then(SpaceName::new) {
+    let mut found = heapless::Vec::<(LockspaceName, u64), SEEN_MAX>::new();
+    let listed = files.folders(LOCKSPACES, &mut |name, inode| {
+        if let Some(name) = core::str::from_utf8(name).ok().and_then(LockspaceName::new) {
             let _ = found.push((name, inode));
         }
     });
-    listed.map_err(|errno| FileError::errno("list", SPACES, errno))?;
+    listed.map_err(|errno| FileError::errno("list", LOCKSPACES, errno))?;
     for (name, inode) in found {
         // A lockspace being torn down has no status.
-        each(Seen { name, inode, progress: space::progress(files, name).unwrap_or_default() });
+        each(Seen { name, inode, progress: lockspace::progress(files, name).unwrap_or_default() });
     }
     Ok(())
 }

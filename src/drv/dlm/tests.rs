@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::base::{Incarnation, Stay, Stays};
+use crate::base::{Incarnation, JoinGeneration, JoinGenerations};
 
 #[derive(Default)]
 struct FakeKernel {
@@ -27,7 +27,7 @@ impl FakeKernel {
     /// A kernel with a loaded DLM that was never used.
     fn new() -> FakeKernel {
         let mut played = FakeKernel { has_log: true, ..FakeKernel::default() };
-        played.folder(SPACES);
+        played.folder(LOCKSPACES);
         played
     }
 
@@ -42,7 +42,7 @@ impl FakeKernel {
 
     /// A mount begins and waits to join.
     fn enters(&mut self, name: &str) {
-        let folder = format!("{SPACES}/{name}");
+        let folder = format!("{LOCKSPACES}/{name}");
         self.folder(&folder);
         for (file, content) in
             [("control", ""), ("event_done", ""), ("id", "0"), ("recover_status", "0"), ("recover_nodeid", "0")]
@@ -52,13 +52,13 @@ impl FakeKernel {
     }
 
     fn vanishes(&mut self, name: &str) {
-        let folder = format!("{SPACES}/{name}");
+        let folder = format!("{LOCKSPACES}/{name}");
         self.folders.remove(&folder);
         self.files.retain(|path, _| !path.starts_with(&folder));
     }
 
     fn note(&mut self, verb: &str, path: &str, with: &str) -> Result<(), Errno> {
-        let short = path.replace(CLUSTER, "C").replace(SPACES, "K");
+        let short = path.replace(CLUSTER, "C").replace(LOCKSPACES, "K");
         self.done.push(format!("{verb} {short}{with}"));
         match &self.fails {
             Some((failing, errno)) if failing == path => Err(*errno),
@@ -122,7 +122,7 @@ impl Files for FakeKernel {
             self.files.get_mut(&format!("{path}_list")).unwrap().extend_from_slice(shown.as_bytes());
         }
         if let Some(folder) = path.strip_suffix("/control") {
-            let name = folder.strip_prefix(SPACES).unwrap().trim_start_matches('/');
+            let name = folder.strip_prefix(LOCKSPACES).unwrap().trim_start_matches('/');
             let starts = bytes == b"1" && !self.ignores_starts;
             if starts {
                 self.log.push(format!("dlm: {name}: dlm_recover 1"));
@@ -182,8 +182,8 @@ fn nodes(ids: &[u8]) -> NodeSet {
     ids.iter().map(|&id| node(id)).collect()
 }
 
-fn name() -> SpaceName {
-    SpaceName::new("storage").unwrap()
+fn name() -> LockspaceName {
+    LockspaceName::new("storage").unwrap()
 }
 
 fn setup() -> Setup<'static> {
@@ -196,11 +196,12 @@ fn setup() -> Setup<'static> {
 
 /// A lockspace's members, with the incarnation and stay of each.
 fn roster(members: &[(u8, u32, u16)]) -> Roster {
-    let mut roster = Roster { members: NodeSet::EMPTY, incarnations: Incarnations::NONE, stays: Stays::NONE };
-    for &(id, incarnation, stay) in members {
+    let mut roster =
+        Roster { members: NodeSet::EMPTY, incarnations: Incarnations::NONE, generations: JoinGenerations::NONE };
+    for &(id, incarnation, generation) in members {
         roster.members.insert(node(id));
         roster.incarnations.raise(node(id), Incarnation(incarnation));
-        roster.stays.0[node(id).index()] = Stay(stay);
+        roster.generations.0[node(id).index()] = JoinGeneration(generation);
     }
     roster
 }
@@ -411,7 +412,7 @@ fn a_leave_stops_the_lockspace_and_clears_configfs() {
 #[test]
 fn a_refused_mount_returns_its_error() {
     let mut dlm = opened();
-    dlm.command(name(), &SpaceCommand::Refuse).unwrap();
+    dlm.command(name(), &LockspaceCommand::Refuse).unwrap();
     assert_eq!(dlm.done(), ["write K/storage/event_done <- -13"]);
 }
 
@@ -420,11 +421,11 @@ fn a_vanished_lockspace_is_reported_as_gone() {
     let mut dlm = started();
     dlm.files.vanishes("storage");
     dlm.done();
-    assert_eq!(dlm.stop(name()).unwrap_err().space_error(), SpaceError::Gone);
-    assert_eq!(dlm.leave(name()).unwrap_err().space_error(), SpaceError::Gone);
+    assert_eq!(dlm.stop(name()).unwrap_err().lockspace_error(), LockspaceError::Gone);
+    assert_eq!(dlm.leave(name()).unwrap_err().lockspace_error(), LockspaceError::Gone);
     assert!(dlm.done().contains(&"rmdir C/spaces/storage".into()));
     let start = dlm.start(name(), &roster(&[(1, 7, 2)]), nodes(&[1]), &incarnations(&[(1, 7)]), true);
-    assert_eq!(start.unwrap_err().space_error(), SpaceError::Gone);
+    assert_eq!(start.unwrap_err().lockspace_error(), LockspaceError::Gone);
     assert!(dlm.done().is_empty(), "nothing may be prepared for a missing lockspace");
 }
 
@@ -435,13 +436,13 @@ fn a_start_that_the_kernel_ignores_is_an_error() {
     let roster = roster(&[(1, 7, 1)]);
     let start = |dlm: &mut Dlm<FakeKernel>| dlm.start(name(), &roster, nodes(&[1]), &incarnations(&[(1, 7)]), true);
     let error = start(&mut dlm).unwrap_err();
-    assert_eq!(error.space_error(), SpaceError::Ignored);
+    assert_eq!(error.lockspace_error(), LockspaceError::Ignored);
     assert_eq!(dlm.files.pauses, 300, "3 s");
     assert!(!dlm.done().iter().any(|what| what.contains("event_done")), "the mount must not continue");
     // If the log reports the failure, there is no need to wait.
     dlm.files.log.push("dlm: storage: start ignored: lockspace running".into());
     dlm.files.pauses = 0;
-    assert_eq!(start(&mut dlm).unwrap_err().space_error(), SpaceError::Ignored);
+    assert_eq!(start(&mut dlm).unwrap_err().lockspace_error(), LockspaceError::Ignored);
     dlm.files.ignores_starts = false;
     start(&mut dlm).unwrap();
     let again = start(&mut dlm).unwrap_err();
@@ -468,7 +469,7 @@ fn a_partial_failure_names_its_file_and_is_repeated_completely() {
         let all = incarnations(&[(1, 7), (2, 5), (3, 4)]);
         let start = |dlm: &mut Dlm<FakeKernel>| dlm.start(name(), &roster, nodes(&[1, 2, 3]), &all, true);
         let error = start(&mut dlm).unwrap_err();
-        assert_eq!(error.space_error(), SpaceError::Errno(12));
+        assert_eq!(error.lockspace_error(), LockspaceError::Errno(12));
         assert!(error.to_string().contains(failing), "{error}");
         dlm.files.fails = None;
         start(&mut dlm).unwrap();
@@ -481,7 +482,7 @@ fn a_partial_failure_names_its_file_and_is_repeated_completely() {
 fn a_scan_shows_what_is_in_use() {
     let mut dlm = started();
     dlm.files.enters("other");
-    dlm.files.folder(&format!("{SPACES}/a name that cannot be"));
+    dlm.files.folder(&format!("{LOCKSPACES}/a name that cannot be"));
     let mut seen = Vec::new();
     scan(&mut dlm.files, &mut |space| seen.push(space)).unwrap();
     let shown: Vec<_> = seen.iter().map(|space| (space.name.as_str(), space.progress.status)).collect();

@@ -4,7 +4,7 @@ use rustix::io::Errno;
 
 use super::files::Files;
 use super::withdraw::GFS2_FOLDER;
-use crate::base::SpaceName;
+use crate::base::LockspaceName;
 use crate::drv::file_error::path;
 use crate::drv::mount::ocfs2;
 
@@ -22,7 +22,7 @@ pub enum User {
 /// GFS2 has made its directory by then, named by its lock table (fs/gfs2/sys.c gfs2_sys_fs_add). The DLM has refused it
 /// if that names another cluster (fs/dlm/lockspace.c new_lockspace). OCFS2 appears in sysfs only after it has replayed
 /// the journals, so the process that mounts it leaves a note.
-pub fn user_of(files: &mut impl Files, cluster: &str, name: SpaceName) -> User {
+pub fn user_of(files: &mut impl Files, cluster: &str, name: LockspaceName) -> User {
     let mut buffer = [0; 24];
     let read = match files.read(&path(&[GFS2_FOLDER, "/", cluster, ":", name.as_str(), "/id"]), &mut buffer) {
         Err(Errno::NOENT) if ocfs2::is_lockspace(name) => files.read(&ocfs2::note(name.as_str()), &mut buffer),

@@ -4,7 +4,7 @@
 //! for this.
 
 use super::files::{Files, read, write};
-use crate::base::SpaceName;
+use crate::base::LockspaceName;
 use crate::drv::file_error::{FileError, path};
 
 /// Contains a directory for each GFS2.
@@ -47,13 +47,13 @@ impl Withdrawals {
 ///
 /// GFS2 has done this since Linux 6.19, which also added the acknowledgement timeout and its sysfs file (fs/gfs2/sys.c). Earlier
 /// versions made the other nodes replay the journal themselves.
-pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(SpaceName)) {
+pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(LockspaceName)) {
     for (table, _) in withdrawn(files) {
         let mut buffer = [0; 32];
         let leaves =
             read(files, &path(&[GFS2_FOLDER, "/", &table, "/tune/withdraw_helper_timeout"]), &mut buffer).is_ok();
         // The lock table name is `cluster:lockspace`.
-        if let Some(name) = table.rsplit(':').next().and_then(SpaceName::new).filter(|_| leaves) {
+        if let Some(name) = table.rsplit(':').next().and_then(LockspaceName::new).filter(|_| leaves) {
             each(name);
         }
     }
@@ -63,11 +63,11 @@ pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(SpaceName)) {
 ///
 /// Before Linux 6.19 GFS2 asks the other kernels for the replay, and leaves all the same if none answers (fs/gfs2/util.c
 /// signal_our_withdraw). Later kernels never answer.
-pub fn replay_skipped(line: &str) -> Option<SpaceName> {
+pub fn replay_skipped(line: &str) -> Option<LockspaceName> {
     let (fsid, _) = line.strip_prefix("gfs2: fsid=")?.split_once(": Journal recovery skipped ")?;
     // It is `cluster:lockspace.journal`, with `s` for a spectator, which has no journal.
     let (name, journal) = fsid.split_once(':')?.1.rsplit_once('.')?;
-    SpaceName::new(name).filter(|_| journal != "s")
+    LockspaceName::new(name).filter(|_| journal != "s")
 }
 
 /// Names and inode numbers of all clustered file systems that have begun to withdraw.

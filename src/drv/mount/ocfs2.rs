@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::{major, minor};
 use rustix::mount::{FsOpenFlags, fsopen};
 
-use crate::base::SpaceName;
+use crate::base::LockspaceName;
 use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::drv::{file_error, lock_file};
 
@@ -43,7 +43,7 @@ pub fn superblock(device: &Path) -> Result<Option<Superblock>, BlockError> {
 }
 
 /// True if the name has the form that OCFS2 gives its lockspaces.
-pub fn is_lockspace(name: SpaceName) -> bool {
+pub fn is_lockspace(name: LockspaceName) -> bool {
     let name = name.as_str();
     name.len() == 2 * UUID_BYTES && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F'))
 }
@@ -96,7 +96,7 @@ mod tests {
             fs::write(&path, disk).unwrap();
             let found = superblock(&path).unwrap().unwrap();
             assert_eq!(found, Superblock { is_local: local, lockspace: format!("AB{}", "0".repeat(30)) });
-            assert!(is_lockspace(SpaceName::new(&found.lockspace).unwrap()));
+            assert!(is_lockspace(LockspaceName::new(&found.lockspace).unwrap()));
         }
         fs::remove_file(path).unwrap();
     }

@@ -30,7 +30,7 @@ pub enum SocketQuery<'a> {
     Left,
     /// How far has this request about services come?
     Progress(ServiceCommand),
-    /// Has the configuration in force taken effect on this service?
+    /// Has the active configuration taken effect on this service?
     Settled(&'a str),
     /// Would this request be accepted? The answer has the number and the words of `clusvcadm`.
     Verdict(ServiceCommand),
@@ -38,8 +38,8 @@ pub enum SocketQuery<'a> {
     ServiceNames,
     /// The events from this number on.
     EventsSince(u64),
-    /// Is this configuration in force here, and do its heuristics succeed?
-    InForce(ConfigStamp),
+    /// Is this configuration active here, and do its heuristics succeed?
+    IsActive(ConfigStamp),
     /// A piece of a new configuration: its offset, and its bytes as hex digits.
     ConfigPut(usize, &'a str),
     /// The new configuration is complete: stage it.
@@ -57,18 +57,18 @@ pub enum Goal {
     Member,
     /// The view is quorate.
     Quorate,
-    /// The view is released and the gate open.
-    Released,
+    /// The view is active and the gate open.
+    Active,
 }
 
 impl Goal {
-    const ALL: [Goal; 3] = [Goal::Member, Goal::Quorate, Goal::Released];
+    const ALL: [Goal; 3] = [Goal::Member, Goal::Quorate, Goal::Active];
 
     const fn word(self) -> &'static str {
         match self {
             Goal::Member => "member",
             Goal::Quorate => "quorate",
-            Goal::Released => "released",
+            Goal::Active => "active",
         }
     }
 }
@@ -125,7 +125,7 @@ impl<'a> SocketQuery<'a> {
                 } else if let Some(asked) = line.strip_prefix("config status ") {
                     let (version, digest) = asked.split_once(' ')?;
                     let (version, digest) = (version.parse().ok()?, u32::from_str_radix(digest, 16).ok()?);
-                    SocketQuery::InForce(ConfigStamp { version, digest })
+                    SocketQuery::IsActive(ConfigStamp { version, digest })
                 } else {
                     let (offset, hex) = line.strip_prefix("config put ")?.split_once(' ')?;
                     SocketQuery::ConfigPut(offset.parse().ok()?, hex)
@@ -142,7 +142,7 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
-            SocketQuery::EventsSince(_) | SocketQuery::InForce(_) => false,
+            SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) => false,
             SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceNames => false,
         }
     }
@@ -171,7 +171,7 @@ impl Display for SocketQuery<'_> {
             SocketQuery::ServiceNames => f.write_str("service-names"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
-            SocketQuery::InForce(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
+            SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
             SocketQuery::ConfigPut(offset, hex) => write!(f, "config put {offset} {hex}"),
             SocketQuery::ConfigApply => f.write_str("config apply"),
             SocketQuery::SystemUp => f.write_str("system up"),
@@ -200,7 +200,7 @@ mod tests {
         "may mount",
         "mount /storage",
         "data",
-        "wait released",
+        "wait active",
         "fenced 3 1000",
         "answered 1000",
         "leaving",

@@ -24,9 +24,9 @@ pub enum Query {
     Show(Noun, Form),
     /// All counters and gauges, for Prometheus.
     Metrics,
-    /// The configuration in force, without its secrets.
+    /// The configuration active, without its secrets.
     Config,
-    /// The versions of the configuration: in force, staged, refused.
+    /// The versions of the configuration: active, staged, refused.
     ConfigStatus(Form),
     /// A `clustat` or `cman_tool` query.
     Rhcs(RhcsQuery),

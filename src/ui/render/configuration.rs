@@ -1,4 +1,4 @@
-//! `config status`: the configuration in force, and the progress of the next one.
+//! `config status`: the active configuration, and the progress of the next one.
 
 use core::fmt::{self, Write};
 
@@ -8,7 +8,7 @@ use super::super::words::WithNames;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeSet};
 
-/// The configuration that this node has staged and that is not in force yet.
+/// The configuration that this node has staged and that is not active yet.
 fn staged(snapshot: &Snapshot<'_>) -> Option<ConfigStamp> {
     let status = snapshot.status;
     let own = status.nodes.iter().find(|row| row.id == status.node)?;
@@ -33,7 +33,7 @@ fn ready_and_missing(snapshot: &Snapshot<'_>, staged: ConfigStamp) -> (NodeSet, 
 /// Writes the human-readable form.
 pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
-    writeln!(out, "Configuration {} is in force here.", status.config)?;
+    writeln!(out, "Configuration {} is active here.", status.config)?;
     if snapshot.facts.cluster.previous_key.is_some() {
         match snapshot.facts.old_key {
             NodeSet::EMPTY => writeln!(out, "The previous cluster key is accepted too; no node uses it any more.")?,
@@ -63,7 +63,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
         json.number("digest", stamp.digest)
     };
     document("config-status", snapshot, out, |json| {
-        json.object("in_force", |json| stamp(json, snapshot.status.config))?;
+        json.object("active", |json| stamp(json, snapshot.status.config))?;
         json.flag("previous_key", snapshot.facts.cluster.previous_key.is_some())?;
         json.list("old_key", |list| ids(snapshot.facts.old_key, list))?;
         match snapshot.facts.refused_config {

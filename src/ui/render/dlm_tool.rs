@@ -2,11 +2,11 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::{Snapshot, SpaceFacts, SpaceState, SpaceWait};
+use super::super::facts::{LockspaceFacts, LockspaceState, LockspaceWait, Snapshot};
 use super::plocks::{ROWS_MAX, Row, rows};
 
 /// The lockspace with this name, if this node is in it.
-pub(super) fn find<'a>(name: &str, snapshot: &Snapshot<'a>) -> Option<&'a SpaceFacts> {
+pub(super) fn find<'a>(name: &str, snapshot: &Snapshot<'a>) -> Option<&'a LockspaceFacts> {
     snapshot.facts.spaces.iter().find(|space| space.name.as_str() == name)
 }
 
@@ -16,17 +16,17 @@ pub(super) fn list(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Wr
     for (index, space) in spaces.enumerate() {
         out.write_str(if index == 0 { "dlm lockspaces\n" } else { "" })?;
         let flags = match space.state {
-            SpaceState::Running | SpaceState::Recovering => "0x00000000",
-            SpaceState::Starting | SpaceState::Stopping | SpaceState::Stopped => "0x00000004 kern_stop",
-            SpaceState::Entering => "0x00000005 kern_stop,join",
-            SpaceState::Leaving => "0x00000006 kern_stop,leave",
+            LockspaceState::Running | LockspaceState::Recovering => "0x00000000",
+            LockspaceState::Starting | LockspaceState::Stopping | LockspaceState::Stopped => "0x00000004 kern_stop",
+            LockspaceState::Entering => "0x00000005 kern_stop,join",
+            LockspaceState::Leaving => "0x00000006 kern_stop,leave",
         };
         writeln!(out, "name          {}\nid            {:#010x}\nflags         {flags}", space.name, space.id)?;
         let (count, (_, number)) = (space.members.count(), space.change);
         writeln!(out, "change        member {count} joined 0 remove 0 failed 0 seq {number},{number}")?;
         writeln!(out, "members       {}", space.members)?;
         out.write_str(match space.waits {
-            None | Some(SpaceWait::Kernel) => "\n",
+            None | Some(LockspaceWait::Kernel) => "\n",
             Some(_) if !snapshot.status.quorate => "new status    wait quorum\n\n",
             Some(_) if snapshot.status.nodes.iter().any(|node| node.victim) => "new status    wait fencing\n\n",
             Some(_) => "new status    wait messages 1\n\n",

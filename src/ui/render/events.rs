@@ -12,7 +12,7 @@ use crate::base::trace::Entry;
 use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::trace::{ServiceEvent, Trace};
 
-/// Journals and services count as part of a fail-over for at most this time after its release.
+/// Journals and services count as part of a fail-over for at most this time after its activation.
 const RECOVERY_MS_MAX: u64 = 600_000;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
@@ -49,7 +49,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 /// The node that an event of a fail-over is about.
 fn subject(snapshot: &Snapshot<'_>, what: Happening) -> Option<NodeId> {
     match what {
-        Happening::Fenced(Departure { node, .. }) | Happening::Core(Trace::PeerLost(node)) => Some(node),
+        Happening::Fenced(Departure { node, .. }) | Happening::Core(Trace::PeerUnreachable(node)) => Some(node),
         Happening::Core(Trace::Service(ServiceEvent::State(_, node, _) | ServiceEvent::Failed(_, node, _))) => {
             Some(node)
         }
@@ -59,11 +59,11 @@ fn subject(snapshot: &Snapshot<'_>, what: Happening) -> Option<NodeId> {
 }
 
 /// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks the
-/// time after a release, which the next view or request ends.
+/// time after an activation, which the next view or request ends.
 fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &mut u64) -> Option<&'static str> {
     let departures = snapshot.facts.departures;
     let failed = |gone: &Departure| gone.reason != DepartureReason::Left;
-    let is_pending = |gone: &Departure| (gone.since_ms..=gone.released_ms.unwrap_or(u64::MAX)).contains(&entry.at_ms);
+    let is_pending = |gone: &Departure| (gone.since_ms..=gone.activated_ms.unwrap_or(u64::MAX)).contains(&entry.at_ms);
     let fencing = departures.iter().any(|gone| failed(gone) && is_pending(gone));
     let recovering = entry.at_ms < *recovery_until_ms;
     let trace = match entry.what {
@@ -73,7 +73,7 @@ fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &
         _ => return None,
     };
     match trace {
-        Trace::PeerLost(node) => {
+        Trace::PeerUnreachable(node) => {
             // A node also falls silent after it has left or was fenced.
             let was_member = snapshot.traces.iter().rev().find_map(|earlier| match earlier.what {
                 Happening::Core(Trace::Committed(_, members)) if earlier.number < entry.number => {
@@ -90,15 +90,15 @@ fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &
         Trace::Preempted { .. } | Trace::Announced { .. } | Trace::Proven(_) | Trace::CannotFence if fencing => {
             Some("fence")
         }
-        Trace::Released(..) if fencing => {
+        Trace::Activated(..) if fencing => {
             *recovery_until_ms = entry.at_ms.saturating_add(RECOVERY_MS_MAX);
-            Some("release")
+            Some("activation")
         }
         Trace::Service(ServiceEvent::Amended(_)) | Trace::ConfigTaken(_) => {
             *recovery_until_ms = 0;
             None
         }
-        Trace::SpaceStarting { .. } if recovering => Some("journal"),
+        Trace::LockspaceStarting { .. } if recovering => Some("journal"),
         Trace::Service(ServiceEvent::State(..) | ServiceEvent::Failed(..)) if recovering => Some("service"),
         _ => None,
     }
@@ -112,8 +112,8 @@ impl Display for WithNames<'_, Happening> {
             Happening::Fenced(Departure { node, reason: DepartureReason::Left, .. }) => {
                 write!(f, "{} has left the cluster.", WithNames(self.0, node))
             }
-            Happening::Fenced(Departure { node, reason, since_ms, released_ms, .. }) => {
-                let took = Age(released_ms.unwrap_or(since_ms).saturating_sub(since_ms));
+            Happening::Fenced(Departure { node, reason, since_ms, activated_ms, .. }) => {
+                let took = Age(activated_ms.unwrap_or(since_ms).saturating_sub(since_ms));
                 write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, reason))
             }
             Happening::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),

@@ -26,8 +26,8 @@ struct Took(Departure, u64);
 impl Display for Took {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Took(departure, now_ms) = self;
-        match departure.released_ms {
-            Some(released_ms) => write!(f, "fenced in {}", Age(released_ms.saturating_sub(departure.since_ms))),
+        match departure.activated_ms {
+            Some(activated_ms) => write!(f, "fenced in {}", Age(activated_ms.saturating_sub(departure.since_ms))),
             None => write!(f, "NOT PROVEN FENCED for {}", Age(now_ms.saturating_sub(departure.since_ms))),
         }
     }
@@ -65,10 +65,11 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                     DepartureReason::Rebooted => ("rebooted", None),
                 };
                 row.text("why", why)?;
-                row.maybe_number("ordered_on", by)?;
+                row.maybe_number("requested_on", by)?;
                 row.number("ms_ago", now_ms.saturating_sub(departure.since_ms))?;
                 row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(departure.since_ms))?;
-                let took_ms = departure.released_ms.map(|released_ms| released_ms.saturating_sub(departure.since_ms));
+                let took_ms =
+                    departure.activated_ms.map(|activated_ms| activated_ms.saturating_sub(departure.since_ms));
                 row.maybe_number("took_ms", took_ms)
             })
         })

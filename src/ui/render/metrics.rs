@@ -125,7 +125,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     write!(out, "quorate_info{{version=\"{}\",cluster=\"{}\"", Label(facts.version), Label(&facts.cluster.name))?;
     writeln!(out, ",node=\"{}\",node_id=\"{}\"}} 1", Label(snapshot.name(status.node)), status.node)?;
     let view = status.view.as_ref();
-    let released = view.is_some_and(|(_, phase)| *phase == Phase::Released);
+    let active = view.is_some_and(|(_, phase)| *phase == Phase::Active);
     one(out, "quorate", "1 if the view is quorate.", flag(status.quorate))?;
     one(
         out,
@@ -133,8 +133,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
         "Nodes that may still fail without loss of quorum.",
         number(super::summary::may_fail(snapshot)),
     )?;
-    one(out, "view_epoch", "Number of the committed view.", view.and_then(|(view, _)| number(view.id.number())))?;
-    one(out, "view_released", "1 if all victims of the view are proven fenced.", flag(released))?;
+    one(out, "view_sequence", "Number of the committed view.", view.and_then(|(view, _)| number(view.id.number())))?;
+    one(out, "view_active", "1 if all victims of the view are proven fenced.", flag(active))?;
     one(out, "view_members", "Members of the committed view.", number(snapshot.members().count() as u64))?;
     one(out, "fencing_victims", "Evicted nodes that are not proven fenced.", {
         number(status.nodes.iter().filter(|node| node.victim).count() as u64)

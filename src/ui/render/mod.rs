@@ -8,13 +8,13 @@ mod events;
 mod fences;
 mod gate;
 mod heuristics;
+mod lockspaces;
 mod metrics;
 mod mounts;
 mod nodes;
 mod plocks;
 mod rhcs;
 mod services;
-mod spaces;
 mod stats;
 mod status;
 mod summary;
@@ -82,7 +82,7 @@ pub fn render(noun: Noun, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Wri
                 Noun::Qdisk => disks::qdisk_text(snapshot, &mut text),
                 Noun::Gate => gate::text(snapshot, &mut text),
                 Noun::Heuristics => heuristics::text(snapshot, &mut text),
-                Noun::Lockspaces => spaces::text(snapshot, &mut text),
+                Noun::Lockspaces => lockspaces::text(snapshot, &mut text),
                 Noun::Plocks => plocks::text(snapshot, &mut text),
                 Noun::Events => events::text(snapshot, &mut text),
                 Noun::Fences => fences::text(snapshot, &mut text),
@@ -100,7 +100,7 @@ pub fn render(noun: Noun, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Wri
             Noun::Qdisk => disks::qdisk_json(snapshot, json),
             Noun::Gate => gate::json(snapshot, json),
             Noun::Heuristics => heuristics::json(snapshot, json),
-            Noun::Lockspaces => spaces::json(snapshot, json),
+            Noun::Lockspaces => lockspaces::json(snapshot, json),
             Noun::Plocks => plocks::json(snapshot, json),
             Noun::Events => events::json(snapshot, json),
             Noun::Fences => fences::json(snapshot, json),

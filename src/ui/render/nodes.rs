@@ -6,9 +6,9 @@ use super::super::facts::{Mismatch, Snapshot};
 use super::super::json::Json;
 use super::super::words::{Age, MaybeAge, WithNames};
 use super::super::wrap::Wrap;
-use crate::cluster::status::Forgiven;
 use crate::cluster::status::NodeStatus;
-use crate::disk::Standing;
+use crate::cluster::status::Tolerance;
+use crate::disk::NodeFlags;
 
 /// The status of a node.
 fn words(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
@@ -35,8 +35,8 @@ fn lack(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
     if !node.member || !(node.alive || node.id == snapshot.status.node) {
         return "";
     }
-    let data = node.standing.contains(Standing::DATA_OK);
-    let qdisk = snapshot.status.qdisk.is_none() || node.standing.contains(Standing::QDISK_OK);
+    let data = node.flags.contains(NodeFlags::DATA_OK);
+    let qdisk = snapshot.status.qdisk.is_none() || node.flags.contains(NodeFlags::QDISK_OK);
     match (data, qdisk) {
         (true, true) => "",
         (false, true) => ", no data disk",
@@ -69,7 +69,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             None => write!(out, " {:>10}", "-")?,
         }
         let drained = if snapshot.drained().contains(node.id) { ", drained" } else { "" };
-        let silent = if snapshot.standstill_ms(node).is_some() { ", silent" } else { "" };
+        let silent = if snapshot.paused_ms(node).is_some() { ", silent" } else { "" };
         writeln!(out, " {}{silent}{}{drained}", words(snapshot, node), lack(snapshot, node))?;
     }
     if let Some(qdisk) = &status.qdisk {
@@ -88,7 +88,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         }
         writeln!(out)?;
     }
-    forgiven(snapshot, out)
+    tolerated(snapshot, out)
 }
 
 /// How long a node may be silent before it is evicted.
@@ -96,11 +96,11 @@ fn silence_ms(snapshot: &Snapshot<'_>) -> u64 {
     snapshot.facts.cluster.timing.silence_ms()
 }
 
-fn forgiven_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
-    let configured_ms = snapshot.facts.cluster.timing.standstill_ms();
-    match node.forgiven {
-        Forgiven::AsConfigured => configured_ms,
-        Forgiven::Learning(ms) | Forgiven::Learned(ms) | Forgiven::Announced(ms) => ms.max(configured_ms),
+fn tolerated_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
+    let configured_ms = snapshot.facts.cluster.timing.tolerated_pause_ms();
+    match node.tolerated {
+        Tolerance::AsConfigured => configured_ms,
+        Tolerance::Learning(ms) | Tolerance::Learned(ms) | Tolerance::Announced(ms) => ms.max(configured_ms),
     }
 }
 
@@ -108,41 +108,41 @@ fn forgiven_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
 pub(super) fn nearest_miss(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let nearest = snapshot.status.nodes.iter().max_by_key(|node| node.longest_silence_ms);
     let Some(node) = nearest.filter(|node| node.longest_silence_ms > 0) else { return Ok(()) };
-    let margin_ms = silence_ms(snapshot) - snapshot.facts.cluster.timing.standstill_ms();
-    let limit_ms = forgiven_ms(snapshot, node).saturating_add(margin_ms);
+    let margin_ms = silence_ms(snapshot) - snapshot.facts.cluster.timing.tolerated_pause_ms();
+    let limit_ms = tolerated_ms(snapshot, node).saturating_add(margin_ms);
     let (name, silence, limit) = (snapshot.name(node.id), Age(node.longest_silence_ms), Age(limit_ms));
     writeln!(out, "Longest silence in the last hour: {name}, {silence} (its limit is now {limit})")
 }
 
-/// Nodes that get a line of their own for a standstill.
+/// Nodes that get a line of their own for a pause.
 const NAMED_MAX: usize = 4;
 
-/// Writes the members that stand still and are still forgiven.
+/// Writes the members that are paused and are still tolerated.
 pub(super) fn silent(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let silent = snapshot.status.nodes.iter().filter_map(|node| Some((node.id, snapshot.standstill_ms(node)?)));
+    let silent = snapshot.status.nodes.iter().filter_map(|node| Some((node.id, snapshot.paused_ms(node)?)));
     silent.take(NAMED_MAX).try_for_each(|(node, ms)| {
         let (name, time) = (snapshot.name(node), Age(ms));
         writeln!(out, "Silent: {name} for {time}. Its locks, joins and the fences of other nodes wait for it; `fence {name}` ends the wait")
     })
 }
 
-/// Writes the nodes that are forgiven more than the configured standstill.
-pub(super) fn forgiven(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let all = || snapshot.status.nodes.iter().map(|node| (snapshot.name(node.id), node.forgiven));
-    let mut reasons = all().filter_map(|(name, forgiven)| match forgiven {
-        Forgiven::AsConfigured | Forgiven::Learning(_) => None,
-        Forgiven::Learned(ms) => Some((name, Age(ms), ", learned from its standstills of the last two days")),
-        Forgiven::Announced(ms) => Some((name, Age(ms), " from now, as it has announced")),
+/// Writes the nodes that are tolerated more than the configured pause.
+pub(super) fn tolerated(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
+    let all = || snapshot.status.nodes.iter().map(|node| (snapshot.name(node.id), node.tolerated));
+    let mut reasons = all().filter_map(|(name, tolerated)| match tolerated {
+        Tolerance::AsConfigured | Tolerance::Learning(_) => None,
+        Tolerance::Learned(ms) => Some((name, Age(ms), ", learned from its pauses of the last two days")),
+        Tolerance::Announced(ms) => Some((name, Age(ms), " from now, as it has announced")),
     });
     for (name, time, why) in reasons.by_ref().take(NAMED_MAX) {
-        writeln!(out, "Forgiven: {name} may stand still for {time}{why}")?;
+        writeln!(out, "Tolerated: {name} may be paused for {time}{why}")?;
     }
     if let more @ 1.. = reasons.count() {
-        writeln!(out, "Forgiven: {more} more; see `nodes --json`")?;
+        writeln!(out, "Tolerated: {more} more; see `nodes --json`")?;
     }
-    match all().map(|(_, forgiven)| forgiven).find(|forgiven| matches!(forgiven, Forgiven::Learning(_))) {
-        Some(Forgiven::Learning(ms)) => {
-            writeln!(out, "Forgiven: at least {}, until this agent has run for an hour", Age(ms))
+    match all().map(|(_, tolerated)| tolerated).find(|tolerated| matches!(tolerated, Tolerance::Learning(_))) {
+        Some(Tolerance::Learning(ms)) => {
+            writeln!(out, "Tolerated: at least {}, until this agent has run for an hour", Age(ms))
         }
         _ => Ok(()),
     }
@@ -168,13 +168,11 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.flag("victim", node.victim)?;
                 row.number("incarnation", node.incarnation.0)?;
                 row.number("score", node.score)?;
-                row.list("standing", |list| {
-                    node.standing.iter_names().try_for_each(|(name, _)| list.text("", Lower(name)))
-                })?;
+                row.list("flags", |list| node.flags.iter_names().try_for_each(|(name, _)| list.text("", Lower(name))))?;
                 row.maybe_number("heard_ms_ago", node.heard_ms_ago)?;
                 row.maybe_number("slot_ms_ago", node.slot_ms_ago)?;
                 row.number("longest_silence_ms", node.longest_silence_ms)?;
-                row.number("forgiven_ms", forgiven_ms(snapshot, node))?;
+                row.number("tolerated_ms", tolerated_ms(snapshot, node))?;
                 row.list("addresses", |list| {
                     let configured = snapshot.facts.cluster.node(node.id);
                     configured.iter().flat_map(|node| &node.addresses).try_for_each(|address| list.text("", address.ip))

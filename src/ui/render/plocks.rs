@@ -101,7 +101,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             lock.start,
             End(lock.end),
             lock.inode,
-            Space(snapshot, lock.space)
+            Lockspace(snapshot, lock.space)
         )?;
         writeln!(out, "{}, pid {}", WithNames(snapshot, *node), lock.pid)
     })?;
@@ -123,7 +123,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         count = rows(snapshot, None, &mut |row| {
             list.object("", |json| {
                 let Row { node, lock, waits } = row;
-                json.text("lockspace", Space(snapshot, lock.space))?;
+                json.text("lockspace", Lockspace(snapshot, lock.space))?;
                 // Written as strings, since they can exceed 2^53.
                 json.text("inode", lock.inode)?;
                 json.text("start", lock.start)?;
@@ -151,9 +151,9 @@ impl Display for End {
 }
 
 /// The name of a lockspace if this node is in it, otherwise its number.
-struct Space<'a>(&'a Snapshot<'a>, u32);
+struct Lockspace<'a>(&'a Snapshot<'a>, u32);
 
-impl Display for Space<'_> {
+impl Display for Lockspace<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0.facts.spaces.iter().find(|space| space.id == self.1) {
             Some(space) => write!(f, "{}", space.name),

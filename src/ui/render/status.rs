@@ -44,7 +44,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     super::mounts::text(snapshot, out)?;
     super::services::status_line(snapshot, out)?;
     details(snapshot, out)?;
-    residues(snapshot, |residue| writeln!(out, "Warning: {residue}"))?;
+    warnings(snapshot, |warning| writeln!(out, "Warning: {warning}"))?;
     writeln!(out, "Time now: {}; the agent has run for {}", Now(snapshot), Age(facts.uptime_ms))
 }
 
@@ -69,7 +69,7 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "Quorum: {}{}", status.quorum, if status.quorate { "" } else { " Activity blocked" })?;
     super::heuristics::score_line(snapshot, out)?;
     super::nodes::nearest_miss(snapshot, out)?;
-    super::nodes::forgiven(snapshot, out)?;
+    super::nodes::tolerated(snapshot, out)?;
     match status.renewed_ms_ago {
         _ if cluster.fencing.watchdog.is_none() => Ok(()),
         Some(ms) => writeln!(out, "Watchdog: may be fed, this node was not evicted as of {ms} ms ago"),
@@ -121,7 +121,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.maybe_text("qdisk_trouble", qdisk_trouble(snapshot))?;
     json.maybe_text("leaving", facts.leaving)?;
     json.maybe_text("self_fence", status.self_fence.map(|why| WithNames(snapshot, why)))?;
-    json.list("residues", |list| residues(snapshot, |residue| list.text("", residue)))?;
+    json.list("warnings", |list| warnings(snapshot, |warning| list.text("", warning)))?;
     json.flag("emulated", facts.emulated)?;
     stats::json(snapshot, json)
 }
@@ -196,7 +196,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
 }
 
 /// The limits of this cluster's fencing, given its configuration and its disks.
-fn residues(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+fn warnings(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     let fencing = snapshot.facts.cluster.fencing;
     if snapshot.facts.emulated {
         tell(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
@@ -205,7 +205,7 @@ fn residues(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) ->
     if cluster.key == EXAMPLE_KEY {
         tell(format_args!(
             "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
-             docs/configuration.md, \"Another key\""
+             docs/configuration.md, \"A new key\""
         ))?;
     }
     if cluster.previous_key == Some(EXAMPLE_KEY) {

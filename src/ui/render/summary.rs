@@ -7,7 +7,7 @@ use super::super::words::{Count, Plain, When};
 use crate::base::limits::NODES_MAX;
 use crate::cluster::requests::DepartureReason;
 use crate::cluster::status::{NodeStatus, Stage, Waiting};
-use crate::disk::Standing;
+use crate::disk::NodeFlags;
 
 /// Passes each of the lines to `tell`.
 pub(super) fn lines(snapshot: &Snapshot<'_>, tell: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
@@ -28,7 +28,7 @@ pub fn may_fail_with(snapshot: &Snapshot<'_>, qdisk_votes: u16) -> u32 {
         return 0;
     }
     let online = || status.nodes.iter().filter(|node| is_online(snapshot, node));
-    let claims = |node: &&NodeStatus| node.standing.contains(Standing::QDISK_OK | Standing::SCORE_OK);
+    let claims = |node: &&NodeStatus| node.flags.contains(NodeFlags::QDISK_OK | NodeFlags::SCORE_OK);
     // The quorum disk's votes stay as long as one survivor can claim them. So quorum ends either in spite of these
     // votes, or after the failure of all nodes that can claim them.
     let with_qdisk = fatal_failures(&mut online(), qdisk_votes.into(), status.quorum);
@@ -100,11 +100,11 @@ fn nodes(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
 /// Writes the reason in parentheses, if one is known.
 fn why_offline(snapshot: &Snapshot<'_>, node: &NodeStatus, f: &mut Formatter<'_>) -> fmt::Result {
     let departure = snapshot.facts.departures.iter().rfind(|departure| departure.node == node.id);
-    let fenced = departure.filter(|_| !node.member).and_then(|gone| Some((gone.reason, gone.released_ms?)));
+    let fenced = departure.filter(|_| !node.member).and_then(|gone| Some((gone.reason, gone.activated_ms?)));
     let (what, at_ms) = match (fenced, node.heard_ms_ago) {
         _ if node.victim => return f.write_str(" (not fenced yet)"),
         _ if let Some(why) = snapshot.mismatch(node.id) => return write!(f, " ({})", Plain(why)),
-        _ if node.other_config.is_some() => return f.write_str(" (runs another configuration)"),
+        _ if node.other_config.is_some() => return f.write_str(" (runs a different configuration)"),
         (Some((DepartureReason::Left, at_ms)), _) => ("left", at_ms),
         (Some((_, at_ms)), _) => ("fenced", at_ms),
         (None, Some(ago_ms)) => ("last heard", snapshot.facts.now_ms.saturating_sub(ago_ms)),
@@ -121,7 +121,7 @@ fn storage(snapshot: &Snapshot<'_>) -> &'static str {
         _ if snapshot.facts.leaving.is_some() => "must not be used; this node is leaving the cluster",
         None => "must not be used on this node yet",
         Some(_) if !status.quorate => "blocked; without quorum, new mounts and locks wait",
-        Some(_) if status.stage != Stage::Released => "in use, but new mounts wait until the new view is active",
+        Some(_) if status.stage != Stage::Active => "in use, but new mounts wait until the new view is active",
         Some(_) => "may be used",
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     for node in view.members.iter() {
         writeln!(out, "  {}, incarnation {}", WithNames(snapshot, node), view.incarnations.of(node))?;
     }
-    let fenced = if *how_far == Phase::Released { "Fenced" } else { "Still to fence" };
+    let fenced = if *how_far == Phase::Active { "Fenced" } else { "Still to fence" };
     writeln!(out, "{fenced}: {}", WithNames(snapshot, view.victims))?;
     if !view.reregister.is_empty() {
         writeln!(out, "To register again: {}", WithNames(snapshot, view.reregister))?;
@@ -34,7 +34,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 
 /// The phase of a committed view, for people.
 pub(super) fn progress(phase: Phase) -> &'static str {
-    if phase == Phase::Released { "active" } else { "committed; fencing is not complete" }
+    if phase == Phase::Active { "active" } else { "committed; fencing is not complete" }
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
@@ -44,7 +44,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.object("view", |json| {
         json.text("id", view.id)?;
         json.number("number", view.id.number())?;
-        json.text("epoch", view.id.epoch)?;
+        json.text("sequence", view.id.sequence)?;
         json.number("term", view.id.term.counter)?;
         json.text("phase", phase(*how_far))?;
         json.maybe_number("coordinator", view.coordinator().map(|node| node.get()))?;

@@ -74,11 +74,8 @@ fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
             Some(Some(TaintedNotReset::NoHeir)) => "no other node could take over",
             Some(None) if is_needed_for_quorum(row, node) => "the cluster would lose quorum without it",
             Some(None) => {
-                let (patience, name) = (Age(snapshot.facts.cluster.timing.disk_patience_ms()), row.name());
-                return write!(
-                    f,
-                    "{on} WILL BE RESET if this lasts {patience}. `service freeze {name}` prevents that."
-                );
+                let (delay, name) = (Age(snapshot.facts.cluster.timing.disk_fault_delay_ms()), row.name());
+                return write!(f, "{on} WILL BE RESET if this lasts {delay}. `service freeze {name}` prevents that.");
             }
         };
         write!(f, "That is no reason to reset {on}, because {why}.")
@@ -102,8 +99,8 @@ fn waiting(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
         ))
     } else if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
         Ok(())
-    } else if snapshot.status.stage != Stage::Released {
-        tell(format_args!("waiting for the view to be released; see `status`."))
+    } else if snapshot.status.stage != Stage::Active {
+        tell(format_args!("waiting for the view to be activated; see `status`."))
     } else if !unsure.is_empty() {
         tell(format_args!("waiting for {} to report that it is not active there.", some_nodes(snapshot, unsure)))
     } else {

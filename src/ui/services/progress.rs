@@ -92,7 +92,7 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
 /// Rule V6: until every member has reported, one may still act on an older order.
 fn all_know(snapshot: &Snapshot<'_>) -> bool {
     let reported = snapshot.facts.services.overview.is_some_and(|overview| overview.behind().is_empty());
-    reported && snapshot.status.quorate && snapshot.status.stage == Stage::Released
+    reported && snapshot.status.quorate && snapshot.status.stage == Stage::Active
 }
 
 /// Is this a stop that takes effect on this node alone?

@@ -186,7 +186,7 @@ impl<'a> Row<'a> {
 
     /// For how long a disk has to work until a taint ends.
     pub fn taint_ms(&self) -> u64 {
-        self.snapshot.facts.cluster.timing.disk_patience_ms().max(self.service.restart_window_ms.into())
+        self.snapshot.facts.cluster.timing.disk_fault_delay_ms().max(self.service.restart_window_ms.into())
     }
 
     /// Why the node cannot run it.

@@ -3,7 +3,7 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::{Age, Count, Disk, Plain, SlotRefused, WithNames};
-use crate::base::limits::SPACES_MAX;
+use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::trace::Trace;
 use crate::disk::DiskError;
@@ -18,18 +18,18 @@ impl Display for WithNames<'_, Trace> {
         match trace {
             Trace::Started(incarnation) => write!(f, "Started as incarnation {incarnation}."),
             Trace::PeerUp(peer, incarnation) => write!(f, "In contact with {}, incarnation {incarnation}.", node(peer)),
-            Trace::PeerLost(peer) => write!(f, "Lost contact with {}.", node(peer)),
+            Trace::PeerUnreachable(peer) => write!(f, "Lost contact with {}.", node(peer)),
             Trace::Silent { node: peer, ms, limit_ms } => {
                 write!(f, "{} was silent for {}; its limit was {}.", node(peer), Age(ms), Age(limit_ms))
             }
             Trace::PauseAnnounced(peer, ms) => {
-                write!(f, "{} has announced that it may stand still for {}.", node(peer), Age(ms.into()))
+                write!(f, "{} has announced that it may be paused for {}.", node(peer), Age(ms.into()))
             }
             Trace::Proposing(_) => f.write_str("Trying to become the coordinator."),
             Trace::HeadStart(peer) => write!(f, "Waiting: the partition of {} is stronger.", node(peer)),
-            Trace::Withdrawn(view) => write!(f, "View {} was withdrawn by its proposer.", view.number()),
+            Trace::Abandoned(view) => write!(f, "View {} was abandoned by its proposer.", view.number()),
             Trace::Committed(view, members) => write!(f, "View {} is committed: {}.", view.number(), nodes(members)),
-            Trace::Released(view, members) => write!(f, "View {} is active: {}.", view.number(), nodes(members)),
+            Trace::Activated(view, members) => write!(f, "View {} is active: {}.", view.number(), nodes(members)),
             Trace::Evicting(peer, incarnation) => write!(f, "Evicting {}, incarnation {incarnation}.", node(peer)),
             Trace::Preempted { disk: index, key } => {
                 write!(f, "Removed the key {key} from {} ({}).", disk(index), WithNames(snapshot, key))
@@ -75,7 +75,7 @@ impl Display for WithNames<'_, Trace> {
             Trace::QdiskRepaired(None) => {
                 f.write_str("ALARM: the header of the quorum disk was damaged, or not signed. Rewriting it.")
             }
-            Trace::QdiskSlotLost(owner) => write!(
+            Trace::QdiskSlotUnrecoverable(owner) => write!(
                 f,
                 "ALARM: the slot of {} on the quorum disk is damaged, and no running node knows its content. See `status`.",
                 node(owner)
@@ -120,27 +120,27 @@ impl Display for WithNames<'_, Trace> {
             Trace::StepUnfinished => {
                 f.write_str("ALARM: the agent could not finish a decision, which is a bug. `status` says what to do.")
             }
-            Trace::SpaceEntering(name) => write!(f, "The kernel wants to join lockspace {name}."),
-            Trace::SpaceLeaving(name) => write!(f, "The kernel wants to leave lockspace {name}."),
-            Trace::SpaceRefused(name) => {
+            Trace::LockspaceEntering(name) => write!(f, "The kernel wants to join lockspace {name}."),
+            Trace::LockspaceLeaving(name) => write!(f, "The kernel wants to leave lockspace {name}."),
+            Trace::LockspaceRefused(name) => {
                 write!(
                     f,
-                    "Refused lockspace {name}: the limit is {SPACES_MAX}. Unmount a file system or stop a volume group."
+                    "Refused lockspace {name}: the limit is {LOCKSPACES_MAX}. Unmount a file system or stop a volume group."
                 )
             }
-            Trace::SpaceStopping(name) => write!(f, "Stopping the locks of lockspace {name}."),
-            Trace::SpaceStarting { name, change, members } => {
+            Trace::LockspaceStopping(name) => write!(f, "Stopping the locks of lockspace {name}."),
+            Trace::LockspaceStarting { name, change, members } => {
                 write!(f, "Starting lockspace {name}, change {change}: {}.", nodes(members))
             }
-            Trace::SpaceLeft(name) => write!(f, "Left lockspace {name}."),
-            Trace::SpaceFailed { name, error } => write!(f, "Lockspace {name}: {error}."),
+            Trace::LockspaceLeft(name) => write!(f, "Left lockspace {name}."),
+            Trace::LockspaceFailed { name, error } => write!(f, "Lockspace {name}: {error}."),
             Trace::FenceRequested(peer, incarnation) => {
                 write!(f, "Fencing {}, incarnation {incarnation}, at an operator's request.", node(peer))
             }
             Trace::FenceNotDone(peer) => {
                 write!(f, "Gave up the request to fence {}: without it there were never enough votes.", node(peer))
             }
-            Trace::VouchedFor(peer, incarnation) => {
+            Trace::ConfirmedOff(peer, incarnation) => {
                 write!(f, "ALARM: an operator confirmed that {}, incarnation {incarnation}, is off.", node(peer))
             }
             Trace::AdmissionDelayed(peer) => {
@@ -150,7 +150,7 @@ impl Display for WithNames<'_, Trace> {
             Trace::Leaving => f.write_str("Ready to leave; waiting for a view without this node."),
             Trace::Left(view) => write!(f, "Left the cluster with view {}.", view.number()),
             Trace::Excluded(view) => {
-                write!(f, "The others are evicting this node, unless they withdraw view {}.", view.number())
+                write!(f, "The others are evicting this node, unless they abandon view {}.", view.number())
             }
             Trace::SelfFence(why) => write!(f, "RESETTING THIS MACHINE: {}.", WithNames(snapshot, why)),
         }

@@ -3,15 +3,15 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::{Errno, Plain};
-use crate::base::SpaceName;
-use crate::base::limits::SPACES_MAX;
+use crate::base::LockspaceName;
+use crate::base::limits::LOCKSPACES_MAX;
 use crate::config::defaults;
 use crate::config::mount::{OCFS2, uses_dlm};
 use crate::drv::mount::Fault;
 use crate::ui::facts::DeviceNode;
 
 /// The alarm about a mounted file system that has grown beyond the data disks.
-pub struct Unfenced(pub SpaceName, pub DeviceNode);
+pub struct Unfenced(pub LockspaceName, pub DeviceNode);
 
 impl Display for Unfenced {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -75,7 +75,7 @@ impl Trouble<'_> {
             ),
             libc::EACCES if uses_dlm(kind) => write!(
                 f,
-                "refused; see `events`. It must be on [[data]] disks, and at most {SPACES_MAX} lockspaces can be in use"
+                "refused; see `events`. It must be on [[data]] disks, and at most {LOCKSPACES_MAX} lockspaces can be in use"
             ),
             libc::EINVAL => {
                 write!(f, "wrong file system, or an option that {kind} does not know; see the kernel log")

@@ -9,7 +9,7 @@ use quorate::base::{Change, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal
 use quorate::cluster::event::{Score, System};
 use quorate::cluster::{Boot, Event, Node, Settings};
 use quorate::config::{Cluster, Demand, check};
-use quorate::disk::{DiskError, HeaderFacts, HeaderFault, SlotRead, Standing};
+use quorate::disk::{DiskError, HeaderFacts, HeaderFault, NodeFlags, SlotRead};
 use quorate::scsi::{Capabilities, Target};
 use quorate::ui::render::render;
 use quorate::ui::{Form, Noun, socket};
@@ -159,7 +159,7 @@ fn event(input: &mut Input<'_>, driver: &mut Driver) {
 
 /// Events of the node's own kernel, orders of the coordinator, and reports of members.
 fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
-    let name = values::space_name(input);
+    let name = values::lockspace_name(input);
     // Mostly with the view that the node follows, because others are refused at once.
     let view = driver.node.status(driver.now_ms).view.map_or(ViewId::ZERO, |(view, _)| view.id);
     let change = |input: &mut Input<'_>| match input.u8() {
@@ -167,28 +167,33 @@ fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
         byte => Change { view, number: u32::from(byte & 7) },
     };
     match input.below(8) {
-        0 => driver.step(Event::SpaceOnline(name)),
-        1 => driver.step(Event::SpaceOffline { name, failed: false }),
-        2 => driver.step(Event::SpaceGone(name)),
+        0 => driver.step(Event::LockspaceOnline(name)),
+        1 => driver.step(Event::LockspaceOffline { name, failed: false }),
+        2 => driver.step(Event::LockspaceGone(name)),
         3 | 4 => {
-            let result = if input.u8() < 0xc0 { Ok(()) } else { Err(values::space_error(input)) };
-            driver.finish_space(result);
+            let result = if input.u8() < 0xc0 { Ok(()) } else { Err(values::lockspace_error(input)) };
+            driver.finish_lockspace(result);
         }
         5 => {
-            let message = Message::SpaceOrder { change: change(input), name, order: values::space_order(input) };
+            let message =
+                Message::LockspaceOrder { change: change(input), name, order: values::lockspace_order(input) };
             driver.hear(peer, &message);
         }
         6 => {
             let coordinator = view.term.node.filter(|node| *node != driver.node.id()).unwrap_or(peer);
-            let message = Message::SpaceOrder { change: change(input), name, order: values::space_order(input) };
+            let message =
+                Message::LockspaceOrder { change: change(input), name, order: values::lockspace_order(input) };
             driver.hear(coordinator, &message);
         }
         _ => {
             let view = change(input).view;
-            let (version, spaces) = (u32::from(input.u8()), values::space_reports(input));
+            let (version, spaces) = (u32::from(input.u8()), values::lockspace_reports(input));
             // High versions come in pages, also in impossible ones.
             let (index, count) = if version < 128 { (0, 1) } else { (input.below(10), input.below(10)) };
-            driver.hear(peer, &Message::Spaces(quorate::wire::SpacesPage { view, version, index, count, spaces }));
+            driver.hear(
+                peer,
+                &Message::Lockspaces(quorate::wire::LockspacesPage { view, version, index, count, spaces }),
+            );
         }
     }
 }
@@ -223,19 +228,19 @@ fn beat(input: &mut Input<'_>, driver: &Driver) -> Heartbeat {
         return values::heartbeat(input);
     }
     let status = driver.node.status(driver.now_ms);
-    let (committed, released) =
-        status.view.map_or((ViewId::ZERO, false), |(view, phase)| (view.id, phase == Phase::Released));
+    let (committed, active) =
+        status.view.map_or((ViewId::ZERO, false), |(view, phase)| (view.id, phase == Phase::Active));
     Heartbeat {
         number: (driver.now_ms + 1) as u32,
         echo: driver.number,
         known_incarnation: Incarnation::NONE,
         promised: status.promised,
         committed,
-        released,
+        active,
         acked_view: committed,
         hears: driver.node.settings().nodes,
         score: u16::MAX,
-        standing: Standing::from_bits_retain(input.u16()),
+        flags: NodeFlags::from_bits_retain(input.u16()),
         config: driver.node.settings().stamp(),
         staged: quorate::base::ConfigStamp::NONE,
         spaces: (input.peek() & 3).into(),
@@ -268,13 +273,13 @@ fn all_reply(input: &mut Input<'_>, driver: &mut Driver) {
 }
 
 fn answer(input: &mut Input<'_>, driver: &Driver, from: NodeId, asked: &Message) -> Option<Message> {
-    let standing = values::standing(input);
+    let flags = values::flags(input);
     Some(match *asked {
         Message::Prepare { term } => match input.u8() {
             0xf0.. => Message::Refuse { term, promised: values::term(input) },
             byte => {
                 let accepted = (byte >= 0xc0).then(|| values::proposal(input));
-                Message::Promise { term, accepted, phase: values::phase(input), standing }
+                Message::Promise { term, accepted, phase: values::phase(input), flags }
             }
         },
         Message::Promise { term, accepted, .. } => {
@@ -284,7 +289,7 @@ fn answer(input: &mut Input<'_>, driver: &Driver, from: NodeId, asked: &Message)
         }
         Message::Accept { round, proposal } => match input.u8() {
             0xf0.. => Message::Refuse { term: proposal.view.id.term, promised: values::term(input) },
-            _ => Message::Accepted { round, id: proposal.view.id, standing },
+            _ => Message::Accepted { round, id: proposal.view.id, flags },
         },
         Message::Accepted { id, .. } => {
             let view = successor(input, driver, from, id.term, None);
@@ -310,11 +315,11 @@ fn successor(input: &mut Input<'_>, driver: &Driver, from: NodeId, term: Term, b
     let out = values::nodes(input);
     let members = nodes.without(if input.flag() { out } else { NodeSet::EMPTY }).union(NodeSet::of(from));
     View {
-        id: ViewId { term, epoch: values::number(input) },
+        id: ViewId { term, sequence: values::number(input) },
         members,
         victims: out.without(members),
         reregister: values::nodes(input).intersection(members),
-        lost_disks: input.u8(),
+        cleared_disks: input.u8(),
         forgotten: NodeSet::EMPTY,
         incarnations,
         holds_qdisk: input.flag(),
@@ -375,7 +380,7 @@ fn shown(driver: &Driver, cluster: &Cluster) {
 
 #[cfg(test)]
 mod tests {
-    /// Random search does not find the way to a released view with services by itself.
+    /// Random search does not find the way to an active view with services by itself.
     #[test]
     fn the_seed_for_services_starts_resources() {
         assert!(super::play(&crate::seeds::services()).starts >= 4);

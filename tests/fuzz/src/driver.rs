@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use quorate::base::limits::{DATA_DISKS_MAX, FRAME_BYTES_MAX};
 use quorate::base::service::{Operation, Outcome};
 use quorate::base::trace::Ring;
-use quorate::base::{Incarnation, NodeId, NodeSet, Nonce, ServiceId, SpaceError};
+use quorate::base::{Incarnation, LockspaceError, NodeId, NodeSet, Nonce, ServiceId};
 use quorate::cluster::event::{Op, Repair};
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Action, Actions, Event, Node};
@@ -48,7 +48,7 @@ pub struct Driver {
     qdisk_job: Option<QdiskJob>,
     commands: [Option<PrCommand>; DATA_DISKS_MAX],
     /// The command to the kernel's lockspaces; there is only one at a time.
-    space_op: Option<Op>,
+    lockspace_op: Option<Op>,
     /// The operations on resources, oldest first.
     resource_ops: VecDeque<(ServiceId, Operation, Op)>,
     /// The number of resources that were started.
@@ -76,7 +76,7 @@ impl Driver {
             steps: 0,
             qdisk_job: None,
             commands: [None; DATA_DISKS_MAX],
-            space_op: None,
+            lockspace_op: None,
             resource_ops: VecDeque::new(),
             starts: 0,
             op_max: 0,
@@ -127,8 +127,8 @@ impl Driver {
                 self.qdisk_begins(*op, QdiskJob::Repair);
             }
             Action::QdiskRead { op, .. } => self.qdisk_begins(*op, QdiskJob::Read),
-            Action::Space { op, .. } | Action::Disconnect { op, .. } => {
-                assert!(self.space_op.replace(*op).is_none(), "two lockspace commands in flight");
+            Action::Lockspace { op, .. } | Action::Disconnect { op, .. } => {
+                assert!(self.lockspace_op.replace(*op).is_none(), "two lockspace commands in flight");
                 self.begins(*op);
             }
             Action::Pr { disk, op, command, .. } => {
@@ -208,9 +208,9 @@ impl Driver {
     }
 
     /// Completes the pending lockspace command with this result. Returns false if there is none.
-    pub fn finish_space(&mut self, result: Result<(), SpaceError>) -> bool {
-        let Some(op) = self.space_op.take() else { return false };
-        self.step(Event::SpaceDone { op, result });
+    pub fn finish_lockspace(&mut self, result: Result<(), LockspaceError>) -> bool {
+        let Some(op) = self.lockspace_op.take() else { return false };
+        self.step(Event::LockspaceDone { op, result });
         true
     }
 

@@ -31,7 +31,7 @@ pub fn seeds(target: &str) -> Vec<Seed> {
                 let cluster = text::cluster(&text).ok()?;
                 let mut buffer = [0; BLOB_BYTES_MAX];
                 let blob = blob::encode(&cluster, &mut buffer).expect("it fits");
-                // Only the payload, because the target adds header and checksum.
+                // Only the workload, because the target adds header and checksum.
                 Some((name, blob[12..blob.len() - 4].to_vec()))
             });
             blobs.collect()
@@ -42,8 +42,8 @@ pub fn seeds(target: &str) -> Vec<Seed> {
             named("long", &[&[0xdf][..], &[b'x'; 0xdf], b"\x01\r"].concat()),
         ],
         "words" => vec![
-            named("agent", b"agent\n--node\n3\n--emulate\n/tmp\n--self-fence\nexit\n--console\ntty1\n--no-payload"),
-            named("payload", b"payload-writer\n--device\nlun:0\n--node\n1\n--incarnation\n7\n--agent\n1"),
+            named("agent", b"agent\n--node\n3\n--emulate\n/tmp\n--self-fence\nexit\n--console\ntty1\n--no-workload"),
+            named("workload", b"test-writer\n--device\nlun:0\n--node\n1\n--incarnation\n7\n--agent\n1"),
             named("format", b"qdisk\nformat\n--config\nc.toml\n--label\nq\n--adopt\n--yes"),
             named("child", b"child\n--agent\n1\n--\nrun\n/bin/guest\n--verbose\n"),
             named("mount", b"mount\nlun:0:/storage:noatime\n--timeout\n5\n--type\ngfs2"),
@@ -134,7 +134,7 @@ fn configs() -> Vec<(String, String)> {
     seeds.push(("heuristics".into(), five));
     let mounts = "[[mount]]\ndevice = \"lun:0\"\ndirectory = \"/storage\"\noptions = \"noatime\"\n\
         [[mount]]\ndevice = \"/dev/vg/lv\"\ndirectory = \"/logs\"\ntype = \"ext4\"\n\
-        [payload]\nprogram = \"/bin/guest\"\narguments = [\"-v\"]\n";
+        [workload]\nprogram = \"/bin/guest\"\narguments = [\"-v\"]\n";
     let hash = format!("pbkdf2-sha256$10000${}${}", "0f".repeat(16), "a5".repeat(32));
     let console = format!("[console]\npassword = \"{hash}\"\nidle_s = 60\nread_group = 4242\n");
     let five = seeds[0].1.replacen("[[node]]", &format!("{mounts}{console}[[node]]"), 1);

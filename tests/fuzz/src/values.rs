@@ -1,15 +1,15 @@
 //! Values of the product's types, read from a script. Small numbers are likely, so that ids, incarnations and terms
 //! collide; the largest numbers also occur.
 
-use quorate::base::limits::{NODES_MAX, PAGE_SPACES_MAX};
+use quorate::base::limits::{NODES_MAX, PAGE_LOCKSPACES_MAX};
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, ClusterId, ConfigStamp, Directives, Incarnation, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal,
-    SpaceError, SpaceName, Stay, Stays, Term, View, ViewId,
+    Change, ClusterId, ConfigStamp, Directives, Incarnation, JoinGeneration, JoinGenerations, LockspaceError,
+    LockspaceName, NodeId, NodeSet, Nonce, Phase, PrKey, Proposal, Term, View, ViewId,
 };
-use quorate::disk::{Slot, Standing};
+use quorate::disk::{NodeFlags, Slot};
 use quorate::scsi::{Capabilities, Held, Port, PrCommand, PrError, PrReply, Registrant};
-use quorate::wire::{EvictionRequest, Heartbeat, Message, SpaceOrder, SpaceReport};
+use quorate::wire::{EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, Message};
 
 use crate::input::Input;
 use crate::services;
@@ -63,7 +63,7 @@ pub fn term(input: &mut Input<'_>) -> Term {
 }
 
 pub fn view_id(input: &mut Input<'_>) -> ViewId {
-    ViewId { term: term(input), epoch: number(input) }
+    ViewId { term: term(input), sequence: number(input) }
 }
 
 pub fn view(input: &mut Input<'_>) -> View {
@@ -78,7 +78,7 @@ pub fn view(input: &mut Input<'_>) -> View {
         members: nodes(input),
         victims: nodes(input),
         reregister: nodes(input),
-        lost_disks: input.u8(),
+        cleared_disks: input.u8(),
         forgotten: nodes(input),
         incarnations,
         holds_qdisk: input.flag(),
@@ -100,11 +100,11 @@ pub fn proposal(input: &mut Input<'_>) -> Proposal {
 }
 
 pub fn phase(input: &mut Input<'_>) -> Phase {
-    [Phase::Withdrawn, Phase::Accepted, Phase::Committed, Phase::Released][usize::from(input.u8() & 3)]
+    [Phase::Abandoned, Phase::Accepted, Phase::Committed, Phase::Active][usize::from(input.u8() & 3)]
 }
 
-pub fn standing(input: &mut Input<'_>) -> Standing {
-    Standing::from_bits_retain(input.u16())
+pub fn flags(input: &mut Input<'_>) -> NodeFlags {
+    NodeFlags::from_bits_retain(input.u16())
 }
 
 pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
@@ -114,11 +114,11 @@ pub fn heartbeat(input: &mut Input<'_>) -> Heartbeat {
         known_incarnation: incarnation(input),
         promised: term(input),
         committed: view_id(input),
-        released: input.flag(),
+        active: input.flag(),
         acked_view: view_id(input),
         hears: nodes(input),
         score: input.u16(),
-        standing: standing(input),
+        flags: flags(input),
         config: ConfigStamp { version: input.u8().into(), digest: input.u8().into() },
         staged: ConfigStamp::NONE,
         spaces: (input.peek() & 7).into(),
@@ -139,26 +139,26 @@ pub fn message(input: &mut Input<'_>) -> Message {
             term: term(input),
             accepted: input.flag().then(|| proposal(input)),
             phase: phase(input),
-            standing: standing(input),
+            flags: flags(input),
         },
         3 => Message::Refuse { term: term(input), promised: term(input) },
         4 => Message::Accept { round: input.u8().into(), proposal: proposal(input) },
-        5 => Message::Accepted { round: input.u8().into(), id: view_id(input), standing: standing(input) },
+        5 => Message::Accepted { round: input.u8().into(), id: view_id(input), flags: flags(input) },
         6 => Message::Commit { view: view(input), phase: phase(input) },
         7 => Message::Ack { id: view_id(input), spaces: (input.peek() & 7).into() },
         8 => Message::Registered { id: view_id(input), nonce: Nonce(number(input)) },
         9 => Message::JoinAnswer { id: view_id(input), nonce: Nonce(number(input)) },
-        _ => Message::Withdrawn { id: view_id(input) },
+        _ => Message::Abandoned { id: view_id(input) },
     }
 }
 
 /// One of three names, so that they collide.
-pub fn space_name(input: &mut Input<'_>) -> SpaceName {
-    SpaceName::new(["storage", "home", "clvmd"][usize::from(input.below(3))]).expect("a name")
+pub fn lockspace_name(input: &mut Input<'_>) -> LockspaceName {
+    LockspaceName::new(["storage", "home", "clvmd"][usize::from(input.below(3))]).expect("a name")
 }
 
-fn stay(input: &mut Input<'_>) -> Stay {
-    Stay(match input.u8() {
+fn generation(input: &mut Input<'_>) -> JoinGeneration {
+    JoinGeneration(match input.u8() {
         0xff => input.u16(),
         byte => u16::from(byte & 3),
     })
@@ -168,10 +168,10 @@ pub fn change(input: &mut Input<'_>) -> Change {
     Change { view: view_id(input), number: u32::from(input.u8() & 7) }
 }
 
-pub fn space_report(input: &mut Input<'_>) -> SpaceReport {
-    SpaceReport {
-        name: space_name(input),
-        stay: stay(input),
+pub fn lockspace_report(input: &mut Input<'_>) -> LockspaceReport {
+    LockspaceReport {
+        name: lockspace_name(input),
+        generation: generation(input),
         leaving: input.flag(),
         running: input.flag().then(|| (change(input), nodes(input))),
         stopped: u32::from(input.u8() & 7),
@@ -180,25 +180,25 @@ pub fn space_report(input: &mut Input<'_>) -> SpaceReport {
 }
 
 /// A name is repeated only if the script contains it twice.
-pub fn space_reports(input: &mut Input<'_>) -> [Option<SpaceReport>; PAGE_SPACES_MAX] {
-    let count = usize::from(input.below(1 + PAGE_SPACES_MAX as u8));
-    std::array::from_fn(|index| (index < count).then(|| space_report(input)))
+pub fn lockspace_reports(input: &mut Input<'_>) -> [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX] {
+    let count = usize::from(input.below(1 + PAGE_LOCKSPACES_MAX as u8));
+    std::array::from_fn(|index| (index < count).then(|| lockspace_report(input)))
 }
 
-pub fn space_order(input: &mut Input<'_>) -> SpaceOrder {
+pub fn lockspace_order(input: &mut Input<'_>) -> LockspaceOrder {
     match input.flag() {
-        false => SpaceOrder::Stop,
+        false => LockspaceOrder::Stop,
         true => {
-            let mut stays = Stays::NONE;
+            let mut generations = JoinGenerations::NONE;
             let members = nodes(input);
-            members.iter().for_each(|node| stays.0[node.index()] = stay(input));
-            SpaceOrder::Start { members, stays }
+            members.iter().for_each(|node| generations.0[node.index()] = generation(input));
+            LockspaceOrder::Start { members, generations }
         }
     }
 }
 
-pub fn space_error(input: &mut Input<'_>) -> SpaceError {
-    [SpaceError::Errno(5), SpaceError::Ignored, SpaceError::Gone][usize::from(input.below(3))]
+pub fn lockspace_error(input: &mut Input<'_>) -> LockspaceError {
+    [LockspaceError::Errno(5), LockspaceError::Ignored, LockspaceError::Gone][usize::from(input.below(3))]
 }
 
 /// A slot that the decoder accepts: its sequence number has a successor, and its accepted view is not above its
@@ -223,7 +223,7 @@ fn any_slot(input: &mut Input<'_>, node: NodeId) -> Slot {
         phase: phase(input),
         hears: nodes(input),
         score: input.u16(),
-        standing: standing(input),
+        flags: flags(input),
         disk: u128::from(input.u8()),
     }
 }

@@ -15,11 +15,11 @@ pub fn words(bytes: &[u8]) {
         Ok(Arguments { command: Command::Agent(agent) }) => {
             let has = |word: &str| words.contains(&word);
             assert!(agent.node.is_none() || has("--node"));
-            assert!(!agent.no_payload || has("--no-payload"));
+            assert!(!agent.no_workload || has("--no-workload"));
             assert!(!agent.die_with_parent || has("--die-with-parent"));
         }
-        Ok(Arguments { command: Command::Payload(payload) }) => {
-            assert!(words.len() >= 9, "a required option is missing: {payload:?}");
+        Ok(Arguments { command: Command::Workload(workload) }) => {
+            assert!(words.len() >= 9, "a required option is missing: {workload:?}");
         }
         Ok(_) => {}
         Err(early) => assert!(!early.output.is_empty()),

@@ -1,4 +1,4 @@
-//! The properties, judged by facts that no single node knows: committed and released views, the contents of the disks,
+//! The properties, judged by facts that no single node knows: committed and active views, the contents of the disks,
 //! and open gates.
 
 use crate::lore::Lore;
@@ -7,12 +7,12 @@ use crate::rules::Property;
 use crate::state::{P, State, fate};
 use crate::target;
 
-/// Whether this incarnation is evicted: a released view condemns it, and no newer released view has it as a member.
+/// Whether this incarnation is evicted: an active view evicts it, and no newer active view has it as a member.
 fn evicted(lore: &mut Lore, s: &State, node: usize, incarnation: u8) -> bool {
     let (mut out, mut inside) = (0, 0);
-    for p in s.with_fate(fate::RELEASED) {
+    for p in s.with_fate(fate::ACTIVE) {
         let entry = lore.get(p);
-        if entry.condemns(node, incarnation) {
+        if entry.evicts(node, incarnation) {
             out = out.max(entry.name);
         } else if entry.has(node, incarnation) {
             inside = inside.max(entry.name);
@@ -49,15 +49,14 @@ pub fn broken_by_commit(model: &Model, lore: &mut Lore, s: &State, p: P) -> Opti
         if model.properties.has(Property::OneHistory) && !related {
             return Some(Property::OneHistory);
         }
-        let released = s.fate(other) == Some(fate::RELEASED);
-        if model.properties.has(Property::NamesGrow) && released && !related && entry.name < theirs.name {
+        let active = s.fate(other) == Some(fate::ACTIVE);
+        if model.properties.has(Property::NamesGrow) && active && !related && entry.name < theirs.name {
             return Some(Property::NamesGrow);
         }
-        let returns = released
+        let returns = active
             && theirs.name < entry.name
-            && (0..model.nodes).any(|node| {
-                entry.has(node, entry.incarnations[node]) && theirs.condemns(node, entry.incarnations[node])
-            });
+            && (0..model.nodes)
+                .any(|node| entry.has(node, entry.incarnations[node]) && theirs.evicts(node, entry.incarnations[node]));
         if model.properties.has(Property::NoReturn) && returns && lore.descends(p, other) {
             return Some(Property::NoReturn);
         }
@@ -81,18 +80,18 @@ pub fn broken_by_preempt(model: &Model, lore: &mut Lore, s: &State, p: P, victim
             return Some(Property::NobodyActsLate);
         }
         let member = theirs.has(victim, key);
-        if member && s.fate(other) == Some(fate::RELEASED) && model.properties.has(Property::NewerReleasedPreempted) {
-            return Some(Property::NewerReleasedPreempted);
+        if member && s.fate(other) == Some(fate::ACTIVE) && model.properties.has(Property::NewerActivePreempted) {
+            return Some(Property::NewerActivePreempted);
         }
-        if member && !entry.condemns(victim, key) && model.properties.has(Property::ForeignPreempted) {
+        if member && !entry.evicts(victim, key) && model.properties.has(Property::ForeignPreempted) {
             return Some(Property::ForeignPreempted);
         }
     }
     None
 }
 
-/// The property that is violated if this view is released now.
-pub fn broken_by_release(model: &Model, lore: &mut Lore, s: &State, p: P) -> Option<Property> {
+/// The property that is violated if this view is active now.
+pub fn broken_by_activation(model: &Model, lore: &mut Lore, s: &State, p: P) -> Option<Property> {
     let entry = lore.get(p);
     let newer = s.with_fate(fate::COMMITTED).any(|other| lore.get(other).name > entry.name);
     if newer && model.properties.has(Property::NobodyActsLate) {
@@ -106,8 +105,8 @@ pub fn broken_by_release(model: &Model, lore: &mut Lore, s: &State, p: P) -> Opt
         }
         // A view that was superseded meanwhile makes no claim about the disks.
         let open = n.gate != 0 && s.disks[..model.disks].iter().any(|disk| disk.keys[node] == n.gate);
-        if !newer && open && !entry.has(node, n.gate) && model.properties.has(Property::FencedAtRelease) {
-            return Some(Property::FencedAtRelease);
+        if !newer && open && !entry.has(node, n.gate) && model.properties.has(Property::FencedAtActivation) {
+            return Some(Property::FencedAtActivation);
         }
     }
     None

@@ -14,12 +14,12 @@ impl Steps<'_> {
         if n.lead != lead::LEADING || n.outstanding != 0 || n.committed != n.base || n.base == 0 {
             return false;
         }
-        if n.committed_phase == phase::RELEASED {
+        if n.committed_phase == phase::ACTIVE {
             return n.joining != 0 && self.model.has(Rule::FreshAnswer);
         }
         match n.plan {
             plan::CHECK => self.registered(self.s, node),
-            plan::FENCE => self.model.has(Rule::CheckBeforeRelease) && self.proven(node),
+            plan::FENCE => self.model.has(Rule::CheckBeforeActivation) && self.proven(node),
             _ => true,
         }
     }
@@ -69,7 +69,7 @@ impl Steps<'_> {
         self.emit("writes its slot", node, NOBODY, 0, s);
     }
 
-    /// A fresh check by acceptances (`release::fresh_check`).
+    /// A leadership check by acceptances (`activation::leadership_check`).
     fn round(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if self.model.is_quorum(node, n.yes_warm, n.yes_cold, false) {
@@ -151,7 +151,7 @@ impl Steps<'_> {
         me.seen = 0;
         me.cycle = cycle::DONE;
         let checked = me.lead == lead::LEADING && me.outstanding == 0;
-        if checked && me.committed_phase != phase::RELEASED && me.plan == plan::CHECK {
+        if checked && me.committed_phase != phase::ACTIVE && me.plan == plan::CHECK {
             me.plan = plan::FENCE;
             me.cycle = cycle::NEEDED;
         }
@@ -196,8 +196,8 @@ impl Steps<'_> {
             return;
         }
         let entry = self.lore.get(n.committed);
-        let released = self.model.has(Rule::RegisterWhenCommitted) || n.committed_phase == phase::RELEASED;
-        if !entry.has(node, n.incarnation) || !released {
+        let active = self.model.has(Rule::RegisterWhenCommitted) || n.committed_phase == phase::ACTIVE;
+        if !entry.has(node, n.incarnation) || !active {
             return;
         }
         let ordered = mask(entry.view.reregister) & 1 << node != 0;
@@ -302,18 +302,18 @@ impl Steps<'_> {
 
     /// Asks an acceptor again about a committed view (`paxos::judge_accept`).
     fn take_again(&mut self, s: &mut State, peer: usize, p: P) -> bool {
-        let ballot = self.lore.get(p).term;
+        let votes = self.lore.get(p).term;
         let held = s.nodes[peer];
-        if ballot < held.promised {
+        if votes < held.promised {
             return false;
         }
         if held.committed == p || held.accepted == p {
-            return held.committed == p || held.phase != phase::WITHDRAWN;
+            return held.committed == p || held.phase != phase::ABANDONED;
         }
         if held.accepted != 0 && self.lore.name(held.accepted) > self.lore.name(p) {
             return false;
         }
-        self.promise_term(s, peer, ballot);
+        self.promise_term(s, peer, votes);
         s.nodes[peer].accepted = p;
         s.nodes[peer].phase = phase::ACCEPTED;
         self.touch(s, peer);
@@ -321,7 +321,7 @@ impl Steps<'_> {
     }
 
     /// Whether the node sees a view that excludes it and may be committed (`exclusion::on_qdisk`,
-    /// `release::poll_membership`).
+    /// `activation::poll_membership`).
     pub fn shut_out(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if !self.reads_qdisk(node) {
@@ -333,21 +333,21 @@ impl Steps<'_> {
                 continue;
             }
             let entry = self.lore.get(slot.accepted);
-            let excluded = entry.condemns(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation));
+            let excluded = entry.evicts(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation));
             if !excluded || entry.name <= self.lore.name(n.committed) {
                 continue;
             }
             let proposer = entry.leader();
             let theirs = self.s.slots[proposer];
-            if self.model.has(Rule::Withdrawn) {
-                let says_so = theirs.accepted == slot.accepted && theirs.phase == phase::WITHDRAWN;
+            if self.model.has(Rule::Abandoned) {
+                let says_so = theirs.accepted == slot.accepted && theirs.phase == phase::ABANDONED;
                 let base = if theirs.accepted == 0 { 0 } else { self.lore.get(theirs.accepted).base };
                 let moved_on = theirs.incarnation == crate::lore::incarnation_of(entry.term)
                     && theirs.accepted != 0
                     && theirs.accepted != slot.accepted
                     && base != slot.accepted;
                 let heard = self.reaches(node, proposer) && !self.model.faults.evictions;
-                if slot.phase == phase::WITHDRAWN || says_so || moved_on || heard {
+                if slot.phase == phase::ABANDONED || says_so || moved_on || heard {
                     continue;
                 }
             }
@@ -355,16 +355,16 @@ impl Steps<'_> {
             self.down(&mut s, node);
             let up = self.s.nodes[proposer].incarnation == crate::lore::incarnation_of(entry.term);
             let shown = theirs.accepted == slot.accepted && theirs.phase == phase::ACCEPTED;
-            let withdrawn = self.s.fate(slot.accepted) == Some(fate::WITHDRAWN) && up && !shown;
-            // Another view that was not withdrawn may exclude the node nevertheless.
+            let abandoned = self.s.fate(slot.accepted) == Some(fate::ABANDONED) && up && !shown;
+            // Another view that was not abandoned may exclude the node nevertheless.
             let other = self.s.history.into_iter().zip(self.s.fates).any(|(p, fate)| {
-                p != 0 && fate != fate::WITHDRAWN && {
+                p != 0 && fate != fate::ABANDONED && {
                     let entry = self.lore.get(p);
                     entry.name > self.lore.name(n.committed)
-                        && (entry.condemns(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation)))
+                        && (entry.evicts(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation)))
                 }
             });
-            let broken = (withdrawn && !other).then_some(Property::ResetByWithdrawn);
+            let broken = (abandoned && !other).then_some(Property::ResetByAbandoned);
             self.emit_with("is excluded, and resets:", node, NOBODY, slot.accepted, s, broken);
         }
     }

@@ -1,4 +1,4 @@
-//! Fencing, proof, release, and the handshake with joiners (`fencing.rs`, `release::on_join_answer`).
+//! Fencing, proof, activation, and the handshake with joiners (`activation::on_join_answer`).
 
 use crate::lore::mask;
 use crate::model::{NOBODY, Steps};
@@ -18,7 +18,7 @@ impl Steps<'_> {
         if self.lore.get(n.committed).term != n.term || self.s.pathless & 1 << node != 0 {
             return;
         }
-        if n.committed_phase == phase::RELEASED {
+        if n.committed_phase == phase::ACTIVE {
             self.open_own_gate(node);
             return self.joiners(node);
         }
@@ -26,8 +26,8 @@ impl Steps<'_> {
             self.fence_and_prove(node);
         }
         let checked = n.plan == plan::LAST_CHECK && n.cycle == cycle::DONE;
-        if checked || (!self.model.has(Rule::CheckBeforeRelease) && n.plan == plan::FENCE && self.proven(node)) {
-            self.release(node);
+        if checked || (!self.model.has(Rule::CheckBeforeActivation) && n.plan == plan::FENCE && self.proven(node)) {
+            self.activation(node);
         }
     }
 
@@ -57,8 +57,8 @@ impl Steps<'_> {
                 .filter(|(peer, key)| *key != 0 && !entry.has(*peer, *key))
                 .collect();
             for (peer, key) in &strangers {
-                let condemned = entry.condemns(*peer, *key) || !self.model.has(Rule::OnlyVictims);
-                if condemned && mine {
+                let evicted = entry.evicts(*peer, *key) || !self.model.has(Rule::OnlyVictims);
+                if evicted && mine {
                     self.preempt(node, disk, *peer, *key);
                 }
             }
@@ -119,26 +119,27 @@ impl Steps<'_> {
         }
         let doubtful = mask(entry.view.victims) & mask(entry.view.reregister);
         let pending = |peer: usize| {
-            (0..self.model.disks)
-                .any(|disk| entry.view.lost_disks & 1 << disk != 0 && n.ordered_keys_read & 1 << (peer + 3 * disk) == 0)
+            (0..self.model.disks).any(|disk| {
+                entry.view.cleared_disks & 1 << disk != 0 && n.ordered_keys_read & 1 << (peer + 3 * disk) == 0
+            })
         };
         let heard_later = |peer: usize| self.s.nodes[peer].incarnation > entry.incarnations[peer];
         !self.model.has(Rule::OrderedIsDoubtful)
             || (0..self.model.nodes).all(|peer| doubtful & 1 << peer == 0 || !pending(peer) || heard_later(peer))
     }
 
-    fn release(&mut self, node: usize) {
+    fn activation(&mut self, node: usize) {
         let p = self.s.nodes[node].committed;
-        let broken = crate::check::broken_by_release(self.model, self.lore, self.s, p);
+        let broken = crate::check::broken_by_activation(self.model, self.lore, self.s, p);
         let mut s = *self.s;
-        s.remember(p, fate::RELEASED);
+        s.remember(p, fate::ACTIVE);
         let me = &mut s.nodes[node];
         me.plan = plan::CHECK;
         me.cycle = cycle::NEEDED;
         me.proven = 0;
         me.ordered_keys_read = 0;
-        self.learn(&mut s, node, p, phase::RELEASED);
-        self.emit_with("releases", node, NOBODY, p, s, broken);
+        self.learn(&mut s, node, p, phase::ACTIVE);
+        self.emit_with("activates", node, NOBODY, p, s, broken);
     }
 
     fn open_own_gate(&mut self, node: usize) {
@@ -151,7 +152,7 @@ impl Steps<'_> {
     }
 
     /// A joiner's report, the check and the read of the keys that begin after it, and the reply
-    /// (`release::poll_joins`).
+    /// (`activation::poll_joins`).
     fn joiners(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let entry = self.lore.get(n.committed);
@@ -201,7 +202,7 @@ impl Steps<'_> {
         }
     }
 
-    /// `release::on_join_answer`.
+    /// `activation::on_join_answer`.
     fn take_join_answer(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if n.answer == 0 || n.answer != n.committed || self.lore.get(n.answer).term < n.promised {
@@ -214,7 +215,7 @@ impl Steps<'_> {
         let me = &mut s.nodes[node];
         me.answer = 0;
         me.gate = me.incarnation;
-        self.learn(&mut s, node, n.committed, phase::RELEASED);
+        self.learn(&mut s, node, n.committed, phase::ACTIVE);
         self.emit("receives the reply, and opens its gate", node, NOBODY, n.committed, s);
     }
 }

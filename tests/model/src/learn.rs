@@ -5,7 +5,7 @@ use crate::model::{NOBODY, Steps};
 use crate::state::{DISKS, NODES, P, State, fate, lead, phase, reg};
 
 impl Steps<'_> {
-    /// A node learns from a peer or a slot that a view is committed or released.
+    /// A node learns from a peer or a slot that a view is committed or active.
     pub fn hears_of_views(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let mut seen = [(0, 0); 2 * NODES];
@@ -22,8 +22,8 @@ impl Steps<'_> {
         let mut told = Vec::new();
         if self.model.faults.stale {
             told.extend(self.s.with_fate(fate::COMMITTED).map(|p| {
-                let released = self.s.fate(p) == Some(fate::RELEASED);
-                (p, if released { phase::RELEASED } else { phase::COMMITTED })
+                let active = self.s.fate(p) == Some(fate::ACTIVE);
+                (p, if active { phase::ACTIVE } else { phase::COMMITTED })
             }));
         }
         for at in 0..seen.len() + told.len() {
@@ -55,7 +55,7 @@ impl Steps<'_> {
             return self.touch(s, node);
         }
         let member = entry.has(node, n.incarnation);
-        if !member && (n.warm != 0 || entry.condemns(node, n.incarnation)) {
+        if !member && (n.warm != 0 || entry.evicts(node, n.incarnation)) {
             return self.down(s, node);
         }
         self.promise_term(s, node, entry.term);
@@ -64,7 +64,7 @@ impl Steps<'_> {
             0 => 0,
             known => {
                 let known = self.lore.get(known);
-                if known.view.reregister.contains(id(node)) { known.view.lost_disks } else { 0 }
+                if known.view.reregister.contains(id(node)) { known.view.cleared_disks } else { 0 }
             }
         };
         let is_same_victim = |peer: &usize| {

@@ -40,9 +40,9 @@ impl Entry {
         self.view.has_member(id(node), Incarnation(incarnation.into()))
     }
 
-    /// `View::condemns`.
-    pub fn condemns(&self, node: usize, incarnation: u8) -> bool {
-        self.view.condemns(id(node), Incarnation(incarnation.into()))
+    /// `View::evicts`.
+    pub fn evicts(&self, node: usize, incarnation: u8) -> bool {
+        self.view.evicts(id(node), Incarnation(incarnation.into()))
     }
 
     /// `View::may_admit`.
@@ -99,8 +99,8 @@ pub fn real(term: u16) -> Term {
 }
 
 /// The name of a view.
-pub fn name(term: u16, epoch: u8) -> ViewId {
-    ViewId { term: real(term), epoch: epoch.into() }
+pub fn name(term: u16, sequence: u8) -> ViewId {
+    ViewId { term: real(term), sequence: sequence.into() }
 }
 
 /// Converts incarnations to the core's form.
@@ -167,7 +167,7 @@ impl Lore {
             shared.entries.push(Box::leak(Box::new(Entry {
                 view,
                 base,
-                name: u32::from(packed) << 8 | u32::try_from(view.id.epoch).expect("small"),
+                name: u32::from(packed) << 8 | u32::try_from(view.id.sequence).expect("small"),
                 term: packed,
                 members: mask(view.members),
                 incarnations,
@@ -201,7 +201,7 @@ mod tests {
         for one in &all {
             for other in &all {
                 assert_eq!(one.cmp(other), real(*one).cmp(&real(*other)));
-                let named = |term: u16, epoch: u8| u32::from(term) << 8 | u32::from(epoch);
+                let named = |term: u16, sequence: u8| u32::from(term) << 8 | u32::from(sequence);
                 assert_eq!(named(*one, 3).cmp(&named(*other, 2)), name(*one, 3).cmp(&name(*other, 2)));
             }
             assert_eq!(real(*one).node.map(NodeId::index), Some(node_of(*one)));

@@ -6,7 +6,7 @@
 use quorate::base::{ClusterId, NodeSet};
 use quorate::cluster::Settings;
 use quorate::cluster::event::QdiskSettings;
-use quorate::cluster::votes::{Ballot, is_quorum, quorum, votes_of};
+use quorate::cluster::votes::{Votes, is_quorum, quorum, votes_of};
 use quorate::config;
 
 use crate::lore::{Lore, counter, id, set};
@@ -52,7 +52,7 @@ pub struct Faults {
     pub agent_restart: bool,
     /// An operator may release the reservation.
     pub release: bool,
-    /// A proposer may withdraw its proposal.
+    /// A proposer may abandon its proposal.
     pub give_up: bool,
     /// Nodes wait for a live coordinator instead of proposing at any time. Required in the search for traps.
     pub strict_turns: bool,
@@ -97,7 +97,7 @@ pub struct Model {
     quorate: [bool; 256],
     /// The possible faults.
     pub faults: Faults,
-    /// The rules in force.
+    /// The rules active.
     pub rules: Rules,
     /// The properties to check.
     pub properties: Properties,
@@ -148,11 +148,11 @@ impl Model {
         for index in 0..256_usize {
             let settings = if index & 128 == 0 { &self.settings } else { &other };
             let (warm, cold) = (set(index as u8 & 7), set((index >> 3) as u8 & 7));
-            let ballot = Ballot { warm, cold: cold.without(warm), qdisk: index & 64 != 0 };
+            let votes = Votes { warm, cold: cold.without(warm), qdisk: index & 64 != 0 };
             self.quorate[index] = if self.rules.has(Rule::ColdVotes) {
-                is_quorum(settings, ballot, false)
+                is_quorum(settings, votes, false)
             } else {
-                is_quorum(settings, Ballot { warm: warm.union(cold), cold: NodeSet::EMPTY, ..ballot }, false)
+                is_quorum(settings, Votes { warm: warm.union(cold), cold: NodeSet::EMPTY, ..votes }, false)
             };
         }
     }
@@ -376,7 +376,7 @@ impl Steps<'_> {
 
     /// The proposal that counts as a base (`Acceptor::effective`).
     pub fn effective(&mut self, p: P, shown: u8) -> P {
-        if p != 0 && shown == phase::WITHDRAWN { self.lore.get(p).base } else { p }
+        if p != 0 && shown == phase::ABANDONED { self.lore.get(p).base } else { p }
     }
 
     /// The higher of two views, in the core's order.
@@ -411,11 +411,11 @@ impl Steps<'_> {
         s.nodes[node] = Node { last: s.nodes[node].last, qdisk_down: s.nodes[node].qdisk_down, ..Node::default() };
     }
 
-    /// Withdraws the outstanding proposal and stops leading (`transitions::step_down`).
+    /// Abandons the outstanding proposal and stops leading (`transitions::step_down`).
     pub fn step_down(&mut self, s: &mut State, node: usize) {
         let outstanding = s.nodes[node].outstanding;
         if outstanding != 0 {
-            self.withdraw(s, node, outstanding);
+            self.abandon(s, node, outstanding);
         }
         let n = &mut s.nodes[node];
         *n = Node {
@@ -426,7 +426,7 @@ impl Steps<'_> {
             yes_warm: 0,
             yes_cold: 0,
             incarnations: 0,
-            epoch: 0,
+            sequence: 0,
             cycle: cycle::NEEDED,
             seen: 0,
             plan: 0,
@@ -439,13 +439,13 @@ impl Steps<'_> {
         };
     }
 
-    /// `transitions::withdraw`.
-    pub fn withdraw(&mut self, s: &mut State, node: usize, p: P) {
-        s.remember(p, fate::WITHDRAWN);
+    /// `transitions::abandon`.
+    pub fn abandon(&mut self, s: &mut State, node: usize, p: P) {
+        s.remember(p, fate::ABANDONED);
         let n = &mut s.nodes[node];
         n.outstanding = 0;
         if n.accepted == p && n.phase == phase::ACCEPTED {
-            n.phase = phase::WITHDRAWN;
+            n.phase = phase::ABANDONED;
         }
         self.touch(s, node);
     }

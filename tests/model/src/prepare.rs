@@ -10,7 +10,7 @@ impl Steps<'_> {
     /// traps.
     pub fn prepare(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        if n.committed != 0 && self.lore.get(n.committed).condemns(node, n.incarnation) {
+        if n.committed != 0 && self.lore.get(n.committed).evicts(node, n.incarnation) {
             return;
         }
         let claims = self.may_claim(node);
@@ -33,15 +33,15 @@ impl Steps<'_> {
                 self.bounded = true;
                 continue;
             }
-            let ballot = term(next, node, n.incarnation);
+            let votes = term(next, node, n.incarnation);
             let mut s = *self.s;
             if s.nodes[node].lead != lead::IDLE {
                 self.step_down(&mut s, node);
             }
-            s.nodes[node].promised = ballot;
+            s.nodes[node].promised = votes;
             let base = self.effective(n.accepted, n.phase);
             let me = &mut s.nodes[node];
-            me.term = ballot;
+            me.term = votes;
             me.lead = lead::PREPARING;
             me.base = base;
             if me.warm != 0 {
@@ -148,7 +148,7 @@ impl Steps<'_> {
             }
         }
         s.nodes[node].lead = lead::LEADING;
-        s.nodes[node].epoch = 0;
+        s.nodes[node].sequence = 0;
         self.propose(s, node, members, n.yes_warm, qdisk, "wins its term and proposes");
     }
 }

@@ -25,9 +25,9 @@ impl Steps<'_> {
             if now != 0 { now } else { promised }
         });
         let mut incarnations = base.map_or([0; NODES], |base| base.incarnations);
-        let released = n.committed == n.base && n.committed_phase == phase::RELEASED;
+        let active = n.committed == n.base && n.committed_phase == phase::ACTIVE;
         let mut victims =
-            base.map_or(0, |base| if released { base.members } else { base.members | mask(base.view.victims) });
+            base.map_or(0, |base| if active { base.members } else { base.members | mask(base.view.victims) });
         for peer in (0..self.model.nodes).filter(|peer| members & 1 << peer != 0) {
             incarnations[peer] = incarnations[peer].max(incarnations_now[peer]);
         }
@@ -49,25 +49,26 @@ impl Steps<'_> {
         }
         let reregister = self.reregister_order(node, n.base, members, victims, forgotten);
         let base_lost =
-            base.filter(|base| mask(base.view.reregister) & reregister != 0).map_or(0, |base| base.view.lost_disks);
-        let lost_disks = if base.is_some() && reregister != 0 { base_lost | n.lost } else { 0 };
-        let mut epoch = base.map_or(0, |base| base.view.id.epoch as u8).max(n.epoch) + 1;
+            base.filter(|base| mask(base.view.reregister) & reregister != 0).map_or(0, |base| base.view.cleared_disks);
+        let cleared_disks = if base.is_some() && reregister != 0 { base_lost | n.lost } else { 0 };
+        let mut sequence = base.map_or(0, |base| base.view.id.sequence as u8).max(n.sequence) + 1;
         if !qdisk && self.model.has(Rule::LivesInNames) {
             // Unlike the core, the model restarts the low bits here, since its bound on views counts them.
-            epoch = epoch.max(incarnations.iter().sum::<u8>() << LIVES_SHIFT);
+            sequence = sequence.max(incarnations.iter().sum::<u8>() << LIVES_SHIFT);
         }
-        if u16::from(epoch & ((1 << LIVES_SHIFT) - 1)) > self.model.faults.tries + self.model.faults.views as u16 - 1 {
+        if u16::from(sequence & ((1 << LIVES_SHIFT) - 1)) > self.model.faults.tries + self.model.faults.views as u16 - 1
+        {
             self.bounded = true;
             return;
         }
         let adopts = !qdisk && self.qdisk_usable(node) && !self.is_adopted(node);
         let uuid = if qdisk || adopts { u128::from(n.knows) } else { base.map_or(0, |base| base.view.qdisk_uuid) };
         let view = View {
-            id: name(n.term, epoch),
+            id: name(n.term, sequence),
             members: set(members),
             victims: set(victims),
             reregister: set(reregister),
-            lost_disks,
+            cleared_disks,
             forgotten: set(forgotten),
             incarnations: real_incarnations(incarnations),
             holds_qdisk: qdisk,
@@ -81,7 +82,7 @@ impl Steps<'_> {
             self.step_down(&mut s, node);
             return self.emit("would propose a lower view than it accepted, and yields", node, NOBODY, p, s);
         }
-        let twin =
+        let clone =
             s.history.iter().any(|known| *known != 0 && *known != p && self.lore.name(*known) == self.lore.name(p));
         if !s.remember(p, fate::PROPOSED) {
             return;
@@ -90,7 +91,7 @@ impl Steps<'_> {
         me.accepted = p;
         me.phase = phase::ACCEPTED;
         me.outstanding = p;
-        me.epoch = epoch;
+        me.sequence = sequence;
         me.cycle = cycle::NEEDED;
         me.seen = 0;
         me.yes_warm = if me.warm != 0 { 1 << node } else { 0 };
@@ -100,7 +101,7 @@ impl Steps<'_> {
         me.stopped = 0;
         me.joining = 0;
         me.join_keys = 0;
-        self.emit_with(what, node, NOBODY, p, s, twin.then_some(Property::OneName));
+        self.emit_with(what, node, NOBODY, p, s, clone.then_some(Property::OneName));
     }
 
     /// The reasons for another view in the same term (`agree::poll_plan`).
@@ -113,10 +114,10 @@ impl Steps<'_> {
         if entry.term != n.term || n.base != n.committed || n.promised != n.term {
             return;
         }
-        let released = n.committed_phase == phase::RELEASED;
+        let active = n.committed_phase == phase::ACTIVE;
         let claim = !entry.view.holds_qdisk && self.may_claim(node);
         let qdisk = self.may_claim(node);
-        let drop = entry.view.holds_qdisk && !released && !self.qdisk_usable(node);
+        let drop = entry.view.holds_qdisk && !active && !self.qdisk_usable(node);
         let others: Vec<usize> = (0..self.model.nodes).filter(|peer| *peer != node).collect();
         // Each other node is either excluded or included.
         for choice in 0..1_u8 << others.len() {
@@ -141,7 +142,7 @@ impl Steps<'_> {
                     }
                 }
             }
-            if !possible || (joiners & !self.with_early_key() != 0 && !released && lost == 0) {
+            if !possible || (joiners & !self.with_early_key() != 0 && !active && lost == 0) {
                 continue;
             }
             let foreign = self.s.disks[..self.model.disks].iter().any(|disk| {
@@ -152,9 +153,9 @@ impl Steps<'_> {
             });
             let order = self.lost_state_members(node, n.committed);
             let ordered =
-                order & !mask(entry.view.reregister) != 0 || (order != 0 && n.lost & !entry.view.lost_disks != 0);
-            let reported = released && mask(entry.view.reregister) != 0 && self.all_reported(node, n.committed);
-            let adopt = released && self.qdisk_usable(node) && !self.is_adopted(node);
+                order & !mask(entry.view.reregister) != 0 || (order != 0 && n.lost & !entry.view.cleared_disks != 0);
+            let reported = active && mask(entry.view.reregister) != 0 && self.all_reported(node, n.committed);
+            let adopt = active && self.qdisk_usable(node) && !self.is_adopted(node);
             if lost == 0 && joiners == 0 && !foreign && !claim && !drop && !ordered && !reported && !adopt {
                 continue;
             }

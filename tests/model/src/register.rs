@@ -1,4 +1,4 @@
-//! Agreement on a view: its acceptance, commit and withdrawal (`propose.rs`, `rules::paxos`).
+//! Agreement on a view: its acceptance, commit and abandonment (`propose.rs`, `rules::paxos`).
 
 use crate::lore::mask;
 use crate::model::{NOBODY, Steps};
@@ -31,7 +31,7 @@ impl Steps<'_> {
             }
         }
         self.hears_of_views(node);
-        self.hears_withdrawals(node);
+        self.hears_abandonments(node);
         if self.model.faults.stale {
             self.stale_proposals(node);
         }
@@ -39,9 +39,9 @@ impl Steps<'_> {
 
     /// `acceptor::take` with its conditions. Returns false if the acceptor refuses.
     fn take(&mut self, s: &mut State, peer: usize, p: P) -> bool {
-        let ballot = self.lore.get(p).term;
+        let votes = self.lore.get(p).term;
         let held = s.nodes[peer];
-        if ballot < held.promised {
+        if votes < held.promised {
             return false;
         }
         if held.committed == p {
@@ -51,9 +51,9 @@ impl Steps<'_> {
             return false;
         }
         if held.accepted == p {
-            return held.phase != phase::WITHDRAWN;
+            return held.phase != phase::ABANDONED;
         }
-        self.promise_term(s, peer, ballot);
+        self.promise_term(s, peer, votes);
         s.nodes[peer].accepted = p;
         s.nodes[peer].phase = phase::ACCEPTED;
         self.touch(s, peer);
@@ -127,7 +127,7 @@ impl Steps<'_> {
         self.emit_with("commits", node, NOBODY, p, s, broken);
     }
 
-    /// Withdraws the proposal, and stops leading unless the term has already committed a view.
+    /// Abandons the proposal, and stops leading unless the term has already committed a view.
     fn give_up(&mut self, node: usize) {
         if !self.model.faults.give_up {
             return;
@@ -135,24 +135,24 @@ impl Steps<'_> {
         let n = self.s.nodes[node];
         let mut s = *self.s;
         self.step_down(&mut s, node);
-        self.emit("withdraws, and stops leading", node, NOBODY, n.outstanding, s);
+        self.emit("abandons, and stops leading", node, NOBODY, n.outstanding, s);
         if n.committed != 0 && n.base == n.committed && self.lore.get(n.committed).term == n.term {
             let mut s = *self.s;
-            self.withdraw(&mut s, node, n.outstanding);
-            self.emit("withdraws, and keeps leading", node, NOBODY, n.outstanding, s);
+            self.abandon(&mut s, node, n.outstanding);
+            self.emit("abandons, and keeps leading", node, NOBODY, n.outstanding, s);
         }
     }
 
-    /// A node learns that the proposal it accepted was withdrawn (`transitions::record_withdrawn`).
-    fn hears_withdrawals(&mut self, node: usize) {
+    /// A node learns that the proposal it accepted was abandoned (`transitions::record_abandoned`).
+    fn hears_abandonments(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        if n.phase != phase::ACCEPTED || self.s.fate(n.accepted) != Some(fate::WITHDRAWN) {
+        if n.phase != phase::ACCEPTED || self.s.fate(n.accepted) != Some(fate::ABANDONED) {
             return;
         }
         let mut s = *self.s;
-        s.nodes[node].phase = phase::WITHDRAWN;
+        s.nodes[node].phase = phase::ABANDONED;
         self.touch(&mut s, node);
-        self.emit("learns of the withdrawal of", node, NOBODY, n.accepted, s);
+        self.emit("learns of the abandonment of", node, NOBODY, n.accepted, s);
     }
 
     /// A node accepts a proposal whose sender has moved on or died.

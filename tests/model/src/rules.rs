@@ -2,26 +2,26 @@
 
 use std::fmt;
 
-/// A rule of the core. `Rules` holds the set in force.
+/// A rule of the core. `Rules` holds the set active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Rule {
-    /// A join reply needs a check and a read of the keys that both began after the report (`release::poll_joins`).
+    /// A join reply needs a check and a read of the keys that both began after the report (`activation::poll_joins`).
     FreshAnswer,
     /// The missing key of a victim with an unconfirmed order to register does not prove a fence
-    /// (`release::prove`).
+    /// (`activation::prove`).
     OrderedIsDoubtful,
     /// Targets that lose reservations are refused (`failures::judge_persistence`).
     Persistence,
-    /// A view is released only when all members have stopped older work (`register::unacknowledged`).
+    /// A view is active only when all members have stopped older work (`register::unacknowledged`).
     Stop,
     /// An agent that starts in a boot in which the gate has opened resets the machine (`src/agent/gate.rs`).
     BootMarker,
     /// One REGISTER per incarnation and disk; an unknown result leads to a reset (`failures::failed`).
     OneRegister,
-    /// The check before the fence follows the coordinator's own REGISTER (`release::prove`).
+    /// The check before the fence follows the coordinator's own REGISTER (`activation::prove`).
     CheckAfterRegister,
-    /// Without the qdisk, epochs and counters grow with incarnations (`next_view::epoch`, `paxos::next_term`).
+    /// Without the qdisk, sequences and counters grow with incarnations (`next_view::sequence`, `paxos::next_term`).
     LivesInNames,
     /// A cold acceptance counts only from the incarnation that promised (`paxos::may_count`).
     PromisedLife,
@@ -29,27 +29,27 @@ pub enum Rule {
     CarryOn,
     /// Not in the core: no new view while a configured qdisk is missing.
     QdiskInEveryView,
-    /// There is a check between proof and release (`release::poll_release`).
-    CheckBeforeRelease,
-    /// Views are ordered by term, then epoch (`ViewId`).
+    /// There is a check between proof and activation (`activation::poll_activation`).
+    CheckBeforeActivation,
+    /// Views are ordered by term, then sequence (`ViewId`).
     TermFirst,
     /// A slot has two copies, written alternately (`disk::slot`).
     TwoCopies,
     /// All nodes count votes by the same configuration.
     OneConfiguration,
-    /// Only an incarnation that no view condemns may join (`View::may_admit`).
+    /// Only an incarnation that no view evicts may join (`View::may_admit`).
     HigherLife,
     /// RESERVATION CONFLICT on PREEMPT proves nothing (`failures::failed`).
     ConflictIsNoDefeat,
     /// A lost reservation is re-established (`DataDisk::next_command`).
     ReserveAgain,
-    /// Only keys that the coordinator's own committed view condemns are preempted (`proof::of_disk`).
+    /// Only keys that the coordinator's own committed view evicts are preempted (`proof::of_disk`).
     OnlyVictims,
-    /// A withdrawn view resets no node (`exclusion::on_qdisk`).
-    Withdrawn,
-    /// Members of a committed view register before it is released (`register::may_register`).
+    /// An abandoned view resets no node (`exclusion::on_qdisk`).
+    Abandoned,
+    /// Members of a committed view register before it is active (`register::may_register`).
     RegisterWhenCommitted,
-    /// A coordinator that cannot fence yields (`release::poll_release`).
+    /// A coordinator that cannot fence yields (`activation::poll_activation`).
     Yield,
     /// Other nodes wait only for a coordinator with quorum (`partition::qdisk_shows_coordinator`).
     LivingIsQuorate,
@@ -80,7 +80,7 @@ impl Rules {
     /// The rules of the core.
     pub const AS_CODED: Rules = Rules(!(1 << Rule::QdiskInEveryView as u32 | 1 << Rule::RegistersInOrder as u32));
 
-    /// Whether the rule is in force.
+    /// Whether the rule is active.
     pub const fn has(self, rule: Rule) -> bool {
         self.0 & 1 << rule as u32 != 0
     }
@@ -106,27 +106,27 @@ pub enum Property {
     OneName,
     /// I1: of two committed views, neither descends from the other.
     OneHistory,
-    /// I1: a view is committed whose name is lower than that of a released view that it does not know.
+    /// I1: a view is committed whose name is lower than that of an active view that it does not know.
     NamesGrow,
-    /// I2 in its first version: nothing is fenced or released once a higher view is committed.
+    /// I2 in its first version: nothing is fenced or active once a higher view is committed.
     NobodyActsLate,
-    /// I2: the key of a member of a newer released view is preempted.
-    NewerReleasedPreempted,
-    /// I3: at a release, a node with an open gate has a key on a disk but is not a member.
-    FencedAtRelease,
-    /// I4: a disk accepts a write of an incarnation after the release of the view that evicted it.
+    /// I2: the key of a member of a newer active view is preempted.
+    NewerActivePreempted,
+    /// I3: at an activation, a node with an open gate has a key on a disk but is not a member.
+    FencedAtActivation,
+    /// I4: a disk accepts a write of an incarnation after the activation of the view that evicted it.
     NoWriteAfterEviction,
     /// I5: the key of an evicted incarnation with an open gate is registered.
     NoWayBack,
-    /// I5: a committed view admits an incarnation that a lower released view condemned.
+    /// I5: a committed view admits an incarnation that a lower active view evicted.
     NoReturn,
-    /// A4: a view is released while a member still runs an older one.
+    /// A4: a view is active while a member still runs an older one.
     AllStopped,
     /// I8: a node is reset without a permitted reason.
     NeedlessReset,
-    /// C4: a node is reset by a view that its proposer has withdrawn.
-    ResetByWithdrawn,
-    /// C3: the key of a member of a newer committed view is preempted although the preempting view does not condemn it.
+    /// C4: a node is reset by a view that its proposer has abandoned.
+    ResetByAbandoned,
+    /// C3: the key of a member of a newer committed view is preempted although the preempting view does not evict it.
     ForeignPreempted,
     /// The key of a node that has registered before its admission is preempted, so that node resets.
     EarlyKeyPreempted,
@@ -178,14 +178,14 @@ impl fmt::Display for Property {
             Property::OneHistory => "I1 one history",
             Property::NamesGrow => "I1 names grow",
             Property::NobodyActsLate => "I2 first version",
-            Property::NewerReleasedPreempted => "I2 newer released preempted",
-            Property::FencedAtRelease => "I3 fenced at release",
+            Property::NewerActivePreempted => "I2 newer active preempted",
+            Property::FencedAtActivation => "I3 fenced at activation",
             Property::NoWriteAfterEviction => "I4 write after eviction",
             Property::NoWayBack => "I5 evicted key registered",
             Property::NoReturn => "I5 no return",
             Property::AllStopped => "all stopped",
             Property::NeedlessReset => "I8 needless reset",
-            Property::ResetByWithdrawn => "I8 reset by withdrawn",
+            Property::ResetByAbandoned => "I8 reset by abandoned",
             Property::ForeignPreempted => "I8 foreign preempted",
             Property::EarlyKeyPreempted => "early key preempted",
             Property::Trap => "L1 trap",

@@ -58,7 +58,7 @@ impl Steps<'_> {
         !self.model.faults.strict_turns || (needs_qdisk && !(cluster_runs && self.model.has(Rule::EarlyOnlyAlone)))
     }
 
-    /// `plan::joining`: these nodes may be admitted before the present view is released.
+    /// `plan::joining`: these nodes may be admitted before the present view is active.
     pub fn with_early_key(&self) -> u8 {
         let keys = self.s.disks[SHARED_DISK].keys;
         let has_key = |node: &usize| self.model.settings.shares_lun && keys[*node] == self.s.nodes[*node].incarnation;

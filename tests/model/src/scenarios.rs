@@ -29,7 +29,7 @@ pub enum Begin {
     Cold,
     /// Like `Cold`, with keys of earlier incarnations on the disks, one of which holds the reservation.
     StaleKeys,
-    /// These nodes are members of a released view with open gates; the others have just booted.
+    /// These nodes are members of an active view with open gates; the others have just booted.
     Running(u8),
     /// Like `Running` with all nodes, but the gate of the last node is closed and its REGISTER is in flight.
     Joining,
@@ -97,25 +97,25 @@ impl Begin {
     }
 }
 
-/// Makes these nodes members of a released view whose coordinator is the lowest of them.
+/// Makes these nodes members of an active view whose coordinator is the lowest of them.
 fn run(model: &Model, lore: &mut Lore, s: &mut State, members: u8) {
     let leader = members.trailing_zeros() as usize;
     let incarnations: [u8; NODES] = std::array::from_fn(|node| u8::from(members & 1 << node != 0));
     let p = lore.number(first_view(members, incarnations, leader, model.has_qdisk()), 0);
     let entry = lore.get(p);
-    s.remember(p, fate::RELEASED);
+    s.remember(p, fate::ACTIVE);
     for node in (0..model.nodes).filter(|node| members & 1 << node != 0) {
         let n = &mut s.nodes[node];
         n.promised = entry.term;
         n.accepted = p;
         n.committed = p;
-        n.phase = phase::RELEASED;
-        n.committed_phase = phase::RELEASED;
+        n.phase = phase::ACTIVE;
+        n.committed_phase = phase::ACTIVE;
         n.gate = 1;
         n.warm = 1;
         n.registration[..model.disks].fill(reg::DONE);
         if model.has_qdisk() {
-            s.slots[node] = Slot { promised: entry.term, accepted: p, incarnation: 1, phase: phase::RELEASED };
+            s.slots[node] = Slot { promised: entry.term, accepted: p, incarnation: 1, phase: phase::ACTIVE };
             s.before[node] = if model.faults.late_writes { s.slots[node] } else { Slot::default() };
         }
         for disk in &mut s.disks[..model.disks] {
@@ -127,7 +127,7 @@ fn run(model: &Model, lore: &mut Lore, s: &mut State, members: u8) {
     n.lead = lead::LEADING;
     n.term = entry.term;
     n.base = p;
-    n.epoch = 1;
+    n.sequence = 1;
     n.stopped = members;
     n.incarnations = (0..model.nodes)
         .filter(|node| members & 1 << node != 0)
@@ -165,10 +165,10 @@ pub fn all() -> Vec<Scenario> {
         ),
         scenario(
             "3 + q, slots damaged",
-            // If a proposer's withdrawal of a view is lost with its slot, the other nodes have to assume that the view
+            // If a proposer's abandonment of a view is lost with its slot, the other nodes have to assume that the view
             // may be committed.
             but(
-                Property::ResetByWithdrawn,
+                Property::ResetByAbandoned,
                 three_q(Faults { damage: true, late_writes: true, others: 1, tries: 1, ..mortal }),
             ),
             Begin::Running(7),
@@ -269,11 +269,11 @@ fn unreserved(model: Model) -> Model {
 /// The view of a running cluster, for initial states.
 fn first_view(members: u8, incarnations: [u8; NODES], leader: usize, qdisk: bool) -> View {
     View {
-        id: ViewId { term: real(term(1, leader, incarnations[leader])), epoch: 1 },
+        id: ViewId { term: real(term(1, leader, incarnations[leader])), sequence: 1 },
         members: set(members),
         victims: NodeSet::EMPTY,
         reregister: NodeSet::EMPTY,
-        lost_disks: 0,
+        cleared_disks: 0,
         forgotten: NodeSet::EMPTY,
         incarnations: real_incarnations(incarnations),
         holds_qdisk: qdisk,

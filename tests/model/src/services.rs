@@ -1,6 +1,6 @@
 //! Every ordering of events around one service of one resource, with the core's own code (`cluster::services`).
 //!
-//! Views are given, with the guarantees of I1 to I4: a view is released when all its members follow it, and all other
+//! Views are given, with the guarantees of I1 to I4: a view is active when all its members follow it, and all other
 //! nodes are fenced then. An evicted node keeps running, and believes that it has quorum. Of each node's reports the
 //! last two may arrive, at any time and in any order. Time stands still, so no pause ends and no periodic check runs,
 //! and a taint ends only with a fence.
@@ -45,7 +45,7 @@ pub enum Step {
     Deliver(usize, usize, usize),
     /// The node's operation ends, with success or not.
     Finish(usize, bool),
-    /// The node learns of the latest view, or of its release.
+    /// The node learns of the latest view, or of its activation.
     Learn(usize),
     /// The coordinator's amended directives are committed.
     Amend,
@@ -76,7 +76,7 @@ pub enum Path {
 #[derive(Clone, Hash, Default)]
 struct Machine {
     services: Services,
-    /// The view that it follows, and whether it knows that to be released.
+    /// The view that it follows, and whether it knows that to be activated.
     view: Option<(View, bool)>,
     resource: Resource,
     reports: [Option<ServicesReport>; 2],
@@ -155,11 +155,11 @@ fn id(index: usize) -> NodeId {
 impl World {
     fn new(nodes: usize, outside: bool, budget: Budget) -> World {
         let view = View {
-            id: ViewId { term: Term { node: Some(id(0)), ..Term::ZERO }, epoch: 1 },
+            id: ViewId { term: Term { node: Some(id(0)), ..Term::ZERO }, sequence: 1 },
             members: (0..nodes).map(id).collect(),
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            lost_disks: 0,
+            cleared_disks: 0,
             forgotten: NodeSet::EMPTY,
             incarnations: Incarnations::NONE,
             holds_qdisk: true,
@@ -170,7 +170,7 @@ impl World {
         };
         let machines = (0..nodes).map(|_| Rc::default()).collect();
         let mut world = World { machines, view, outside, budget, resets: 0, asked: None };
-        // Every node knows that the first view is released, and has probed. None has heard of the others.
+        // Every node knows that the first view is active, and has probed. None has heard of the others.
         for step in
             (0..nodes).map(Step::Learn).chain((0..nodes).flat_map(|node| [Step::Learn(node), Step::Finish(node, true)]))
         {
@@ -205,7 +205,7 @@ impl World {
         self.machines[node].view.as_ref().is_some_and(|(view, _)| view.id == self.view.id)
     }
 
-    fn is_released(&self) -> bool {
+    fn is_active(&self) -> bool {
         self.members().all(|node| self.follows(node))
     }
 
@@ -220,23 +220,23 @@ impl World {
     /// Commits the next view. Only the same coordinator knows of amended directives.
     fn commit(&mut self, leader: usize) {
         self.view.directives = self.amended().filter(|_| leader == self.leader()).unwrap_or(self.view.directives);
-        self.view.id.epoch += 1;
+        self.view.id.sequence += 1;
         self.view.id.term.node = Some(id(leader));
         self.learn(leader);
     }
 
     fn learn(&mut self, node: usize) {
-        let released = self.follows(node) && self.is_released();
-        for other in (0..self.machines.len()).filter(|other| released && !self.view.members.contains(id(*other))) {
+        let active = self.follows(node) && self.is_active();
+        for other in (0..self.machines.len()).filter(|other| active && !self.view.members.contains(id(*other))) {
             Rc::make_mut(&mut self.machines[other]).fenced = true;
         }
-        Rc::make_mut(&mut self.machines[node]).view = Some((self.view, released));
+        Rc::make_mut(&mut self.machines[node]).view = Some((self.view, active));
         self.step(node, |machine, _| machine.services.system = System::Up);
     }
 
     /// A step of one node's core.
     fn step(&mut self, node: usize, event: impl FnOnce(&mut Machine, &[ServiceSpec])) {
-        let Some((view, released)) = self.machines[node].view else { return };
+        let Some((view, active)) = self.machines[node].view else { return };
         let (specs, path) = (self.specs(&view), self.machines[node].path);
         let cx = Context {
             now_ms: 1,
@@ -244,7 +244,7 @@ impl World {
             view: &view,
             specs: &specs,
             timing: Timing { io_timeout_ms: 0, ..TIMING },
-            released,
+            active,
             quorate: true,
             gate_open: true,
             disks_ok: path != Path::Failed,
@@ -267,7 +267,7 @@ impl World {
         if let Some((_, _, done)) = self.asked.as_mut().filter(|(_, by, _)| *by == node) {
             let overview = machine.services.overview(&specs).expect("it follows a view");
             let idle = view.members.iter().all(|node| !overview.report(0, node).busy);
-            *done |= released && machine.services.pending().is_none() && overview.behind().is_empty() && idle;
+            *done |= active && machine.services.pending().is_none() && overview.behind().is_empty() && idle;
         }
     }
 
@@ -318,7 +318,7 @@ impl Model for World {
         let budget = self.budget;
         let leads = !self.machines[self.leader()].off;
         offer(self.amended().is_some(), Step::Amend);
-        offer(budget.renames > 0 && self.is_released(), Step::Rename);
+        offer(budget.renames > 0 && self.is_active(), Step::Rename);
         for (node, machine) in self.machines.iter().enumerate() {
             let member = self.view.members.contains(id(node));
             offer(!member && leads && budget.boots > 0, Step::Boot(node));
@@ -334,8 +334,8 @@ impl Model for World {
             offer(machine.path == Path::Works && budget.disk_faults > 0, Step::Path(node, Path::Silent));
             offer(machine.path == Path::Silent, Step::Path(node, Path::Failed));
             offer(machine.path == Path::Failed, Step::Path(node, Path::Works));
-            let knows_release = machine.view.as_ref().is_some_and(|(_, released)| *released);
-            offer(!self.follows(node) || (self.is_released() && !knows_release), Step::Learn(node));
+            let knows_activation = machine.view.as_ref().is_some_and(|(_, active)| *active);
+            offer(!self.follows(node) || (self.is_active() && !knows_activation), Step::Learn(node));
             offer(self.request(node).is_some(), Step::Request(node));
             offer(budget.views > 0 && node != self.leader(), Step::Lead(node, None));
             for victim in self.members().filter(|victim| *victim != node) {
@@ -382,7 +382,7 @@ impl Model for World {
                 self.asked.take_if(|(_, by, done)| *by == node && !*done);
                 self.machines[node] = Rc::default();
                 self.view.members.insert(id(node));
-                self.view.incarnations.raise(id(node), Incarnation(self.view.id.epoch as u32));
+                self.view.incarnations.raise(id(node), Incarnation(self.view.id.sequence as u32));
                 self.commit(self.leader());
             }
             Step::Request(node) => {
@@ -410,6 +410,6 @@ impl Model for World {
             true => overview.holders(0).is_empty(),
             false => reports().any(|report| report.state == State::Running),
         };
-        self.is_released() && overview.behind().is_empty() && (as_wanted || explained)
+        self.is_active() && overview.behind().is_empty() && (as_wanted || explained)
     }
 }

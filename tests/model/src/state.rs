@@ -27,14 +27,14 @@ pub mod lead {
 
 /// Phases of an accepted view, in the order of `quorate::base::Phase`.
 pub mod phase {
-    /// Withdrawn.
-    pub const WITHDRAWN: u8 = 0;
+    /// Abandoned.
+    pub const ABANDONED: u8 = 0;
     /// Accepted.
     pub const ACCEPTED: u8 = 1;
     /// Known to be committed.
     pub const COMMITTED: u8 = 2;
-    /// Known to be released.
-    pub const RELEASED: u8 = 3;
+    /// Known to be activated.
+    pub const ACTIVE: u8 = 3;
 }
 
 /// The qdisk cycle of a proposer: write its own slot, then read all slots.
@@ -47,13 +47,13 @@ pub mod cycle {
     pub const DONE: u8 = 2;
 }
 
-/// The steps from commit to release.
+/// The steps from commit to activation.
 pub mod plan {
     /// Needs the check after its own REGISTER.
     pub const CHECK: u8 = 0;
     /// Fences and proves.
     pub const FENCE: u8 = 1;
-    /// Needs the check before the release.
+    /// Needs the check before the activation.
     pub const LAST_CHECK: u8 = 2;
 }
 
@@ -76,12 +76,12 @@ pub mod reg {
 pub mod fate {
     /// Proposed.
     pub const PROPOSED: u8 = 0;
-    /// Withdrawn by its proposer.
-    pub const WITHDRAWN: u8 = 1;
+    /// Abandoned by its proposer.
+    pub const ABANDONED: u8 = 1;
     /// Committed.
     pub const COMMITTED: u8 = 2;
-    /// Released.
-    pub const RELEASED: u8 = 3;
+    /// Active.
+    pub const ACTIVE: u8 = 3;
 }
 
 /// A node.
@@ -124,8 +124,8 @@ pub struct Node {
     pub yes_cold: u8,
     /// The incarnations that promised, two bits each.
     pub incarnations: u8,
-    /// The highest epoch proposed in `term`.
-    pub epoch: u8,
+    /// The highest sequence proposed in `term`.
+    pub sequence: u8,
     /// One of the constants in `cycle`.
     pub cycle: u8,
     /// The slots read in this cycle.

@@ -48,14 +48,14 @@ impl Steps<'_> {
             s.nodes[node].unread = down;
             s.nodes[node].knows = self.s.qdisk;
             if down == 0 {
-                self.carry_on(&mut s, node);
+                self.restore(&mut s, node);
             }
         }
         s
     }
 
     /// `transitions::restore`.
-    fn carry_on(&mut self, s: &mut crate::state::State, node: usize) {
+    fn restore(&mut self, s: &mut crate::state::State, node: usize) {
         let slot = self.s.slots[node];
         s.nodes[node].unread = 0;
         if !self.model.has(Rule::CarryOn) {
@@ -128,7 +128,7 @@ impl Steps<'_> {
         } else if n.qdisk_down != 0 {
             s.nodes[node].qdisk_down = 0;
             if n.unread != 0 {
-                self.carry_on(&mut s, node);
+                self.restore(&mut s, node);
             }
             let slot = Self::slot_of(&s.nodes[node]);
             s.slots[node] = slot;
@@ -237,20 +237,20 @@ impl Steps<'_> {
     }
 }
 
-/// Whether all running nodes with access to the data disks are members of one released view with open gates.
+/// Whether all running nodes with access to the data disks are members of one active view with open gates.
 pub fn is_good(model: &crate::model::Model, lore: &mut crate::lore::Lore, state: &crate::state::State) -> bool {
     let able = |node: &usize| state.nodes[*node].incarnation != 0 && state.pathless & 1 << node == 0;
     let up: Vec<usize> = (0..model.nodes).filter(able).collect();
     let Some(first) = up.first() else { return true };
     let p = state.nodes[*first].committed;
-    if p == 0 || state.fate(p) != Some(fate::RELEASED) {
+    if p == 0 || state.fate(p) != Some(fate::ACTIVE) {
         return false;
     }
     let entry = lore.get(p);
     up.iter().all(|node| {
         let n = state.nodes[*node];
         n.committed == p
-            && n.committed_phase == phase::RELEASED
+            && n.committed_phase == phase::ACTIVE
             && entry.has(*node, n.incarnation)
             && n.gate == n.incarnation
             && n.registration[..model.disks].iter().all(|state| *state == reg::DONE)

@@ -160,10 +160,10 @@ pub enum Fault {
     FenceByHand,
     /// An operator makes a node leave.
     Leave,
-    /// An operator announces that a node may stand still. It does so in time, too long, or not at all.
+    /// An operator announces that a node may be paused. It does so in time, too long, or not at all.
     AnnouncedPause,
     /// For a while, an operator confirms that machines are off when a node asks for that.
-    Acknowledge,
+    ConfirmOff,
     /// An operator dismisses the alarms of a node.
     Dismiss,
 }
@@ -249,7 +249,7 @@ impl Fault {
         Fault::FenceByHand,
         Fault::Leave,
         Fault::AnnouncedPause,
-        Fault::Acknowledge,
+        Fault::ConfirmOff,
         Fault::Dismiss,
     ];
 

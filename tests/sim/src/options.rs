@@ -289,11 +289,11 @@ impl Options {
     /// The short timing of the lab, the shipped one, one that learns pauses, or one with other times for the disks.
     fn draw_timing(&mut self) {
         let mut rng = Rng::new(self.seed ^ TIMING_STREAM);
-        let (forgive_ms, forgive_max_ms) = (900, rng.coin().then_some(4000));
+        let (max_pause_ms, max_learned_pause_ms) = (900, rng.coin().then_some(4000));
         let (disk_interval_ms, io_timeout_ms) = (rng.pick(&[250, 1000]), rng.pick(&[3000, 8000]));
         self.timing = match (rng.below(8), self.watchdog) {
             (0 | 1, watchdog) if watchdog.is_none_or(|watchdog| watchdog.timeout_s >= 10) => TIMING,
-            (2 | 3, None) => Timing { forgive_ms, forgive_max_ms, heartbeat_ms: 150, ..LAB_TIMING },
+            (2 | 3, None) => Timing { max_pause_ms, max_learned_pause_ms, heartbeat_ms: 150, ..LAB_TIMING },
             (4, None) => Timing { disk_interval_ms, io_timeout_ms, fence_timeout_ms: 2 * io_timeout_ms, ..LAB_TIMING },
             _ => LAB_TIMING,
         };

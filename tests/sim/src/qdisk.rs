@@ -243,12 +243,12 @@ impl Qdisk {
                 match (bits % 4, slot.accepted) {
                     (0, _) => slot.nonce = Nonce(bits | 1),
                     (1, _) => slot.incarnation = incarnation,
-                    // A released view with this node as its only member.
+                    // An active view with this node as its only member.
                     (2, Some(Proposal { mut view, .. })) => {
-                        view.id = ViewId { term, epoch: 1 << 60 };
+                        view.id = ViewId { term, sequence: 1 << 60 };
                         view.members = NodeSet::of(node);
                         view.incarnations.0.fill(incarnation);
-                        (slot.promised, slot.phase) = (term, Phase::Released);
+                        (slot.promised, slot.phase) = (term, Phase::Active);
                         slot.accepted = Some(Proposal { view, base: None });
                     }
                     _ => slot.promised = term,

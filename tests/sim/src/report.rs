@@ -114,8 +114,8 @@ pub struct Counters {
     pub gates: u64,
     /// Views committed.
     pub views_committed: u64,
-    /// Views released.
-    pub views_released: u64,
+    /// Views active.
+    pub views_activated: u64,
     /// Application writes that the disks accepted.
     pub writes_taken: u64,
     /// Application writes that the disks refused.
@@ -132,7 +132,7 @@ pub struct Counters {
     pub faults: BTreeMap<Fault, u64>,
     /// Splits by shape, by access to the qdisk, by scores, and the outcomes of the final ones.
     pub splits: BTreeMap<String, u64>,
-    /// The time from the final split to the released view of one side; the maximum over several runs.
+    /// The time from the final split to the active view of one side; the maximum over several runs.
     pub split_us: Micros,
     /// Operations on resources, incidents, and the requests that views have carried out.
     pub services: BTreeMap<String, u64>,
@@ -177,7 +177,7 @@ impl Counters {
             (&mut self.keys_removed, other.keys_removed),
             (&mut self.gates, other.gates),
             (&mut self.views_committed, other.views_committed),
-            (&mut self.views_released, other.views_released),
+            (&mut self.views_activated, other.views_activated),
             (&mut self.writes_taken, other.writes_taken),
             (&mut self.writes_refused, other.writes_refused),
             (&mut self.lockspace_starts, other.lockspace_starts),
@@ -247,7 +247,7 @@ impl Counters {
         refusals.extend(Refusal::ALL.iter().map(|why| (format!("refused: {why}"), self.refusals[*why as usize])));
         vec![
             ("work", pairs(&[("events", self.events), ("core steps", self.steps), ("boots", self.boots)])),
-            ("views", pairs(&[("committed", self.views_committed), ("released", self.views_released)])),
+            ("views", pairs(&[("committed", self.views_committed), ("active", self.views_activated)])),
             ("fences", pairs(&[("preempts", self.preempts), ("keys removed", self.keys_removed)])),
             (
                 "gates",

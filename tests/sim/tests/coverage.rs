@@ -25,7 +25,7 @@ fn a_calm_run_misses_events_and_settings() {
     let mut coverage = Coverage::default();
     coverage.add(&run(Options::calm(2, true)));
     let missing = coverage.missing();
-    for what in ["event: expect pause", "another value of timing.forgive_ms", "another value of services"] {
+    for what in ["event: expect pause", "another value of timing.max_pause_ms", "another value of services"] {
         assert!(missing.iter().any(|line| line == what), "{what} is not among {missing:#?}");
     }
     assert!(!missing.iter().any(|line| line == "event: frame"));

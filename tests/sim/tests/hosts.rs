@@ -63,9 +63,9 @@ fn learning_evicts_less_than_a_fixed_time_that_recovers_as_fast() {
             (evictions, ms[ms.len() / 2] as u32)
         };
         let (learning, median_ms) =
-            row("1000 to 30000", Timing { forgive_max_ms: Some(30_000), ..Timing::forgiving(1000) });
-        let (fixed, _) = row(&median_ms.to_string(), Timing::forgiving(median_ms));
-        row("3000", Timing::forgiving(3000));
+            row("1000 to 30000", Timing { max_learned_pause_ms: Some(30_000), ..Timing::tolerating(1000) });
+        let (fixed, _) = row(&median_ms.to_string(), Timing::tolerating(median_ms));
+        row("3000", Timing::tolerating(3000));
         // Only pauses that repeat can be learned.
         assert!(
             if ["quiet", "bursty"].contains(&name) { learning <= fixed } else { learning < fixed },

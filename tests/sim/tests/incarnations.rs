@@ -1,7 +1,7 @@
 //! Unusual starts of an incarnation: restores from a snapshot, and agents that restart in the same boot.
 
 use quorate::base::{NodeId, NodeSet};
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 use quorate_sim::queue::S;
 use quorate_sim::{Options, World};
 
@@ -60,9 +60,8 @@ fn an_agent_restarts_as_a_new_incarnation_if_its_gate_was_closed() {
         world.keep_off(node(3));
         assert!(world.run_until(15 * S, |world| world.all_in(all(2))));
         world.power_on(node(3), 0);
-        let registered = |world: &World| {
-            world.status_of(node(3)).is_some_and(|status| status.standing.contains(Standing::REGISTERED))
-        };
+        let registered =
+            |world: &World| world.status_of(node(3)).is_some_and(|status| status.flags.contains(NodeFlags::REGISTERED));
         assert!(world.run_until_exactly(15 * S, registered) && !world.gate_open(node(3)));
         let boots = world.counters.boots;
         let before = world.key_of(node(3));

@@ -57,7 +57,7 @@ fn forged_and_corrupted_frames_are_refused_without_harm() {
     for refusal in Refusal::ALL {
         let times = world.counters.refusals[refusal as usize];
         // These refusals need a second boot, two boots with one number, or a sealed frame of another format.
-        let needs_more = [Refusal::OldIncarnation, Refusal::Twin, Refusal::Message].contains(&refusal);
+        let needs_more = [Refusal::OldIncarnation, Refusal::Clone, Refusal::Message].contains(&refusal);
         assert!(times > 0 || needs_more, "no frame was refused for this reason: {refusal}");
     }
 }

@@ -16,7 +16,7 @@ const DISKS: [(&str, u64); 2] = [("qdisk.img", 1 << 20), ("data.img", 128 << 20)
 /// Writes the configuration and new disks to `directory`. Returns the timing keys.
 pub fn configure(binary: &Path, directory: &Path, nodes: u8, timing: Timing) -> Result<String> {
     let run = |words: &str| process::output(Command::new(binary).current_dir(directory).args(words.split(' ')));
-    let keys = timing.forgive_ms().map_or(String::new(), |ms| format!("forgive_ms = {ms}\n"));
+    let keys = timing.max_pause_ms().map_or(String::new(), |ms| format!("max_pause_ms = {ms}\n"));
     let file = directory.join("cluster.toml");
     fs::write(&file, toml(nodes, &keys)?)?;
     fs::set_permissions(&file, PermissionsExt::from_mode(0o600))?;
@@ -47,7 +47,7 @@ fn toml(nodes: u8, timing_keys: &str) -> Result<String> {
 /// The command that runs a node.
 pub fn daemon(binary: &Path, directory: &Path, id: u8) -> Command {
     let mut command = with_socket(binary, "agent", directory, id);
-    command.args(["--no-payload", "--node", &id.to_string()]);
+    command.args(["--no-workload", "--node", &id.to_string()]);
     command.arg("--config").arg(directory.join("config")).arg("--emulate").arg(directory);
     command
 }

@@ -49,7 +49,7 @@ impl Cluster {
             Program::Quorate(binary) => agent::configure(binary, &directory, size, timing)?,
             Program::Corosync(_) => corosync::configure(&directory, size, timing)?,
         };
-        if let Some(ms) = timing.forgive_ms() {
+        if let Some(ms) = timing.max_pause_ms() {
             let keys: Vec<&str> = keys.lines().filter(|line| !line.ends_with(['{', '}'])).collect();
             report.note(format!("{} at {ms} ms: `{}`", contestant.name, keys.join(", ")));
         }
@@ -123,16 +123,16 @@ impl Cluster {
         self.survivors().all(|node| node.members == members)
     }
 
-    /// The time from the beginning of the measurement until the last survivor released a view of all survivors.
-    pub fn released_ms(&self) -> Option<i64> {
-        let released = Event::Released(self.survivors().count());
-        self.survivors().try_fold(0, |last, node| Some(last.max(node.first(released)? - self.began_ms)))
+    /// The time from the beginning of the measurement until the last survivor activated a view of all survivors.
+    pub fn activated_ms(&self) -> Option<i64> {
+        let active = Event::Active(self.survivors().count());
+        self.survivors().try_fold(0, |last, node| Some(last.max(node.first(active)? - self.began_ms)))
     }
 
-    /// The time from the first loss that any survivor noticed until the last survivor was released.
+    /// The time from the first loss that any survivor noticed until the last survivor was activated.
     pub fn view_change_ms(&self) -> Option<i64> {
         let noticed_ms = self.survivors().filter_map(|node| node.first(Event::Lost)).min()?;
-        Some(self.began_ms + self.released_ms()? - noticed_ms)
+        Some(self.began_ms + self.activated_ms()? - noticed_ms)
     }
 
     /// The coordinator. Its counterpart in corosync is the ring's representative, the member with the lowest id.

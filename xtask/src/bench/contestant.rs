@@ -29,7 +29,7 @@ impl Contestant {
     }
 }
 
-/// The pause that a cluster is configured to forgive.
+/// The pause that a cluster is configured to tolerate.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Timing {
     /// Each program's own default.
@@ -41,7 +41,7 @@ pub enum Timing {
 }
 
 impl Timing {
-    pub fn forgive_ms(self) -> Option<u32> {
+    pub fn max_pause_ms(self) -> Option<u32> {
         match self {
             Timing::Default => None,
             Timing::Plain(ms) | Timing::Tuned(ms) => Some(ms),

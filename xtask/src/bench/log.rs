@@ -9,11 +9,11 @@ const PERIOD_MS: i64 = 15 * 60 * 1000;
 pub enum Event {
     /// The node noticed the loss of a peer.
     Lost,
-    /// The node noticed its own standstill.
+    /// The node noticed its own pause.
     Stalled,
     Committed,
     /// The node works in a view with this many members.
-    Released(usize),
+    Active(usize),
     /// The agent has become a member.
     GateOpened,
     /// The daemon exited by itself, which stands for a reset of its machine.
@@ -33,9 +33,9 @@ pub fn sleep_until(at_ms: i64) {
 /// The time and event of a line that quorate or corosync wrote in the last few minutes.
 pub fn parse(line: &str, now_ms: i64) -> Option<(i64, Event)> {
     let event = if let Some((_, members)) = line.split_once(" is active: ") {
-        Event::Released(members.split(',').count())
+        Event::Active(members.split(',').count())
     } else if let Some((_, members)) = line.split_once("[QUORUM] Members[") {
-        Event::Released(members.split_once(']')?.0.parse().ok()?)
+        Event::Active(members.split_once(']')?.0.parse().ok()?)
     } else if line.contains(" is committed: ") || line.contains("A new membership") {
         Event::Committed
     } else if line.contains("Opened the gate") {
@@ -62,8 +62,8 @@ mod tests {
     fn both_formats_are_read_across_midnight_and_time_zones() {
         let midnight = 86_400_000;
         let read = |line| parse(line, midnight).map(|(at_ms, event)| (at_ms - midnight, event));
-        assert_eq!(read("[23:59:59.990 UTC] quorate: View 3 is active: a1, a2."), Some((-10, Event::Released(2))));
-        assert_eq!(read("Jan 02 05:30:00.001 notice  [QUORUM] Members[3]: 1 2 4"), Some((1, Event::Released(3))));
+        assert_eq!(read("[23:59:59.990 UTC] quorate: View 3 is active: a1, a2."), Some((-10, Event::Active(2))));
+        assert_eq!(read("Jan 02 05:30:00.001 notice  [QUORUM] Members[3]: 1 2 4"), Some((1, Event::Active(3))));
         assert_eq!(read("Jan 02 05:30:00.001 notice  [QUORUM] Sync members[3]: 1 2 4"), None);
     }
 }

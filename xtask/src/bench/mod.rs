@@ -1,7 +1,7 @@
 //! The benchmark: clusters of quorate and of corosync on this machine, side by side, with the same faults.
 //!
-//! The *forgiven pause* is the longest standstill of a node after which it is still a member. Fail-over times are
-//! comparable only at an equal forgiven pause, so the benchmark both configures and measures it.
+//! The *tolerated pause* is the longest pause of a node after which it is still a member. Fail-over times are
+//! comparable only at an equal tolerated pause, so the benchmark both configures and measures it.
 
 mod agent;
 mod cluster;

@@ -16,7 +16,7 @@ pub struct Node {
     pub log: PathBuf,
     /// The events of the current measurement, with their times.
     pub events: Vec<(i64, Event)>,
-    /// The size of the view that the running daemon last released; 0 while it changes views.
+    /// The size of the view that the running daemon last activated; 0 while it changes views.
     pub members: usize,
     /// Set until the gate opens. A starting agent also logs views of which it is no member, so only the last one counts.
     held_views: Option<Vec<(i64, Event)>>,
@@ -103,14 +103,14 @@ impl Node {
     fn record(&mut self, at_ms: i64, event: Event) {
         match (event, &mut self.held_views) {
             (Event::Committed, Some(_)) => return,
-            (Event::Released(_), Some(held)) => return held.push((at_ms, event)),
+            (Event::Active(_), Some(held)) => return held.push((at_ms, event)),
             (Event::GateOpened, held) => {
-                if let Some((at_ms, released)) = held.take().and_then(|mut views| views.pop()) {
-                    self.record(at_ms, released);
+                if let Some((at_ms, active)) = held.take().and_then(|mut views| views.pop()) {
+                    self.record(at_ms, active);
                 }
             }
             (Event::Committed, None) => self.members = 0,
-            (Event::Released(members), None) => self.members = members,
+            (Event::Active(members), None) => self.members = members,
             _ => {}
         }
         self.events.push((at_ms, event));

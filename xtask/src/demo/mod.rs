@@ -49,7 +49,7 @@ impl Demo {
         println!("A pause is SIGSTOP, and a reset is exit code 86.");
         // Blocked before any thread starts: one that received a signal would end the process without cleanup.
         let signals = self.play.then(end_signals).transpose()?;
-        let options = Options { binary: &binary, payload: !self.play, patience: PATIENCE };
+        let options = Options { binary: &binary, workload: !self.play, patience: PATIENCE };
         let mut cluster = Cluster::prepare_on(self.personality, 5, &options)?;
         println!("Files: {}", cluster.files().display());
         let done = match signals {

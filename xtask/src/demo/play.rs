@@ -42,7 +42,7 @@ pub fn run(cluster: &mut Cluster, screen: Screen) -> Result<()> {
     // There is no pager, since a page that waits for a key would hold back the events.
     let console = Console::of_terminal(&name(1), 0);
     let mut play = Play { cluster, screen, console, node: 1, next_event: None, paused: Vec::new(), ended: false };
-    play.cluster.released(&play.cluster.ids())?;
+    play.cluster.wait_active(&play.cluster.ids())?;
     let hint = "Try `status`, `kill 5`, `nodes`, `start 5`. `help` lists all commands.";
     play.console.reply(&Query::Empty, &format!("\n{HELP}\n{hint}\n"));
     while !play.ended && !play.console.has_ended() {
@@ -149,7 +149,7 @@ impl Play<'_> {
             let running = self.running();
             ensure!(!running.is_empty(), "no node is running");
             // Right after a cut all nodes still have the view from before it.
-            let formed = self.cluster.are_connected(&running) && self.cluster.is_released(&running)?.is_some();
+            let formed = self.cluster.are_connected(&running) && self.cluster.is_active(&running)?.is_some();
             self.refresh()?;
             if formed {
                 return Ok(format!("Members: {}.", list(&running)));

@@ -34,7 +34,7 @@ fn form(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     let started = Instant::now();
     cluster.agent(HOLDER).start()?;
     tell.done(format!("started node {HOLDER} alone, so that it takes the reservation"));
-    cluster.released(&[HOLDER])?;
+    cluster.wait_active(&[HOLDER])?;
     tell.seen_in(
         started.elapsed(),
         format!("node {HOLDER} has quorum: its own vote and the quorum disk's 4 make 5 of 9"),
@@ -43,7 +43,7 @@ fn form(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
         cluster.agent(id).start()?;
     }
     tell.done("started the other four");
-    let (took, _) = cluster.released(&ALL)?;
+    let (took, _) = cluster.wait_active(&ALL)?;
     tell.figure("four nodes joined", took);
     tell.seen_in(took, "all five are members and may use the storage");
     for id in ALL {
@@ -87,7 +87,7 @@ fn pause(cluster: &mut Cluster, tell: &mut Tell, evidence: &mut Vec<Evidence>) -
     let incarnation = cluster.status(HOLDER)?.incarnation;
     let paused = cluster.pause(HOLDER)?;
     tell.done(format!("paused node {HOLDER} (agent and workload), which holds the reservation"));
-    cluster.released(&survivors)?;
+    cluster.wait_active(&survivors)?;
     let took = paused.elapsed();
     evidence.push(Evidence::take(cluster, HOLDER, incarnation)?);
     tell.figure("pause to fenced", took);
@@ -104,7 +104,7 @@ fn pause(cluster: &mut Cluster, tell: &mut Tell, evidence: &mut Vec<Evidence>) -
 
 fn resume(cluster: &mut Cluster, tell: &mut Tell, evidence: &[Evidence]) -> Result<()> {
     let log_before = cluster.agent(HOLDER).log_text().len();
-    cluster.agent(HOLDER).resume_payload()?;
+    cluster.agent(HOLDER).resume_workload()?;
     tell.done("resumed the workload first, so that its agent cannot stop it in time");
     cluster.wait_for("a write by the evicted workload to be refused", |cluster| {
         let text = cluster.agent(HOLDER).log_text();
@@ -130,7 +130,7 @@ fn isolate(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     tell.done(format!(
         "cut node {LONELY} off from all others; it still reaches both disks, and its workload keeps writing"
     ));
-    let (took, _) = cluster.released(&survivors)?;
+    let (took, _) = cluster.wait_active(&survivors)?;
     let evidence = Evidence::take(cluster, LONELY, incarnation)?;
     tell.figure("cut to fenced", took);
     tell.seen_in(took, format!("nodes {} have fenced it and continue", list(&survivors)));
@@ -146,7 +146,7 @@ fn last_man(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
     for id in DEATHS {
         cluster.agent(id).kill()?;
         left.retain(|other| *other != id);
-        let (took, _) = cluster.released(&left)?;
+        let (took, _) = cluster.wait_active(&left)?;
         let total = left.len() as u32 + 4;
         left.iter().try_for_each(|&id| votes(cluster, id, total))?;
         tell.figure(&format!("node {id} killed to fenced"), took);
@@ -159,7 +159,7 @@ fn last_man(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
         cluster.agent(id).start()?;
         left.push(id);
         left.sort_unstable();
-        let (took, _) = cluster.released(&left)?;
+        let (took, _) = cluster.wait_active(&left)?;
         tell.seen_in(took, format!("node {id} is a member again: {} keys", left.len()));
     }
     Ok(())
@@ -195,7 +195,7 @@ fn reboot(cluster: &mut Cluster, tell: &mut Tell, ids: &[u8]) -> Result<()> {
         cluster.agent(id).start()?;
     }
     tell.done(format!("booted node {} again", list(ids)));
-    let (took, _) = cluster.released(&ALL)?;
+    let (took, _) = cluster.wait_active(&ALL)?;
     tell.figure("boot to member", took);
     tell.seen_in(took, "all five are members again, 5 keys");
     Ok(())

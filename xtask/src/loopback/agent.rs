@@ -89,7 +89,7 @@ impl Agent {
 
     /// Stops agent and workload. Returns when none of their threads is running any more, with the time of the signals.
     pub fn stop(&self) -> Result<Instant> {
-        let pids: Vec<u32> = std::iter::once(self.pid()?).chain(self.payload()?).collect();
+        let pids: Vec<u32> = std::iter::once(self.pid()?).chain(self.workload()?).collect();
         let stopped = Instant::now();
         for &pid in &pids {
             signal(pid, Signal::STOP)?;
@@ -105,8 +105,8 @@ impl Agent {
     }
 
     /// Resumes the workload, if there is one.
-    pub fn resume_payload(&self) -> Result<()> {
-        self.payload()?.map_or(Ok(()), |pid| signal(pid, Signal::CONT))
+    pub fn resume_workload(&self) -> Result<()> {
+        self.workload()?.map_or(Ok(()), |pid| signal(pid, Signal::CONT))
     }
 
     /// Resumes the agent.
@@ -128,7 +128,7 @@ impl Agent {
         self.child.as_ref().map(Child::id).with_context(|| format!("node {} is off", self.id))
     }
 
-    fn payload(&self) -> Result<Option<u32>> {
+    fn workload(&self) -> Result<Option<u32>> {
         let parent = self.pid()?;
         for entry in fs::read_dir("/proc")? {
             let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };

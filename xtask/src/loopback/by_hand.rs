@@ -24,14 +24,14 @@ struct Fence {
     node: u8,
     incarnation: u32,
     why: String,
-    ordered_on: Option<u8>,
+    requested_on: Option<u8>,
     took_ms: Option<u64>,
 }
 
 #[test]
 fn an_operator_fences_one_node_and_two_leave() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: true, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: true, patience: PATIENCE };
     let mut cluster = Cluster::prepare(5, &options).unwrap();
     if let Err(error) = run(&mut cluster, &binary) {
         panic!("{error:#}\n{}", cluster.log_tails());
@@ -43,8 +43,8 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
     for id in ALL {
         cluster.agent(id).start()?;
     }
-    let (_, view) = cluster.released(&ALL)?;
-    let coordinator = view.coordinator.expect("a released view has a coordinator");
+    let (_, view) = cluster.wait_active(&ALL)?;
+    let coordinator = view.coordinator.expect("an active view has a coordinator");
     let others: Vec<u8> = ALL.into_iter().filter(|id| *id != coordinator).collect();
     let (by, victim, leaver) = (others[0], others[1], others[2]);
 
@@ -58,18 +58,18 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(!output.status.success() && said.contains(why), "{words:?}: {said}");
     }
-    ensure!(cluster.is_released(&ALL)?.is_some(), "a refused request evicted a node");
+    ensure!(cluster.is_active(&ALL)?.is_some(), "a refused request evicted a node");
 
     let incarnation = cluster.status(victim)?.incarnation;
     one_of_three_at_once(cluster, by, victim, leaver)?;
     cluster.self_fenced(victim)?;
     let rest: Vec<u8> = ALL.into_iter().filter(|id| *id != victim).collect();
-    cluster.released(&rest)?;
+    cluster.wait_active(&rest)?;
     let last = last_fence(cluster, by)?;
     ensure!((last.node, last.incarnation, last.why.as_str()) == (victim, incarnation, "ordered"), "{}", last.why);
-    ensure!(last.ordered_on == Some(by) && last.took_ms.is_some());
+    ensure!(last.requested_on == Some(by) && last.took_ms.is_some());
     cluster.agent(victim).start()?;
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
 
     // First a member leaves, then the coordinator, which may hold the reservation. No node may be reset, and their keys
     // must be removed.
@@ -79,7 +79,7 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
     ensure!(last_fence(cluster, by)?.why == "left");
     cluster.agent(leaver).start()?;
     cluster.agent(coordinator).start()?;
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
     Ok(())
 }
 
@@ -100,7 +100,7 @@ fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) ->
         })
         .collect::<Result<_>>()?;
     agent.resume()?;
-    agent.resume_payload()?;
+    agent.resume_workload()?;
     for (number, mut stream) in streams.into_iter().enumerate() {
         let mut said = String::new();
         stream.read_to_string(&mut said)?;
@@ -119,7 +119,7 @@ fn leaves(cluster: &mut Cluster, binary: &Path, leaver: u8, rest: &[u8]) -> Resu
     let ended = crate::wait::until("the agent to exit after leaving", PATIENCE, || cluster.agent(leaver).ended())?;
     ensure!(ended.success(), "the agent that left exited with {ended}");
     let at_end = cluster.data[0].writes(leaver)?;
-    cluster.released(rest)?;
+    cluster.wait_active(rest)?;
     let registrations = cluster.data[0].registrations()?;
     ensure!(!registrations.nodes().contains(&leaver), "the key of the node that left is still registered");
     ensure!(

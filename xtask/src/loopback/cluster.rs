@@ -44,7 +44,7 @@ const TAIL_LINES: usize = 12;
 pub struct Options<'a> {
     pub binary: &'a Path,
     /// Start workloads behind open gates.
-    pub payload: bool,
+    pub workload: bool,
     /// The timeout of each condition. It does not affect the measured times.
     pub patience: Duration,
 }
@@ -135,8 +135,8 @@ impl Cluster {
                 "--die-with-parent",
             ];
             let mut words: Vec<String> = words.map(String::from).into();
-            if !options.payload {
-                words.push("--no-payload".into());
+            if !options.workload {
+                words.push("--no-workload".into());
             }
             agents.push(Agent::new(id, options.binary, words, socket, files.join(format!("node{id}.log"))));
         }
@@ -249,25 +249,25 @@ impl Cluster {
         self.net.heal();
     }
 
-    /// Waits until exactly these nodes report the same released view with open gates, and exactly their keys are on
+    /// Waits until exactly these nodes report the same active view with open gates, and exactly their keys are on
     /// every data disk (none with watchdog fencing). Returns the time it took, and the view.
-    pub fn released(&mut self, members: &[u8]) -> Result<(Duration, View)> {
+    pub fn wait_active(&mut self, members: &[u8]) -> Result<(Duration, View)> {
         let started = Instant::now();
-        let what = format!("a released view of nodes {}", list(members));
+        let what = format!("an active view of nodes {}", list(members));
         let view = self.wait_for(&what, |cluster| {
             members.iter().try_for_each(|&id| cluster.agent(id).check_on())?;
-            cluster.is_released(members)
+            cluster.is_active(members)
         })?;
         Ok((started.elapsed(), view))
     }
 
-    /// The view, if all conditions of [`Cluster::released`] hold now.
-    pub fn is_released(&self, members: &[u8]) -> Result<Option<View>> {
+    /// The view, if all conditions of [`Cluster::wait_active`] hold now.
+    pub fn is_active(&self, members: &[u8]) -> Result<Option<View>> {
         let mut agreed: Option<View> = None;
         for &id in members {
             let Some(view) = self.view(id)? else { return Ok(None) };
             let same = agreed.as_ref().is_none_or(|agreed| agreed.id == view.id);
-            if !same || !view.is_released() || view.ids() != members {
+            if !same || !view.is_active() || view.ids() != members {
                 return Ok(None);
             }
             agreed = Some(view);

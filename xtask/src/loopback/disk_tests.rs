@@ -26,14 +26,14 @@ struct Disk {
     usable: bool,
 }
 
-/// Runs a test on three nodes of configs/two-data-disks.toml in one released view. The fence timeout is shorter than
+/// Runs a test on three nodes of configs/two-data-disks.toml in one active view. The fence timeout is shorter than
 /// the default, because the tests wait for it.
 fn with_two_disks(story: impl FnOnce(&mut Cluster, Roles) -> Result<()>) {
     let binary = build::local().unwrap();
     let mut config = Config::for_lab("two-data-disks").unwrap().cluster().unwrap();
     config.timing.io_timeout_ms = 1000;
     config.timing.fence_timeout_ms = 2000;
-    let options = Options { binary: &binary, payload: true, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: true, patience: PATIENCE };
     let mut cluster = Cluster::of(&config, &options).unwrap();
     let done = together(&mut cluster).and_then(|roles| story(&mut cluster, roles));
     if let Err(error) = done {
@@ -73,8 +73,8 @@ fn together(cluster: &mut Cluster) -> Result<Roles> {
     for id in ALL {
         cluster.agent(id).start()?;
     }
-    let (_, view) = cluster.released(&ALL)?;
-    let coordinator = view.coordinator.context("a released view has a coordinator")?;
+    let (_, view) = cluster.wait_active(&ALL)?;
+    let coordinator = view.coordinator.context("an active view has a coordinator")?;
     let mut others = ALL.into_iter().filter(|id| *id != coordinator);
     let (member, victim) = (others.next().context("three nodes")?, others.next().context("three nodes")?);
     let mut incarnations = [0; 3];
@@ -107,12 +107,12 @@ fn says(cluster: &mut Cluster, id: u8, mark: usize, what: &str) -> Result<()> {
 }
 
 #[test]
-fn a_victim_is_fenced_on_both_disks_in_order_before_the_release() {
+fn a_victim_is_fenced_on_both_disks_in_order_before_the_activation() {
     with_two_disks(|cluster, roles| {
         assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (ALL.to_vec(), ALL.to_vec()));
         let mark = cluster.agent(roles.coordinator).log_text().len();
         cluster.agent(roles.victim).kill()?;
-        cluster.released(&roles.survivors())?;
+        cluster.wait_active(&roles.survivors())?;
         let said = cluster.agent(roles.coordinator).log_text().split_off(mark);
         let steps =
             ["from data disk data1/disk", "from data disk data2/disk", "Verified keys and reservation", " is active: "];
@@ -135,13 +135,13 @@ fn without_the_first_disk_no_node_is_fenced_on_the_second() {
         for id in roles.survivors() {
             cluster.mend_path(id, 0)?;
         }
-        cluster.released(&roles.survivors())?;
+        cluster.wait_active(&roles.survivors())?;
         roles.live_on(cluster)
     });
 }
 
 #[test]
-fn without_the_second_disk_no_view_is_released() {
+fn without_the_second_disk_no_view_is_active() {
     with_two_disks(|cluster, roles| {
         let mark = cluster.agent(roles.coordinator).log_text().len();
         for id in roles.survivors() {
@@ -155,7 +155,7 @@ fn without_the_second_disk_no_view_is_released() {
         for id in roles.survivors() {
             cluster.mend_path(id, 1)?;
         }
-        cluster.released(&roles.survivors())?;
+        cluster.wait_active(&roles.survivors())?;
         roles.live_on(cluster)
     });
 }
@@ -166,12 +166,12 @@ fn a_member_without_its_second_disk_stays_a_member() {
         cluster.cut_path(roles.member, 1)?;
         second_is_usable(cluster, roles.member, false)?;
         cluster.agent(roles.victim).kill()?;
-        cluster.released(&roles.survivors())?;
+        cluster.wait_active(&roles.survivors())?;
         roles.live_on(cluster)?;
         cluster.mend_path(roles.member, 1)?;
         second_is_usable(cluster, roles.member, true)?;
         cluster.agent(roles.victim).start()?;
-        cluster.released(&ALL)?;
+        cluster.wait_active(&ALL)?;
         roles.live_on(cluster)
     });
 }
@@ -183,7 +183,7 @@ fn a_coordinator_without_its_second_disk_delegates_the_fence() {
         cluster.cut_path(roles.coordinator, 1)?;
         second_is_usable(cluster, roles.coordinator, false)?;
         cluster.agent(roles.victim).kill()?;
-        let (_, view) = cluster.released(&roles.survivors())?;
+        let (_, view) = cluster.wait_active(&roles.survivors())?;
         assert_eq!(view.coordinator, Some(roles.member));
         assert!(cluster.agent(roles.coordinator).log_text()[mark..].contains(CANNOT_FENCE));
         roles.live_on(cluster)?;

@@ -1,5 +1,5 @@
 //! A split of the network into parts that all reach the disks, and its required outcome: one part survives intact, all
-//! other nodes are evicted and reset, and no view with other members was released anywhere.
+//! other nodes are evicted and reset, and no view with other members was activated anywhere.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use super::status::View;
 /// A split in progress.
 pub struct Split {
     parts: Vec<Vec<u8>>,
-    /// The released view before the split.
+    /// The active view before the split.
     before: View,
     since: Instant,
     /// For each node, the length of its log and its incarnation at the start of the split.
@@ -25,18 +25,18 @@ pub struct Outcome {
     pub winners: Vec<u8>,
     pub losers: Vec<u8>,
     pub view: View,
-    /// The time from the split to the released view of the winners, with the losers' keys removed.
+    /// The time from the split to the active view of the winners, with the losers' keys removed.
     pub took: Duration,
     evidence: Vec<Evidence>,
 }
 
 impl Split {
-    /// Cuts all links between nodes of different parts. The parts together must be all nodes, in one released view.
+    /// Cuts all links between nodes of different parts. The parts together must be all nodes, in one active view.
     pub fn begin(cluster: &mut Cluster, parts: &[Vec<u8>]) -> Result<Split> {
         let ids = cluster.ids();
         let marks = ids.iter().map(|&id| cluster.agent(id).log_text().len()).collect();
         let incarnations = ids.iter().map(|&id| Ok(cluster.status(id)?.incarnation)).collect::<Result<_>>()?;
-        let before = cluster.is_released(&ids)?.context("the nodes are no longer in one released view")?;
+        let before = cluster.is_active(&ids)?.context("the nodes are no longer in one active view")?;
         let since = Instant::now();
         parts.iter().for_each(|part| cluster.split(part));
         Ok(Split { parts: parts.to_vec(), before, since, marks, incarnations })
@@ -52,11 +52,11 @@ impl Split {
         self.incarnations[usize::from(id) - 1]
     }
 
-    /// Waits for the released view of one part.
+    /// Waits for the active view of one part.
     pub fn outcome(&self, cluster: &mut Cluster) -> Result<Outcome> {
-        let (index, view) = cluster.wait_for("one partition to release a view", |cluster| {
+        let (index, view) = cluster.wait_for("one partition to activate a view", |cluster| {
             for (index, part) in self.parts.iter().enumerate() {
-                if let Some(view) = cluster.is_released(part)? {
+                if let Some(view) = cluster.is_active(part)? {
                     return Ok(Some((index, view)));
                 }
             }
@@ -84,7 +84,7 @@ impl Split {
         Ok(())
     }
 
-    /// Checks that every log line about a released view since the split names only winners. Each release is in some
+    /// Checks that every log line about an active view since the split names only winners. Each activation is in some
     /// log, so none can be missed. A node that boots finds the view before the split in its own slot and logs it again;
     /// that line is ignored. Returns the number of lines.
     pub fn one_side_only(&self, cluster: &mut Cluster, outcome: &Outcome) -> Result<usize> {
@@ -92,14 +92,17 @@ impl Split {
         let mut lines = 0;
         for id in cluster.ids() {
             let text = cluster.agent(id).log_text().split_off(self.marks[usize::from(id) - 1]);
-            let released = text.lines().filter_map(released_view);
-            for (_, members) in released.filter(|(view, _)| view.parse() != Ok(self.before.number)) {
+            let active = text.lines().filter_map(active_view);
+            for (_, members) in active.filter(|(view, _)| view.parse() != Ok(self.before.number)) {
                 let stranger = members.iter().find(|name| winners.iter().all(|winner| winner != *name));
-                ensure!(stranger.is_none(), "TWO SIDES: node {id} saw a view of {members:?} released during the split");
+                ensure!(
+                    stranger.is_none(),
+                    "TWO SIDES: node {id} saw a view of {members:?} activated during the split"
+                );
                 lines += 1;
             }
         }
-        ensure!(lines >= winners.len(), "only {lines} log lines mention the released view");
+        ensure!(lines >= winners.len(), "only {lines} log lines mention the active view");
         Ok(lines)
     }
 
@@ -120,18 +123,18 @@ impl Outcome {
         self.losers.iter().try_for_each(|&id| cluster.self_fenced(id).map(drop))
     }
 
-    /// Checks that no evicted incarnation wrote after the release. Returns the number of the last write of each.
+    /// Checks that no evicted incarnation wrote after the activation. Returns the number of the last write of each.
     pub fn last_writes(&self, cluster: &Cluster) -> Result<Vec<(u8, u64)>> {
         self.evidence.iter().map(|evidence| Ok((evidence.node, evidence.check(cluster)?))).collect()
     }
 
     pub fn coordinator(&self) -> Result<u8> {
-        self.view.coordinator.context("the released view has no coordinator")
+        self.view.coordinator.context("the active view has no coordinator")
     }
 }
 
-/// The number and the members in a log line about a released view.
-fn released_view(line: &str) -> Option<(&str, Vec<&str>)> {
+/// The number and the members in a log line about an active view.
+fn active_view(line: &str) -> Option<(&str, Vec<&str>)> {
     let (before, members) = line.split_once(" is active: ")?;
     let (_, view) = before.rsplit_once("View ")?;
     Some((view, members.trim_end_matches('.').split(", ").collect()))
@@ -139,12 +142,12 @@ fn released_view(line: &str) -> Option<(&str, Vec<&str>)> {
 
 #[cfg(test)]
 mod tests {
-    use super::released_view;
+    use super::active_view;
 
     #[test]
-    fn a_released_view_is_parsed_from_its_line() {
+    fn an_active_view_is_parsed_from_its_line() {
         let line = "[  12.345] quorate: View 7 is active: my-vm1, my-vm12.";
-        assert_eq!(released_view(line), Some(("7", vec!["my-vm1", "my-vm12"])));
-        assert_eq!(released_view("[  12.345] quorate: View 7 is committed: my-vm1."), None);
+        assert_eq!(active_view(line), Some(("7", vec!["my-vm1", "my-vm12"])));
+        assert_eq!(active_view("[  12.345] quorate: View 7 is committed: my-vm1."), None);
     }
 }

@@ -59,8 +59,8 @@ impl View {
         self.members.iter().map(|member| member.id).collect()
     }
 
-    pub fn is_released(&self) -> bool {
-        self.phase == "released"
+    pub fn is_active(&self) -> bool {
+        self.phase == "active"
     }
 }
 

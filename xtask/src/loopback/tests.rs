@@ -15,7 +15,7 @@ const ALL: [u8; 3] = [1, 2, 3];
 #[test]
 fn a_paused_holder_is_evicted_resets_and_rejoins() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: true, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: true, patience: PATIENCE };
     let mut cluster = Cluster::prepare(3, &options).unwrap();
     if let Err(error) = run(&mut cluster) {
         panic!("{error:#}\n{}", cluster.log_tails());
@@ -27,8 +27,8 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     for id in ALL {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ALL)?;
-    let holder = cluster.data[0].registrations()?.holder().expect("a released view has a reservation");
+    cluster.wait_active(&ALL)?;
+    let holder = cluster.data[0].registrations()?.holder().expect("an active view has a reservation");
     let incarnation = cluster.status(holder)?.incarnation;
     cluster.wait_for("the reservation holder to write", |cluster| {
         Ok((cluster.data[0].writes(holder)?.counter(incarnation) > 0).then_some(()))
@@ -36,21 +36,21 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
     let survivors: Vec<u8> = ALL.into_iter().filter(|id| *id != holder).collect();
 
     cluster.pause(holder)?;
-    cluster.released(&survivors)?;
-    let at_release = cluster.data[0].writes(holder)?;
+    cluster.wait_active(&survivors)?;
+    let at_activation = cluster.data[0].writes(holder)?;
     let log_before = cluster.agent(holder).log_text().len();
-    cluster.agent(holder).resume_payload()?;
+    cluster.agent(holder).resume_workload()?;
     cluster.wait_for("a write by the evicted workload to be refused", |cluster| {
         let refused = cluster.agent(holder).log_text()[log_before..].contains("reservation conflict (EBADE)");
         Ok(refused.then_some(()))
     })?;
     cluster.agent(holder).resume()?;
     cluster.self_fenced(holder)?;
-    assert_eq!(cluster.data[0].writes(holder)?, at_release, "the evicted incarnation wrote after the release");
+    assert_eq!(cluster.data[0].writes(holder)?, at_activation, "the evicted incarnation wrote after the activation");
 
     let used = memory_used(cluster, &survivors)?;
     cluster.agent(holder).start()?;
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
     assert!(cluster.status(holder)?.incarnation > incarnation, "the node rejoined with the same incarnation");
     // The eviction and return of a node must not leave permanent allocations on the others.
     let later = memory_used(cluster, &survivors)?;
@@ -66,7 +66,7 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
 #[test]
 fn a_holder_is_fenced_on_every_platform() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
     for personality in Personality::ALL {
         let mut cluster = Cluster::prepare_on(personality, 3, &options).unwrap();
         if let Err(error) = loses_its_holder(&mut cluster) {
@@ -80,23 +80,23 @@ fn loses_its_holder(cluster: &mut Cluster) -> anyhow::Result<()> {
     for id in ALL {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ALL)?;
-    let holder = cluster.data[0].registrations()?.holder().expect("a released view has a reservation");
+    cluster.wait_active(&ALL)?;
+    let holder = cluster.data[0].registrations()?.holder().expect("an active view has a reservation");
     let survivors: Vec<u8> = ALL.into_iter().filter(|id| *id != holder).collect();
     cluster.pause(holder)?;
-    cluster.released(&survivors)?;
+    cluster.wait_active(&survivors)?;
     cluster.agent(holder).resume()?;
     cluster.self_fenced(holder)?;
     cluster.agent(holder).start()?;
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
     Ok(())
 }
 
-/// Every cluster in configs/ with real agents: all nodes get into one released view with all votes.
+/// Every cluster in configs/ with real agents: all nodes get into one active view with all votes.
 #[test]
 fn every_example_cluster_comes_up() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
     let mut names: Vec<String> = std::fs::read_dir(paths::workspace().join("configs"))
         .unwrap()
         .filter_map(|entry| entry.unwrap().path().file_stem()?.to_str().map(String::from))
@@ -118,7 +118,7 @@ fn every_example_cluster_comes_up() {
 #[test]
 fn every_imported_cluster_comes_up() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
     for name in ["walkthrough", "two-node", "gfs2", "sixteen"] {
         let path = paths::workspace().join(format!("tests/golden/import-{name}.toml"));
         let written = std::fs::read_to_string(path).unwrap();
@@ -152,10 +152,10 @@ fn comes_up(cluster: &mut Cluster, config: &quorate::config::Cluster) -> anyhow:
     for &id in &ids {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ids)?;
+    cluster.wait_active(&ids)?;
     let (expected, quorum) = (config.expected_votes(), config.quorum());
     for id in ids {
-        // A released view may still wait for the quorum disk, whose votes it did not need.
+        // An active view may still wait for the quorum disk, whose votes it did not need.
         cluster.wait_for("all votes", |cluster| {
             let status = cluster.status(id)?;
             assert_eq!((status.expected_votes, status.quorum), (expected, quorum), "node {id}");
@@ -169,7 +169,7 @@ fn comes_up(cluster: &mut Cluster, config: &quorate::config::Cluster) -> anyhow:
 #[test]
 fn sixteen_nodes_shrink_to_two_and_recover() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
     let config = Config::for_lab("sixteen-node").unwrap().cluster().unwrap();
     let mut cluster = Cluster::of(&config, &options).unwrap();
     if let Err(error) = falls_and_comes_back(&mut cluster) {
@@ -183,8 +183,8 @@ fn falls_and_comes_back(cluster: &mut Cluster) -> anyhow::Result<()> {
     for &id in &all {
         cluster.agent(id).start()?;
     }
-    let (_, view) = cluster.released(&all)?;
-    let coordinator = view.coordinator.expect("a released view has a coordinator");
+    let (_, view) = cluster.wait_active(&all)?;
+    let coordinator = view.coordinator.expect("an active view has a coordinator");
     let mut left = all.clone();
     left.retain(|id| *id != coordinator);
     let (mut dying, mut dead) = (vec![coordinator], Vec::new());
@@ -194,12 +194,12 @@ fn falls_and_comes_back(cluster: &mut Cluster) -> anyhow::Result<()> {
             cluster.agent(id).kill()?;
             dead.push(id);
         }
-        cluster.released(&left)?;
+        cluster.wait_active(&left)?;
     }
     for &id in &dead {
         cluster.agent(id).start()?;
     }
-    cluster.released(&all)?;
+    cluster.wait_active(&all)?;
     Ok(())
 }
 
@@ -208,7 +208,7 @@ fn falls_and_comes_back(cluster: &mut Cluster) -> anyhow::Result<()> {
 #[test]
 fn one_lun_can_hold_data_and_quorum_disk() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, payload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
     let config = Config::for_lab("same-lun").unwrap().cluster().unwrap();
     assert!(config.shares_lun());
     let mut cluster = Cluster::of(&config, &options).unwrap();
@@ -223,25 +223,25 @@ fn shares_one_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
     for id in ALL {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
     cluster.agent(3).kill()?;
-    cluster.released(&[1, 2])?;
+    cluster.wait_active(&[1, 2])?;
     let told = cluster.agent(3).log_text().matches(REFUSED).count();
     cluster.agent(3).start()?;
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
     assert!(cluster.agent(3).log_text().matches(REFUSED).count() > told, "the slot write was not refused");
 
     for id in [2, 3] {
         cluster.agent(id).kill()?;
     }
-    cluster.released(&[1])?;
+    cluster.wait_active(&[1])?;
     cluster.agent(1).kill()?;
     for id in [2, 3] {
         cluster.agent(id).start()?;
     }
-    cluster.released(&[2, 3])?;
+    cluster.wait_active(&[2, 3])?;
     cluster.agent(1).start()?;
-    cluster.released(&ALL)?;
+    cluster.wait_active(&ALL)?;
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::Run;
-use super::steps::{RELEASED_WITHIN, RESETS};
+use super::steps::{ACTIVE_WITHIN, RESETS};
 use super::story::Story;
 use super::watch::{Marks, Members, Watch, plain};
 use crate::board::Board;
@@ -23,7 +23,7 @@ const BOARD: &str = "debian";
 /// Without a quorum disk, two of three nodes are a quorum and one is not.
 const CONFIG: &str = "three-node-no-qdisk";
 /// Complete systems that boot on two busy cores may be silent for a second.
-const FORGIVE_MS: u32 = 2200;
+const MAX_PAUSE_MS: u32 = 2200;
 /// Sufficient for three journals.
 const DATA_BYTES: u64 = 256 << 20;
 /// Logged by an agent that knows its identity.
@@ -31,7 +31,7 @@ const AWAKE: &str = "quorate: this is node ";
 /// Logged by the agent when the system leaves the initramfs.
 const MOVED: &str = "switched to the real root";
 /// A repeated message of the gate's systemd unit.
-const WAITS: &str = "quorate wait: not released yet";
+const WAITS: &str = "quorate wait: not active yet";
 /// Logged by an agent that has left with the others' consent.
 const LEFT: &str = "this node left the cluster";
 /// The timeout for a recovery of the file system under emulation.
@@ -42,7 +42,7 @@ const TOLD: usize = 3;
 /// Installs Debian, boots it, and injects faults.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let tool = if run.dracut { Tool::Dracut } else { Tool::InitramfsTools };
-    let (config, given_up) = Config::load(CONFIG)?.with_max_pause(FORGIVE_MS).suited_to(run.target);
+    let (config, given_up) = Config::load(CONFIG)?.with_max_pause(MAX_PAUSE_MS).suited_to(run.target);
     given_up.iter().for_each(|what| println!("with {what}"));
     let cluster = config.cluster()?;
     let table = format!("{}:storage", cluster.name);
@@ -102,7 +102,7 @@ fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     told.iter().for_each(|line| story.saw(line));
     let (status, _) = node.shell(&format!("findmnt {MOUNT_POINT}"), ANSWER_WITHIN)?;
     ensure!(status != 0, "{MOUNT_POINT} is mounted without quorum");
-    let units = "quorate.service quorate-released.service lab-served.service";
+    let units = "quorate.service quorate-active.service lab-served.service";
     let (_, states) = node.shell(&format!("systemctl is-active {units}"), ANSWER_WITHIN)?;
     story.saw(format_args!("{units}: {}", states.replace('\n', " ")));
     ensure!(states.split_whitespace().eq(["active", "activating", "inactive"]), "the units are {states}");
@@ -137,7 +137,7 @@ fn joins(story: &mut Story, watch: &Watch<'_>, id: u8, all: &[u8]) -> Result<()>
     story.figure(format_args!("boots in {took:.1} s"));
     let members = watch.together(all)?;
     watch.keys_of(&members)?;
-    story.saw(format_args!("one released view with open gates: {members:?} (node: incarnation)"));
+    story.saw(format_args!("one active view with open gates: {members:?} (node: incarnation)"));
     serves(story, watch, id, &marks, 1)
 }
 
@@ -165,9 +165,9 @@ fn pause(story: &mut Story, watch: &Watch<'_>, id: u8) -> Result<u32> {
     watch.lab.node(id)?.pause()?;
     story.did(format_args!("paused node {id}"));
     let left = watch.but(&[id]);
-    let (took, line) = watch.released(&left, &marks, since, RELEASED_WITHIN)?;
-    story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
-    story.figure(format_args!("released after {} ms", took.as_millis()));
+    let (took, line) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
+    story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
+    story.figure(format_args!("activated after {} ms", took.as_millis()));
     let members: Members =
         before.iter().filter(|(node, _)| **node != id).map(|(id, incarnation)| (*id, *incarnation)).collect();
     watch.keys_of(&members)?;
@@ -209,8 +209,8 @@ fn reboot(story: &mut Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     story.did(format_args!("ran `systemctl reboot` on node {id}"));
     let left = watch.heard(id, LEFT, &marks, RECOVERED_WITHIN)?;
     story.saw(format_args!("after {:.1} s: {left}", since.elapsed().as_secs_f32()));
-    let (took, line) = watch.released(&watch.but(&[id]), &marks, since, RECOVERED_WITHIN)?;
-    story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
+    let (took, line) = watch.wait_active(&watch.but(&[id]), &marks, since, RECOVERED_WITHIN)?;
+    story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
     let report = watch.lab.node(1)?.report("fences", ANSWER_WITHIN)?;
     let last = report["fences"].as_array().and_then(|fences| fences.last()).context("the report lists no fence")?;
     ensure!(last["node"] == id && last["why"] == "left", "node {id} should have left: {report}");

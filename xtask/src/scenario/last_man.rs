@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use super::steps::RELEASED_WITHIN;
+use super::steps::ACTIVE_WITHIN;
 use super::story::Story;
 use super::watch::Watch;
 
@@ -18,9 +18,9 @@ pub fn fall(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         let (marks, since) = (watch.marks(), Instant::now());
         watch.lab.node(node)?.kill();
         story.did(format_args!("switched off node {node}"));
-        let (after, line) = watch.released(&left, &marks, since, RELEASED_WITHIN)?;
+        let (after, line) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
         took.push(after.as_millis());
-        story.saw(format_args!("released after {} ms; {line}", after.as_millis()));
+        story.saw(format_args!("activated after {} ms; {line}", after.as_millis()));
         let members = watch.together(&left)?;
         ensure!(
             members.iter().all(|(id, incarnation)| before[id] == *incarnation),
@@ -40,7 +40,7 @@ pub fn fall(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     ensure!(status.quorate && status.gate_open.is_some(), "the last node has lost its quorum or its gate: {status:?}");
     ensure!(watch.holder()? == last, "the last node does not hold the reservation");
     story.saw(format_args!("node {last} is alone, has quorum with {} votes, and writes", status.total_votes));
-    story.figure(format_args!("released after {took:?} ms"));
+    story.figure(format_args!("activated after {took:?} ms"));
     Ok(())
 }
 

@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use quorate::config::Payload;
+use quorate::config::Workload;
 
 use super::Run;
-use super::steps::{BOOTS, RELEASED_WITHIN};
+use super::steps::{ACTIVE_WITHIN, BOOTS};
 use super::story::Story;
 use super::watch::Watch;
 use crate::config::Config;
@@ -28,8 +28,8 @@ exec sleep inf
 
 /// Runs three nodes. In every second round the coordinator is switched off as soon as the victim's key is gone.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let workload = Payload::Program("/workload".try_into()?);
-    let (config, _) = Config::for_lab("five-node")?.first_nodes(3).with_payload(workload).suited_to(run.target);
+    let workload = Workload::Program("/workload".try_into()?);
+    let (config, _) = Config::for_lab("five-node")?.first_nodes(3).with_workload(workload).suited_to(run.target);
     let extras =
         Extras::default().with_program("bin/busybox", "/bin/busybox".as_ref()).with_script("workload", WORKLOAD);
     let cluster = config.cluster()?;
@@ -56,18 +56,14 @@ fn round(story: &mut Story, watch: &Watch<'_>, coordinator_dies: bool) -> Result
 
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(VICTIM)?.freeze()?;
-    wait::until(
-        "the victim's key to go",
-        RELEASED_WITHIN,
-        || Ok((!watch.keys()?.contains_key(&VICTIM)).then_some(())),
-    )?;
+    wait::until("the victim's key to go", ACTIVE_WITHIN, || Ok((!watch.keys()?.contains_key(&VICTIM)).then_some(())))?;
     let key_ms = since.elapsed().as_millis();
     if let Some(dead) = dead {
         watch.lab.node(dead)?.kill();
         story.did(format_args!("switched off node {dead}"));
     }
     let left = watch.but(&[VICTIM, dead.unwrap_or(VICTIM)]);
-    let (took, _) = watch.released(&left, &marks, since, RELEASED_WITHIN)?;
+    let (took, _) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
     disk.write(&ones)?;
     // Without its network the victim cannot join again, and write as a member, before the region is read.
     watch.lab.partition(&[&watch.but(&[VICTIM])]);
@@ -75,8 +71,9 @@ fn round(story: &mut Story, watch: &Watch<'_>, coordinator_dies: bool) -> Result
     watch.heard(VICTIM, BOOTS, &marks, BOOT_WITHIN)?;
     let late = zeros()?;
     watch.lab.heal();
-    story.figure(format_args!("key gone after {key_ms} ms, released after {} ms, {late} late bytes", took.as_millis()));
-    ensure!(late == 0, "LATE WRITE: {late} bytes of the victim landed after the release");
+    story
+        .figure(format_args!("key gone after {key_ms} ms, activated after {} ms, {late} late bytes", took.as_millis()));
+    ensure!(late == 0, "LATE WRITE: {late} bytes of the victim landed after the activation");
     watch.check_no_reset_except(&[VICTIM], &marks)?;
     dead.map_or(Ok(()), |dead| watch.lab.node(dead)?.boot())
 }

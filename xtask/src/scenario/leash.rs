@@ -14,7 +14,7 @@ use crate::lab::{ANSWER_WITHIN, BOOT_WITHIN, Which};
 use crate::relay::Path;
 
 /// The lease, and the time to detect the loss of a node.
-const RELEASED_WITHIN: Duration = Duration::from_secs(60);
+const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 /// The last message of a kernel whose softdog was not fed. A hardware watchdog resets the machine without any message.
 const SOFTDOG_FIRES: &str = "softdog: Initiating system reboot";
 
@@ -31,10 +31,10 @@ fn leaves(story: &mut Story, watch: &Watch<'_>, node: u8) -> Result<()> {
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(node)?.command("leave\nyes", ANSWER_WITHIN)?;
     story.did(format_args!("typed `leave` on node {node}"));
-    watch.heard(node, "this node left the cluster", &marks, RELEASED_WITHIN)?;
+    watch.heard(node, "this node left the cluster", &marks, ACTIVE_WITHIN)?;
     story.saw(format_args!("it left after {} ms", since.elapsed().as_millis()));
-    let (took, line) = watch.released(&watch.but(&[node]), &marks, since, RELEASED_WITHIN)?;
-    story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
+    let (took, line) = watch.wait_active(&watch.but(&[node]), &marks, since, ACTIVE_WITHIN)?;
+    story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
     watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
     let said = watch.said(node, &marks)?;
     ensure!(!said.contains(super::steps::RESETS), "the node fenced itself: {said}");
@@ -62,15 +62,15 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog, node: u8) 
     story.did(format_args!(
         "cut node {node} off from the others and from the quorum disk; it still writes to the data disk"
     ));
-    let (took, line) = watch.released(&left, &marks, since, RELEASED_WITHIN)?;
+    let (took, line) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
     // Read immediately, because any later write is a late one.
     let last = LastWrite::of(watch.lab.data_file(), node, before[&node])?;
-    story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
-    story.figure(format_args!("released after {} ms", took.as_millis()));
+    story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
+    story.figure(format_args!("activated after {} ms", took.as_millis()));
     let lease = watch.cluster.fencing.watchdog.context("the configuration fences by watchdog")?;
     ensure!(
         took > Duration::from_millis(lease.timeout_ms()),
-        "released before the watchdog could have fired: {took:?}"
+        "activated before the watchdog could have fired: {took:?}"
     );
     // QEMU's reset waits for commands in flight. If the watchdog had not fired, the agent would now read its eviction
     // on the qdisk.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::steps::RELEASED_WITHIN;
+use super::steps::ACTIVE_WITHIN;
 use super::story::Story;
 use super::watch::{Marks, Members, TOGETHER_WITHIN, Watch};
 use crate::lab::{ANSWER_WITHIN, Which};
@@ -51,7 +51,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>, rounds: u32) -> Result<()> {
             watch.lab.node(copy)?.console().type_line(line)?;
         }
         story.did("connected the copy to the others' network, and typed `reboot now` on its console");
-        let (took, line) = watch.released(&ids, &marks, Instant::now(), TOGETHER_WITHIN)?;
+        let (took, line) = watch.wait_active(&ids, &marks, Instant::now(), TOGETHER_WITHIN)?;
         story.saw(format_args!("after {} ms: {line}", took.as_millis()));
         watch.lab.node(copy)?.kill();
         watch.together(&watch.but(&[COPIED, copy]))?;
@@ -92,9 +92,9 @@ fn silence(story: &mut Story, watch: &Watch<'_>, ids: &[u8], before: &Members, d
     let members = watch.together(ids)?;
     let took = healed.elapsed();
     ensure!(members == *before, "a node was reset: {members:?}, before {before:?}");
-    ensure!(took < RELEASED_WITHIN, "took {took:?} to converge on one released view");
+    ensure!(took < ACTIVE_WITHIN, "took {took:?} to converge on one active view");
     watch.writing(&members)?;
-    story.figure(format_args!("0 resets; one released view {} ms later", took.as_millis()));
+    story.figure(format_args!("0 resets; one active view {} ms later", took.as_millis()));
     Ok(())
 }
 

@@ -225,9 +225,9 @@ fn begin(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (marks, since) = (watch.marks(), Instant::now());
     fenced.iter().try_for_each(|node| watch.lab.node(*node)?.boot())?;
     story.did(format_args!("switched on nodes {fenced:?}"));
-    let (took, line) = watch.released(fenced, &marks, since, BEGUN_WITHIN)?;
-    story.saw(format_args!("released {} ms after they were switched on; {line}", took.as_millis()));
-    story.figure(format_args!("released {} ms after they were switched on", took.as_millis()));
+    let (took, line) = watch.wait_active(fenced, &marks, since, BEGUN_WITHIN)?;
+    story.saw(format_args!("activated {} ms after they were switched on; {line}", took.as_millis()));
+    story.figure(format_args!("activated {} ms after they were switched on", took.as_millis()));
     let refused = fenced.iter().map(|node| let_in(story, watch, *node, &marks)).collect::<Result<Vec<_>>>()?;
     ensure!(refused.contains(&true), "no slot write was refused, although only a foreign key was registered");
     let members = watch.together(fenced)?;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use super::steps::{self, BOOTS, RELEASED_WITHIN};
+use super::steps::{self, ACTIVE_WITHIN, BOOTS};
 use super::story::Story;
 use super::watch::Watch;
 use super::writes::LastWrite;
@@ -23,9 +23,9 @@ pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.partition(&[few, many]);
     story.did(format_args!("split the network: {few:?} | {many:?}; all reach both disks"));
-    let winners = wait::until("one surviving side", RELEASED_WITHIN, || {
-        let released = watch.releases(&marks)?;
-        Ok([few, many].into_iter().find(|side| released.iter().any(|(_, names)| *names == watch.names(side))))
+    let winners = wait::until("one surviving side", ACTIVE_WITHIN, || {
+        let active = watch.activations(&marks)?;
+        Ok([few, many].into_iter().find(|side| active.iter().any(|(_, names)| *names == watch.names(side))))
     })?;
     let lost = watch.but(winners);
     let last = steps::evicted(story, watch, &lost, &before, &marks, since)?;
@@ -49,7 +49,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     );
     watch.keys_of(&survivors)?;
     watch.one_side(winners, &marks)?;
-    story.saw("no view without the survivors was released anywhere, and only their keys are registered");
+    story.saw("no view without the survivors was activated anywhere, and only their keys are registered");
     watch.lab.heal();
     story.did("restored the network");
     let members = watch.together(&ids)?;

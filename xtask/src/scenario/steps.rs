@@ -13,10 +13,10 @@ use crate::lab::{ANSWER_WITHIN, BOOT_WITHIN};
 use crate::size::RESIDENT_KIB_MAX;
 use crate::wait;
 
-/// The budget from a fault to the released view, under emulation.
-const RELEASED_WITHIN_BUDGET: Duration = Duration::from_secs(4);
-/// The timeout for the released view.
-pub const RELEASED_WITHIN: Duration = Duration::from_secs(60);
+/// The budget from a fault to the active view, under emulation.
+const ACTIVE_WITHIN_BUDGET: Duration = Duration::from_secs(4);
+/// The timeout for the active view.
+pub const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 /// The message that the agent writes to the kernel's log before it resets the machine.
 pub const RESETS: &str = "self-fence: ";
 /// The first message of the agent after every boot.
@@ -44,7 +44,7 @@ pub fn smoke(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 pub fn form(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let ids = watch.ids();
     let members = watch.together(&ids)?;
-    story.saw(format_args!("all gates are open in one released view: {members:?} (node: incarnation)"));
+    story.saw(format_args!("all gates are open in one active view: {members:?} (node: incarnation)"));
     for &id in &ids {
         words(watch, id)?;
     }
@@ -123,12 +123,12 @@ pub fn evicted(
     since: Instant,
 ) -> Result<Vec<LastWrite>> {
     let left = watch.but(gone);
-    let (took, line) = watch.released(&left, marks, since, RELEASED_WITHIN)?;
+    let (took, line) = watch.wait_active(&left, marks, since, ACTIVE_WITHIN)?;
     // Read immediately, because any later write is a late one.
     let file = watch.lab.data_file();
     let last = gone.iter().map(|id| LastWrite::of(file, *id, before[id])).collect::<Result<Vec<_>>>()?;
-    story.saw(format_args!("released {} ms after the fault; {line}", took.as_millis()));
-    story.figure(format_args!("released after {} ms", took.as_millis()));
+    story.saw(format_args!("activated {} ms after the fault; {line}", took.as_millis()));
+    story.figure(format_args!("activated after {} ms", took.as_millis()));
     let members: Members =
         before.iter().filter(|(id, _)| !gone.contains(id)).map(|(id, incarnation)| (*id, *incarnation)).collect();
     watch.keys_of(&members)?;
@@ -145,8 +145,8 @@ pub fn evicted(
     ));
     watch.writing(&members)?;
     story.saw("the workloads of all survivors keep writing");
-    let budget = RELEASED_WITHIN_BUDGET + watch.drain() + watch.lab.abort_within();
-    ensure!(took <= budget, "the view was released after {took:?}, which exceeds {budget:?}");
+    let budget = ACTIVE_WITHIN_BUDGET + watch.drain() + watch.lab.abort_within();
+    ensure!(took <= budget, "the view was activated after {took:?}, which exceeds {budget:?}");
     Ok(last)
 }
 

@@ -169,11 +169,11 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
-    /// Fails if a view without any member of this side was released since the marks.
+    /// Fails if a view without any member of this side was activated since the marks.
     pub fn one_side(&self, winners: &[u8], marks: &Marks) -> Result<()> {
-        for (node, names) in self.releases(marks)? {
+        for (node, names) in self.activations(marks)? {
             let winner = winners.iter().any(|id| names.split(", ").any(|name| name == self.names(&[*id])));
-            ensure!(winner, "TWO SIDES: node {node} reports a released view of {names}");
+            ensure!(winner, "TWO SIDES: node {node} reports an active view of {names}");
         }
         Ok(())
     }
@@ -188,10 +188,10 @@ impl<'a> Watch<'a> {
         Ok(Some(members.iter().filter_map(pair).collect()))
     }
 
-    /// Waits until exactly these nodes are in one released view, with all their votes and open gates.
+    /// Waits until exactly these nodes are in one active view, with all their votes and open gates.
     pub fn together(&self, ids: &[u8]) -> Result<Members> {
         let mut last = String::new();
-        let found = wait::until(&format!("a released view of nodes {ids:?}"), TOGETHER_WITHIN, || {
+        let found = wait::until(&format!("an active view of nodes {ids:?}"), TOGETHER_WITHIN, || {
             let mut views = Vec::new();
             for &id in ids {
                 let Ok(status) = self.status_within(id, GLANCE_WITHIN) else {
@@ -201,7 +201,7 @@ impl<'a> Watch<'a> {
                 let settled = status.nodes as usize == ids.len()
                     && status.total_votes == self.votes(ids.len())
                     && status.quorate
-                    && status.phase.as_deref() == Some("released")
+                    && status.phase.as_deref() == Some("active")
                     && status.gate_open.is_some();
                 if !settled {
                     last = format!("node {id}: {status:?}");
@@ -214,7 +214,7 @@ impl<'a> Watch<'a> {
                 last = format!("views differ: {views:?}");
                 return Ok(None);
             }
-            let members = self.members(ids[0])?.context("a released view has members")?;
+            let members = self.members(ids[0])?.context("an active view has members")?;
             Ok(members.keys().eq(ids.iter()).then_some(members))
         });
         found.with_context(|| last)
@@ -239,9 +239,15 @@ impl<'a> Watch<'a> {
         })
     }
 
-    /// Waits until one of these nodes reports a released view of exactly these members. Returns the time since `since`,
+    /// Waits until one of these nodes reports an active view of exactly these members. Returns the time since `since`,
     /// and the line.
-    pub fn released(&self, ids: &[u8], marks: &Marks, since: Instant, within: Duration) -> Result<(Duration, String)> {
+    pub fn wait_active(
+        &self,
+        ids: &[u8],
+        marks: &Marks,
+        since: Instant,
+        within: Duration,
+    ) -> Result<(Duration, String)> {
         let words = format!("is active: {}.", self.names(ids));
         wait::until(&format!("`{words}`"), within, || {
             for &id in ids {
@@ -254,8 +260,8 @@ impl<'a> Watch<'a> {
         })
     }
 
-    /// The members of every released view that was reported since the marks, with the reporting node.
-    pub fn releases(&self, marks: &Marks) -> Result<Vec<(u8, String)>> {
+    /// The members of every active view that was reported since the marks, with the reporting node.
+    pub fn activations(&self, marks: &Marks) -> Result<Vec<(u8, String)>> {
         let mut found = Vec::new();
         for id in self.ids() {
             for line in self.said(id, marks)?.lines() {

@@ -29,7 +29,7 @@ pub fn idle(cluster: &mut Cluster, time: Duration) -> Result<Idle> {
     for &id in &ids {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ids)?;
+    cluster.wait_active(&ids)?;
     // The first reply of each agent uses memory that later replies reuse.
     for &id in &ids {
         cluster.status(id)?;
@@ -56,26 +56,26 @@ pub fn idle(cluster: &mut Cluster, time: Duration) -> Result<Idle> {
     Ok(seen)
 }
 
-/// The times in milliseconds from a pause of the reservation holder to the released view of the others without its key.
+/// The times in milliseconds from a pause of the reservation holder to the active view of the others without its key.
 /// Between the measurements the evicted node is resumed, resets, and boots.
-pub fn releases(cluster: &mut Cluster, times: u32) -> Result<Vec<u128>> {
+pub fn activations(cluster: &mut Cluster, times: u32) -> Result<Vec<u128>> {
     let ids = cluster.ids();
     for &id in &ids {
         cluster.agent(id).start()?;
     }
-    cluster.released(&ids)?;
+    cluster.wait_active(&ids)?;
     let mut all = Vec::new();
     for _ in 0..times {
         let holder = cluster.data[0].registrations()?.holder().context("no node holds the reservation")?;
         let survivors: Vec<u8> = ids.iter().copied().filter(|id| *id != holder).collect();
         let paused = cluster.pause(holder)?;
-        cluster.released(&survivors)?;
+        cluster.wait_active(&survivors)?;
         all.push(paused.elapsed().as_millis());
-        cluster.agent(holder).resume_payload()?;
+        cluster.agent(holder).resume_workload()?;
         cluster.agent(holder).resume()?;
         cluster.self_fenced(holder)?;
         cluster.agent(holder).start()?;
-        cluster.released(&ids)?;
+        cluster.wait_active(&ids)?;
     }
     Ok(all)
 }

@@ -19,13 +19,13 @@ pub const BINARY_BYTES_MAX: u64 = 11 << 18;
 pub const RESIDENT_KIB_MAX: u64 = 4608;
 /// The CPU load of an idle node, in percent of a core.
 const CPU_PERCENT_MAX: f64 = 0.5;
-/// The time from a pause of the reservation holder to the released view without its key.
-const RELEASE_MS_MAX: f64 = 1600.0;
+/// The time from a pause of the reservation holder to the active view without its key.
+const ACTIVATION_MS_MAX: f64 = 1600.0;
 const MIB: f64 = 1024.0 * 1024.0;
 /// The timeout of each condition.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Measure binary size, memory, idle CPU load and time to release. Fails if a budget is exceeded.
+/// Measure binary size, memory, idle CPU load and time to activation. Fails if a budget is exceeded.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "size")]
 pub struct Size {
@@ -50,7 +50,7 @@ impl Size {
         if !self.binary {
             let (idle, pauses) = if self.quick { (3, 3) } else { (30, 10) };
             self.memory_and_cpu(&binary, Duration::from_secs(idle), &mut rows)?;
-            self.release(&binary, pauses, &mut rows)?;
+            self.activation(&binary, pauses, &mut rows)?;
         }
         if rows.missed > 0 {
             bail!("{} budgets are exceeded", rows.missed);
@@ -59,7 +59,7 @@ impl Size {
     }
 
     fn memory_and_cpu(&self, binary: &Path, idle: Duration, rows: &mut Rows) -> Result<()> {
-        let options = Options { binary, payload: false, patience: PATIENCE };
+        let options = Options { binary, workload: false, patience: PATIENCE };
         let mut cluster = Cluster::prepare(5, &options)?;
         let seen = measure::idle(&mut cluster, idle)?;
         rows.at_most(
@@ -74,13 +74,13 @@ impl Size {
         cluster.remove_files()
     }
 
-    fn release(&self, binary: &Path, pauses: u32, rows: &mut Rows) -> Result<()> {
-        let options = Options { binary, payload: true, patience: PATIENCE };
+    fn activation(&self, binary: &Path, pauses: u32, rows: &mut Rows) -> Result<()> {
+        let options = Options { binary, workload: true, patience: PATIENCE };
         let mut cluster = Cluster::prepare(5, &options)?;
-        match measure::releases(&mut cluster, pauses) {
+        match measure::activations(&mut cluster, pauses) {
             Ok(all) => {
-                let name = format!("holder paused to released, median of {pauses}, ms");
-                rows.at_most(&name, measure::median(&all), RELEASE_MS_MAX);
+                let name = format!("holder paused to active, median of {pauses}, ms");
+                rows.at_most(&name, measure::median(&all), ACTIVATION_MS_MAX);
                 println!("  all values, ms: {all:?}");
                 cluster.remove_files()
             }

@@ -14,8 +14,8 @@ use draw::{Dice, Kind};
 use report::Report;
 use round::{ALL, PATIENCE};
 
-/// The budget from the split to the released view of the surviving side.
-const RELEASE_MS_MAX: u64 = 2500;
+/// The budget from the split to the active view of the surviving side.
+const ACTIVATION_MS_MAX: u64 = 2500;
 /// The default number of rounds.
 const ROUNDS: u32 = 100;
 const ROUNDS_OF_BENCH: u32 = 20;
@@ -34,7 +34,7 @@ pub struct Split {
     /// random seed that selects the nodes of each side (default: a new one each time)
     #[argh(option)]
     seed: Option<u64>,
-    /// compare the time from the split to the released view with its budget
+    /// compare the time from the split to the active view with its budget
     #[argh(switch)]
     bench: bool,
     /// print a JSON object to standard output at the end, and the progress to standard error
@@ -48,7 +48,7 @@ impl Split {
         ensure!(rounds > 0, "--rounds must be at least 1");
         let seed = self.seed.unwrap_or_else(any_seed);
         let binary = build::local()?;
-        let options = Options { binary: &binary, payload: true, patience: PATIENCE };
+        let options = Options { binary: &binary, workload: true, patience: PATIENCE };
         let mut dice = Dice::new(seed);
         let mut report = Report::begin(seed, rounds, self.json);
         let mut running: Option<Cluster> = None;
@@ -68,7 +68,7 @@ impl Split {
         if let Some(cluster) = running {
             cluster.remove_files()?;
         }
-        let budget_ms = self.bench.then_some(RELEASE_MS_MAX);
+        let budget_ms = self.bench.then_some(ACTIVATION_MS_MAX);
         let late = report.close(budget_ms)?;
         match (report.misses(), late) {
             (0, 0) => Ok(()),

@@ -25,11 +25,11 @@ pub struct Seen {
     pub winners: Vec<u8>,
     /// The coordinator after the split.
     pub coordinator: u8,
-    /// The time from the split to the released view of the winners.
-    pub released: Duration,
+    /// The time from the split to the active view of the winners.
+    pub active: Duration,
     /// The time from the split to the reset of the last loser.
     pub reset: Duration,
-    /// The time from then, or from the restoration of the network, to the released view of all nodes.
+    /// The time from then, or from the restoration of the network, to the active view of all nodes.
     pub rejoined: Duration,
 }
 
@@ -71,7 +71,7 @@ impl Report {
     }
 
     /// Reports the surviving side.
-    pub fn released(&self, outcome: &Outcome) -> Result<()> {
+    pub fn wait_active(&self, outcome: &Outcome) -> Result<()> {
         let before = self.open.as_ref().map_or(0, |drawn| drawn.coordinator);
         let coordinator = format!("{before} -> {}", outcome.coordinator()?);
         let (winners, ms) = (spaced(&outcome.winners), outcome.took.as_millis());
@@ -105,7 +105,7 @@ impl Report {
             let late = |budget| u32::from(middle > budget as f64) + u32::from(slowest > u128::from(budget));
             return Ok(budget_ms.map_or(0, late));
         }
-        println!("\nkind         rounds    ok  split to released view, ms: median  maximum");
+        println!("\nkind         rounds    ok  split to active view, ms: median  maximum");
         for kind in Kind::ALL {
             let rounds = self.done.iter().filter(|(drawn, _)| is_of(drawn, kind)).count();
             if rounds > 0 {
@@ -122,15 +122,15 @@ impl Report {
         let Some(budget) = budget_ms else { return Ok(0) };
         println!();
         let mut rows = Rows::default();
-        rows.at_most(&format!("split to released view, median of {}, ms", all.len()), middle, budget as f64);
+        rows.at_most(&format!("split to active view, median of {}, ms", all.len()), middle, budget as f64);
         rows.at_most("  maximum, ms", slowest as f64, budget as f64);
         Ok(rows.missed)
     }
 
-    /// The times to the released view in successful rounds, in milliseconds.
+    /// The times to the active view in successful rounds, in milliseconds.
     fn times(&self, of: impl Fn(&Option<Drawn>) -> bool) -> Vec<u128> {
         let held = self.done.iter().filter(|(drawn, _)| of(drawn)).filter_map(|(_, result)| result.as_ref().ok());
-        held.map(|seen| seen.released.as_millis()).collect()
+        held.map(|seen| seen.active.as_millis()).collect()
     }
 
     fn as_json(&self, middle: f64, slowest: u128, budget_ms: Option<u64>) -> Value {
@@ -140,7 +140,7 @@ impl Report {
         json!({
             "schema": 1, "kind": "split", "emulated": true, "seed": self.seed,
             "rounds": rounds, "held": held, "missed": self.misses(),
-            "released_ms": { "median": middle, "maximum": slowest as u64, "budget": budget_ms },
+            "activated_ms": { "median": middle, "maximum": slowest as u64, "budget": budget_ms },
         })
     }
 }
@@ -157,7 +157,7 @@ fn one(number: u32, drawn: &Option<Drawn>, result: &Result<Seen, String>) -> Val
         Ok(seen) => {
             round["winners"] = json!(seen.winners);
             round["coordinator"] = json!(seen.coordinator);
-            round["released_ms"] = json!(seen.released.as_millis() as u64);
+            round["activated_ms"] = json!(seen.active.as_millis() as u64);
             round["reset_ms"] = json!(seen.reset.as_millis() as u64);
             round["rejoined_ms"] = json!(seen.rejoined.as_millis() as u64);
         }

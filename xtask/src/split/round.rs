@@ -24,13 +24,13 @@ pub fn play(cluster: &mut Cluster, kind: Kind, early: bool, dice: &mut Dice, rep
     report.drawn(Drawn { kind, parts: parts.clone(), early, coordinator: before });
     let split = Split::begin(cluster, &parts)?;
     let outcome = split.outcome(cluster)?;
-    report.released(&outcome)?;
+    report.wait_active(&outcome)?;
     outcome.losers_reset(cluster)?;
     let reset = split.elapsed();
     outcome.last_writes(cluster)?;
     if early {
         boot_cut_off(cluster, &outcome.losers)?;
-        ensure!(cluster.is_released(&outcome.winners)?.is_some(), "the winners' view changed when the losers booted");
+        ensure!(cluster.is_active(&outcome.winners)?.is_some(), "the winners' view changed when the losers booted");
         outcome.last_writes(cluster)?;
     }
     split.one_side_only(cluster, &outcome)?;
@@ -39,7 +39,7 @@ pub fn play(cluster: &mut Cluster, kind: Kind, early: bool, dice: &mut Dice, rep
     if !early {
         outcome.losers.iter().try_for_each(|&id| cluster.agent(id).start())?;
     }
-    let (rejoined, _) = cluster.released(&ALL)?;
+    let (rejoined, _) = cluster.wait_active(&ALL)?;
     split.check_winners_not_reset(cluster, &outcome)?;
     for &id in &outcome.losers {
         let incarnation = cluster.status(id)?.incarnation;
@@ -48,19 +48,19 @@ pub fn play(cluster: &mut Cluster, kind: Kind, early: bool, dice: &mut Dice, rep
     report.held(Seen {
         winners: outcome.winners.clone(),
         coordinator: outcome.coordinator()?,
-        released: outcome.took,
+        active: outcome.took,
         reset,
         rejoined,
     });
     Ok(())
 }
 
-/// Waits until all five nodes are in one released view, count all votes, and write. Returns the coordinator.
+/// Waits until all five nodes are in one active view, count all votes, and write. Returns the coordinator.
 fn together(cluster: &mut Cluster) -> Result<u8> {
     for id in ALL {
         cluster.agent(id).start_if_off()?;
     }
-    let (_, view) = cluster.released(&ALL)?;
+    let (_, view) = cluster.wait_active(&ALL)?;
     for id in ALL {
         cluster.wait_for(&format!("node {id} to count all votes and write"), |cluster| {
             let status = cluster.status(id)?;
@@ -68,7 +68,7 @@ fn together(cluster: &mut Cluster) -> Result<u8> {
             Ok((written && status.total_votes == ALL_VOTES).then_some(()))
         })?;
     }
-    view.coordinator.context("the released view has no coordinator")
+    view.coordinator.context("the active view has no coordinator")
 }
 
 /// Boots nodes that are still cut off from the surviving side, and waits until each has reported that its gate stays

@@ -1,5 +1,5 @@
 //! The NVMe target of the Linux kernel, over TCP, in a separate VM. QEMU has no initiator for it, so each guest
-//! connects by itself, through a second network card, before its usual init runs.
+//! connects by itself, through a second network interface, before its usual init runs.
 
 use std::path::Path;
 

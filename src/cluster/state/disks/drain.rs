@@ -4,7 +4,7 @@
 //! target that aborts properly. In every other case a timer decides. It starts with the reads that show the key gone,
 //! and not with a reply: a reply can be lost, or can have gone to another coordinator.
 //!
-//! Every node notes who may have writes queued, as it follows the views, until it learns of a release. So a successor
+//! Every node notes who may have writes queued, as it follows the views, until it learns of an activation. So a successor
 //! owes the same wait as the coordinator that it replaces.
 
 use super::{DataDisk, Disks};
@@ -130,7 +130,7 @@ impl Disks {
     }
 
     /// A stall of `ms` does not count as drain time, since a clock that has jumped looks the same.
-    pub fn stood_still(&mut self, ms: u64) {
+    pub fn discount_stall(&mut self, ms: u64) {
         self.drain.since_ms.iter_mut().flatten().for_each(|since_ms| *since_ms += ms);
     }
 

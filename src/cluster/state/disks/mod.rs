@@ -71,7 +71,7 @@ impl Disks {
 
     /// The disks that have lost all keys, one bit each.
     pub fn lost(&self) -> u8 {
-        self.iter().filter(|disk| disk.has_lost_keys()).fold(0, |bits, disk| bits | 1 << disk.index())
+        self.iter().filter(|disk| disk.keys_are_cleared()).fold(0, |bits, disk| bits | 1 << disk.index())
     }
 
     /// A disk whose reservation is held by a key of an earlier incarnation. Another node has to remove that key.
@@ -143,7 +143,7 @@ impl Disks {
     pub fn take_orders(&mut self, cx: &Cx, before: Option<&View>, view: &View, step: &mut Step<'_>) {
         for (index, disk) in self.all.iter_mut().enumerate() {
             let was_named =
-                before.is_some_and(|old| old.reregister.contains(cx.me()) && old.lost_disks & 1 << index != 0);
+                before.is_some_and(|old| old.reregister.contains(cx.me()) && old.cleared_disks & 1 << index != 0);
             if view.reregisters(cx.me(), index) && !was_named && disk.order_registration(step.counters.op) {
                 step.trace(Trace::OrderedToRegister { disk: disk.index() });
             }
@@ -161,8 +161,8 @@ impl Disks {
         }
     }
 
-    /// The committed view is released, so no write of a node outside it is left. `op`: the last operation.
-    pub fn released(&mut self, cx: &Cx, op: Op) {
+    /// The committed view is active, so no write of a node outside it is left. `op`: the last operation.
+    pub fn wait_active(&mut self, cx: &Cx, op: Op) {
         self.drain = Drain::DONE;
         self.all.iter_mut().for_each(DataDisk::forget_aborts);
         // The keys of this node's earlier incarnations have been removed. The next read shows that it may register.

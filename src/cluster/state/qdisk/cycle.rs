@@ -209,7 +209,7 @@ impl Qdisk {
         self.cycle_requested |= core::mem::take(&mut self.own.unread_write) && version.is_none();
         if self.own.access != Access::Writable && matches!(own, SlotRead::Unreadable) {
             if core::mem::replace(&mut self.own.access, Access::Unreadable) != Access::Unreadable {
-                step.trace(Trace::QdiskSlotLost(cx.me()));
+                step.trace(Trace::QdiskSlotUnrecoverable(cx.me()));
             }
             // The write of a cycle went to a different disk.
             return if version.is_some() { Own::Missing } else { Own::AsExpected };

@@ -333,7 +333,7 @@ impl Qdisk {
             uuid: self.uuid(),
             adopted,
             errors: self.errors,
-            lost: cx.settings.nodes.iter().filter(|node| self.slot_is_lost(cx, *node)).collect(),
+            lost: cx.settings.nodes.iter().filter(|node| self.slot_is_unrecoverable(cx, *node)).collect(),
         })
     }
 }

@@ -16,7 +16,7 @@ use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Repair};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::disk::{Image, Slot, SlotRead, Standing};
+use crate::disk::{Image, NodeFlags, Slot, SlotRead};
 
 /// The header is repaired only after it has been damaged for this long. Until then an operator may be formatting the
 /// disk.
@@ -33,7 +33,7 @@ pub(super) struct Damage {
     /// Since when the header has been damaged.
     header_since_ms: Option<u64>,
     /// Lost slots that the event log has already reported.
-    logged_lost: NodeSet,
+    logged_unrecoverable: NodeSet,
 }
 
 /// The longest time that a running node needs to write a slot: its own, or one that it repairs.
@@ -43,7 +43,7 @@ fn slot_write_ms_max(cx: &Cx) -> u64 {
 
 impl Qdisk {
     /// Is this slot damaged, with no cached copy on this node?
-    pub fn slot_is_lost(&self, cx: &Cx, node: NodeId) -> bool {
+    pub fn slot_is_unrecoverable(&self, cx: &Cx, node: NodeId) -> bool {
         if node == cx.me() {
             return self.own_slot_is_unreadable() && cx.has_incarnation();
         }
@@ -63,10 +63,10 @@ impl Qdisk {
 
     /// Records the damage to slots and header seen in this read. `lost`: damaged slots with no cached copy.
     pub(super) fn record_damage(&mut self, cx: &Cx, image: &Image, lost: NodeSet, step: &mut Step<'_>) {
-        for node in lost.without(self.damage.logged_lost).iter() {
-            step.trace(Trace::QdiskSlotLost(node));
+        for node in lost.without(self.damage.logged_unrecoverable).iter() {
+            step.trace(Trace::QdiskSlotUnrecoverable(node));
         }
-        self.damage.logged_lost = lost;
+        self.damage.logged_unrecoverable = lost;
         let since_ms = self.damage.header_since_ms.unwrap_or(cx.now_ms);
         self.damage.header_since_ms = Some(since_ms).filter(|_| image.header_damaged);
         let is_damaged = |node: &NodeId| {
@@ -96,9 +96,8 @@ impl Qdisk {
         let repair_ms = slot_write_ms_max(cx);
         let read_lately = self.read_ms.is_some_and(|(first_ms, _)| cx.now_ms <= first_ms + repair_ms);
         let writers = self.slots.fresh(cx.now_ms, repair_ms);
-        let repairs = |slot: &Slot| {
-            slot.standing.contains(Standing::REPAIRS_SLOTS) && (read_lately || writers.contains(slot.node))
-        };
+        let repairs =
+            |slot: &Slot| slot.flags.contains(NodeFlags::REPAIRS_SLOTS) && (read_lately || writers.contains(slot.node));
         let mut others = image.slots.iter().filter_map(SlotRead::valid).filter(|slot| slot.node != cx.me());
         self.good_cycle.is_none() && others.any(repairs)
     }
@@ -106,7 +105,7 @@ impl Qdisk {
     /// Begins to repair the next damaged record, if one is due.
     pub(super) fn repair(&mut self, cx: &Cx, step: &mut Step<'_>) {
         let Some(cycle) = self.good_cycle else { return };
-        // The header is written right after a read. Later the path may lead to another disk, which would become a twin.
+        // The header is written right after a read. Later the path may lead to another disk, which would become a duplicate.
         let header_due = |since_ms: u64| cycle.at_ms == cx.now_ms && cx.now_ms >= since_ms + HEADER_AFTER_MS;
         let damaged = self.damage.slots.first().filter(|_| self.damage.announced);
         let what = if let Some(node) = damaged {

@@ -3,7 +3,7 @@
 use crate::base::limits::NODES_MAX;
 use crate::base::{NodeId, NodeSet, Phase, Proposal};
 use crate::cluster::cx::Cx;
-use crate::disk::{Slot, Standing};
+use crate::disk::{NodeFlags, Slot};
 
 /// A cache of the slots. It outlives damage to the disk, and is what a repair writes back.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -22,9 +22,9 @@ impl Slots {
         self.last[node.index()].as_ref()
     }
 
-    /// The standing in that slot; `None` if it was never read.
-    pub fn standing_of(&self, node: NodeId) -> Option<Standing> {
-        self.of(node).map(|slot| slot.standing)
+    /// The flags in that slot; `None` if it was never read.
+    pub fn flags_of(&self, node: NodeId) -> Option<NodeFlags> {
+        self.of(node).map(|slot| slot.flags)
     }
 
     /// The proposals in the slots of the configured nodes, each with its phase.

@@ -60,7 +60,7 @@ impl Node {
             self.drain.timer = None;
         }
         let rule = if has_base { Rule::NoteMissed } else { Rule::NoteForgotten };
-        if self.gate || (self.is_current && self.knows_release) || !setup.has(rule) {
+        if self.gate || (self.is_current && self.knows_activation) || !setup.has(rule) {
             return;
         }
         self.drain.needs_abort_timer |= has_base || target.keys != Keys::NONE;

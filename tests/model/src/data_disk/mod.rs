@@ -1,8 +1,8 @@
 //! Every ordering of events around one data disk: the writes that are queued in it, and the keys of earlier
 //! incarnations.
 //!
-//! Views are given, as one history: at any time a node that the latest view does not condemn may commit the next one,
-//! with any such nodes as members. The others learn of it late or never, so they miss views and releases. The rules of
+//! Views are given, as one history: at any time a node that the latest view does not evict may commit the next one,
+//! with any such nodes as members. The others learn of it late or never, so they miss views and activations. The rules of
 //! the core are written a second time, and each can be disabled. docs/model.md, "The model of a data disk", has the
 //! assumptions.
 

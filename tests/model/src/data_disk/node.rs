@@ -50,10 +50,10 @@ pub struct Node {
     pub view: Option<View>,
     /// That view is the latest one.
     pub is_current: bool,
-    pub knows_release: bool,
+    pub knows_activation: bool,
     /// It is the coordinator of that view, and has not stepped down.
     pub leads: bool,
-    /// The fresh check before the fence has succeeded.
+    /// The leadership check before the fence has succeeded.
     pub is_checked: bool,
     pub gate: bool,
     pub registration: Registration,
@@ -80,7 +80,7 @@ impl Node {
             is_on,
             view: None,
             is_current: false,
-            knows_release: false,
+            knows_activation: false,
             leads: false,
             is_checked: false,
             gate: false,
@@ -102,7 +102,7 @@ impl Node {
 
     /// The view that it has to prove, if it can begin.
     pub fn view_to_prove(&self) -> Option<View> {
-        self.view.filter(|_| self.leads && !self.knows_release && self.registration == Registration::Verified)
+        self.view.filter(|_| self.leads && !self.knows_activation && self.registration == Registration::Verified)
     }
 
     /// `register::can_write_everywhere`.
@@ -158,7 +158,7 @@ impl Node {
         reaction.unwrap_or(if reserves { Reaction::Send(Command::Reserve) } else { Reaction::Nothing })
     }
 
-    /// `release::prove` and `proof::of_disk`. `None` if the proof waits.
+    /// `activation::prove` and `proof::of_disk`. `None` if the proof waits.
     fn prove(
         &mut self,
         target: &Target,
@@ -174,7 +174,7 @@ impl Node {
             return None;
         }
         match first.or(target.keys.without(view.members).iter().next()) {
-            Some(key) => (view.condemns(key) && !is_spared(&key)).then_some(Reaction::Send(Command::Preempt(key))),
+            Some(key) => (view.evicts(key) && !is_spared(&key)).then_some(Reaction::Send(Command::Preempt(key))),
             None if target.holder.is_none() => Some(Reaction::Send(Command::Reserve)),
             None => Some(Reaction::Proven),
         }
@@ -182,8 +182,8 @@ impl Node {
 
     /// `returned_keys::removal`.
     fn remove_returned_key(&self, target: &Target, is_spared: impl Fn(&Key) -> bool) -> Option<Reaction> {
-        let view = self.view.filter(|_| self.knows_release && self.gate)?;
-        let key = target.keys.iter().find(|key| view.condemns(*key) && !is_spared(key))?;
+        let view = self.view.filter(|_| self.knows_activation && self.gate)?;
+        let key = target.keys.iter().find(|key| view.evicts(*key) && !is_spared(key))?;
         Some(Reaction::Send(Command::Preempt(key)))
     }
 }

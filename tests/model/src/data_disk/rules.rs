@@ -17,7 +17,7 @@ pub enum Rule {
     NoteOwn,
     /// A node that leaves after a disk fault is noted (`drain::note_evicted_writer`).
     NoteFaultyLeaver,
-    /// A coordinator with a shut gate waits if its base was not released (`drain::note_missed_writers`).
+    /// A coordinator with a shut gate waits if its base was not active (`drain::note_missed_writers`).
     NoteMissed,
     /// It also waits if it finds keys and no view (`drain::note_missed_writers`).
     NoteForgotten,
@@ -64,8 +64,8 @@ impl Rule {
     pub const COUNT: usize = Rule::NoReturnDuringJoin as usize + 1;
 }
 
-/// I4: a write of an evicted incarnation is in the target after the release.
-pub const LATE_WRITE: &str = "I4 write after the release";
+/// I4: a write of an evicted incarnation is in the target after the activation.
+pub const LATE_WRITE: &str = "I4 write after the activation";
 /// A member with an open gate and a key cannot write. Only an earlier key that has come back, and that it has read,
 /// excuses that until it resets.
 pub const NO_ACCESS: &str = "open gate without access";

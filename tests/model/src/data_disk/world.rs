@@ -61,14 +61,14 @@ pub struct View {
 }
 
 impl View {
-    /// `View::condemns`.
-    pub fn condemns(&self, key: Key) -> bool {
+    /// `View::evicts`.
+    pub fn evicts(&self, key: Key) -> bool {
         key.incarnation <= self.incarnations[usize::from(key.node)] && !self.members.contains(key)
     }
 
-    fn condemned(&self) -> Keys {
+    fn evicted(&self) -> Keys {
         let all = (0..NODES as u8).flat_map(|node| (1..=3).map(move |incarnation| Key { node, incarnation }));
-        all.filter(|key| self.condemns(*key)).collect()
+        all.filter(|key| self.evicts(*key)).collect()
     }
 }
 
@@ -85,10 +85,10 @@ pub enum Step {
     Execute(Key, Command),
     /// The target executes its PREEMPT, and the answer is lost or comes after the timeout.
     ExecuteUnanswered(Key, Command),
-    /// It reads the proof once more, waits for as long as its rules say, and releases the view.
-    Release(Key),
-    /// It learns of the release.
-    HearRelease(Key),
+    /// It reads the proof once more, waits for as long as its rules say, and activates the view.
+    Activation(Key),
+    /// It learns of the activation.
+    HearActivation(Key),
     /// It opens its gate, and writes from now on.
     OpenGate(Key),
     /// It leaves with all its writes answered.
@@ -101,7 +101,7 @@ pub enum Step {
     Boot(Key),
     /// All views are forgotten.
     Forget,
-    /// The target lists this condemned key again.
+    /// The target lists this evicted key again.
     KeyReturns(Key),
     /// An operator releases the reservation.
     Unreserve,
@@ -115,11 +115,11 @@ pub struct World {
     nodes: [Node; NODES],
     /// The latest committed view.
     view: Option<View>,
-    is_released: bool,
+    is_active: bool,
     target: Target,
     /// The incarnations with writes that the target has accepted, and that have not landed.
     queued: Keys,
-    /// The incarnations that a released view condemns.
+    /// The incarnations that an active view evicts.
     fenced: Keys,
     /// Those of them whose fence the target or an operator has undone, so that I4 does not apply.
     unfenced: Keys,
@@ -129,7 +129,7 @@ pub struct World {
 }
 
 impl World {
-    /// All nodes work under a released view. The first one leads it, and the last one holds the reservation.
+    /// All nodes work under an active view. The first one leads it, and the last one holds the reservation.
     pub fn new(setup: Setup, budget: Budget) -> World {
         let key = |node| Key { node, incarnation: 1 };
         let all: Keys = (0..setup.nodes).map(key).collect();
@@ -138,7 +138,7 @@ impl World {
             budget: Budget { boots: setup.nodes, ..Budget::default() },
             nodes: std::array::from_fn(|node| Node::new(key(node as u8), node < setup.nodes.into())),
             view: None,
-            is_released: false,
+            is_active: false,
             target: Target::new(setup.personality, setup.nexus),
             queued: Keys::NONE,
             fenced: Keys::NONE,
@@ -151,8 +151,8 @@ impl World {
         let mut steps = vec![Step::Commit(key(0), all)];
         steps.extend(all.iter().skip(1).map(Step::Follow));
         steps.extend(all.iter().flat_map(|key| [Step::Execute(key, Command::Register), Step::Read(key, None)]));
-        steps.push(Step::Release(key(0)));
-        steps.extend(all.iter().flat_map(|key| [Step::HearRelease(key), Step::OpenGate(key)]));
+        steps.push(Step::Activation(key(0)));
+        steps.extend(all.iter().flat_map(|key| [Step::HearActivation(key), Step::OpenGate(key)]));
         for key in all.iter().filter(|_| setup.blackout) {
             steps.extend([Step::Crash(key), Step::Boot(Key { incarnation: 2, ..key })]);
         }
@@ -170,7 +170,7 @@ impl World {
 
     /// The running incarnations that the next view may have as members.
     fn admissible(&self) -> Keys {
-        self.running().map(|node| node.key).filter(|key| self.view.is_none_or(|view| !view.condemns(*key))).collect()
+        self.running().map(|node| node.key).filter(|key| self.view.is_none_or(|view| !view.evicts(*key))).collect()
     }
 
     /// `register::members_beside_earlier_key`, as this node sees them. Every report is heard at once.
@@ -192,7 +192,7 @@ impl World {
     fn is_needed(&self, leader: Key, members: Keys) -> bool {
         let coordinator = self.running().find(|node| node.is_current && node.leads).map(|node| node.key);
         let is_outdated = self.view.is_none_or(|view| {
-            view.members != members || self.target.keys.without(members).iter().any(|key| !view.condemns(key))
+            view.members != members || self.target.keys.without(members).iter().any(|key| !view.evicts(key))
         });
         let has_turn = match coordinator {
             Some(key) if key == leader => is_outdated,
@@ -212,7 +212,7 @@ impl World {
         }
         self.nodes[usize::from(leader.node)].note_missed_writers(self.view.is_some(), &self.target, &self.setup);
         self.nodes.iter_mut().for_each(|node| node.is_current = false);
-        (self.view, self.is_released) = (Some(View { members, incarnations }), false);
+        (self.view, self.is_active) = (Some(View { members, incarnations }), false);
         self.follow(leader);
         self.node(leader).leads = true;
     }
@@ -221,19 +221,19 @@ impl World {
     fn follow(&mut self, key: Key) {
         let view = self.view.expect("there is a view to follow");
         let node = &mut self.nodes[usize::from(key.node)];
-        if view.condemns(key) {
+        if view.evicts(key) {
             return *node = Node::new(key, false);
         }
         if let Some(old) = node.view.replace(view) {
             node.note_evicted_writers(&old, &view, self.left, &self.setup);
         }
-        (node.is_current, node.knows_release, node.leads, node.is_checked) = (true, false, false, false);
+        (node.is_current, node.knows_activation, node.leads, node.is_checked) = (true, false, false, false);
     }
 
-    /// `transitions::record_release`.
-    fn hear_release(&mut self, key: Key) {
+    /// `transitions::record_activation`.
+    fn hear_activation(&mut self, key: Key) {
         let node = self.node(key);
-        (node.knows_release, node.is_checked, node.drain) = (true, false, Drain::default());
+        (node.knows_activation, node.is_checked, node.drain) = (true, false, Drain::default());
     }
 
     fn read(&mut self, key: Key, first: Option<Key>) -> Result<Reaction, &'static str> {
@@ -262,7 +262,7 @@ impl World {
             }
             Command::Unregister if target.unregister(key) => {
                 node.is_checked = false;
-                node.leads &= !node.knows_release;
+                node.leads &= !node.knows_activation;
             }
             Command::Unregister => node.registration = Registration::Unverified,
             Command::Reserve => _ = target.reserve(key),
@@ -282,15 +282,15 @@ impl World {
         }
     }
 
-    fn release(&mut self, key: Key) {
+    fn activation(&mut self, key: Key) {
         let node = *self.node(key);
         self.queued = self.queued.without(node.waits_for(&self.setup));
         if self.setup.abort_ends_writes() && self.setup.has(Rule::RebootOutlastsWrites) {
             self.queued = self.queued.without(node.replaced);
         }
-        self.fenced = self.fenced.union(self.view.expect("it leads one").condemned());
-        self.is_released = true;
-        self.hear_release(key);
+        self.fenced = self.fenced.union(self.view.expect("it leads one").evicted());
+        self.is_active = true;
+        self.hear_activation(key);
     }
 
     /// A key is back, or the reservation is gone. The model assumes that this lasts for an audit of every node.
@@ -325,16 +325,16 @@ impl World {
         if self.running().filter(is_refused).all(will_reset) { Ok(()) } else { Err(NO_ACCESS) }
     }
 
-    fn may_release(&self, node: &Node) -> bool {
-        let Some(view) = node.view.filter(|_| node.leads && node.is_current && !self.is_released) else { return false };
+    fn may_activate(&self, node: &Node) -> bool {
+        let Some(view) = node.view.filter(|_| node.leads && node.is_current && !self.is_active) else { return false };
         let acknowledged: Keys = self.running().filter(|node| node.is_current).map(|node| node.key).collect();
         view.members.without(acknowledged) == Keys::NONE && self.clone().read(node.key, None) == Ok(Reaction::Proven)
     }
 
-    /// `gate::permit`, or the handshake of `release::poll_joins`.
+    /// `gate::permit`, or the handshake of `activation::poll_joins`.
     fn may_open_gate(&self, node: &Node) -> bool {
         let is_answered = self.target.keys.contains(node.key) && self.running().any(|it| it.is_current && it.leads);
-        let is_ready = node.is_current && node.knows_release && node.can_write(&self.setup);
+        let is_ready = node.is_current && node.knows_activation && node.can_write(&self.setup);
         !node.gate && is_ready && (node.leads || is_answered)
     }
 
@@ -350,7 +350,7 @@ impl World {
         let (key, admissible, may_upset) = (node.key, self.admissible(), self.budget.upsets != Some(0));
         let mut offer = |possible: bool, step| steps.extend(possible.then_some(step));
         offer(!node.is_current && self.view.is_some(), Step::Follow(key));
-        offer(node.is_current && self.is_released && !node.knows_release, Step::HearRelease(key));
+        offer(node.is_current && self.is_active && !node.knows_activation, Step::HearActivation(key));
         offer(self.may_open_gate(node), Step::OpenGate(key));
         if let Some(command) = node.command {
             offer(true, Step::Execute(key, command));
@@ -359,14 +359,14 @@ impl World {
             offer(true, Step::Read(key, None));
             let strangers = node.view.filter(|_| node.leads).map(|view| self.target.keys.without(view.members));
             strangers.unwrap_or_default().iter().skip(1).for_each(|first| offer(true, Step::Read(key, Some(first))));
-            offer(self.may_release(node), Step::Release(key));
+            offer(self.may_activate(node), Step::Activation(key));
         }
         for nodes in (0..1_u8 << self.setup.nodes).filter(|nodes| nodes & 1 << key.node != 0) {
             let members: Keys = admissible.iter().filter(|member| nodes & 1 << member.node != 0).collect();
             let is_possible = members.iter().count() == nodes.count_ones() as usize;
             offer(is_possible && (may_upset || self.is_needed(key, members)), Step::Commit(key, members));
         }
-        let may_leave = self.budget.leaves > 0 && node.gate && node.knows_release;
+        let may_leave = self.budget.leaves > 0 && node.gate && node.knows_activation;
         offer(may_leave, Step::Leave(key));
         offer(may_leave, Step::LeaveAfterFault(key));
         offer(may_upset, Step::Crash(key));
@@ -382,11 +382,11 @@ impl World {
             Step::Read(key, first) => _ = self.read(key, first)?,
             Step::Execute(key, command) => self.execute(key, command, true),
             Step::ExecuteUnanswered(key, command) => self.execute(key, command, false),
-            Step::Release(key) => {
+            Step::Activation(key) => {
                 self.read(key, None)?;
-                self.release(key);
+                self.activation(key);
             }
-            Step::HearRelease(key) => self.hear_release(key),
+            Step::HearActivation(key) => self.hear_activation(key),
             Step::OpenGate(key) => self.node(key).gate = true,
             Step::Leave(key) | Step::LeaveAfterFault(key) => {
                 self.budget.leaves -= 1;
@@ -407,7 +407,7 @@ impl World {
             Step::Forget => {
                 // The running incarnations have never written, and the new history may admit them.
                 self.fenced = self.fenced.without(self.running().map(|node| node.key).collect());
-                (self.view, self.is_released) = (None, false);
+                (self.view, self.is_active) = (None, false);
             }
             Step::KeyReturns(key) => {
                 self.budget.returns -= 1;
@@ -445,7 +445,7 @@ impl Model for World {
             steps.push(Step::Forget);
         }
         if let Some(view) = self.view.filter(|_| self.budget.returns > 0) {
-            steps.extend(view.condemned().iter().filter(|key| self.may_return(*key)).map(Step::KeyReturns));
+            steps.extend(view.evicted().iter().filter(|key| self.may_return(*key)).map(Step::KeyReturns));
         }
         if self.budget.unreserves > 0 && self.target.holder.is_some() {
             steps.push(Step::Unreserve);
@@ -471,6 +471,6 @@ impl Model for World {
         let running: Keys = self.running().map(|node| node.key).collect();
         let works = |node: &Node| node.gate && node.is_current && self.target.may_write(node.key);
         running.iter().all(|key| self.is_locked_out(key))
-            || (self.is_released && self.running().all(works) && self.target.keys == running)
+            || (self.is_active && self.running().all(works) && self.target.keys == running)
     }
 }

@@ -1,8 +1,8 @@
-//! A few nodes with one lockspace: the core's own `Spaces` and `SpaceCoordinator`, kernels that execute their
+//! A few nodes with one lockspace: the core's own `LocalLockspaces` and `LockspaceCoordinator`, kernels that execute their
 //! commands, and views that change as docs/PROTOCOL.md permits. The last few messages from one node to another may
 //! arrive, in any order and any number of times.
 //!
-//! A node follows views in their order. A view is released once all members follow it and all other nodes are fenced;
+//! A node follows views in their order. A view is active once all members follow it and all other nodes are fenced;
 //! later actions of a fenced node are harmless and ignored. A node may pause between any two of its steps, so each is a
 //! separate step of the search.
 
@@ -13,10 +13,10 @@ use std::rc::Rc;
 
 use quorate::base::view::Incarnations;
 use quorate::base::{
-    Change, Incarnation, NodeId, NodeSet, Roster, SpaceCommand, SpaceError, SpaceName, Term, View, ViewId,
+    Change, Incarnation, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Roster, Term, View, ViewId,
 };
-use quorate::cluster::lockspaces::{KernelCommand, NodeState, Orders, SpaceCoordinator, Spaces};
-use quorate::wire::{SpaceOrder, SpacesPage};
+use quorate::cluster::lockspaces::{KernelCommand, LocalLockspaces, LockspaceCoordinator, NodeState, Orders};
+use quorate::wire::{LockspaceOrder, LockspacesPage};
 
 use super::Bounds;
 
@@ -42,9 +42,9 @@ impl Said {
 }
 
 /// A report, as sent.
-type Report = SpacesPage;
+type Report = LockspacesPage;
 /// An order, as sent.
-type Order = (Change, SpaceOrder);
+type Order = (Change, LockspaceOrder);
 
 /// All messages of all states of a search, so that equal states refer to equal messages by the same number. It is not
 /// part of the state.
@@ -77,7 +77,7 @@ impl Book {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Kernel {
     /// Identifies this stay among all others.
-    stay: u8,
+    generation: u8,
     /// The mount has returned.
     entered: bool,
     /// Locks are granted.
@@ -92,9 +92,9 @@ struct Kernel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Command {
     /// The command is in flight.
-    Sent(SpaceCommand),
+    Sent(LockspaceCommand),
     /// The command was executed; the reply is in flight.
-    Done(Result<(), SpaceError>),
+    Done(Result<(), LockspaceError>),
 }
 
 /// One incarnation of a node.
@@ -102,13 +102,13 @@ enum Command {
 struct Node {
     up: bool,
     incarnation: u32,
-    /// The newest view that the node follows, and whether it knows that the view is released.
+    /// The newest view that the node follows, and whether it knows that the view is active.
     follows: usize,
-    knows_released: bool,
+    knows_active: bool,
     quorate: bool,
     fenced: bool,
-    spaces: Spaces,
-    space_coordinator: SpaceCoordinator,
+    spaces: LocalLockspaces,
+    lockspace_coordinator: LockspaceCoordinator,
     kernel: Option<Kernel>,
     command: Option<Command>,
 }
@@ -117,7 +117,7 @@ struct Node {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Committed {
     view: View,
-    released: bool,
+    active: bool,
 }
 
 /// The state of the whole cluster.
@@ -131,11 +131,11 @@ pub struct World {
     window: usize,
     book: Book,
     now_ms: u64,
-    /// Stays that ended with a clean leave, and the numbers by which the core knows each stay: (node, incarnation,
+    /// JoinGenerations that ended with a clean leave, and the numbers by which the core knows each stay: (node, incarnation,
     /// stay).
     left: BTreeSet<u8>,
     named: BTreeSet<(usize, u32, u16, u8)>,
-    stays: u8,
+    generations: u8,
     spent: Bounds,
 }
 
@@ -161,10 +161,10 @@ pub enum Step {
     },
     /// A member learns of the newest view.
     Follow(usize),
-    /// The newest view is released.
-    Release,
-    /// A member learns of the release.
-    HearRelease(usize),
+    /// The newest view is active.
+    Activation,
+    /// A member learns of the activation.
+    HearActivation(usize),
     /// A node loses quorum.
     LoseQuorum(usize),
     /// A node regains quorum.
@@ -188,23 +188,23 @@ fn id(index: usize) -> NodeId {
     NodeId::from_index(index).expect("few nodes")
 }
 
-fn name() -> SpaceName {
-    SpaceName::new("s").expect("a name")
+fn name() -> LockspaceName {
+    LockspaceName::new("s").expect("a name")
 }
 
 impl World {
-    /// All nodes are members of a released view led by node 1, and nothing is mounted. `window`: how many messages
+    /// All nodes are members of an active view led by node 1, and nothing is mounted. `window`: how many messages
     /// of each link may still arrive.
     pub fn new(nodes: usize, window: usize) -> World {
         let node = || Node {
             up: true,
             incarnation: 1,
             follows: 0,
-            knows_released: true,
+            knows_active: true,
             quorate: true,
             fenced: false,
-            spaces: Spaces::new(),
-            space_coordinator: SpaceCoordinator::new(),
+            spaces: LocalLockspaces::new(),
+            lockspace_coordinator: LockspaceCoordinator::new(),
             kernel: None,
             command: None,
         };
@@ -217,12 +217,12 @@ impl World {
             now_ms: 0,
             left: BTreeSet::new(),
             named: BTreeSet::new(),
-            stays: 0,
+            generations: 0,
             spent: Bounds::default(),
         };
         let members = (0..nodes).collect::<Vec<_>>();
         let view = world.view_of(&members, 0);
-        world.views.push(Committed { view, released: true });
+        world.views.push(Committed { view, active: true });
         world.settle();
         world
     }
@@ -253,11 +253,11 @@ impl World {
         let term =
             Term { counter: number, node: Some(id(leader)), incarnation: Incarnation(self.nodes[leader].incarnation) };
         View {
-            id: ViewId { term, epoch: number },
+            id: ViewId { term, sequence: number },
             members: members.iter().map(|node| id(*node)).collect(),
             victims: NodeSet::EMPTY,
             reregister: NodeSet::EMPTY,
-            lost_disks: 0,
+            cleared_disks: 0,
             forgotten: NodeSet::EMPTY,
             incarnations,
             holds_qdisk: true,
@@ -291,7 +291,7 @@ impl World {
             }
             let member = self.is_member(index, node.follows);
             match &node.kernel {
-                None if member && node.knows_released && self.spent.mounts < bounds.mounts => {
+                None if member && node.knows_active && self.spent.mounts < bounds.mounts => {
                     steps.push(Step::Mount(index));
                 }
                 Some(kernel) if kernel.entered && !kernel.leaving && self.spent.unmounts < bounds.unmounts => {
@@ -302,8 +302,8 @@ impl World {
             if (node.follows + 1..=newest).any(|view| self.is_member(index, view)) {
                 steps.push(Step::Follow(index));
             }
-            if !node.knows_released && self.views[node.follows].released {
-                steps.push(Step::HearRelease(index));
+            if !node.knows_active && self.views[node.follows].active {
+                steps.push(Step::HearActivation(index));
             }
             if node.quorate && self.spent.losses < bounds.losses {
                 steps.push(Step::LoseQuorum(index));
@@ -326,8 +326,8 @@ impl World {
             steps.push(Step::Wait);
         }
         self.next_views(self.spent.views < bounds.views, &mut steps);
-        if !self.views[newest].released && self.may_release(newest) {
-            steps.push(Step::Release);
+        if !self.views[newest].active && self.may_activate(newest) {
+            steps.push(Step::Activation);
         }
         steps.extend(self.said.iter().filter(|said| self.can_hear(said)).map(|said| Step::Hear(*said)));
         steps
@@ -335,7 +335,7 @@ impl World {
 
     fn retry_ms(&self) -> Option<u64> {
         let up = self.nodes.iter().filter(|node| node.up);
-        up.flat_map(|node| [node.spaces.retry_ms(self.now_ms), node.space_coordinator.retry_ms(self.now_ms)])
+        up.flat_map(|node| [node.spaces.retry_ms(self.now_ms), node.lockspace_coordinator.retry_ms(self.now_ms)])
             .flatten()
             .min()
     }
@@ -361,7 +361,7 @@ impl World {
         }
     }
 
-    fn may_release(&self, view: usize) -> bool {
+    fn may_activate(&self, view: usize) -> bool {
         (0..self.nodes.len()).all(|node| match self.views[view].view.members.contains(id(node)) {
             true => self.nodes[node].up && self.is_member(node, view) && self.nodes[node].follows == view,
             false => true,
@@ -390,10 +390,10 @@ impl World {
         match step {
             Step::Mount(node) => {
                 self.spent.mounts += 1;
-                self.stays += 1;
-                let stay = self.stays;
+                self.generations += 1;
+                let generation = self.generations;
                 self.nodes[node].kernel =
-                    Some(Kernel { stay, entered: false, running: false, leaving: false, roster: None });
+                    Some(Kernel { generation, entered: false, running: false, leaving: false, roster: None });
                 self.tell_of_kernel(node);
             }
             Step::Unmount(node) => {
@@ -415,29 +415,29 @@ impl World {
                     up: true,
                     incarnation,
                     follows: newest,
-                    knows_released: false,
+                    knows_active: false,
                     quorate: true,
                     fenced: false,
-                    spaces: Spaces::new(),
-                    space_coordinator: SpaceCoordinator::new(),
+                    spaces: LocalLockspaces::new(),
+                    lockspace_coordinator: LockspaceCoordinator::new(),
                     kernel: None,
                     command: None,
                 };
             }
             Step::Commit { without, with, leader } => self.commit(without, with, leader),
             Step::Follow(node) => self.follow(node),
-            Step::Release => {
+            Step::Activation => {
                 let newest = self.views.len() - 1;
                 for node in 0..self.nodes.len() {
-                    if self.views[newest].view.condemns(id(node), Incarnation(self.nodes[node].incarnation)) {
+                    if self.views[newest].view.evicts(id(node), Incarnation(self.nodes[node].incarnation)) {
                         self.fence(node);
                     }
                 }
-                self.views[newest].released = true;
+                self.views[newest].active = true;
                 let leader = self.views[newest].view.coordinator().expect("a view has a coordinator").index();
-                self.nodes[leader].knows_released = true;
+                self.nodes[leader].knows_active = true;
             }
-            Step::HearRelease(node) => self.nodes[node].knows_released = true,
+            Step::HearActivation(node) => self.nodes[node].knows_active = true,
             Step::LoseQuorum(node) => {
                 self.spent.losses += 1;
                 self.nodes[node].quorate = false;
@@ -448,7 +448,7 @@ impl World {
             Step::Land(node) => self.land(node, Ok(()), true)?,
             Step::LandBadly(node, done) => {
                 self.spent.failures += 1;
-                self.land(node, Err(SpaceError::Errno(-5)), done)?;
+                self.land(node, Err(LockspaceError::Errno(-5)), done)?;
             }
             Step::Answer(node) => {
                 if let Some(Command::Done(result)) = self.nodes[node].command.take() {
@@ -473,7 +473,7 @@ impl World {
     fn fence(&mut self, node: usize) {
         let fenced = &mut self.nodes[node];
         (fenced.fenced, fenced.command) = (true, None);
-        (fenced.spaces, fenced.space_coordinator) = (Spaces::new(), SpaceCoordinator::new());
+        (fenced.spaces, fenced.lockspace_coordinator) = (LocalLockspaces::new(), LockspaceCoordinator::new());
         self.said.retain(|said| said.link().0 != node && said.link().1 != node);
     }
 
@@ -482,7 +482,7 @@ impl World {
         dead.up = false;
         // A lockspace that is waiting to leave has already been unmounted.
         if let Some(kernel) = dead.kernel.take().filter(|kernel| kernel.leaving && !kernel.running) {
-            self.left.insert(kernel.stay);
+            self.left.insert(kernel.generation);
         }
         dead.command = None;
         self.said.retain(|said| said.link().1 != node);
@@ -493,8 +493,8 @@ impl World {
         let newest = self.views.len() - 1;
         let members: Vec<usize> = (0..self.nodes.len())
             .filter(|node| {
-                let stays = self.views[newest].view.members.contains(id(*node)) && Some(*node) != without;
-                stays || Some(*node) == with
+                let generations = self.views[newest].view.members.contains(id(*node)) && Some(*node) != without;
+                generations || Some(*node) == with
             })
             .collect();
         let mut view = self.view_of(&members, leader);
@@ -504,10 +504,10 @@ impl World {
                 view.incarnations.0[node] = self.views[newest].view.incarnations.0[node];
             }
         }
-        self.views.push(Committed { view, released: false });
+        self.views.push(Committed { view, active: false });
         let number = self.views.len() - 1;
         self.nodes[leader].follows = number;
-        self.nodes[leader].knows_released = false;
+        self.nodes[leader].knows_active = false;
     }
 
     fn follow(&mut self, node: usize) {
@@ -515,7 +515,7 @@ impl World {
         let next = (self.nodes[node].follows + 1..=newest).rev().find(|view| self.is_member(node, *view));
         if let Some(next) = next {
             self.nodes[node].follows = next;
-            self.nodes[node].knows_released = false;
+            self.nodes[node].knows_active = false;
         }
     }
 
@@ -525,7 +525,7 @@ impl World {
                 let page = self.book.0.borrow().0[report];
                 let follows = self.nodes[to].follows;
                 if self.is_member(from, follows) {
-                    self.nodes[to].space_coordinator.reported(id(from), &page);
+                    self.nodes[to].lockspace_coordinator.reported(id(from), &page);
                 }
             }
             Said::Order { from, to, order } => {
@@ -549,7 +549,7 @@ impl World {
             now_ms: self.now_ms,
             me: id(node),
             view,
-            released: of.knows_released,
+            active: of.knows_active,
             quorate: of.quorate,
             gate_open: true,
         }
@@ -569,17 +569,17 @@ impl World {
         let state = self.state(node, &view);
         let me = id(node);
         if view.coordinator() == Some(me) {
-            self.nodes[node].space_coordinator.follow(view.id);
+            self.nodes[node].lockspace_coordinator.follow(view.id);
             for _ in 0..4 {
                 let of = &mut self.nodes[node];
-                of.spaces.report(&state).for_each(|page| of.space_coordinator.reported(me, &page));
+                of.spaces.report(&state).for_each(|page| of.lockspace_coordinator.reported(me, &page));
                 let mut orders = Orders::new();
-                of.space_coordinator.poll(&state, &mut orders);
+                of.lockspace_coordinator.poll(&state, &mut orders);
                 self.send(node, &orders, &state);
             }
             // Orders are repeated with every heartbeat, so at any time.
             let mut orders = Orders::new();
-            self.nodes[node].space_coordinator.repeat(view.id, &mut orders);
+            self.nodes[node].lockspace_coordinator.repeat(view.id, &mut orders);
             self.send(node, &orders, &state);
         }
         let of = &mut self.nodes[node];
@@ -587,7 +587,7 @@ impl World {
             && let Some(tell) = of.spaces.next_command(&state, OP)
         {
             match tell {
-                KernelCommand::Space(_, command) => of.command = Some(Command::Sent(command)),
+                KernelCommand::Lockspace(_, command) => of.command = Some(Command::Sent(command)),
                 // Irrelevant here: the modelled kernel does not wait for dead peers.
                 KernelCommand::Disconnect(..) => _ = of.spaces.done(OP, Ok(()), self.now_ms),
             }
@@ -595,7 +595,7 @@ impl World {
         let report = of.spaces.report(&state).next().expect("one lockspace takes one page");
         let leader = view.coordinator().expect("a view has a coordinator").index();
         if leader == node {
-            self.nodes[node].space_coordinator.reported(me, &report);
+            self.nodes[node].lockspace_coordinator.reported(me, &report);
         } else {
             let report = self.book.report(report);
             // The last report of a node under a view includes all earlier ones, which may still be in flight.
@@ -616,12 +616,12 @@ impl World {
         }
     }
 
-    fn land(&mut self, node: usize, result: Result<(), SpaceError>, done: bool) -> Result<(), Broken> {
+    fn land(&mut self, node: usize, result: Result<(), LockspaceError>, done: bool) -> Result<(), Broken> {
         let Some(Command::Sent(command)) = self.nodes[node].command else { return Ok(()) };
         let mut answer = result;
         if done {
             if self.nodes[node].kernel.is_none() {
-                answer = Err(SpaceError::Gone);
+                answer = Err(LockspaceError::Gone);
             } else {
                 self.obey(node, &command, result.is_ok())?;
             }
@@ -630,24 +630,24 @@ impl World {
         Ok(())
     }
 
-    fn obey(&mut self, node: usize, command: &SpaceCommand, whole: bool) -> Result<(), Broken> {
+    fn obey(&mut self, node: usize, command: &LockspaceCommand, whole: bool) -> Result<(), Broken> {
         let incarnation = self.nodes[node].incarnation;
         let Some(mut kernel) = self.nodes[node].kernel else { return Ok(()) };
         match command {
-            SpaceCommand::Stop => kernel.running = false,
-            SpaceCommand::Refuse | SpaceCommand::Leave => {
+            LockspaceCommand::Stop => kernel.running = false,
+            LockspaceCommand::Refuse | LockspaceCommand::Leave => {
                 let asked = match command {
-                    SpaceCommand::Refuse => !kernel.entered,
+                    LockspaceCommand::Refuse => !kernel.entered,
                     _ => kernel.leaving && !kernel.running,
                 };
                 if !asked {
                     return Err(format!("node {} leaves or is refused without a request", node + 1));
                 }
-                self.left.insert(kernel.stay);
+                self.left.insert(kernel.generation);
                 self.nodes[node].kernel = None;
                 return Ok(());
             }
-            SpaceCommand::Start { roster, cluster, incarnations, entering } => {
+            LockspaceCommand::Start { roster, cluster, incarnations, entering } => {
                 if kernel.running || *entering == kernel.entered {
                     return Err(format!("node {}: started while it is running, or entering is {entering}", node + 1));
                 }
@@ -673,15 +673,16 @@ impl World {
         incarnations: &Incarnations,
     ) -> Result<(), Broken> {
         let roster = kernel.roster.expect("just given");
-        let stay = roster.stays.of(id(node));
-        if !roster.has(id(node), Incarnation(incarnation), stay) {
+        let generation = roster.generations.of(id(node));
+        if !roster.has(id(node), Incarnation(incarnation), generation) {
             return Err(format!("node {} starts without itself", node + 1));
         }
-        let others = self.named.range((node, incarnation, stay.0, 0)..=(node, incarnation, stay.0, u8::MAX));
-        if others.clone().any(|(_, _, _, other)| *other != kernel.stay) {
-            return Err(format!("two stays of node {} have the same number", node + 1));
+        let others =
+            self.named.range((node, incarnation, generation.0, 0)..=(node, incarnation, generation.0, u8::MAX));
+        if others.clone().any(|(_, _, _, other)| *other != kernel.generation) {
+            return Err(format!("two generations of node {} have the same number", node + 1));
         }
-        self.named.insert((node, incarnation, stay.0, kernel.stay));
+        self.named.insert((node, incarnation, generation.0, kernel.generation));
         for (index, other) in self.nodes.iter().enumerate().filter(|(index, _)| *index != node) {
             let Some(theirs) = other.kernel.filter(|_| other.up && !other.fenced) else { continue };
             if theirs.running && theirs.roster != Some(roster) {
@@ -700,15 +701,16 @@ impl World {
         for gone in before
             .members
             .iter()
-            .filter(|gone| !roster.has(*gone, before.incarnations.of(*gone), before.stays.of(*gone)))
+            .filter(|gone| !roster.has(*gone, before.incarnations.of(*gone), before.generations.of(*gone)))
         {
-            let was = (gone.index(), before.incarnations.of(gone).0, before.stays.of(gone).0);
-            let stay = self.named.range((was.0, was.1, was.2, 0)..=(was.0, was.1, was.2, u8::MAX)).next();
-            let Some(&(_, _, _, stay)) = stay else { continue };
+            let was = (gone.index(), before.incarnations.of(gone).0, before.generations.of(gone).0);
+            let generation = self.named.range((was.0, was.1, was.2, 0)..=(was.0, was.1, was.2, u8::MAX)).next();
+            let Some(&(_, _, _, generation)) = generation else { continue };
             let other = &self.nodes[gone.index()];
             let there = other.up && other.incarnation == was.1;
-            let leaves = other.kernel.is_some_and(|kernel| kernel.stay == stay && kernel.leaving && !kernel.running);
-            if self.left.contains(&stay) || (there && leaves) {
+            let leaves =
+                other.kernel.is_some_and(|kernel| kernel.generation == generation && kernel.leaving && !kernel.running);
+            if self.left.contains(&generation) || (there && leaves) {
                 continue;
             }
             if cluster.contains(gone) && incarnations.of(gone).0 == was.1 {
@@ -729,7 +731,7 @@ impl World {
             return true;
         }
         let mut first = None;
-        self.views[newest].released
+        self.views[newest].active
             && (0..self.nodes.len()).filter(|node| self.is_member(*node, newest)).all(|node| {
                 let of = &self.nodes[node];
                 let Some(kernel) = of.kernel else { return of.up };

@@ -10,7 +10,7 @@
 //! killers.txt names the test that killed each mutant before, which is tried first. `REWRITE=1` updates that file.
 //!
 //! A mutant must be killed by a checker of safety. L1, `busy` and the core's own assertions count only if the entry in
-//! the table says so: the loss of a safety rule must not show merely as a standstill.
+//! the table says so: the loss of a safety rule must not show merely as a pause.
 //!
 //! A redundant mutant must pass every directed scenario and the first seeds, by all checkers. With `--only` it gets as
 //! many seeds as any other.

@@ -31,10 +31,10 @@ impl Checker {
             );
         }
         let just = match why {
-            SelfFence::Evicted(_) => self.condemned(who, true),
-            // An accepted view may still be withdrawn, so the node must ask its proposer or see the view in a second
+            SelfFence::Evicted(_) => self.evicted(who, true),
+            // An accepted view may still be abandoned, so the node must ask its proposer or see the view in a second
             // read of the qdisk.
-            SelfFence::Excluded(id) => self.condemned(who, false) && self.shown.get(&(who, id)) != Some(&now),
+            SelfFence::Excluded(id) => self.evicted(who, false) && self.shown.get(&(who, id)) != Some(&now),
             SelfFence::KeyGone { disk } => {
                 let state = entry.registers[usize::from(disk)];
                 // A target that lost every registration is not a fence: no node may reset for that alone.
@@ -57,11 +57,11 @@ impl Checker {
             }
             SelfFence::Overtaken(seen) => {
                 let twice = entry.reused || entry.second_writer;
-                seen >= incarnation && (self.condemned(who, false) || self.has_other_incarnation(who, seen) || twice)
+                seen >= incarnation && (self.evicted(who, false) || self.has_other_incarnation(who, seen) || twice)
             }
             // Judged by `world::services`, which sees the resources.
             SelfFence::ServiceStuck(_) | SelfFence::DiskFault(_) => true,
-            SelfFence::JournalLeft(_) => entry.withdrawn,
+            SelfFence::JournalLeft(_) => entry.abandoned,
         };
         if !just {
             self.fail(
@@ -74,7 +74,7 @@ impl Checker {
 
     /// The agent learns that a file system has left a dirty journal.
     pub fn journal_left(&mut self, who: IncarnationId) {
-        self.incarnations.entry(who).or_default().withdrawn = true;
+        self.incarnations.entry(who).or_default().abandoned = true;
     }
 
     /// A heartbeat of this incarnation asks for the eviction of `wanted`; a node that leaves names itself.
@@ -100,28 +100,28 @@ impl Checker {
 
     /// The agent of this incarnation ends because it has left the cluster.
     pub fn left_cluster(&mut self, now: Micros, who: IncarnationId) {
-        if !self.condemned(who, false) {
+        if !self.evicted(who, false) {
             self.fail("LEAVE", now, format!("node {} (incarnation {}) left, but no view excludes it", who.0, who.1));
         }
     }
 
-    /// Whether a view condemns this incarnation and no newer committed view has it as a member. With `surely` the view
-    /// must be committed; without, it only must not be known to be withdrawn.
-    fn condemned(&self, who: IncarnationId, surely: bool) -> bool {
+    /// Whether a view evicts this incarnation and no newer committed view has it as a member. With `surely` the view
+    /// must be committed; without, it only must not be known to be abandoned.
+    fn evicted(&self, who: IncarnationId, surely: bool) -> bool {
         let (node, incarnation) = who;
         let has_it = |known: &&Known| known.committed.is_some() && known.view.has_member(node, incarnation);
         let highest = self.views.values().filter(has_it).map(|known| known.view.id).max();
         self.views.values().any(|known| {
-            let known_withdrawn = known.withdrawn && self.told_withdrawn.contains(&(who, known.view.id));
-            let counts = if surely { known.committed.is_some() } else { !known_withdrawn };
-            let condemned = known.view.condemns(node, incarnation)
+            let known_abandoned = known.abandoned && self.told_abandoned.contains(&(who, known.view.id));
+            let counts = if surely { known.committed.is_some() } else { !known_abandoned };
+            let evicted = known.view.evicts(node, incarnation)
                 && !self.views.values().filter(has_it).any(|other| other.is_after(known));
             // Without the qdisk, or with one that lost its contents, cold votes may start a second history (B4). A node
             // admitted by the lower view then learns of the higher one, which does not know it.
             let other_history = (!known.view.holds_qdisk || known.given_up || self.clock_went_back || self.qdisk_lied)
                 && !known.view.has_member(node, incarnation)
                 && highest.is_some_and(|own| own < known.view.id);
-            counts && (condemned || other_history)
+            counts && (evicted || other_history)
         })
     }
 

@@ -1,8 +1,8 @@
-//! I3, I5 and I6: keys on the data disks, the proof before a release, and the opening of the gate.
+//! I3, I5 and I6: keys on the data disks, the proof before an activation, and the opening of the gate.
 
 use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::{Incarnation, NodeId, PrKey, View, ViewId};
-use quorate::disk::{SlotRead, Standing};
+use quorate::disk::{NodeFlags, SlotRead};
 use quorate::scsi::{Held, TYPE_WERO};
 
 use super::{Checker, IncarnationId, Known};
@@ -96,7 +96,7 @@ impl Checker {
                 SlotRead::Unreadable => {}
                 SlotRead::Valid(slot) => {
                     let changed = before.replace(slot.sequence).is_some_and(|sequence| sequence != slot.sequence);
-                    if changed && slot.standing.contains(Standing::QUORATE) {
+                    if changed && slot.flags.contains(NodeFlags::QUORATE) {
                         entry.quorate_shown = Some(now);
                     }
                 }
@@ -105,8 +105,8 @@ impl Checker {
     }
 
     /// An incarnation receives a heartbeat.
-    pub fn heartbeat_shown(&mut self, now: Micros, who: IncarnationId, standing: Standing) {
-        if standing.contains(Standing::QUORATE) {
+    pub fn heartbeat_shown(&mut self, now: Micros, who: IncarnationId, flags: NodeFlags) {
+        if flags.contains(NodeFlags::QUORATE) {
             self.incarnations.entry(who).or_default().quorate_shown = Some(now);
         }
     }
@@ -157,7 +157,7 @@ impl Checker {
     fn was_ordered(&self, who: IncarnationId, disk: u8) -> bool {
         self.views.values().any(|known| {
             let view = &known.view;
-            view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.lost_disks & 1 << disk != 0
+            view.reregister.contains(who.0) && view.has_member(who.0, who.1) && view.cleared_disks & 1 << disk != 0
         })
     }
 
@@ -201,7 +201,7 @@ impl Checker {
     /// cannot tell that from the loss.
     pub(super) fn ordered_again(&mut self, view: &View) {
         for node in view.reregister.intersection(view.members).iter() {
-            for disk in (0..DATA_DISKS_MAX as u8).filter(|disk| view.lost_disks & 1 << disk != 0) {
+            for disk in (0..DATA_DISKS_MAX as u8).filter(|disk| view.cleared_disks & 1 << disk != 0) {
                 let state = self.register_state((node, view.incarnations.of(node)), disk);
                 if state.from_outside {
                     (state.preempted, state.from_outside) = (false, false);
@@ -220,8 +220,8 @@ impl Checker {
         }
     }
 
-    /// A PREEMPT of a node removed a key. The issuer's committed view must condemn the owner, and the owner must not be
-    /// a member of a newer released view.
+    /// A PREEMPT of a node removed a key. The issuer's committed view must evict the owner, and the owner must not be
+    /// a member of a newer active view.
     pub fn preempted(&mut self, now: Micros, issuer: IncarnationId, disk: u8, key: PrKey) {
         let Some(owner) = self.owner(key) else {
             return self.fail("C3", now, format!("node {} preempted the foreign key {key} on disk {disk}", issuer.0));
@@ -231,28 +231,28 @@ impl Checker {
             known.committed.is_some()
                 && known.view.id.term.node == Some(issuer.0)
                 && known.view.id.term.incarnation == issuer.1
-                && known.view.condemns_key(owner.0, owner.1)
+                && known.view.evicts_key(owner.0, owner.1)
         });
         let by = by.map(|known| known.view.id);
         let by = by.and_then(|id| self.views.get_mut(&id)).map(|known| {
             known.fenced = now;
             known.clone()
         });
-        // Any member of a released view may remove a key that this view condemns.
+        // Any member of an active view may remove a key that this view evicts.
         let fenced =
-            |known: &Known| known.view.has_member(issuer.0, issuer.1) && known.view.condemns_key(owner.0, owner.1);
-        let by = by.or_else(|| self.released().filter(|known| fenced(known)).last().cloned());
+            |known: &Known| known.view.has_member(issuer.0, issuer.1) && known.view.evicts_key(owner.0, owner.1);
+        let by = by.or_else(|| self.active().filter(|known| fenced(known)).last().cloned());
         let Some(by) = by else {
             let text = format!(
-                "node {} preempted {key} on disk {disk}, whose owner no committed view of the issuer condemns",
+                "node {} preempted {key} on disk {disk}, whose owner no committed view of the issuer evicts",
                 issuer.0
             );
             return self.fail("C3", now, text);
         };
-        let newer = self.released().find(|known| known.is_after(&by) && known.view.has_member(owner.0, owner.1));
+        let newer = self.active().find(|known| known.is_after(&by) && known.view.has_member(owner.0, owner.1));
         if let Some(newer) = newer {
             let text = format!(
-                "node {} under view {} preempted {key} on disk {disk}, the key of a member of the newer released view {}",
+                "node {} under view {} preempted {key} on disk {disk}, the key of a member of the newer active view {}",
                 issuer.0, by.view.id, newer.view.id
             );
             self.fail("I2", now, text);
@@ -276,7 +276,7 @@ impl Checker {
         let Some(entry) = self.incarnations.get(&who) else { return };
         if entry.registers.iter().any(|state| state.seen_fenced) {
             self.fail("I5", now, format!("node {} has seen that its key was preempted, and continues", who.0));
-        } else if entry.withdrawn {
+        } else if entry.abandoned {
             self.fail("LOCKS", now, format!("node {} continues with a dirty journal that nobody replays", who.0));
         }
     }
@@ -295,7 +295,7 @@ impl Checker {
     pub(super) fn check_proof(&mut self, now: Micros, coordinator: IncarnationId, view: &View) {
         for disk in 0..self.settings.data_disks {
             if let Err(text) = self.proof_of(coordinator, view, disk) {
-                self.fail("I3", now, format!("view {} is released, but on disk {disk} {text}", view.id));
+                self.fail("I3", now, format!("view {} is active, but on disk {disk} {text}", view.id));
             }
         }
     }
@@ -319,7 +319,7 @@ impl Checker {
         let expected = view.members.without(view.reregister).iter().map(|node| (node, view.incarnations.of(node)));
         for who in expected {
             // The member must have been registered when the keys were read: a superseded coordinator may announce its
-            // release long after its proof.
+            // activation long after its proof.
             let opened = self.incarnations.get(&who).and_then(|entry| entry.gate);
             let registered = who == coordinator || opened.is_some_and(|(at, _)| at <= *keys_at);
             // With all nodes present the ports do not matter, and READ KEYS is a proof without a later READ FULL STATUS.
@@ -344,12 +344,12 @@ impl Checker {
         let registered = entry.registers[..disks].iter().all(|state| state.done);
         entry.gate = Some((now, id));
         let (node, incarnation): (NodeId, Incarnation) = who;
-        let released = self.views.get(&id).is_some_and(|known| known.released.is_some());
+        let active = self.views.get(&id).is_some_and(|known| known.active.is_some());
         let member = self.views.get(&id).is_some_and(|known| known.view.has_member(node, incarnation));
         for (wrong, text) in [
             (again, "a second time"),
             (!registered, "without its key on every disk"),
-            (!released, "under a view that is not released"),
+            (!active, "under a view that is not active"),
             (!member, "under a view that it is not a member of"),
         ] {
             if wrong {

@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::base::view::Incarnations;
-use quorate::base::{NodeSet, Roster, SpaceName, Stay};
+use quorate::base::{JoinGeneration, LockspaceName, NodeSet, Roster};
 
 use super::{Checker, IncarnationId};
 use crate::queue::Micros;
-use crate::world::Space;
+use crate::world::Lockspace;
 
 /// A lockspace that a kernel was told to start.
 #[derive(Debug, Clone)]
 pub struct Started {
     /// The lockspace.
-    pub name: SpaceName,
+    pub name: LockspaceName,
     /// The incarnation whose kernel it is.
     pub who: IncarnationId,
     /// The number of this stay (from join to leave) in the simulator's own records.
@@ -31,15 +31,15 @@ pub struct Started {
 /// The checker's lockspace records.
 #[derive(Debug, Clone, Default)]
 pub struct Locks {
-    /// Stays that ended with a regular leave.
-    left: BTreeSet<(SpaceName, u64)>,
+    /// JoinGenerations that ended with a regular leave.
+    left: BTreeSet<(LockspaceName, u64)>,
     /// The one stay that each stay number of the core stands for.
-    stays: BTreeMap<(SpaceName, IncarnationId, Stay), u64>,
+    stays: BTreeMap<(LockspaceName, IncarnationId, JoinGeneration), u64>,
 }
 
 impl Checker {
     /// A stay ended because its kernel left the lockspace.
-    pub fn left(&mut self, name: SpaceName, instance: u64) {
+    pub fn left(&mut self, name: LockspaceName, instance: u64) {
         self.locks.left.insert((name, instance));
     }
 
@@ -51,14 +51,14 @@ impl Checker {
         started: &Started,
         cluster: NodeSet,
         incarnations: &Incarnations,
-        others: &[(IncarnationId, Space, bool)],
+        others: &[(IncarnationId, Lockspace, bool)],
     ) {
         let Started { name, who, instance, roster, before } = started;
         if !roster.members.contains(who.0) || roster.incarnations.of(who.0) != who.1 {
             let text = format!("{} (incarnation {}) starts {name} without itself", who.0, who.1);
             return self.fail("LOCKS", now, text);
         }
-        let stay = (*name, *who, roster.stays.of(who.0));
+        let stay = (*name, *who, roster.generations.of(who.0));
         // A clock that was set back may give an incarnation number twice (docs/PROTOCOL.md, section 2).
         if self.locks.stays.insert(stay, *instance).is_some_and(|before| before != *instance) && !self.clock_went_back {
             let text = format!("two stays of {} in {name} have the same number", who.0);
@@ -86,7 +86,7 @@ impl Checker {
         }
         let Some(before) = before else { return };
         for node in before.members.iter() {
-            let (was, stay) = ((node, before.incarnations.of(node)), before.stays.of(node));
+            let (was, stay) = ((node, before.incarnations.of(node)), before.generations.of(node));
             let instance = self.locks.stays.get(&(*name, was, stay)).copied();
             let left = instance.is_some_and(|instance| self.locks.left.contains(&(*name, instance)));
             // The file system is already unmounted when the kernel waits to leave.

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `frames` | messages that receivers accept |
 //! | `words` | I1, B7: what acceptors promise, and what their slots hold |
-//! | `views` | I1, I2, A4: proposals, acceptances, commits and releases |
+//! | `views` | I1, I2, A4: proposals, acceptances, commits and activations |
 //! | `lineage` | I1: what a view inherits from the one it is based on |
 //! | `keys` | I3, I5, I6: registrations, preemptions and proofs |
 //! | `writes` | I4: writes that the data disks accept |
@@ -72,7 +72,7 @@ pub struct IncarnationRecord {
     /// The node announced that it leaves.
     pub leaves: bool,
     /// A file system has withdrawn, and the agent knows it.
-    pub withdrawn: bool,
+    pub abandoned: bool,
     /// A reservation refused a write to the node's slot.
     pub slot_refused: bool,
     /// When the node last saw evidence of a quorate node: a heartbeat, or a slot that had changed since the previous
@@ -114,11 +114,11 @@ pub struct Checker {
     pub(crate) configs: BTreeMap<(u32, u32), Settings>,
     pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRecord>,
     pub(crate) views: BTreeMap<ViewId, Known>,
-    pub(crate) released: Vec<(Micros, ViewId)>,
+    pub(crate) active: Vec<(Micros, ViewId)>,
     pub(crate) proofs: BTreeMap<(IncarnationId, u8), Proof>,
     pub(crate) said_committed: BTreeMap<IncarnationId, ViewId>,
-    /// Views that an incarnation was told, by frame or slot, to be withdrawn.
-    pub(crate) told_withdrawn: BTreeSet<(IncarnationId, ViewId)>,
+    /// Views that an incarnation was told, by frame or slot, to be abandoned.
+    pub(crate) told_abandoned: BTreeSet<(IncarnationId, ViewId)>,
     /// For each frame number, the boot of the receiver that last accepted it; 0 if none did.
     pub(crate) opened_in: Vec<u32>,
     /// Indexed by receiver, then sender.
@@ -152,10 +152,10 @@ impl Checker {
             configs: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             views: BTreeMap::new(),
-            released: Vec::new(),
+            active: Vec::new(),
             proofs: BTreeMap::new(),
             said_committed: BTreeMap::new(),
-            told_withdrawn: BTreeSet::new(),
+            told_abandoned: BTreeSet::new(),
             opened_in: Vec::new(),
             heard: vec![vec![frames::Heard::default(); 64]; 64],
             slot_marks: vec![words::SlotMark::default(); 64],
@@ -212,9 +212,9 @@ impl Checker {
         self.incarnations.entry(who).or_default().second_writer = true;
     }
 
-    /// The released views, in the order of their release.
-    pub fn released(&self) -> impl Iterator<Item = &Known> {
-        self.released.iter().map(|(_, id)| &self.views[id])
+    /// The active views, in the order of their activation.
+    pub fn active(&self) -> impl Iterator<Item = &Known> {
+        self.active.iter().map(|(_, id)| &self.views[id])
     }
 
     pub(crate) fn fail(&mut self, checker: &'static str, at: Micros, text: String) {

@@ -1,4 +1,4 @@
-//! I1 and I2: one history of views, and at most one holder of the quorum. A4: no release before every member has
+//! I1 and I2: one history of views, and at most one holder of the quorum. A4: no activation before every member has
 //! stopped the work of older views.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,10 +36,10 @@ pub struct Known {
     pub committed: Option<Micros>,
     /// When the coordinator last removed a key under this view.
     pub fenced: Micros,
-    /// When the coordinator released the view.
-    pub released: Option<Micros>,
-    /// The proposer withdrew the view.
-    pub withdrawn: bool,
+    /// When the coordinator activated the view.
+    pub active: Option<Micros>,
+    /// The proposer abandoned the view.
+    pub abandoned: bool,
     /// An operator gave up the lost slot of its proposer, which may have been the qdisk's only record of it.
     pub given_up: bool,
     /// The configuration of the view that this one is based on.
@@ -91,8 +91,8 @@ impl Checker {
             fenced: 0,
             acknowledged: view.coordinator().map_or(NodeSet::EMPTY, NodeSet::of),
             committed: None,
-            released: None,
-            withdrawn: false,
+            active: None,
+            abandoned: false,
             given_up: false,
             base: None,
             parent: None,
@@ -116,26 +116,26 @@ impl Checker {
             (known.base, known.parent) = (Some(base.config), Some(base.id));
             known.amendment = proposal.view.directives.last.filter(|last| base.directives.last != Some(*last));
         }
-        if phase == Phase::Withdrawn {
-            self.withdrawn(now, proposal.view.id);
+        if phase == Phase::Abandoned {
+            self.abandoned(now, proposal.view.id);
         }
         if phase >= Phase::Committed {
             self.committed(now, &proposal.view);
         }
     }
 
-    /// A proposer withdrew a view.
-    pub fn withdrawn(&mut self, now: Micros, id: ViewId) {
+    /// A proposer abandoned a view.
+    pub fn abandoned(&mut self, now: Micros, id: ViewId) {
         let Some(known) = self.views.get_mut(&id) else { return };
-        known.withdrawn = true;
+        known.abandoned = true;
         if known.committed.is_some() {
-            self.fail("I1", now, format!("view {id} is committed, and now withdrawn"));
+            self.fail("I1", now, format!("view {id} is committed, and now abandoned"));
         }
     }
 
-    /// A node learns that a view was withdrawn. From then on the view no longer justifies a reset.
-    pub fn told_withdrawn(&mut self, who: IncarnationId, id: ViewId) {
-        self.told_withdrawn.insert((who, id));
+    /// A node learns that a view was abandoned. From then on the view no longer justifies a reset.
+    pub fn told_abandoned(&mut self, who: IncarnationId, id: ViewId) {
+        self.told_abandoned.insert((who, id));
     }
 
     /// The settings by which a view of this configuration is judged.
@@ -165,13 +165,13 @@ impl Checker {
         if known.committed.is_some() {
             return;
         }
-        let now_in_force = self.settings_of(view.config);
+        let now_active = self.settings_of(view.config);
         // The first view of a configuration needs the agreement of the previous configuration as well.
         let first = |other: &Known| other.committed.is_none() || other.view.config != view.config;
         let goes_over = view.config_before != ConfigStamp::NONE;
         let before = self.settings_of(view.config_before);
         let base_is_other = known.base.is_some_and(|base| base != view.config);
-        let judged = match self.is_committed(known, now_in_force) {
+        let judged = match self.is_committed(known, now_active) {
             Ok(()) if base_is_other && !goes_over && self.views.values().all(first) => Err((
                 "CONFIG",
                 format!("as the first view of configuration {}, without naming the previous one", view.config),
@@ -201,8 +201,8 @@ impl Checker {
             let who: Vec<&NodeId> = known.accepted.keys().collect();
             return Err(("I2", format!("with {} of {quorum} votes, accepted by {who:?}", nodes + qdisk)));
         }
-        if known.withdrawn {
-            return Err(("I1", "although it was withdrawn".to_string()));
+        if known.abandoned {
+            return Err(("I1", "although it was abandoned".to_string()));
         }
         let voting = settings.nodes.iter().filter(|node| settings.votes[node.index()] > 0);
         let everybody = voting.clone().all(|node| known.accepted.contains_key(&node));
@@ -225,11 +225,11 @@ impl Checker {
             return Err(("D4", "with the votes of a qdisk that was never adopted".to_string()));
         }
         if let Some(node) = self.forgets(known) {
-            return Err(("I1", format!("although it ignores earlier condemned incarnations of {node}")));
+            return Err(("I1", format!("although it ignores earlier evicted incarnations of {node}")));
         }
         let newer = |known: &Known| {
-            let before = |other: &&Known| other.released.is_some_and(|released| released < known.seen);
-            self.released().filter(before).find(|other| other.view.id > known.view.id && !other.given_up)
+            let before = |other: &&Known| other.active.is_some_and(|active| active < known.seen);
+            self.active().filter(before).find(|other| other.view.id > known.view.id && !other.given_up)
         };
         // The known gap B4: a view without the configured qdisk, or with another one, is unknown to the next view that
         // has the qdisk, and to its successors. Only the clock orders the two then.
@@ -242,7 +242,7 @@ impl Checker {
                 });
         match newer(known) {
             Some(newer) if !gap && !self.are_rival_histories(view, &newer.view) => {
-                Err(("I1", format!("although it was proposed after the release of {}", newer.view.id)))
+                Err(("I1", format!("although it was proposed after the activation of {}", newer.view.id)))
             }
             Some(_) | None => Ok(()),
         }
@@ -256,22 +256,22 @@ impl Checker {
         self.settings.qdisk.is_none() && votes(one) != votes(other) && root(one) != root(other)
     }
 
-    /// Finds a node for which an earlier released view knows a higher incarnation, or condemns the one that is a member
+    /// Finds a node for which an earlier active view knows a higher incarnation, or evicts the one that is a member
     /// here. Only views that the proposer accepted in the same incarnation count: a reboot may have erased the others.
     fn forgets(&self, known: &Known) -> Option<NodeId> {
         let view = &known.view;
         let proposer = view.id.term.node.map(|node| (node, view.id.term.incarnation))?;
-        let mut before = self.released().filter(|other| {
-            other.incarnations.contains(&proposer) && other.released.is_some_and(|released| released < known.seen)
+        let mut before = self.active().filter(|other| {
+            other.incarnations.contains(&proposer) && other.active.is_some_and(|active| active < known.seen)
         });
         let forgets = |older: &View, node: NodeId| {
             let who = view.incarnations.of(node);
-            who < older.incarnations.of(node) || (view.members.contains(node) && older.condemns(node, who))
+            who < older.incarnations.of(node) || (view.members.contains(node) && older.evicts(node, who))
         };
         before.find_map(|older| self.settings.nodes.iter().find(|node| forgets(&older.view, *node)))
     }
 
-    /// Whether the coordinator, after the last fence and before the release, checked that no newer view had replaced
+    /// Whether the coordinator, after the last fence and before the activation, checked that no newer view had replaced
     /// this one.
     fn check_fresh(&self, known: &Known) -> Result<(), String> {
         let since = known.fenced.max(known.committed.unwrap_or(0));
@@ -319,10 +319,10 @@ impl Checker {
         }
     }
 
-    /// The coordinator announces the release of its view. Every guarantee of a release is checked here.
-    pub fn released_by(&mut self, now: Micros, coordinator: IncarnationId, view: &View) {
+    /// The coordinator announces the activation of its view. Every guarantee of an activation is checked here.
+    pub fn activated_by(&mut self, now: Micros, coordinator: IncarnationId, view: &View) {
         self.committed(now, view);
-        if self.views[&view.id].released.is_some() {
+        if self.views[&view.id].active.is_some() {
             return;
         }
         let known = &self.views[&view.id];
@@ -331,17 +331,17 @@ impl Checker {
             self.fail(
                 "A4",
                 now,
-                format!("view {} is released, but {silent} did not stop the work of older views", view.id),
+                format!("view {} is active, but {silent} did not stop the work of older views", view.id),
             );
         }
         if let Err(text) = self.check_fresh(&self.views[&view.id]) {
-            self.fail("I2", now, format!("view {} is released without a fresh check: {text}", view.id));
+            self.fail("I2", now, format!("view {} is activated without a leadership check: {text}", view.id));
         }
         self.check_proof(now, coordinator, view);
         let known = self.views.get_mut(&view.id).expect("just seen");
         // After a restore from a snapshot, a coordinator may have used the same name for another view.
-        (known.view, known.released) = (*view, Some(now));
-        self.released.push((now, view.id));
+        (known.view, known.active) = (*view, Some(now));
+        self.active.push((now, view.id));
         self.check_watchdogs(now, view);
     }
 
@@ -350,8 +350,8 @@ impl Checker {
     pub fn qdisk_read(&mut self, now: Micros, began: Micros, who: IncarnationId, slots: &[SlotRead]) {
         for slot in slots.iter().filter_map(SlotRead::valid) {
             match (&slot.accepted, slot.phase) {
-                (Some(proposal), Phase::Withdrawn) => self.told_withdrawn(who, proposal.view.id),
-                (Some(proposal), Phase::Accepted) if proposal.view.condemns(who.0, who.1) => {
+                (Some(proposal), Phase::Abandoned) => self.told_abandoned(who, proposal.view.id),
+                (Some(proposal), Phase::Accepted) if proposal.view.evicts(who.0, who.1) => {
                     self.shown.entry((who, proposal.view.id)).or_insert(now);
                 }
                 _ => {}

@@ -8,7 +8,7 @@ use quorate::cluster::services::spec::ServiceSpec;
 
 use super::{Checker, Known};
 
-/// The requests in force for one service on one node.
+/// The requests active for one service on one node.
 pub(crate) struct Wishes {
     pub stopped: bool,
     pub frozen: bool,

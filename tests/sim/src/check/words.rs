@@ -2,7 +2,7 @@
 //! them, and stay there.
 
 use quorate::base::{ConfigStamp, Incarnation, NodeId, Phase, Term, ViewId};
-use quorate::disk::{Slot, SlotRead, Standing};
+use quorate::disk::{NodeFlags, Slot, SlotRead};
 
 use super::{Checker, IncarnationId};
 use crate::queue::Micros;
@@ -26,15 +26,15 @@ impl Default for SlotMark {
 
 impl Checker {
     /// A node says that it promised a term.
-    pub fn promise_said(&mut self, now: Micros, who: IncarnationId, term: Term, standing: Standing) {
-        self.check_term(now, who, term, standing, "promises");
+    pub fn promise_said(&mut self, now: Micros, who: IncarnationId, term: Term, flags: NodeFlags) {
+        self.check_term(now, who, term, flags, "promises");
         self.promises.insert((who, term));
     }
 
     /// A node says that it accepted a view. That counts only if the incarnation promised the term, or has been a member
     /// of a committed view.
-    pub fn acceptance_said(&mut self, now: Micros, who: IncarnationId, id: ViewId, standing: Standing) {
-        self.check_term(now, who, id.term, standing, "accepts a view of");
+    pub fn acceptance_said(&mut self, now: Micros, who: IncarnationId, id: ViewId, flags: NodeFlags) {
+        self.check_term(now, who, id.term, flags, "accepts a view of");
         let warm = self.remembers(who);
         let promised = self.promises.contains(&(who, id.term));
         if let Some(known) = self.views.get_mut(&id)
@@ -61,7 +61,7 @@ impl Checker {
         }
     }
 
-    fn check_term(&mut self, now: Micros, who: IncarnationId, term: Term, standing: Standing, does: &str) {
+    fn check_term(&mut self, now: Micros, who: IncarnationId, term: Term, flags: NodeFlags, does: &str) {
         let highest = self.promised.entry(who).or_insert(Term::ZERO);
         if term < *highest {
             let text = format!("node {} {does} {term} after {highest}", who.0);
@@ -69,7 +69,7 @@ impl Checker {
         }
         *highest = term;
         let mark = &self.slot_marks[who.0.index()];
-        if standing.contains(Standing::QDISK_OK) && mark.promised < term && mark.reported {
+        if flags.contains(NodeFlags::QDISK_OK) && mark.promised < term && mark.reported {
             let text = format!("node {} {does} {term}, but its slot on the qdisk holds {}", who.0, mark.promised);
             self.fail("I1", now, text);
         }

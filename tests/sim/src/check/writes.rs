@@ -12,7 +12,7 @@ pub struct Write {
     pub who: IncarnationId,
     /// When it was issued.
     pub issued: Micros,
-    /// The released view under whose locks it was made; `None` for dirty pages, which may be written back at any time.
+    /// The active view under whose locks it was made; `None` for dirty pages, which may be written back at any time.
     pub under: Option<ViewId>,
 }
 
@@ -23,39 +23,39 @@ impl Checker {
             self.check_running_machine(now, disk, write);
         }
         let (node, incarnation) = write.who;
-        for position in (0..self.released.len()).rev() {
-            let (released, id) = self.released[position];
+        for position in (0..self.active.len()).rev() {
+            let (active, id) = self.active[position];
             let known = &self.views[&id];
             let view = known.view;
-            let evicted = view.condemns(node, incarnation) && released < now;
+            let evicted = view.evicts(node, incarnation) && active < now;
             if evicted && !self.readmitted(position, write.who) && !self.began_anew(position, write.who) {
                 let text = format!(
                     "disk {disk} accepted a write from {node} (incarnation {incarnation}), issued at {} us, {} us \
-                     after the release of view {id}, which evicted it",
+                     after the activation of view {id}, which evicted it",
                     write.issued,
-                    now - released
+                    now - active
                 );
                 return self.fail("I4", now, text);
             }
             if let Some(under) = write.under
                 && self.views.get(&under).is_some_and(|under| known.is_after(under))
-                && released < write.issued
+                && active < write.issued
             {
                 let text = format!(
                     "disk {disk} accepted a write that {node} (incarnation {incarnation}) issued under view {under}, \
-                     {} us after the release of the newer view {id}",
-                    write.issued - released
+                     {} us after the activation of the newer view {id}",
+                    write.issued - active
                 );
                 return self.fail("DATA", now, text);
             }
         }
     }
 
-    /// A superseded coordinator may announce a release after a newer view was released. All nodes ignore it, so it does
+    /// A superseded coordinator may announce an activation after a newer view was activated. All nodes ignore it, so it does
     /// not bar members of the newer view from writing.
     pub(super) fn readmitted(&self, position: usize, who: IncarnationId) -> bool {
-        let late = &self.views[&self.released[position].1];
-        self.released[..position].iter().any(|(_, other)| {
+        let late = &self.views[&self.active[position].1];
+        self.active[..position].iter().any(|(_, other)| {
             let other = &self.views[other];
             other.is_after(late) && other.view.has_member(who.0, who.1)
         })
@@ -65,10 +65,10 @@ impl Checker {
     /// eviction. An evicted incarnation whose gate had never opened may then be admitted, under a view with a higher
     /// name than the evicting one, or once all members of the evicting view are gone.
     fn began_anew(&self, position: usize, who: IncarnationId) -> bool {
-        let (released, evicting) = self.released[position];
+        let (active, evicting) = self.active[position];
         let gate = self.incarnations.get(&who).and_then(|entry| entry.gate);
         let view = &self.views[&evicting].view;
         let ended = |node| self.incarnations.get(&(node, view.incarnations.of(node))).is_some_and(|entry| entry.ended);
-        gate.is_some_and(|(opened, under)| opened > released && (under > evicting || view.members.iter().all(ended)))
+        gate.is_some_and(|(opened, under)| opened > active && (under > evicting || view.members.iter().all(ended)))
     }
 }

@@ -1,9 +1,9 @@
 //! The surviving side of a split network. It depends on the shape of the split, on access to the quorum disk and on the
-//! scores, and it must release its view within a bounded time. The tables are the specification; each row is one
+//! scores, and it must activate its view within a bounded time. The tables are the specification; each row is one
 //! simulated cluster.
 
 use quorate::base::{NodeId, NodeSet, Phase};
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 
 use super::{check_recovery, holds, node, reach, set};
 use crate::options::Options;
@@ -11,7 +11,7 @@ use crate::qdisk::Strange;
 use crate::queue::{MS, Micros, S};
 use crate::world::World;
 
-/// The terms that bound the time to the released view, for the timing of the simulated configuration. Each row of a
+/// The terms that bound the time to the active view, for the timing of the simulated configuration. Each row of a
 /// table names the sum that applies:
 ///
 /// | | | ms |
@@ -20,12 +20,12 @@ use crate::world::World;
 /// | E | a node that is still heard is lost only after the suspect time, which is longer by | 950 |
 /// | P | waiting for the promises of lost nodes until their loss is detected: at most half a suspect time after that of the first | 1000 |
 /// | R | an earlier candidate that cannot propose, or a coordinator that is heard but has no quorum: one suspect time | 2000 |
-/// | H | the head start of the stronger side: four disk intervals | 2000 |
+/// | H | the fencing delay in favour of the stronger side: four disk intervals | 2000 |
 /// | F | an unchanged slot counts as alive for two and a half disk intervals, and is read one interval later | 1750 |
-/// | I | a side with fewer votes than all others together may itself be the isolated one, behind a dead switch: `ISOLATION_MS`, and `RETURN_MS` | 18000 |
-/// | O | after an outage of all, the other nodes may recover later: `ISOLATION_MS` | 15000 |
+/// | I | a side with fewer votes than all others together may itself be the isolated one, behind a dead switch: `HOLD_DOWN_MS`, and `RETURN_MS` | 18000 |
+/// | O | after an outage of all, the other nodes may recover later: `HOLD_DOWN_MS` | 15000 |
 /// | T | a coordinator that cannot prove its view yields: `fence_timeout_ms` | 10000 |
-/// | D | the disks' share, to commit, fence, prove and release: some twenty commands of at most 4 ms in each direction | 300 |
+/// | D | the disks' share, to commit, fence, prove and activate: some twenty commands of at most 4 ms in each direction | 300 |
 fn bound(terms: &str) -> Micros {
     let ms = |term| match term {
         "N" => 1250,
@@ -137,11 +137,11 @@ fn part_or_join(world: &mut World, sides: &[NodeSet], one_way: bool, cut: bool) 
     }
 }
 
-/// Continues the run and checks the outcome: the surviving side is in a released view in time and all others have
+/// Continues the run and checks the outcome: the surviving side is in an active view in time and all others have
 /// reset; or no side survives and no node resets.
 fn judge(world: &mut World, row: &Row, line: &str) {
     let since = world.now();
-    let before = world.checker.released().count();
+    let before = world.checker.active().count();
     let survived = world.run_until(row.within, |world| !row.winners.is_empty() && world.all_in(row.winners));
     holds(world);
     let took = (world.now() - since) / MS;
@@ -154,7 +154,7 @@ fn judge(world: &mut World, row: &Row, line: &str) {
     }
     assert!(
         survived || row.winners.is_empty(),
-        "{line}\nno released view within {} ms: {}",
+        "{line}\nno active view within {} ms: {}",
         row.within / MS,
         tell(world, row.all)
     );
@@ -165,15 +165,15 @@ fn judge(world: &mut World, row: &Row, line: &str) {
     assert_eq!(on, spared, "{line}\nnodes still running: {}", tell(world, row.all));
     let quorate: NodeSet = row.all.iter().filter(|id| is_quorate(world, *id)).collect();
     assert_eq!(quorate, row.winners, "{line}\nnodes with quorum: {}", tell(world, row.all));
-    let others = world.checker.released().skip(before).filter(|known| !known.view.members.is_subset(row.winners));
-    assert_eq!(others.count(), 0, "{line}\nanother side released a view");
+    let others = world.checker.active().skip(before).filter(|known| !known.view.members.is_subset(row.winners));
+    assert_eq!(others.count(), 0, "{line}\nanother side activated a view");
     if !row.winners.is_empty() {
         assert!(world.all_in(row.winners), "{line}\nthe survivors did not stay in one view: {}", tell(world, row.all));
     }
 }
 
 fn is_quorate(world: &World, id: NodeId) -> bool {
-    world.status_of(id).is_some_and(|status| status.standing.contains(Standing::QUORATE))
+    world.status_of(id).is_some_and(|status| status.flags.contains(NodeFlags::QUORATE))
 }
 
 fn tell(world: &World, all: NodeSet) -> String {
@@ -275,7 +275,7 @@ pub(super) fn s4_score_ranks_but_never_resets() {
           2      1|2345   all    2345 1        N+P+D
           1      12|34    all    1    34       N+P+D
           3      12|34    all    3    12       N+P+D
-        # the coordinator could claim the qdisk and is not outvoted, so only the head start makes it wait
+        # the coordinator could claim the qdisk and is not outvoted, so only the fencing delay makes it wait
           1      12|34    all    2    34       N+P+D
         # the only side that reaches the qdisk has low scores
           1      12|345   12     12   -        -
@@ -293,7 +293,7 @@ pub(super) fn s4_score_ranks_but_never_resets() {
 /// A cut in one direction counts as a cut: no node stays with a side that does not hear it.
 ///
 /// F34: A coordinator that is heard and hears no other node was followed by the stronger side while it gave that side a
-/// head start, and then evicted it whole.
+/// fencing delay, and then evicted it whole.
 pub(super) fn s5_one_way_cuts_end_like_others() {
     play(
         "
@@ -396,7 +396,7 @@ pub(super) fn s7_failing_disks_reset_no_node() {
     let rest = set(&[1, 2, 3, 4]);
     let since = world.now();
     reach(&mut world, "the others without 5", |world| {
-        world.view_of(node(2)).is_some_and(|(view, phase)| view.members.is_subset(rest) && phase == Phase::Released)
+        world.view_of(node(2)).is_some_and(|(view, phase)| view.members.is_subset(rest) && phase == Phase::Active)
     });
     let took = world.now() - since;
     assert!(took <= bound("N+T+R+P+D+D"), "after {} ms", took / MS);

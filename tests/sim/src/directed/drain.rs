@@ -30,9 +30,9 @@ fn reach_removal(world: &mut World, victim: NodeId) {
 }
 
 /// Runs until these nodes work, and then until every write has ended. Returns the time until they worked.
-fn check_release(world: &mut World, members: &[NodeId]) -> u64 {
+fn check_activation(world: &mut World, members: &[NodeId]) -> u64 {
     let since = world.now();
-    reach(world, "released", |world| world.all_in(members.iter().copied().collect()));
+    reach(world, "active", |world| world.all_in(members.iter().copied().collect()));
     let took = world.now() - since;
     world.run_to(world.now() + 7 * S);
     holds(world);
@@ -43,12 +43,12 @@ fn drains(world: &World, leader: NodeId) -> bool {
     world.status_of(leader).is_some_and(|status| matches!(status.waiting_for, Waiting::Drain(_)))
 }
 
-pub(super) fn i4_queued_writes_end_before_the_release() {
+pub(super) fn i4_queued_writes_end_before_the_activation() {
     for personality in TARGETS {
         let (mut world, leader, victim, other) = on_slow_disk(personality, 1);
         isolate(&mut world, victim);
         reach_removal(&mut world, victim);
-        check_release(&mut world, &[leader, other]);
+        check_activation(&mut world, &[leader, other]);
         check_recovery(world);
     }
 }
@@ -60,7 +60,7 @@ pub(super) fn i4_lost_answer_to_a_preempt_shortens_no_wait() {
         world.lose_answer(leader, fences);
         isolate(&mut world, victim);
         reach_removal(&mut world, victim);
-        check_release(&mut world, &[leader, other]);
+        check_activation(&mut world, &[leader, other]);
     }
 }
 
@@ -75,7 +75,7 @@ pub(super) fn i4_successor_waits_for_the_same_writes() {
         } else {
             world.unplug_disk(leader, 0, true);
         }
-        check_release(&mut world, &[other, leader][..if leaves { 1 } else { 2 }]);
+        check_activation(&mut world, &[other, leader][..if leaves { 1 } else { 2 }]);
     }
 }
 
@@ -97,7 +97,7 @@ pub(super) fn i4_coordinator_that_has_just_booted_waits_for_an_older_abort() {
         world.run_to(world.now() + 100 * MS);
         waited |= drains(&world, other);
     }
-    assert!(waited, "released without a wait, although an abort may still run");
+    assert!(waited, "activated without a wait, although an abort may still run");
     check_recovery(world);
 }
 
@@ -106,12 +106,12 @@ fn reboot(world: &mut World, id: NodeId) {
     world.power_on(id, 0);
 }
 
-/// Checks that no view is released for this long, and that these nodes work after that.
+/// Checks that no view is active for this long, and that these nodes work after that.
 #[track_caller]
 fn check_wait(world: &mut World, length: Micros, members: &[NodeId]) {
-    let released = world.checker.released().count();
-    assert!(!world.run_until(length, |world| world.checker.released().count() > released), "released too soon");
-    check_release(world, members);
+    let active = world.checker.active().count();
+    assert!(!world.run_until(length, |world| world.checker.active().count() > active), "active too soon");
+    check_activation(world, members);
 }
 
 /// A member is back before it is missed, and its key is gone before any coordinator has read it under the next view.
@@ -149,7 +149,7 @@ pub(super) fn i4_each_incarnation_needs_its_own_answer() {
             world.key_of(victim) > earlier && world.keys(0).contains(&world.key_of(victim)) && world.keys(0).len() == 2
         });
         if !first_is_lost {
-            reach(&mut world, "released", |world| world.gate_open(victim));
+            reach(&mut world, "active", |world| world.gate_open(victim));
             world.lose_answer(leader, fences);
         }
         world.power_off(victim);
@@ -194,7 +194,7 @@ pub(super) fn i4_own_earlier_incarnation_is_waited_for() {
 
 /// The coordinator reboots while it evicts the other member. Whether its view was only accepted, or is committed and all
 /// keys are gone, it cannot know which aborts are running.
-pub(super) fn i4_base_that_was_not_released_costs_a_wait() {
+pub(super) fn i4_base_that_was_not_active_costs_a_wait() {
     for phase in [Phase::Accepted, Phase::Committed] {
         let (mut world, leader, others) = all_in(Options::calm(2, true));
         world.run_to(world.now() + S);
@@ -279,7 +279,7 @@ pub(super) fn i4_key_that_is_listed_again_restarts_the_wait() {
     world.restore_target(0, before);
     world.resume(victim);
     world.run_to(world.now() + MS);
-    assert!(check_release(&mut world, &[leader, other]) > 6 * S, "the wait did not begin anew");
+    assert!(check_activation(&mut world, &[leader, other]) > 6 * S, "the wait did not begin anew");
 }
 
 /// The key is listed again on the second disk only.
@@ -313,9 +313,9 @@ pub(super) fn i4_timer_of_an_earlier_term_is_void() {
     world.unplug_disk(other, 0, true);
     let leads_again = |world: &World| led_by(world, leader).is_some_and(|view| view.coordinator() == Some(leader));
     reach(&mut world, "the first node leads again", leads_again);
-    let is_released = |world: &World| world.view_of(leader).is_some_and(|(_, phase)| phase == Phase::Released);
-    assert!(world.run_until(2 * DRAIN, is_released), "not reached: the release");
-    assert!(world.now() - removed > DRAIN, "released by a timer that began before the key came back");
+    let is_active = |world: &World| world.view_of(leader).is_some_and(|(_, phase)| phase == Phase::Active);
+    assert!(world.run_until(2 * DRAIN, is_active), "not reached: the activation");
+    assert!(world.now() - removed > DRAIN, "activated by a timer that began before the key came back");
 }
 
 /// The reservation is released by hand just after the abort, so the victim can write without a key.
@@ -326,7 +326,7 @@ pub(super) fn i4_no_abort_ends_writes_without_a_reservation() {
     reach(&mut world, "the abort has ended", |world| world.holds_some(leader));
     world.release_reservation(0);
     world.release_held(leader);
-    assert!(check_release(&mut world, &[leader]) > 9 * S, "released without a wait");
+    assert!(check_activation(&mut world, &[leader]) > 9 * S, "activated without a wait");
 }
 
 pub(super) fn i4_clock_that_jumps_drains_nothing() {
@@ -334,7 +334,7 @@ pub(super) fn i4_clock_that_jumps_drains_nothing() {
     isolate(&mut world, victim);
     reach(&mut world, "the wait has begun", |world| drains(world, leader));
     world.jump_clock(leader, 10 * S);
-    check_release(&mut world, &[leader, other]);
+    check_activation(&mut world, &[leader, other]);
 }
 
 /// Not even the leave of the coordinator costs a wait.
@@ -343,9 +343,9 @@ pub(super) fn i4_joins_and_clean_leaves_wait_for_nothing() {
     for id in [others[0], leader] {
         let rest: Vec<NodeId> = set(&[1, 2, 3]).iter().filter(|other| *other != id).collect();
         world.leave(id);
-        assert!(check_release(&mut world, &rest) < 3 * S, "waited for a node that has left");
+        assert!(check_activation(&mut world, &rest) < 3 * S, "waited for a node that has left");
         world.power_on(id, 0);
-        assert!(check_release(&mut world, &[node(1), node(2), node(3)]) < 3 * S, "a join has waited");
+        assert!(check_activation(&mut world, &[node(1), node(2), node(3)]) < 3 * S, "a join has waited");
     }
 }
 
@@ -357,13 +357,13 @@ pub(super) fn i4_leaver_with_a_disk_fault_is_waited_for() {
         world.run_to(world.now() + S);
     }
     world.leave(others[0]);
-    assert!(check_release(&mut world, &[leader]) > 6 * S, "released without a wait");
+    assert!(check_activation(&mut world, &[leader]) > 6 * S, "activated without a wait");
 }
 
 pub(super) fn i4_long_drain_is_no_failure_to_fence() {
     let (mut world, leader, others) = all_in(Options { drain_ms: Some(20_000), ..Options::calm(2, true) });
     let term = led_by(&world, leader).unwrap().id.term;
     world.power_off(others[0]);
-    assert!(check_release(&mut world, &[leader]) > 20 * S, "the configured time was not waited");
+    assert!(check_activation(&mut world, &[leader]) > 20 * S, "the configured time was not waited");
     assert_eq!(led_by(&world, leader).unwrap().id.term, term, "the coordinator gave up");
 }

@@ -73,7 +73,7 @@ pub(super) fn a1_joiner_without_a_key_gets_no_answer() {
     check_recovery(world);
 }
 
-/// The answer arrives when the joiner follows the next view, which is not released.
+/// The answer arrives when the joiner follows the next view, which is not active.
 pub(super) fn i6_answer_under_an_older_view_opens_no_gate() {
     let (mut world, leader, other, joiner) = before_a_join();
     pause_at(&mut world, leader, answers);
@@ -102,7 +102,7 @@ pub(super) fn i6_answer_of_a_superseded_coordinator_opens_no_gate() {
     check_recovery(world);
 }
 
-/// The joiner stands still while `other`, which it does not hear, takes over from the paused coordinator. It then finds
+/// The joiner is paused while `other`, which it does not hear, takes over from the paused coordinator. It then finds
 /// a proposal without itself on the quorum disk.
 fn exclude(world: &mut World, other: NodeId, joiner: NodeId) {
     world.pause(joiner, false);
@@ -132,7 +132,7 @@ pub(super) fn i5_joiner_that_may_be_evicted_does_not_register() {
     world.cut(&[other], &[joiner], true);
     world.hold(joiner, |command| *command == PrCommand::Identify);
     reach(&mut world, "admitted, and still probing the target", |world| {
-        world.view_of(joiner).is_some_and(|(view, phase)| view.members.contains(joiner) && phase == Phase::Released)
+        world.view_of(joiner).is_some_and(|(view, phase)| view.members.contains(joiner) && phase == Phase::Active)
     });
     world.pause(leader, false);
     exclude(&mut world, other, joiner);
@@ -168,7 +168,7 @@ pub(super) fn f65_answer_to_an_earlier_report_opens_no_gate() {
     check_recovery(world);
 }
 
-/// F65: the same for the coordinator, whose gate stays shut at the release because its last slot write was refused. No
+/// F65: the same for the coordinator, whose gate stays shut at the activation because its last slot write was refused. No
 /// check follows its new REGISTER under that view.
 pub(super) fn f65_coordinator_that_registers_again_needs_a_new_view() {
     let lio = Options { timing: TIMING, shares_lun: true, ..Options::calm(2, true) }.on(Personality::Lio);

@@ -1,26 +1,28 @@
 //! Orders for a lockspace that arrive late or twice, and kernels that fail. Random runs hardly ever depend on these
-//! sequences, so the scenarios drive one node's `Spaces` directly.
+//! sequences, so the scenarios drive one node's `LocalLockspaces` directly.
 
 use quorate::base::ViewId;
-use quorate::base::limits::{DATA_DISKS_MAX, SPACES_MAX};
-use quorate::base::space::{Change, SpaceCommand, SpaceError, SpaceName, Stay, Stays};
+use quorate::base::limits::{DATA_DISKS_MAX, LOCKSPACES_MAX};
+use quorate::base::lockspace::{
+    Change, JoinGeneration, JoinGenerations, LockspaceCommand, LockspaceError, LockspaceName,
+};
 use quorate::cluster::event::TargetRefusal;
-use quorate::cluster::lockspaces::{KernelCommand, NodeState, Orders, SpaceCoordinator, Spaces};
+use quorate::cluster::lockspaces::{KernelCommand, LocalLockspaces, LockspaceCoordinator, NodeState, Orders};
 use quorate::cluster::status::Waiting;
-use quorate::wire::{SpaceOrder, SpacesPage};
+use quorate::wire::{LockspaceOrder, LockspacesPage};
 
 use super::*;
 
-/// Plays `event => kernel command` lines on node 1 of a released view. `start N S` is the start order for change N,
+/// Plays `event => kernel command` lines on node 1 of an active view. `start N S` is the start order for change N,
 /// listing this node with stay S, or omitting it if S = 0.
 fn play(script: &str) {
     let mut world = world(2, &[1, 2]);
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
     let (view, _) = world.view_of(node(1)).unwrap();
     let alone = View { members: set(&[1]), ..view };
-    let next = View { id: ViewId { epoch: view.id.epoch + 1, ..view.id }, ..view };
-    let mut state = NodeState { now_ms: 0, me: node(1), view: &view, released: true, quorate: true, gate_open: true };
-    let (mut spaces, name) = (Spaces::new(), SpaceName::new("store").unwrap());
+    let next = View { id: ViewId { sequence: view.id.sequence + 1, ..view.id }, ..view };
+    let mut state = NodeState { now_ms: 0, me: node(1), view: &view, active: true, quorate: true, gate_open: true };
+    let (mut spaces, name) = (LocalLockspaces::new(), LockspaceName::new("store").unwrap());
     let change = |number: &str| Change { view: view.id, number: number.parse().unwrap() };
     let mut next_result = Ok(());
     for (op, line) in (1..).zip(script.lines()) {
@@ -29,32 +31,32 @@ fn play(script: &str) {
             ["mount"] => assert!(spaces.online(name, 0)),
             ["unmount"] => assert!(spaces.offline(name, 0)),
             ["quorum", word] => state.quorate = word == "regained",
-            ["kernel", "fails"] => next_result = Err(SpaceError::Ignored),
+            ["kernel", "fails"] => next_result = Err(LockspaceError::Ignored),
             ["peer", "evicted"] => state.view = &alone,
             ["next", "view"] => state.view = &next,
-            ["fence", word] => state.released = word == "ends",
+            ["fence", word] => state.active = word == "ends",
             ["reports", "stopped", "for", number] => {
                 let report = spaces.report(&state).next().and_then(|page| page.spaces[0]).unwrap();
                 assert_eq!(report.stopped.to_string(), number, "line {op}: {line}");
             }
             ["poll"] => {}
-            ["stop", number] => spaces.take_order(&state, change(number), name, &SpaceOrder::Stop),
-            ["start", number, stay] => {
-                let members = if stay == "0" { set(&[2]) } else { set(&[1, 2]) };
-                let stays = Stays([Stay(stay.parse().unwrap()); _]);
-                spaces.take_order(&state, change(number), name, &SpaceOrder::Start { members, stays });
+            ["stop", number] => spaces.take_order(&state, change(number), name, &LockspaceOrder::Stop),
+            ["start", number, generation] => {
+                let members = if generation == "0" { set(&[2]) } else { set(&[1, 2]) };
+                let generations = JoinGenerations([JoinGeneration(generation.parse().unwrap()); _]);
+                spaces.take_order(&state, change(number), name, &LockspaceOrder::Start { members, generations });
             }
             _ => panic!("unknown event: {line}"),
         }
         let command = match spaces.next_command(&state, op) {
             None => "nothing",
-            Some(KernelCommand::Space(_, SpaceCommand::Start { cluster, .. })) => {
-                assert_eq!(cluster, state.view.members, "the kernel stays connected to other nodes");
+            Some(KernelCommand::Lockspace(_, LockspaceCommand::Start { cluster, .. })) => {
+                assert_eq!(cluster, state.view.members, "the kernel generations connected to other nodes");
                 "start"
             }
-            Some(KernelCommand::Space(_, SpaceCommand::Stop)) => "stop",
-            Some(KernelCommand::Space(_, SpaceCommand::Leave)) => "leave",
-            Some(KernelCommand::Space(_, SpaceCommand::Refuse)) => "refuse",
+            Some(KernelCommand::Lockspace(_, LockspaceCommand::Stop)) => "stop",
+            Some(KernelCommand::Lockspace(_, LockspaceCommand::Leave)) => "leave",
+            Some(KernelCommand::Lockspace(_, LockspaceCommand::Refuse)) => "refuse",
             Some(KernelCommand::Disconnect(..)) => "disconnect",
         };
         assert_eq!(command, expected, "line {op}: {line}");
@@ -86,7 +88,7 @@ pub(super) fn locks_start_of_an_older_view_is_ignored() {
 }
 
 /// An evicted node may still write while the fence lasts.
-pub(super) fn locks_start_waits_for_the_release() {
+pub(super) fn locks_start_waits_for_the_activation() {
     play(
         "mount
          fence begins
@@ -156,27 +158,32 @@ pub(super) fn locks_evicted_peer_is_disconnected_without_a_start() {
     );
 }
 
-/// Runs a test with the coordinator of a released view of nodes 1 and 2.
-fn coordinate(test: impl FnOnce(&mut SpaceCoordinator, &NodeState<'_>)) {
+/// Runs a test with the coordinator of an active view of nodes 1 and 2.
+fn coordinate(test: impl FnOnce(&mut LockspaceCoordinator, &NodeState<'_>)) {
     let mut world = world(2, &[1, 2]);
     reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
     let (view, _) = world.view_of(node(1)).unwrap();
-    let state = NodeState { now_ms: 0, me: node(1), view: &view, released: true, quorate: true, gate_open: true };
-    let mut coordinator = SpaceCoordinator::new();
+    let state = NodeState { now_ms: 0, me: node(1), view: &view, active: true, quorate: true, gate_open: true };
+    let mut coordinator = LockspaceCoordinator::new();
     coordinator.follow(view.id);
     coordinator.announced(node(1), view.id, 0);
     test(&mut coordinator, &state);
 }
 
 /// The report of a node that waits to enter the lockspaces with these numbers.
-fn report(state: &NodeState<'_>, version: u32, numbers: std::ops::Range<usize>) -> Vec<SpacesPage> {
-    let mut spaces = Spaces::new();
-    numbers.for_each(|number| assert!(spaces.online(SpaceName::new(&format!("store{number}")).unwrap(), 0)));
-    spaces.report(state).map(|page| SpacesPage { version, ..page }).collect()
+fn report(state: &NodeState<'_>, version: u32, numbers: std::ops::Range<usize>) -> Vec<LockspacesPage> {
+    let mut spaces = LocalLockspaces::new();
+    numbers.for_each(|number| assert!(spaces.online(LockspaceName::new(&format!("store{number}")).unwrap(), 0)));
+    spaces.report(state).map(|page| LockspacesPage { version, ..page }).collect()
 }
 
 /// The number of new orders after these pages have arrived.
-fn orders_after(coordinator: &mut SpaceCoordinator, state: &NodeState<'_>, from: u8, pages: &[SpacesPage]) -> usize {
+fn orders_after(
+    coordinator: &mut LockspaceCoordinator,
+    state: &NodeState<'_>,
+    from: u8,
+    pages: &[LockspacesPage],
+) -> usize {
     pages.iter().for_each(|page| coordinator.reported(node(from), page));
     let mut orders = Orders::new();
     coordinator.poll(state, &mut orders);
@@ -186,8 +193,8 @@ fn orders_after(coordinator: &mut SpaceCoordinator, state: &NodeState<'_>, from:
 /// A missing page may name a lockspace that its node is running. A page of another version does not replace it.
 pub(super) fn locks_report_counts_with_all_its_pages() {
     coordinate(|coordinator, state| {
-        let (old, new) = (report(state, 1, 0..SPACES_MAX), report(state, 2, 0..SPACES_MAX));
-        for (pages, orders) in [(&old[..1], 0), (&new[1..], 0), (&old[..1], 0), (&new[..1], SPACES_MAX)] {
+        let (old, new) = (report(state, 1, 0..LOCKSPACES_MAX), report(state, 2, 0..LOCKSPACES_MAX));
+        for (pages, orders) in [(&old[..1], 0), (&new[1..], 0), (&old[..1], 0), (&new[..1], LOCKSPACES_MAX)] {
             assert_eq!(orders_after(coordinator, state, 2, pages), orders);
         }
     });
@@ -215,10 +222,10 @@ pub(super) fn locks_stopped_kernel_needs_another_change() {
 /// Node 2 has a lockspace that did not fit. Once it fits, node 1 must not get it alone.
 pub(super) fn locks_report_without_room_is_awaited_again() {
     coordinate(|coordinator, state| {
-        let extra = SPACES_MAX..SPACES_MAX + 1;
+        let extra = LOCKSPACES_MAX..LOCKSPACES_MAX + 1;
         for (from, version, numbers, orders) in [
-            (1, 1, 0..SPACES_MAX, 0),
-            (2, 1, extra.clone(), SPACES_MAX),
+            (1, 1, 0..LOCKSPACES_MAX, 0),
+            (2, 1, extra.clone(), LOCKSPACES_MAX),
             (1, 2, 0..0, 0),
             (1, 3, extra.clone(), 0),
             (2, 1, extra, 1),
@@ -230,7 +237,7 @@ pub(super) fn locks_report_without_room_is_awaited_again() {
 
 /// The limits themselves, which random worlds stay far below.
 pub(super) fn locks_most_lockspaces_and_disks_recover() {
-    let (lockspaces, data_disks) = (SPACES_MAX as u8, DATA_DISKS_MAX as u8);
+    let (lockspaces, data_disks) = (LOCKSPACES_MAX as u8, DATA_DISKS_MAX as u8);
     let mut world = World::new(Options { lockspaces, data_disks, target_persists: false, ..Options::calm(3, true) });
     world.heal();
     reach(&mut world, "all share every lockspace", World::all_locked);

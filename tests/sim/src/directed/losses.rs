@@ -19,12 +19,12 @@ fn on_forgetful_targets(nodes: u8, disks: u8, qdisk: bool) -> (World, Vec<NodeId
 
 /// Whether the node knows a view that tells it to register again on this data disk.
 fn is_ordered(world: &World, node: NodeId, disk: u8) -> bool {
-    led_by(world, node).is_some_and(|view| view.reregister.contains(node) && view.lost_disks & 1 << disk != 0)
+    led_by(world, node).is_some_and(|view| view.reregister.contains(node) && view.cleared_disks & 1 << disk != 0)
 }
 
 /// Whether this incarnation is registered on every data disk, as far as the node knows.
 fn is_registered(world: &World, node: NodeId) -> bool {
-    world.status_of(node).is_some_and(|status| status.standing.contains(Standing::REGISTERED))
+    world.status_of(node).is_some_and(|status| status.flags.contains(NodeFlags::REGISTERED))
 }
 
 /// F19: the coordinator reads the keys before a member registers, and learns of that registration before the reply
@@ -132,11 +132,11 @@ pub(super) fn f21_foreign_reservation_causes_no_busy_loop() {
 pub(super) fn f22_possibly_evicted_node_does_not_register() {
     let (mut world, order) = on_forgetful_targets(3, 2, false);
     let (evicted, others) = (order[0], &order[1..]);
-    world.pause_before(evicted, releases(evicted));
+    world.pause_before(evicted, activates(evicted));
     world.reset_target(1);
-    reach(&mut world, "registered again, but not released", |world| world.is_paused(evicted));
+    reach(&mut world, "registered again, but not active", |world| world.is_paused(evicted));
     assert!(is_ordered(&world, evicted, 1), "the order is already closed");
-    reach(&mut world, "released without it", |world| world.all_in(others.iter().copied().collect()));
+    reach(&mut world, "activated without it", |world| world.all_in(others.iter().copied().collect()));
     others.iter().for_each(|node| world.power_off(*node));
     (0..2).for_each(|disk| world.reset_target(disk));
     others.iter().for_each(|node| world.power_on(*node, 0));
@@ -204,17 +204,17 @@ pub(super) fn f22_order_of_forgotten_view_is_void() {
     check_recovery(world);
 }
 
-/// F22: no view may be released with such a member, whose gate is open although its key will not return.
-pub(super) fn f22_no_release_with_open_gate_without_key() {
+/// F22: no view may be activated with such a member, whose gate is open although its key will not return.
+pub(super) fn f22_no_activation_with_open_gate_without_key() {
     let (mut world, order) = on_forgetful_targets(3, 1, false);
     let until = world.now() + 60 * S;
     let (others, member) = ordered_by_the_forgetful(&mut world, &order, until);
     let with = |world: &World| world.view_of(others[0]).filter(|(view, _)| view.forgotten.contains(member));
     reach(&mut world, "a view that cannot rule out an earlier eviction", |world| with(world).is_some());
-    reach(&mut world, "released, or superseded by a view without the member", |world| {
-        with(world).is_none_or(|(_, phase)| phase == Phase::Released)
+    reach(&mut world, "active, or superseded by a view without the member", |world| {
+        with(world).is_none_or(|(_, phase)| phase == Phase::Active)
     });
-    assert!(with(&world).is_none(), "a view is released with a member whose key is gone");
+    assert!(with(&world).is_none(), "a view is activated with a member whose key is gone");
     check_recovery(world);
 }
 
@@ -254,8 +254,8 @@ pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
         let holder = all.iter().find(|node| world.holder(0) == Some(world.key_of(*node))).unwrap();
         world.power_off(holder);
         let begun = world.now();
-        reach(&mut world, "released without the holder", |world| world.all_in(all.without(NodeSet::of(holder))));
-        assert!(world.now() - begun < 3 * S + DRAIN, "released after {} ms", (world.now() - begun) / MS);
+        reach(&mut world, "activated without the holder", |world| world.all_in(all.without(NodeSet::of(holder))));
+        assert!(world.now() - begun < 3 * S + DRAIN, "activated after {} ms", (world.now() - begun) / MS);
         world.power_on(holder, 0);
         reach(&mut world, "the holder is a member again", |world| world.all_in(all));
     }

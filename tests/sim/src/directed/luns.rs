@@ -106,9 +106,9 @@ pub(super) fn u4_preempted_early_key_is_not_repeated() {
     check_recovery(world);
 }
 
-/// A view is committed but not yet released when the key of a reachable node appears. That node must be admitted, not
-/// condemned.
-pub(super) fn u5_early_key_of_reachable_node_is_not_condemned() {
+/// A view is committed but not yet activated when the key of a reachable node appears. That node must be admitted, not
+/// evicted.
+pub(super) fn u5_early_key_of_reachable_node_is_not_evicted() {
     let mut world = shared(3);
     leave_stale_reservation(&mut world, node(1), &[node(2), node(3)]);
     world.cut(&[node(2)], &[node(3)], true);

@@ -6,12 +6,13 @@ use crate::queue::{MS, Micros, S};
 use crate::{Accident, Options, World};
 use quorate::base::{NodeId, NodeSet, Phase, View};
 use quorate::cluster::Action;
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 use quorate::scsi::PrCommand;
 use quorate::scsi::target::Personality;
 use quorate::wire::Message;
 
 mod arbitration;
+mod detector;
 mod drain;
 mod frames;
 mod gates;
@@ -24,19 +25,19 @@ mod orders;
 mod outages;
 mod path_jobs;
 mod paths;
-mod patience;
+mod pauses;
 mod returned_keys;
 mod services;
 mod services_placement;
 mod services_plans;
 mod signed;
 mod slots;
-mod standstills;
 mod strangers;
 mod taints;
 mod watchdog;
 
 use arbitration::*;
+use detector::*;
 use drain::*;
 use frames::*;
 use gates::*;
@@ -49,14 +50,13 @@ use orders::*;
 use outages::*;
 use path_jobs::*;
 use paths::*;
-use patience::*;
+use pauses::*;
 use returned_keys::*;
 use services::*;
 use services_placement::*;
 use services_plans::*;
 use signed::*;
 use slots::*;
-use standstills::*;
 use strangers::*;
 use taints::*;
 use watchdog::*;
@@ -80,7 +80,7 @@ macro_rules! each_directed_scenario {
             a2_missing_key_is_no_fence_while_register_in_flight,
             a2_cold_quorum_orders_no_registration,
             a2_ordered_key_that_was_read_is_not_forgotten,
-            a4_no_release_before_all_members_stopped,
+            a4_no_activation_before_all_members_stopped,
             a4_member_that_never_acknowledges_is_evicted,
             a5_clone_is_detected,
             b1_superseded_coordinator_preempts_no_successor,
@@ -88,9 +88,9 @@ macro_rules! each_directed_scenario {
             b3_new_incarnation_keeps_slot_contents,
             b10_check_asks_the_nodes_that_outvote_the_qdisk,
             c1_preempt_of_missing_key_is_no_eviction,
-            c3_only_condemned_keys_are_preempted,
-            c3_unknown_key_is_condemned_and_then_removed,
-            c4_withdrawn_view_excludes_no_node,
+            c3_only_evicted_keys_are_preempted,
+            c3_unknown_key_is_evicted_and_then_removed,
+            c4_abandoned_view_excludes_no_node,
             d2_coordinator_that_cannot_fence_yields,
             d3_coordinator_without_quorum_delays_no_node,
             f1_proposal_of_dead_incarnation_does_not_block,
@@ -99,7 +99,7 @@ macro_rules! each_directed_scenario {
             f3_keys_that_are_restored_reset_no_node,
             f3_key_that_is_restored_after_a_refusal_resets_no_node,
             f4_reserve_refused_as_not_ready_reads_keys,
-            f5_qdisk_replaced_before_release_is_dropped,
+            f5_qdisk_replaced_before_activation_is_dropped,
             f52_new_qdisk_with_bad_slot_is_dropped,
             f19_old_key_list_is_no_lost_registration,
             f20_open_order_is_not_extended_to_other_disks,
@@ -107,7 +107,7 @@ macro_rules! each_directed_scenario {
             f21_foreign_reservation_causes_no_busy_loop,
             f22_possibly_evicted_node_does_not_register,
             f22_order_of_forgotten_view_is_void,
-            f22_no_release_with_open_gate_without_key,
+            f22_no_activation_with_open_gate_without_key,
             f23_own_slot_is_read_between_writes,
             f24_incarnation_without_clock_is_written_first,
             f25_coordinator_with_later_incarnation_resets,
@@ -132,7 +132,7 @@ macro_rules! each_directed_scenario {
             f67_foreign_disk_with_stray_slots_is_not_used,
             f67_header_is_repaired_only_right_after_a_read,
             f67_nodes_that_boot_together_need_no_header,
-            f67_two_excursions_of_a_path_make_no_twin,
+            f67_two_excursions_of_a_path_make_no_duplicate,
             f68_mixed_holders_cost_one_change_of_coordinator,
             f68_first_disk_still_decides_a_race,
             f31_joiner_that_lost_nothing_gets_no_order,
@@ -151,7 +151,7 @@ macro_rules! each_directed_scenario {
             i1_cold_votes_need_the_qdisk_or_all_nodes,
             i1_proposal_below_the_promise_is_refused,
             i2_check_before_last_fence_does_not_count,
-            i4_queued_writes_end_before_the_release,
+            i4_queued_writes_end_before_the_activation,
             i4_lost_answer_to_a_preempt_shortens_no_wait,
             i4_successor_waits_for_the_same_writes,
             i4_coordinator_that_has_just_booted_waits_for_an_older_abort,
@@ -174,7 +174,7 @@ macro_rules! each_directed_scenario {
             i4_each_disk_needs_its_own_answer,
             i4_each_disk_has_the_wait_of_its_own_target,
             i4_own_earlier_incarnation_is_waited_for,
-            i4_base_that_was_not_released_costs_a_wait,
+            i4_base_that_was_not_active_costs_a_wait,
             i4_first_view_without_a_history_costs_a_wait,
             i4_key_of_no_member_is_waited_for,
             i4_earlier_key_of_a_leaver_is_waited_for,
@@ -210,7 +210,7 @@ macro_rules! each_directed_scenario {
             w2_watchdog_resets_node_without_network_and_qdisk,
             w3_watchdog_resets_hanging_agent,
             w4_next_coordinator_awaits_both_leases,
-            w5_no_release_without_announcement,
+            w5_no_activation_without_announcement,
             w6_late_join_answer_opens_no_gate,
             w7_rebooted_victim_is_not_awaited,
             w8_qdisk_lost_by_all_resets_no_node,
@@ -240,7 +240,7 @@ macro_rules! each_directed_scenario {
             u2_early_keys_are_registered_in_turn,
             u3_no_early_key_while_a_view_is_alive,
             u4_preempted_early_key_is_not_repeated,
-            u5_early_key_of_reachable_node_is_not_condemned,
+            u5_early_key_of_reachable_node_is_not_evicted,
             u6_member_with_refused_slot_checks_its_key,
             u7_node_without_clock_waits_for_its_slot,
             u9_gate_stays_shut_while_writes_are_refused,
@@ -263,7 +263,7 @@ macro_rules! each_directed_scenario {
             o6_forged_key_excludes_no_node,
             o7_repeatedly_failing_node_is_kept_out,
             b8_old_images_form_no_cluster,
-            f53_paused_node_learns_of_withdrawn_configuration,
+            f53_paused_node_learns_of_abandoned_configuration,
             f54_images_of_different_age_form_a_cluster,
             f66_coordinator_that_no_view_may_admit_makes_way,
             t1_copied_cluster_resets_no_node,
@@ -298,7 +298,7 @@ macro_rules! each_directed_scenario {
             locks_mount_that_cannot_start_is_refused,
             locks_evicted_peer_is_disconnected_without_a_start,
             locks_start_of_an_older_view_is_ignored,
-            locks_start_waits_for_the_release,
+            locks_start_waits_for_the_activation,
             locks_announced_report_is_awaited,
             locks_stopped_kernel_needs_another_change,
             e9_coordinator_acts_first_after_a_wait,
@@ -311,7 +311,7 @@ macro_rules! each_directed_scenario {
             t3_node_without_disks_still_votes,
             o6_keys_that_change_during_the_proof_are_read_again,
             a6_register_with_unknown_result_is_not_repeated,
-            v1_first_start_follows_the_release_within_50_ms,
+            v1_first_start_follows_the_activation_within_50_ms,
             v1_start_that_hangs_is_stopped_before_the_next,
             v1_move_waits_for_a_slow_start,
             v1_order_is_withdrawn_before_another_is_given,
@@ -386,9 +386,9 @@ macro_rules! each_directed_scenario {
             n2_lost_answer_to_an_abort_is_no_proof,
             n3_abort_of_an_earlier_coordinator_is_no_proof,
             n4_fence_after_a_loss_of_keys_waits_for_keyless_writes,
-            p1_forgiven_standstill_is_one_number,
-            p2_announced_pause_is_forgiven,
-            p3_each_peer_is_forgiven_what_it_has_needed,
+            p1_tolerated_pause_is_one_number,
+            p2_announced_pause_is_tolerated,
+            p3_each_peer_is_tolerated_what_it_has_needed,
             p4_node_that_leaves_during_a_pause_is_lost_once,
             p5_data_disks_drain_together,
             p6_rejoin_waits_for_no_heartbeat,
@@ -445,13 +445,13 @@ fn prepares(action: &Action) -> bool {
     matches!(action, Action::Send { message: Message::Prepare { .. }, .. })
 }
 
-/// Matches the first action by which this coordinator tells other nodes, by frame or qdisk, that its view is released.
-fn releases(leader: NodeId) -> impl Fn(&Action) -> bool {
+/// Matches the first action by which this coordinator tells other nodes, by frame or qdisk, that its view is active.
+fn activates(leader: NodeId) -> impl Fn(&Action) -> bool {
     let own = move |view: &View| view.coordinator() == Some(leader);
     move |action| match action {
-        Action::Send { message: Message::Commit { view, phase }, .. } => *phase == Phase::Released && own(view),
+        Action::Send { message: Message::Commit { view, phase }, .. } => *phase == Phase::Active && own(view),
         Action::QdiskWrite { slot, .. } => {
-            slot.phase == Phase::Released && slot.accepted.is_some_and(|proposal| own(&proposal.view))
+            slot.phase == Phase::Active && slot.accepted.is_some_and(|proposal| own(&proposal.view))
         }
         _ => false,
     }
@@ -552,7 +552,7 @@ fn led_by(world: &World, by: NodeId) -> Option<View> {
 }
 
 /// A1: a superseded coordinator answers a joiner's report from cached state, and the gate of an evicted node opens. The
-/// reply needs a fresh check that began after the report had arrived.
+/// reply needs a leadership check that began after the report had arrived.
 fn a1_superseded_coordinator_answers_no_joiner() {
     let mut world = world(3, &[1, 3]);
     reach(&mut world, "1 and 3 are members", |world| world.all_in(set(&[1, 3])));
@@ -564,17 +564,17 @@ fn a1_superseded_coordinator_answers_no_joiner() {
     reach(&mut world, "the joiner's REGISTER in flight", |world| {
         world.holds_some(joiner) && led_by(world, old).is_some_and(|view| view.members.contains(joiner))
     });
-    reach(&mut world, "released with the joiner", |world| {
-        world.view_of(old).is_some_and(|(view, phase)| phase == Phase::Released && view.members.contains(joiner))
+    reach(&mut world, "activated with the joiner", |world| {
+        world.view_of(old).is_some_and(|(view, phase)| phase == Phase::Active && view.members.contains(joiner))
     });
-    // Now all three nodes are members of a released view, and the joiner's REGISTER is still in flight.
+    // Now all three nodes are members of an active view, and the joiner's REGISTER is still in flight.
     world.pause(old, false);
     world.pause(joiner, false);
     // The joiner must not learn of the next view before it reports, neither by frame nor by qdisk.
     world.cut(&[new], &[joiner], true);
     world.hang_qdisk(joiner, world.now() + 20 * S);
-    world.pause_before(new, releases(new));
-    reach(&mut world, "the new coordinator is paused before it announces the release", |world| world.is_paused(new));
+    world.pause_before(new, activates(new));
+    reach(&mut world, "the new coordinator is paused before it announces the activation", |world| world.is_paused(new));
     world.release_held(joiner);
     world.run_to(world.now() + 50 * MS);
     world.resume(joiner);
@@ -588,8 +588,8 @@ fn a1_superseded_coordinator_answers_no_joiner() {
     check_recovery(world);
 }
 
-/// A4: a view is released although a member still works under an older one. Every member has to stop that work first.
-fn a4_no_release_before_all_members_stopped() {
+/// A4: a view is active although a member still works under an older one. Every member has to stop that work first.
+fn a4_no_activation_before_all_members_stopped() {
     let mut world = world(3, &[1, 3]);
     reach(&mut world, "1 and 3 are members", |world| world.all_in(set(&[1, 3])));
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
@@ -611,21 +611,21 @@ fn a4_no_release_before_all_members_stopped() {
 }
 
 /// B1: an unregistered coordinator commits, is superseded, resumes, registers, and preempts the members of the newer
-/// released view. After its REGISTER it must check again before it preempts.
+/// active view. After its REGISTER it must check again before it preempts.
 fn b1_superseded_coordinator_preempts_no_successor() {
     let mut world = world(2, &[1]);
     world.cut(&[node(1)], &[node(2)], true);
     world.hold(node(1), register);
     reach(&mut world, "node 1 committed, its REGISTER in flight", |world| world.holds_some(node(1)));
     world.pause(node(1), false);
-    world.pause_before(node(2), releases(node(2)));
+    world.pause_before(node(2), activates(node(2)));
     world.power_on(node(2), 0);
     reach(&mut world, "node 2 has completed its proof", |world| world.is_paused(node(2)));
     world.release_held(node(1));
     world.run_to(world.now() + 100 * MS);
     assert!(world.keys(0).contains(&world.key_of(node(1))), "the late key is not registered");
     world.resume(node(2));
-    reach(&mut world, "2 released", |world| world.gate_open(node(2)));
+    reach(&mut world, "2 active", |world| world.gate_open(node(2)));
     // The newer view on the qdisk becomes readable late, and only the check makes node 1 wait for it.
     world.hang_qdisk(node(1), world.now() + 2 * S);
     world.resume(node(1));
@@ -672,22 +672,22 @@ fn c1_preempt_of_missing_key_is_no_eviction() {
     reach(&mut world, "about to preempt", |world| world.is_paused(leader));
     world.remove_key(victim, 0);
     world.resume(leader);
-    reach(&mut world, "the survivor released alone", |world| world.all_in(NodeSet::of(leader)));
+    reach(&mut world, "the survivor activated alone", |world| world.all_in(NodeSet::of(leader)));
     assert_eq!(world.keys(0), [key], "the survivor was reset");
     check_recovery(world);
 }
 
 /// C3: a superseded coordinator mistakes the key of its successor for a foreign one. It may preempt only keys that its
-/// own committed view condemns.
-fn c3_only_condemned_keys_are_preempted() {
-    // With quorum, the coordinator makes a view that condemns the key. Without quorum it can only wait.
+/// own committed view evicts.
+fn c3_only_evicted_keys_are_preempted() {
+    // With quorum, the coordinator makes a view that evicts the key. Without quorum it can only wait.
     for helpless in [false, true] {
         let mut world = world(2, &[1]);
         world.cut(&[node(1)], &[node(2)], true);
         reach(&mut world, "node 1 registered", |world| {
-            world.status_of(node(1)).is_some_and(|status| status.standing.contains(Standing::REGISTERED))
+            world.status_of(node(1)).is_some_and(|status| status.flags.contains(NodeFlags::REGISTERED))
         });
-        // The fresh check is a write of the node's own slot, already in flight, and a read of all slots. The node is
+        // The leadership check is a write of the node's own slot, already in flight, and a read of all slots. The node is
         // paused right after it.
         stop(&mut world, node(1), |action| matches!(action, Action::QdiskRead { .. }));
         world.pause_before(node(1), |action| matches!(action, Action::Pr { command: PrCommand::ReadKeys, .. }));
@@ -703,7 +703,7 @@ fn c3_only_condemned_keys_are_preempted() {
         world.run_to(world.now() + 2 * S);
         assert!(world.keys(0).contains(&successor), "the successor's key was preempted");
         world.resume(node(2));
-        reach(&mut world, "2 released", |world| world.gate_open(node(2)));
+        reach(&mut world, "2 active", |world| world.gate_open(node(2)));
         holds(&world);
         check_recovery(world);
     }
@@ -730,7 +730,7 @@ fn d2_coordinator_that_cannot_fence_yields() {
     world.hang_disk(leader, 0, world.now() + 300 * S);
     world.power_off(victim);
     reach(&mut world, "the victim is fenced by another node", |world| {
-        world.view_of(successor).is_some_and(|(view, phase)| phase == Phase::Released && !view.members.contains(victim))
+        world.view_of(successor).is_some_and(|(view, phase)| phase == Phase::Active && !view.members.contains(victim))
     });
     check_recovery(world);
 }

@@ -22,15 +22,15 @@ fn key_is_gone(world: &World) -> bool {
 
 /// The node is blocked until an operator confirms on it that the victim is off.
 fn needs_an_operator(mut world: World, victim: NodeId, left: NodeSet) {
-    assert!(!world.run_until(20 * S, |world| world.all_in(left)), "released without a proof");
+    assert!(!world.run_until(20 * S, |world| world.all_in(left)), "activated without a proof");
     let term = |world: &World| led_by(world, left.first().unwrap()).map(|view| view.id.term);
     let before = term(&world);
-    assert!(!world.run_until(90 * S, |world| world.all_in(left)), "released without a proof");
+    assert!(!world.run_until(90 * S, |world| world.all_in(left)), "activated without a proof");
     assert_eq!(term(&world), before, "the coordinator gave up, although no other node can do better");
     holds(&world);
     world.power_off(victim);
-    left.iter().for_each(|node| world.acknowledge(node, victim));
-    reach(&mut world, "the operator's word releases the view", |world| world.all_in(left));
+    left.iter().for_each(|node| world.confirm_off(node, victim));
+    reach(&mut world, "the operator's word activates the view", |world| world.all_in(left));
     check_recovery(world);
 }
 
@@ -80,7 +80,7 @@ pub(super) fn n4_fence_after_a_loss_of_keys_waits_for_keyless_writes() {
         led_by(world, leader).is_some_and(|view| view.members == left)
     });
     world.reset_target(0);
-    assert!(!world.run_until(25 * S, |world| world.all_in(left)), "released without the wait");
+    assert!(!world.run_until(25 * S, |world| world.all_in(left)), "activated without the wait");
     let nodes = world.status_of(leader).unwrap().nodes;
     assert!(nodes.iter().all(|node| node.ack_refused.is_some()), "`ack` is accepted, but cannot end this wait");
     reach(&mut world, "the wait ends", |world| world.all_in(left));

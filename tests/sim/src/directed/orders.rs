@@ -30,7 +30,7 @@ pub(super) fn a2_cold_quorum_orders_no_registration() {
     let (mut world, leader, others) = all_in(Options { target_persists: false, ..Options::calm(3, false) });
     let (other, victim) = (others[0], others[1]);
     world.pause(victim, false);
-    reach(&mut world, "released without the victim", |world| world.all_in([leader, other].into_iter().collect()));
+    reach(&mut world, "activated without the victim", |world| world.all_in([leader, other].into_iter().collect()));
     world.power_off(leader);
     world.power_off(other);
     world.reset_target(0);
@@ -42,9 +42,9 @@ pub(super) fn a2_cold_quorum_orders_no_registration() {
     check_recovery(world);
 }
 
-/// C4: a view without the coordinator is proposed and withdrawn, and its proposer dies. The withdrawn view must not
+/// C4: a view without the coordinator is proposed and abandoned, and its proposer dies. The abandoned view must not
 /// block the coordinator that it excluded.
-pub(super) fn c4_withdrawn_view_excludes_no_node() {
+pub(super) fn c4_abandoned_view_excludes_no_node() {
     let (mut world, leader, others) = all_in(Options::calm(2, true));
     let other = others[0];
     world.cut(&[leader], &[other], true);
@@ -56,7 +56,7 @@ pub(super) fn c4_withdrawn_view_excludes_no_node() {
     reach(&mut world, "proposed without the coordinator", |world| shows(world, Phase::Accepted));
     // With a low score the proposer may no longer count the qdisk's votes.
     world.fail_heuristics(other);
-    reach(&mut world, "withdrawn", |world| shows(world, Phase::Withdrawn));
+    reach(&mut world, "abandoned", |world| shows(world, Phase::Abandoned));
     world.power_off(other);
     reach(&mut world, "the coordinator continues alone", |world| world.all_in(NodeSet::of(leader)));
     check_recovery(world);
@@ -75,7 +75,7 @@ pub(super) fn i1_first_view_waits_for_all() {
 }
 
 /// The REGISTER of an evicted joiner is executed while the coordinator reads the qdisk for the check before the
-/// release. The joiner is then fenced, and that read began too early to prove that no other coordinator was active
+/// activation. The joiner is then fenced, and that read began too early to prove that no other coordinator was active
 /// meanwhile.
 pub(super) fn i2_check_before_last_fence_does_not_count() {
     let mut world = World::new(Options { trace: true, ..Options::calm(2, true) });
@@ -84,8 +84,8 @@ pub(super) fn i2_check_before_last_fence_does_not_count() {
     reach(&mut world, "1 in", |world| world.all_in(NodeSet::of(leader)));
     world.hold(joiner, register);
     world.power_on(joiner, 0);
-    reach(&mut world, "released with the joiner, its REGISTER in flight", |world| {
-        let with_both = |(view, phase): (View, Phase)| phase == Phase::Released && view.members == set(&[1, 2]);
+    reach(&mut world, "activated with the joiner, its REGISTER in flight", |world| {
+        let with_both = |(view, phase): (View, Phase)| phase == Phase::Active && view.members == set(&[1, 2]);
         world.holds_some(joiner) && world.view_of(leader).is_some_and(with_both)
     });
     world.power_off(joiner);
@@ -97,9 +97,9 @@ pub(super) fn i2_check_before_last_fence_does_not_count() {
     world.hang_qdisk(leader, world.now() + 2 * S);
     world.resume(leader);
     world.release_held(joiner);
-    reach(&mut world, "released without the joiner", |world| world.all_in(NodeSet::of(leader)));
+    reach(&mut world, "activated without the joiner", |world| world.all_in(NodeSet::of(leader)));
     holds(&world);
-    assert!(world.counters.preempts > 0, "the late key appeared after the release");
+    assert!(world.counters.preempts > 0, "the late key appeared after the activation");
     check_recovery(world);
 }
 
@@ -122,7 +122,7 @@ pub(super) fn a2_ordered_key_that_was_read_is_not_forgotten() {
             stop(&mut world, leader, |action| matches!(action, Action::Pr { command: PrCommand::ReadKeys, .. }));
             world.jump_clock(leader, 2 * S);
         }
-        reach(&mut world, "released without the victim", |world| world.all_in(NodeSet::of(leader)));
+        reach(&mut world, "activated without the victim", |world| world.all_in(NodeSet::of(leader)));
         check_recovery(world);
     }
 }
@@ -135,7 +135,7 @@ pub(super) fn i5_evicted_node_resets_when_told() {
     world.cut(&[victim], &[leader, other], true);
     world.hang_qdisk(victim, world.now() + 60 * S);
     world.hang_disk(victim, 0, world.now() + 60 * S);
-    reach(&mut world, "released without the victim", |world| world.all_in([leader, other].into_iter().collect()));
+    reach(&mut world, "activated without the victim", |world| world.all_in([leader, other].into_iter().collect()));
     world.cut(&[victim], &[leader, other], false);
     world.run_to(world.now() + 3 * S);
     assert_eq!(world.counters.self_fences.get("evicted"), Some(&1), "the node was told of its eviction and continues");
@@ -143,7 +143,7 @@ pub(super) fn i5_evicted_node_resets_when_told() {
 }
 
 /// F25: a coordinator was restored from a snapshot, and finds the key of its own later incarnation. It can neither
-/// condemn that key nor continue alongside it.
+/// evict that key nor continue alongside it.
 pub(super) fn f25_coordinator_with_later_incarnation_resets() {
     let (mut world, leader, _) = all_in(Options::calm(3, true));
     world.outlive(leader, 0);
@@ -157,7 +157,7 @@ pub(super) fn f25_coordinator_with_later_incarnation_resets() {
 }
 
 /// F25: a member was restored from a snapshot, and does not see the disk with the key of its later incarnation. A view
-/// with this member cannot condemn that key, and would be replaced at once, over and over.
+/// with this member cannot evict that key, and would be replaced at once, over and over.
 pub(super) fn f25_member_with_later_incarnation_is_evicted() {
     let (mut world, _, others) = all_in(Options::calm(3, true));
     let member = others[0];
@@ -196,7 +196,7 @@ pub(super) fn h2_coordinator_is_evicted_on_request() {
     let (mut world, leader, others) = all_in(Options::calm(3, true));
     world.request_eviction(others[0], leader);
     let rest = others.iter().copied().collect();
-    reach(&mut world, "released without the coordinator", |world| world.all_in(rest));
+    reach(&mut world, "activated without the coordinator", |world| world.all_in(rest));
     holds(&world);
     check_recovery(world);
 }
@@ -206,7 +206,7 @@ pub(super) fn h3_coordinator_leaves() {
     let (mut world, leader, others) = all_in(Options::calm(3, true));
     world.leave(leader);
     let rest = others.iter().copied().collect();
-    reach(&mut world, "released without the coordinator", |world| world.all_in(rest));
+    reach(&mut world, "activated without the coordinator", |world| world.all_in(rest));
     assert_eq!(world.counters.left, 1, "the coordinator did not leave");
     assert!(world.counters.self_fences.is_empty(), "a node was reset");
     holds(&world);
@@ -223,12 +223,12 @@ pub(super) fn h6_candidate_to_be_fenced_gives_up() {
     world.request_eviction(other, candidate);
     world.run_to(world.now() + 50 * MS);
     world.resume(candidate);
-    reach(&mut world, "released without the candidate", |world| world.all_in(NodeSet::of(other)));
+    reach(&mut world, "activated without the candidate", |world| world.all_in(NodeSet::of(other)));
     holds(&world);
     check_recovery(world);
 }
 
-/// B8: all nodes change to another configuration, and then boot from their old images. The qdisk names the newer
+/// B8: all nodes change to a different configuration, and then boot from their old images. The qdisk names the newer
 /// configuration, so the votes of the images must not form a cluster.
 pub(super) fn b8_old_images_form_no_cluster() {
     let (mut world, leader, others) = all_in(Options::calm(3, true));
@@ -253,9 +253,9 @@ pub(super) fn b8_old_images_form_no_cluster() {
     holds(&world);
 }
 
-/// F53: a node accepts a change of configuration, and then pauses until its coordinator has withdrawn the change and
-/// applied a later one. It must learn of the withdrawal, or it could never accept another configuration.
-pub(super) fn f53_paused_node_learns_of_withdrawn_configuration() {
+/// F53: a node accepts a change of configuration, and then pauses until its coordinator has abandoned the change and
+/// applied a later one. It must learn of the abandonment, or it could never accept another configuration.
+pub(super) fn f53_paused_node_learns_of_abandoned_configuration() {
     let mut world = World::new(Options { trace: true, ..Options::calm(2, false) });
     let (leader, other) = (node(1), node(2));
     reach(&mut world, "led by 1", |world| world.all_in(set(&[1, 2])) && led_by(world, leader).is_some());
@@ -263,7 +263,7 @@ pub(super) fn f53_paused_node_learns_of_withdrawn_configuration() {
     world.pause_before(other, accepts);
     [leader, other].iter().for_each(|node| world.give_configuration(*node, first));
     reach(&mut world, "accepted", |world| world.is_paused(other));
-    reach(&mut world, "withdrawn", |world| world.story().iter().any(|line| line.contains("Withdrawn")));
+    reach(&mut world, "abandoned", |world| world.story().iter().any(|line| line.contains("Abandoned")));
     let later = world.make_configuration(|_| ());
     world.give_configuration(leader, later);
     world.resume(other);
@@ -297,7 +297,7 @@ fn keep_only(world: &mut World, left: &[u8]) {
             world.keep_off(gone.id);
         }
     }
-    reach(world, "released without them", |world| world.all_in(left));
+    reach(world, "activated without them", |world| world.all_in(left));
     go_over(world, left, |settings| {
         settings.nodes.without(left).iter().for_each(|node| settings.votes[node.index()] = 0);
         settings.nodes = left;
@@ -393,14 +393,14 @@ pub(super) fn i1_cold_votes_need_the_qdisk_or_all_nodes() {
     reach(&mut world, "all nodes agree", |world| world.all_in(set(&[1, 2, 3])));
 }
 
-/// A member is heard, but the frames with the view never reach it. It must not block the release for ever.
+/// A member is heard, but the frames with the view never reach it. It must not block the activation for ever.
 pub(super) fn a4_member_that_never_acknowledges_is_evicted() {
     let (mut world, leader, others) = all_in(Options::calm(3, true));
     world.lose_frames(leader, |message| matches!(message, Message::Commit { .. }));
     world.hang_qdisk(others[0], world.now() + 60 * S);
     world.keep_off(others[0]);
     world.power_off(others[1]);
-    reach(&mut world, "released without both", |world| world.all_in(NodeSet::of(leader)));
+    reach(&mut world, "activated without both", |world| world.all_in(NodeSet::of(leader)));
 }
 
 /// A coordinator that is about to leave begins no fence: it sends no further command to a data disk.
@@ -460,7 +460,7 @@ pub(super) fn b8_node_with_a_key_is_not_removed() {
     reach(&mut world, "the node is removed after its key", |world| config(world) != old);
 }
 
-/// The members change to another key while a node is off. It boots with the previous key, and has to hear them.
+/// The members change to a different key while a node is off. It boots with the previous key, and has to hear them.
 pub(super) fn keys_node_with_the_previous_key_joins() {
     let (mut world, ..) = all_in(Options { applies: true, ..Options::calm(3, true) });
     world.power_off(node(3));
@@ -497,7 +497,7 @@ pub(super) fn b2_acceptance_counts_only_after_a_promise() {
     check_recovery(world);
 }
 
-/// B2: without a quorum disk, a power cut erases all views. The next one must not reuse their terms or epochs.
+/// B2: without a quorum disk, a power cut erases all views. The next one must not reuse their terms or sequences.
 pub(super) fn b2_view_after_a_power_cut_has_a_higher_name() {
     let ((mut world, ..), all) = (all_in(Options::calm(2, false)), set(&[1, 2]));
     let before = led_by(&world, node(1)).unwrap().id;
@@ -505,21 +505,21 @@ pub(super) fn b2_view_after_a_power_cut_has_a_higher_name() {
     all.iter().for_each(|id| world.power_on(id, 0));
     reach(&mut world, "both are members", |world| world.all_in(all));
     let after = led_by(&world, node(1)).unwrap().id;
-    assert!(after.term.counter > before.term.counter && after.epoch > before.epoch, "{before}, then {after}");
+    assert!(after.term.counter > before.term.counter && after.sequence > before.sequence, "{before}, then {after}");
 }
 
 /// I3: the reservation is released during a fence. Without one, the victim needs no key to write.
 pub(super) fn i3_disk_without_a_reservation_is_not_proven() {
     let (mut world, leader, others) = all_in(Options::calm(2, true));
-    // No wait for queued writes follows a clean leave, so nothing else delays the release.
+    // No wait for queued writes follows a clean leave, so nothing else delays the activation.
     world.leave(others[0]);
     pause_at(&mut world, leader, preempts);
     world.release_reservation(0);
     world.hold(leader, |command| matches!(command, PrCommand::Reserve { .. }));
     world.resume(leader);
-    check_never(&world, leader, 2 * S, releases(leader));
+    check_never(&world, leader, 2 * S, activates(leader));
     world.release_held(leader);
-    reach(&mut world, "released", |world| world.all_in(NodeSet::of(leader)));
+    reach(&mut world, "active", |world| world.all_in(NodeSet::of(leader)));
 }
 
 /// C2: the reservation is released while no view changes. A member takes it again.

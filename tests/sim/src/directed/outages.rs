@@ -11,7 +11,7 @@ pub(super) fn e1_short_silence_loses_no_node() {
     let mut world = World::new(Options { trace: true, timing: TIMING, ..Options::calm(5, false) });
     let all = set(&[1, 2, 3, 4, 5]);
     reach(&mut world, "all are members", |world| world.all_in(all));
-    let tolerated = TIMING.standstill_ms() * MS;
+    let tolerated = TIMING.tolerated_pause_ms() * MS;
     for phase in 0..10 {
         world.run_to(world.now() + 6 * S + phase * 23 * MS);
         world.cut_network(0, true);
@@ -23,7 +23,7 @@ pub(super) fn e1_short_silence_loses_no_node() {
         world.resume(node(2));
     }
     world.run_to(world.now() + 6 * S);
-    assert!(!world.story().iter().any(|line| line.contains("PeerLost")), "a node was considered lost");
+    assert!(!world.story().iter().any(|line| line.contains("PeerUnreachable")), "a node was considered lost");
     check_recovery(world);
 }
 
@@ -76,8 +76,7 @@ pub(super) fn e2_restarting_switch_resets_no_node() {
             world.end_silence(2 * S);
             let back = world.now();
             let quorate = |world: &World| {
-                all.iter()
-                    .all(|id| world.status_of(id).is_some_and(|status| status.standing.contains(Standing::QUORATE)))
+                all.iter().all(|id| world.status_of(id).is_some_and(|status| status.flags.contains(NodeFlags::QUORATE)))
             };
             let took = if world.run_until_exactly(30 * S, quorate) { (world.now() - back) / MS } else { u64::MAX };
             world.run_to(back + 30 * S);
@@ -166,7 +165,7 @@ pub(super) fn e6_bouncing_disk_path_evicts_no_node() {
     }
 }
 
-/// After a long silence one node reaches the router before the others. They get `ISOLATION_MS` to follow, and no more.
+/// After a long silence one node reaches the router before the others. They get `HOLD_DOWN_MS` to follow, and no more.
 ///
 /// F58: After an outage of all, the first node whose switch port returned, or whose disk path returned twice, evicted
 /// the others.

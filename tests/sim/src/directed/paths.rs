@@ -39,7 +39,7 @@ pub(super) fn f35_coordinator_without_data_disk_delegates_fence() {
     world.power_off(victim);
     let died = world.now();
     reach(&mut world, "the victim is fenced by the other node", |world| {
-        world.view_of(other).is_some_and(|(view, phase)| phase == Phase::Released && !view.members.contains(victim))
+        world.view_of(other).is_some_and(|(view, phase)| phase == Phase::Active && !view.members.contains(victim))
     });
     assert!(world.now() - died < FENCE_TIMEOUT, "the coordinator waited for its own disk");
     check_recovery(world);

@@ -98,7 +98,7 @@ pub(super) fn i4_earlier_key_that_comes_back_leaves_no_member_without_access() {
     }
 }
 
-/// Under a view that is not released, the coordinator has to see the key, so that it waits for the writes behind it.
+/// Under a view that is not active, the coordinator has to see the key, so that it waits for the writes behind it.
 pub(super) fn i4_member_leaves_a_returned_key_to_a_fence_in_progress() {
     let (mut world, before, _, members) = after_a_fence(Personality::Spc4);
     let view = led_by(&world, members.first().unwrap()).unwrap();

@@ -86,7 +86,7 @@ pub(super) fn carry_out(world: &mut World, request: ServiceRequest) {
     let before = led_by(world, node(1)).unwrap().directives.last;
     assert!(world.request_service(node(1), request), "{request:?} is refused");
     reach(world, "a view has carried out the request", |world| {
-        world.view_of(node(1)).is_some_and(|(view, phase)| view.directives.last != before && phase == Phase::Released)
+        world.view_of(node(1)).is_some_and(|(view, phase)| view.directives.last != before && phase == Phase::Active)
     });
 }
 
@@ -126,7 +126,7 @@ fn expect_resets(world: &mut World, count: u64) {
 }
 
 /// V1: the takeover begins after the fence, and at once, whichever nodes are the old and the new owner.
-pub(super) fn v1_first_start_follows_the_release_within_50_ms() {
+pub(super) fn v1_first_start_follows_the_activation_within_50_ms() {
     for options in [Options::calm(3, true), Options::calm(3, false), Options::calm_with_watchdogs(3)] {
         for (old, new) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
             let mut world = booting(options.clone(), &[web(&[old, new])]);
@@ -135,9 +135,9 @@ pub(super) fn v1_first_start_follows_the_release_within_50_ms() {
             world.keep_off(node(old));
             arrives(&mut world, new);
             let evicts = |view: &View| view.victims.contains(node(old));
-            let released = world.checker.released().find(|known| evicts(&known.view)).unwrap().released.unwrap();
+            let active = world.checker.active().find(|known| evicts(&known.view)).unwrap().active.unwrap();
             let started = times(&world, Start, GROUP)[1];
-            assert!((released..=released + 50 * MS).contains(&started), "released {released}, started {started}");
+            assert!((active..=active + 50 * MS).contains(&started), "activated {active}, started {started}");
         }
     }
 }

@@ -46,7 +46,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
     for (number, line) in (1..).zip(script.lines()) {
         let (event, expected) = line.split_once(" => ").unwrap();
         match event.split_whitespace().collect::<Vec<_>>()[..] {
-            ["new", "view"] => view.id.epoch += 1,
+            ["new", "view"] => view.id.sequence += 1,
             [from, age, plan, ref words @ ..] => {
                 let report = ServicesReport {
                     view: view.id,
@@ -65,7 +65,7 @@ fn play(specs: &[ServiceSpec], script: &str) {
             view: &view,
             specs,
             timing: world.options().timing,
-            released: true,
+            active: true,
             quorate: true,
             gate_open: true,
             disks_ok: true,

@@ -81,8 +81,11 @@ pub(super) fn t2_operator_confirms_owner_of_lost_slot_is_off() {
     world.rot_slot(node(5));
     (1..=4).for_each(|id| world.power_on(node(id), 0));
     world.run_to(world.now() + 20 * S);
-    assert!((1..=4).all(|id| !world.gate_open(node(id))), "a view was released although node 5's promises are unknown");
-    world.acknowledge(node(2), node(5));
+    assert!(
+        (1..=4).all(|id| !world.gate_open(node(id))),
+        "a view was activated although node 5's promises are unknown"
+    );
+    world.confirm_off(node(2), node(5));
     reach(&mut world, "four of five are members", |world| world.all_in(set(&[1, 2, 3, 4])));
     no_resets(&world);
     check_recovery(world);
@@ -100,9 +103,9 @@ pub(super) fn t2_operator_gives_up_own_lost_slot() {
     }
     world.run_to(world.now() + 20 * S);
     for id in started.iter() {
-        assert!(!world.gate_open(id), "a view was released although promises are unknown");
+        assert!(!world.gate_open(id), "a view was activated although promises are unknown");
         assert_eq!(world.status_of(id).unwrap().qdisk.unwrap().lost, NodeSet::of(id));
-        world.acknowledge(id, id);
+        world.confirm_off(id, id);
     }
     reach(&mut world, "both are members", |world| world.all_in(started));
     no_resets(&world);
@@ -121,7 +124,7 @@ pub(super) fn t2_view_that_was_given_up_with_a_slot_is_fenced() {
     world.power_on(node(1), 0);
     let lost = |world: &World| world.status_of(node(1)).and_then(|status| status.qdisk).map(|qdisk| qdisk.lost);
     reach(&mut world, "1 finds the slot lost", |world| lost(world) == Some(set(&[5])));
-    world.acknowledge(node(1), node(5));
+    world.confirm_off(node(1), node(5));
     reach(&mut world, "1 is the only member", |world| world.all_in(set(&[1])));
     assert!(led_by(&world, node(1)).unwrap().id < last.id, "the last view was known after all");
     assert!(!world.keys(0).contains(&key), "the member of the last view keeps its key");
@@ -146,7 +149,7 @@ pub(super) fn f67_foreign_disk_with_stray_slots_is_not_used() {
     }
 }
 
-/// F67: between two cycles the path may change, and a header would turn the other disk into a twin.
+/// F67: between two cycles the path may change, and a header would turn the other disk into a duplicate.
 pub(super) fn f67_header_is_repaired_only_right_after_a_read() {
     let mut world = signed(&[1, 2, 3, 4, 5]);
     (2..=5).for_each(|id| world.power_off(node(id)));
@@ -179,7 +182,7 @@ pub(super) fn f67_nodes_that_boot_together_need_no_header() {
 }
 
 /// F67: the path comes back for one read, and so the next write goes to the foreign disk as well.
-pub(super) fn f67_two_excursions_of_a_path_make_no_twin() {
+pub(super) fn f67_two_excursions_of_a_path_make_no_duplicate() {
     let mut world = signed(&[1, 2, 3, 4, 5]);
     world.make_other_qdisk(Strange::Ext4, 79);
     for length in [2 * S, 20 * S] {

@@ -61,7 +61,7 @@ pub(super) fn q1_promise_not_on_disk_may_be_lost() {
     let next = led_by(&world, acceptor).unwrap();
     assert!(next.id.term > committed.id.term, "the proposer's ballot on the disk was ignored");
     assert!(
-        next.id.epoch > committed.id.epoch && next.victims.contains(proposer),
+        next.id.sequence > committed.id.sequence && next.victims.contains(proposer),
         "the new view is not based on the proposer's"
     );
     world.resume(proposer);
@@ -166,8 +166,8 @@ pub(super) fn f56_owner_waits_while_others_repair_its_slot() {
 pub(super) fn q5_second_writer_of_own_slot_is_a_clone() {
     for snapshot in [false, true] {
         let mut world = together(2);
-        let twin = node(2);
-        let mut slot = world.slot_on_disk(twin).unwrap();
+        let clone = node(2);
+        let mut slot = world.slot_on_disk(clone).unwrap();
         slot.sequence += 20;
         if !snapshot {
             slot.nonce = Nonce(slot.nonce.0 ^ 1);
@@ -293,7 +293,7 @@ pub(super) fn f24_incarnation_without_clock_is_written_first() {
     check_recovery(world);
 }
 
-/// F29: a view was released without the qdisk, and all nodes that knew it reboot. The next term begins with access to
+/// F29: a view was activated without the qdisk, and all nodes that knew it reboot. The next term begins with access to
 /// the qdisk, which knows no earlier term, and is won without it. The new view's id must not be lower than that of the
 /// lost one.
 pub(super) fn f29_term_that_loses_qdisk_starts_again() {

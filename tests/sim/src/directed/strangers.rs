@@ -162,15 +162,15 @@ pub(super) fn i3_other_reservation_is_no_proof() {
         world.run_to(world.now() + 10 * S);
         world.power_off(victim);
         let left = [leader, other].into_iter().collect();
-        assert!(!world.run_until(5 * S, |world| world.all_in(left)), "released under that reservation");
+        assert!(!world.run_until(5 * S, |world| world.all_in(left)), "activated under that reservation");
         holds(&world);
         world.release_reservation(0);
-        reach(&mut world, "released under our own reservation", |world| world.all_in(left));
+        reach(&mut world, "activated under our own reservation", |world| world.all_in(left));
     }
 }
 
-/// A key of this cluster appears that no view knows. A view has to condemn it before any member may remove it.
-pub(super) fn c3_unknown_key_is_condemned_and_then_removed() {
+/// A key of this cluster appears that no view knows. A view has to evict it before any member may remove it.
+pub(super) fn c3_unknown_key_is_evicted_and_then_removed() {
     let mut world = World::new(Options { timing: quorate::config::TIMING, ..Options::calm(3, true) });
     world.keep_off(node(3));
     reach(&mut world, "two are members", |world| world.all_in(set(&[1, 2])));

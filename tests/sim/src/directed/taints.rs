@@ -21,7 +21,7 @@ fn resets(world: &World) -> u64 {
     world.counters.self_fences.values().sum()
 }
 
-/// Runs until the first service answers on node 3, which may take the disk patience and a fence.
+/// Runs until the first service answers on node 3, which may take the disk fault delay and a fence.
 #[track_caller]
 fn fails_over(world: &mut World) {
     wait(world, 30 * S);
@@ -144,8 +144,8 @@ pub(super) fn v7_healthy_service_is_stopped_before_the_reset() {
     assert_eq!(resets(&world), 1);
 }
 
-fn disk_patience(world: &World) -> Micros {
-    world.options().timing.disk_patience_ms() * MS
+fn disk_fault_delay(world: &World) -> Micros {
+    world.options().timing.disk_fault_delay_ms() * MS
 }
 
 /// Node 2 is without its disk for just long enough to notice.
@@ -156,14 +156,14 @@ fn short_outage(world: &mut World) {
     }
 }
 
-/// The disk is back, but every start fails. The attempts between the pauses do not begin the disk patience anew.
+/// The disk is back, but every start fails. The attempts between the pauses do not begin the disk fault delay anew.
 pub(super) fn v7_starts_that_keep_failing_do_not_delay_the_reset() {
     let mut world = running(&[ServiceSpec { restarts: 0, restart_window_ms: 600_000, ..web(&[2, 3]) }]);
     short_outage(&mut world);
     world.add_defect(Defect::Fails(Start), set(&[2]), DAEMON, FOREVER);
     world.end_resource(DAEMON);
     reach(&mut world, "the service is given up", |world| world.holders_of(GROUP).is_empty());
-    assert!(world.run_until(disk_patience(&world) + 4 * S, |world| resets(world) == 1), "no reset in time");
+    assert!(world.run_until(disk_fault_delay(&world) + 4 * S, |world| resets(world) == 1), "no reset in time");
     assert!(times(&world, Start, DAEMON).len() > 2, "not reached: further attempts");
     arrives(&mut world, 3);
 }
@@ -228,7 +228,7 @@ fn check_taint_lasts(world: &mut World, length: Micros) {
     arrives(world, 3);
 }
 
-/// The service is stopped early in a long outage. Its writes can arrive until the disk patience after the end of that,
+/// The service is stopped early in a long outage. Its writes can arrive until the disk fault delay after the end of that,
 /// however short its restart window is.
 pub(super) fn v7_taint_counts_from_the_end_of_the_outage() {
     let mut world = writing(DeadStop::Reports, &[ServiceSpec { restart_window_ms: 1000, ..web(&[2, 3]) }]);
@@ -300,7 +300,7 @@ pub(super) fn v7_node_that_leaves_with_the_taint_of_a_removed_service_is_drained
     let options = Options { dead_stop: DeadStop::Reports, app_every: 50 * MS, ..Options::calm(3, true) };
     let mut world = removed_during_an_outage(running_in(options.on(Personality::Lio), &[web(&[2, 3])]), 3 * S);
     world.leave(node(2));
-    assert!(!world.run_until(6 * S, |world| world.all_in(set(&[1, 3]))), "released without a wait");
+    assert!(!world.run_until(6 * S, |world| world.all_in(set(&[1, 3]))), "activated without a wait");
     holds(&world);
 }
 

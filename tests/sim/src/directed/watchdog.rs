@@ -1,5 +1,5 @@
 //! Fencing by watchdog: which nodes are reset, by what, and before which event. In all these clusters the checkers
-//! verify that at each release only members of the view run with an open gate.
+//! verify that at each activation only members of the view run with an open gate.
 
 use super::*;
 use crate::qdisk::Strange;
@@ -68,12 +68,12 @@ pub(super) fn w1_node_without_network_reads_its_eviction() {
         (1, 0),
         "the node was not reset by its eviction on the qdisk"
     );
-    reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
+    reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
     check_recovery(world);
 }
 
 /// W2: regardless of clock drift and of when the watchdog was last fed, the victim's last write is on the disk before
-/// the others release their view. They wait no longer than a lease.
+/// the others activate their view. They wait no longer than a lease.
 pub(super) fn w2_watchdog_resets_node_without_network_and_qdisk() {
     for phase in 0..6 {
         let (mut world, order) = all_watched(3);
@@ -85,12 +85,12 @@ pub(super) fn w2_watchdog_resets_node_without_network_and_qdisk() {
         isolate(&mut world, victim, others);
         until_dead_with_late_writes(&mut world, victim);
         world.power_off(victim);
-        reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
+        reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
         assert_eq!(resets(&world, "watchdog"), 1, "the watchdog did not fire");
         let took = world.now() - since;
         // The coordinator's clock may be 1 % fast.
         let lease = LEASE - LEASE / 100;
-        assert!(took + LAST_SIGN_AGE >= lease && took <= lease + 2 * S, "released after {} ms", took / MS);
+        assert!(took + LAST_SIGN_AGE >= lease && took <= lease + 2 * S, "activated after {} ms", took / MS);
         check_recovery(world);
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn w3_watchdog_resets_hanging_agent() {
     reach(&mut world, "reset", |world| !world.is_on(victim));
     assert!(world.counters.writes_taken > written, "the kernel did not write in the meantime");
     assert_eq!(resets(&world, "watchdog"), 1);
-    reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
+    reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
     check_recovery(world);
 }
 
@@ -118,15 +118,15 @@ pub(super) fn w4_next_coordinator_awaits_both_leases() {
     reach(&mut world, "announced", |world| announced(world) == 1);
     world.run_to(world.now() + 3 * S);
     world.pause(leader, true);
-    reach(&mut world, "the next coordinator released a view alone", |world| world.all_in(NodeSet::of(heir)));
-    assert!(world.now() - since >= LEASE + 2 * S, "view released before the previous coordinator's lease expired");
+    reach(&mut world, "the next coordinator activated a view alone", |world| world.all_in(NodeSet::of(heir)));
+    assert!(world.now() - since >= LEASE + 2 * S, "view activated before the previous coordinator's lease expired");
     assert_eq!(resets(&world, "watchdog"), 2);
     check_recovery(world);
 }
 
 /// W5: the qdisk hangs for all nodes when the eviction is committed. The victim cannot be told, so it must not be
 /// considered dead, however long it takes.
-pub(super) fn w5_no_release_without_announcement() {
+pub(super) fn w5_no_activation_without_announcement() {
     let (mut world, order) = all_watched(3);
     let (leader, others) = (order[0], &order[..2]);
     let victim = order[2];
@@ -134,7 +134,7 @@ pub(super) fn w5_no_release_without_announcement() {
     reach(&mut world, "committed without the victim", |world| {
         world.view_of(leader).is_some_and(|(view, phase)| phase == Phase::Committed && !view.members.contains(victim))
     });
-    let released = world.checker.released().count();
+    let active = world.checker.active().count();
     others.iter().for_each(|other| {
         world.hang_qdisk(*other, world.now() + 100 * S);
         // Without the qdisk and without the victim they would reset too.
@@ -143,7 +143,7 @@ pub(super) fn w5_no_release_without_announcement() {
     world.run_to(world.now() + 40 * S);
     holds(&world);
     assert_eq!(announced(&world), 0, "announced on a hung disk");
-    assert_eq!(world.checker.released().count(), released, "released without an announcement");
+    assert_eq!(world.checker.active().count(), active, "activated without an announcement");
     check_recovery(world);
 }
 
@@ -161,7 +161,7 @@ pub(super) fn w6_late_join_answer_opens_no_gate() {
     world.run_to(world.now() + MS);
     world.delay_frames(500);
     isolate(&mut world, joiner, &order);
-    reach(&mut world, "released without the joiner", |world| world.all_in(set(&[1, 2])));
+    reach(&mut world, "activated without the joiner", |world| world.all_in(set(&[1, 2])));
     world.run_to(world.now() + 12 * S);
     assert!(world.is_on(joiner) && !world.gate_open(joiner), "the gate of an evicted joiner is open");
     holds(&world);
@@ -175,7 +175,7 @@ pub(super) fn w7_rebooted_victim_is_not_awaited() {
     world.power_off(order[2]);
     world.power_on(order[2], 300 * MS);
     reach(&mut world, "all are members again", |world| world.all_in(set(&[1, 2, 3])) && world.now() > since + S);
-    assert!(world.now() < since + LEASE - 2 * S, "the release waited for the lease to expire");
+    assert!(world.now() < since + LEASE - 2 * S, "the activation waited for the lease to expire");
     check_recovery(world);
 }
 
@@ -204,7 +204,7 @@ pub(super) fn w10_foreign_qdisk_renews_no_node() {
     world.make_other_qdisk(Strange::OtherUuid, 0x77);
     world.redirect_qdisk(victim, true);
     world.cut(&[victim], others, true);
-    reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
+    reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
     assert_eq!(resets(&world, "watchdog"), 1);
     check_recovery(world);
 }
@@ -221,7 +221,7 @@ pub(super) fn w11_adopted_disk_takes_announcements() {
     let victim = if victim == leader { order[0] } else { victim };
     let others: Vec<NodeId> = order.iter().copied().filter(|node| *node != victim).collect();
     isolate(&mut world, victim, &others);
-    reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
+    reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
     assert_eq!(resets(&world, "watchdog"), 1);
     check_recovery(world);
 }
@@ -237,8 +237,8 @@ pub(super) fn w12_heartbeats_extend_the_lease() {
     let since = world.now();
     isolate(&mut world, victim, others);
     until_dead_with_late_writes(&mut world, victim);
-    reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
-    assert!(world.now() - since + LAST_SIGN_AGE >= LEASE, "released after {} ms", (world.now() - since) / MS);
+    reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
+    assert!(world.now() - since + LAST_SIGN_AGE >= LEASE, "activated after {} ms", (world.now() - since) / MS);
     check_recovery(world);
 }
 
@@ -260,7 +260,7 @@ pub(super) fn w13_slow_read_renews_from_its_start() {
         world.run_to(until - MS);
         isolate_after(&mut world, victim, until);
         until_dead_with_late_writes(&mut world, victim);
-        reach(&mut world, "released without the victim", |world| world.all_in(others.iter().copied().collect()));
+        reach(&mut world, "activated without the victim", |world| world.all_in(others.iter().copied().collect()));
         check_recovery(world);
     }
 }
@@ -280,7 +280,7 @@ pub(super) fn w14_first_read_of_a_slot_does_not_date_it() {
     world.power_on(others[0], 0);
     reach(&mut world, "reset by its watchdog", |world| !world.is_on(victim));
     assert_eq!(resets(&world, "watchdog"), 1);
-    reach(&mut world, "released without them", |world| world.all_in(NodeSet::of(others[0])));
+    reach(&mut world, "activated without them", |world| world.all_in(NodeSet::of(others[0])));
     check_recovery(world);
 }
 
@@ -317,14 +317,14 @@ pub(super) fn h4_watchdog_of_confirmed_node_is_not_awaited() {
     let (leader, victim) = (order[0], order[2]);
     let rest = order[..2].iter().copied().collect();
     world.power_off(victim);
-    world.acknowledge(leader, victim);
+    world.confirm_off(leader, victim);
     let since = world.now();
     reach(&mut world, "evicted", |world| led_by(world, leader).is_some_and(|view| !view.members.contains(victim)));
-    // A confirmation from before the view condemned the machine does not count, and the machine's commands in flight
+    // A confirmation from before the view evicted the machine does not count, and the machine's commands in flight
     // must end first.
     world.run_to(since + LANDS_WITHIN + S);
-    assert!(!world.all_in(rest), "the release did not wait for the watchdog");
-    world.acknowledge(leader, victim);
+    assert!(!world.all_in(rest), "the activation did not wait for the watchdog");
+    world.confirm_off(leader, victim);
     world.run_to(world.now() + S);
     assert!(
         world.all_in(rest),
@@ -342,14 +342,14 @@ pub(super) fn h5_confirmation_excludes_later_incarnations() {
     world.power_off(victim);
     reach(&mut world, "evicted", |world| led_by(world, leader).is_some_and(|view| !view.members.contains(victim)));
     world.run_to(world.now() + LANDS_WITHIN);
-    world.acknowledge(leader, victim);
-    reach(&mut world, "released without the victim", |world| world.all_in(rest));
+    world.confirm_off(leader, victim);
+    reach(&mut world, "activated without the victim", |world| world.all_in(rest));
     world.power_on(victim, 0);
     reach(&mut world, "all are members", |world| world.all_in((1..=3).map(node).collect()));
     isolate(&mut world, victim, &order[..2]);
     world.run_to(world.now() + 8 * S);
     assert!(!world.all_in(rest), "the confirmation for an earlier incarnation was applied to a later one");
-    reach(&mut world, "released without the victim", |world| world.all_in(rest));
+    reach(&mut world, "activated without the victim", |world| world.all_in(rest));
     check_recovery(world);
 }
 
@@ -364,14 +364,14 @@ pub(super) fn h6_replaced_slot_confirms_no_fence() {
     let on = all.without(NodeSet::of(node(5)));
     on.iter().for_each(|node| world.power_on(node, 0));
     world.run_to(world.now() + 20 * S);
-    assert!(!world.all_in(on), "a view was released although node 4's promises are unknown");
-    world.acknowledge(node(1), node(4));
+    assert!(!world.all_in(on), "a view was activated although node 4's promises are unknown");
+    world.confirm_off(node(1), node(4));
     reach(&mut world, "four of five are members", |world| world.all_in(on));
     world.run_to(world.now() + 5 * S);
     isolate(&mut world, node(4), &[node(1), node(2), node(3)]);
     world.run_to(world.now() + 8 * S);
     let rest = on.without(NodeSet::of(node(4)));
-    assert!(!world.all_in(rest), "the release did not wait for the watchdog");
-    reach(&mut world, "released without the node", |world| world.all_in(rest));
+    assert!(!world.all_in(rest), "the activation did not wait for the watchdog");
+    reach(&mut world, "activated without the node", |world| world.all_in(rest));
     check_recovery(world);
 }

@@ -17,7 +17,7 @@ pub enum Output {
     /// A command to a data disk, except for the audit's reads.
     Pr,
     /// A command to the kernel about a lockspace.
-    Space,
+    Lockspace,
     /// The opening of the gate.
     Gate,
     /// A self-fence.
@@ -97,7 +97,7 @@ impl Kind {
     }
 
     fn applies(self, output: Output, qdisk: bool) -> bool {
-        use Output::{Frame, Gate, Pr, QdiskRead, Repair, Reset, SlotWrite, Space};
+        use Output::{Frame, Gate, Lockspace, Pr, QdiskRead, Repair, Reset, SlotWrite};
         match self {
             Kind::Lost | Kind::Late | Kind::Twice => output == Frame,
             Kind::Failed | Kind::Hung => matches!(output, SlotWrite | QdiskRead | Repair | Pr),
@@ -109,8 +109,8 @@ impl Kind {
             Kind::PauseAfter | Kind::PauseAfterRunning | Kind::CrashAfter | Kind::CrashAfterLong => output != Reset,
             // A crash just before a self-fence is no different from the self-fence.
             Kind::Crash | Kind::CrashLong => output != Reset,
-            Kind::TargetReset => !matches!(output, Gate | Space),
-            Kind::Wipe => qdisk && !matches!(output, Gate | Space),
+            Kind::TargetReset => !matches!(output, Gate | Lockspace),
+            Kind::Wipe => qdisk && !matches!(output, Gate | Lockspace),
         }
     }
 

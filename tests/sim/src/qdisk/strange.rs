@@ -4,7 +4,7 @@ use quorate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Term}
 use quorate::disk::header::{self, Header};
 use quorate::disk::layout::Unit;
 use quorate::disk::record::Record;
-use quorate::disk::{Slot, Standing, slot};
+use quorate::disk::{NodeFlags, Slot, slot};
 
 /// The kind of the foreign disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -136,7 +136,7 @@ pub(super) fn slot_of(cluster: ClusterId, node: NodeId) -> Slot {
         phase: Phase::Accepted,
         hears: NodeSet::of(node),
         score: 1,
-        standing: Standing::QUORATE | Standing::WARM,
+        flags: NodeFlags::QUORATE | NodeFlags::WARM,
         disk: 0,
     }
 }

@@ -5,9 +5,9 @@
 //! and all members work again within a bound (L1).
 
 use quorate::base::{NodeId, NodeSet};
-use quorate::cluster::ISOLATION_MS;
+use quorate::cluster::HOLD_DOWN_MS;
 use quorate::cluster::status::Waiting;
-use quorate::disk::{SlotRead, Standing};
+use quorate::disk::{NodeFlags, SlotRead};
 use quorate::scsi::target::Personality;
 
 use super::{Recording, World};
@@ -52,8 +52,8 @@ impl World {
     fn switch_restarts(&mut self, with_disks: bool) {
         let longest = match self.options.nodes {
             _ if self.options.heuristics || !self.options.qdisk => 60 * S,
-            2 => self.settings.timing.standstill_ms() * MS,
-            _ => ISOLATION_MS * MS,
+            2 => self.settings.timing.tolerated_pause_ms() * MS,
+            _ => HOLD_DOWN_MS * MS,
         };
         self.silence_switch(with_disks);
         // The hardest outage ends just as the first peers are lost.
@@ -72,7 +72,7 @@ impl World {
         let connected = !self.options.qdisk || self.rng.coin();
         if self.rng.coin() {
             // A hypervisor may pause the machine that it copies.
-            let pause = self.rng.between(0, self.settings.timing.standstill_ms() * MS);
+            let pause = self.rng.between(0, self.settings.timing.tolerated_pause_ms() * MS);
             self.pause_for(node.index(), Some(pause), true);
         }
         let waiting = self.run_copy(node, connected, length);
@@ -164,7 +164,7 @@ impl World {
         if needs_second_node || self.rng.coin() {
             return meanwhile(self);
         }
-        // Both copies of each slot get to show the last release. Its loss would be a second accident.
+        // Both copies of each slot get to show the last activation. Its loss would be a second accident.
         self.run_to(self.now + 3 * u64::from(self.settings.timing.disk_interval_ms) * MS);
         members.iter().for_each(|node| self.switch_off(node));
         self.run_to(self.now + S);
@@ -177,7 +177,7 @@ impl World {
         let absent = self.settings.nodes.without(members);
         if let Some(owner) = absent.iter().find(|node| self.slot_read(*node) == SlotRead::Unreadable) {
             self.run_to(self.now + 30 * S);
-            members.iter().for_each(|node| self.acknowledge(node, owner));
+            members.iter().for_each(|node| self.confirm_off(node, owner));
         }
         self.expect_working(members, NEW_VIEW_WITHIN);
     }
@@ -198,9 +198,8 @@ impl World {
     }
 
     fn expect_working(&mut self, members: NodeSet, within: Micros) {
-        self.expect(within, &format!("a released view of {members} with quorum"), |world| {
-            let quorate =
-                |node| world.status_of(node).is_some_and(|status| status.standing.contains(Standing::QUORATE));
+        self.expect(within, &format!("an active view of {members} with quorum"), |world| {
+            let quorate = |node| world.status_of(node).is_some_and(|status| status.flags.contains(NodeFlags::QUORATE));
             world.all_in(members) && members.iter().all(quorate)
         });
     }

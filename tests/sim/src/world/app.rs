@@ -2,7 +2,7 @@
 
 use quorate::base::{NodeId, Phase, ViewId};
 use quorate::cluster::status::Stage;
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 
 use super::machine::{Machine, Power};
 use super::{CLUSTER, DataDisk, Due, Resource, SESSION, World};
@@ -70,16 +70,16 @@ impl World {
         }
     }
 
-    /// Whether this node works with all its disks, under a released view that condemns a key which is back on this one.
+    /// Whether this node works with all its disks, under an active view that evicts a key which is back on this one.
     fn can_remove_returned_key(&self, node: usize, disk: usize) -> bool {
         let (machine, DataDisk { target, returned, .. }) = (&self.machines[node], &self.disks[disk]);
         let Some(status) = self.status(node).filter(|_| machine.power == Power::On && machine.gate_open) else {
             return false;
         };
-        let Some((view, Phase::Released)) = status.view else { return false };
+        let Some((view, Phase::Active)) = status.view else { return false };
         let mut owners = target.keys().filter(|key| returned.contains(key)).filter_map(|key| key.owner(CLUSTER));
-        status.standing.contains(Standing::REGISTERED | Standing::DATA_OK)
-            && owners.any(|(owner, incarnation)| view.condemns(owner, incarnation))
+        status.flags.contains(NodeFlags::REGISTERED | NodeFlags::DATA_OK)
+            && owners.any(|(owner, incarnation)| view.evicts(owner, incarnation))
     }
 
     /// Issues one write under the locks of the node's view, and one that writes back dirty pages.
@@ -140,10 +140,10 @@ impl World {
         flights.for_each(|flight| flight.abandoned = true);
     }
 
-    /// The view whose locks are granted on this node. Only a released view grants locks.
+    /// The view whose locks are granted on this node. Only an active view grants locks.
     fn running_view(&self, node: usize) -> Option<ViewId> {
         let status = self.status(node)?;
-        (status.stage == Stage::Released).then_some(status.view?.0.id)
+        (status.stage == Stage::Active).then_some(status.view?.0.id)
     }
 
     pub(super) fn write_land(&mut self, ticket: u64) {

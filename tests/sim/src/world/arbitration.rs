@@ -3,7 +3,7 @@
 //! get it within a bounded time.
 
 use quorate::base::{NodeId, NodeSet};
-use quorate::cluster::ISOLATION_MS;
+use quorate::cluster::HOLD_DOWN_MS;
 
 use super::{Device, Mend, World, node_id};
 use crate::options::Fault;
@@ -224,7 +224,7 @@ impl World {
 
     /// The final split, after all nodes have recovered. The network splits once more, with random access to the qdisk
     /// and random scores, and no other fault. If any side can have quorum, one such side, or the part of it that was
-    /// not reset, must be in a released view of its own within the bound (L1). After that all nodes must recover again.
+    /// not reset, must be in an active view of its own within the bound (L1). After that all nodes must recover again.
     /// The other checkers verify that no two sides survive.
     pub(super) fn final_split(&mut self) {
         // A machine restored from a snapshot may have to reset at any time.
@@ -270,7 +270,7 @@ impl World {
             let text = self.describe_divergence();
             let sides: Vec<String> = able.iter().map(NodeSet::to_string).collect();
             let text = format!(
-                "{} had enough votes for quorum after a split but did not release a view; {text}",
+                "{} had enough votes for quorum after a split but did not activate a view; {text}",
                 sides.join(", ")
             );
             self.checker.fail("L1", self.now, text);
@@ -296,7 +296,7 @@ impl World {
         }
     }
 
-    /// Whether all nodes of this side with an open gate are in one released view of their own.
+    /// Whether all nodes of this side with an open gate are in one active view of their own.
     fn survives(&self, side: NodeSet) -> bool {
         let on: NodeSet = side.iter().filter(|node| self.machines[node.index()].gate_open).collect();
         !on.is_empty() && self.all_in(on)
@@ -313,7 +313,7 @@ impl World {
         2 * (votes(side) + if claims { qdisk } else { 0 }) > expected
     }
 
-    /// The time after a split within which a side that can have quorum must be in a released view.
+    /// The time after a split within which a side that can have quorum must be in an active view.
     fn split_bound(&self) -> Micros {
         let timing = &self.settings.timing;
         let suspect = timing.suspect_ms() * MS;
@@ -325,6 +325,6 @@ impl World {
         let candidates = self.machines.len() as u64;
         // A side that can be outvoted by all others together may be the isolated one, and first waits to find out.
         let agreement = 2 * suspect + 4 * interval + (candidates + 1) * suspect + 2 * 4 * suspect + 2 * S;
-        ISOLATION_MS * MS + agreement + self.options.longest_drain()
+        HOLD_DOWN_MS * MS + agreement + self.options.longest_drain()
     }
 }

@@ -110,7 +110,7 @@ impl World {
         if wall_s < WALL_S - 100_000 { 0 } else { u32::try_from(wall_s).unwrap_or(0) }
     }
 
-    /// Sets the clock wrong: back by seconds, minutes or a day, back to the epoch, or ahead by up to decades. The next
+    /// Sets the clock wrong: back by seconds, minutes or a day, back to the sequence, or ahead by up to decades. The next
     /// start reads it.
     pub(super) fn set_wall_clock(&mut self, node: usize) {
         let wrong_s = match self.rng.below(6) {
@@ -250,8 +250,8 @@ impl World {
     pub(super) fn waits_for_kernel(&self, node: usize) -> bool {
         let boot = self.machines[node].boot;
         self.queue.has(|due| match due {
-            Due::SpaceLand(land) => (land.0, land.1) == (node, boot),
-            Due::SpaceAnswer { node: to, boot: of, .. } => (*to, *of) == (node, boot),
+            Due::LockspaceLand(land) => (land.0, land.1) == (node, boot),
+            Due::LockspaceAnswer { node: to, boot: of, .. } => (*to, *of) == (node, boot),
             _ => false,
         })
     }

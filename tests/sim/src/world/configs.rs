@@ -147,7 +147,7 @@ impl World {
                     qdisk.votes = rng.between(1, 6) as u16;
                 }
             }
-            _ => settings.timing.forgive_ms = images.timing.forgive_ms + 200 * rng.below(4) as u32,
+            _ => settings.timing.max_pause_ms = images.timing.max_pause_ms + 200 * rng.below(4) as u32,
         }
         // If all nodes together had no quorum without the qdisk, a damaged qdisk would need an operator.
         let votes: u32 = settings.votes.iter().map(|votes| u32::from(*votes)).sum();
@@ -210,7 +210,7 @@ impl World {
         !self.faults_on || own.is_some_and(|own| own == settings.key_check || Some(own) == *previous)
     }
 
-    /// The number of the configuration in force on this node.
+    /// The number of the active configuration on this node.
     pub(super) fn config_number(&self, node: usize) -> Option<usize> {
         let core = self.machines[node].node.as_ref()?;
         self.configs.number(core.configs_of(node_id(node)).0)
@@ -256,7 +256,7 @@ impl World {
         }
     }
 
-    /// The core has changed to another configuration, and its receiver follows.
+    /// The core has changed to a different configuration, and its receiver follows.
     pub(super) fn follow_config(&mut self, node: usize) {
         let Some(number) = self.config_number(node) else { return };
         let (nodes, config) = (self.configs.known[number].settings.nodes, self.configs.known[number].stamp);

@@ -134,12 +134,12 @@ impl World {
     }
 
     /// An operator of node `by` confirms that `victim` is off.
-    pub fn acknowledge(&mut self, by: NodeId, victim: NodeId) {
+    pub fn confirm_off(&mut self, by: NodeId, victim: NodeId) {
         let boot = self.machines[by.index()].boot;
-        self.give(by.index(), boot, Input::Acknowledge(victim));
+        self.give(by.index(), boot, Input::ConfirmOff(victim));
     }
 
-    /// An operator announces that this node may stand still.
+    /// An operator announces that this node may be paused.
     pub fn expect_pause(&mut self, node: NodeId, within: Micros) {
         self.give(node.index(), self.machines[node.index()].boot, Input::ExpectPause((within / 1000) as u32));
     }
@@ -330,12 +330,12 @@ impl World {
         PrKey::new(super::CLUSTER, node, self.machines[node.index()].incarnation)
     }
 
-    /// Whether exactly these members share a released view, and all their gates are open.
+    /// Whether exactly these members share a active view, and all their gates are open.
     pub fn all_in(&self, members: NodeSet) -> bool {
         let mut first = None;
         members.iter().all(|node| self.gate_open(node))
             && members.iter().all(|node| {
-                let Some((view, Phase::Released)) = self.view_of(node) else { return false };
+                let Some((view, Phase::Active)) = self.view_of(node) else { return false };
                 let same = *first.get_or_insert(view.id) == view.id;
                 same && view.members == members
             })

@@ -15,7 +15,7 @@ use crate::queue::{MS, Micros, S};
 const LATE: Micros = 2_500 * MS;
 /// Longer than the issuer waits (`io_timeout_ms` is 5 s).
 const HANG: Micros = 7 * S;
-/// A pause ends when the other nodes have released a newer view, or after this time.
+/// A pause ends when the other nodes have activated a newer view, or after this time.
 const PAUSE_MAX: Micros = 8 * S;
 /// A boot that completes before the other nodes suspect the failure.
 const QUICK_BOOT: Micros = 700 * MS;
@@ -24,12 +24,12 @@ const LATE_BOOT: Micros = 9 * S;
 /// The delay of an error.
 const ANSWER: Micros = 2 * MS;
 
-/// A continuation that waits until the other nodes have released a view, or until its timeout.
+/// A continuation that waits until the other nodes have activated a view, or until its timeout.
 #[derive(Debug, Clone)]
 pub(super) struct Wait {
     node: usize,
-    /// The number of releases so far.
-    released: usize,
+    /// The number of activations so far.
+    activations: usize,
     then: Then,
 }
 
@@ -85,7 +85,7 @@ impl World {
                 self.extend_busy(LATE_BOOT);
                 let later = self.now + PAUSE_MAX;
                 self.queue.push(later, Due::Placed(Later::LetGo(node)));
-                self.wait_for_release(node, Then::LetGo);
+                self.wait_for_activation(node, Then::LetGo);
                 self.die(node, LATE_BOOT);
             }
             Kind::Pause | Kind::PauseRunning | Kind::PauseStale => {
@@ -222,7 +222,7 @@ impl World {
         self.pause_for(node, Some(PAUSE_MAX), clock_runs);
         if matches!(self.machines[node].power, Power::Paused { .. }) {
             let pause = self.machines[node].pauses;
-            self.wait_for_release(node, Then::Resume(pause));
+            self.wait_for_activation(node, Then::Resume(pause));
         }
     }
 
@@ -234,12 +234,12 @@ impl World {
         self.extend_busy(boots_after);
     }
 
-    fn wait_for_release(&mut self, node: usize, then: Then) {
-        let released = self.checker.released().count();
-        self.books().waits.push(Wait { node, released, then });
+    fn wait_for_activation(&mut self, node: usize, then: Then) {
+        let activations = self.checker.active().count();
+        self.books().waits.push(Wait { node, activations, then });
     }
 
-    /// Called before each action: wakes those that wait for a release that has happened since.
+    /// Called before each action: wakes those that wait for an activation that has happened since.
     pub(super) fn wake_waiting(&mut self) {
         if self.books().waits.is_empty() {
             return;
@@ -247,7 +247,7 @@ impl World {
         let soon = self.now + MS;
         let mut waits = std::mem::take(&mut self.books().waits);
         waits.retain(|wait| {
-            let mut news = self.checker.released().skip(wait.released);
+            let mut news = self.checker.active().skip(wait.activations);
             let newer = news.any(|known| known.view.coordinator() != Some(node_id(wait.node)));
             match wait.then {
                 // The pause or the power cut has ended already.

@@ -1,6 +1,6 @@
 //! Scheduled events and their dispatch.
 
-use quorate::base::{SpaceCommand, SpaceError, SpaceName};
+use quorate::base::{LockspaceCommand, LockspaceError, LockspaceName};
 use quorate::cluster::event::Op;
 
 use super::machine::{Input, Machine};
@@ -40,9 +40,9 @@ pub(super) enum Due {
     /// An agent rescans its kernel's lockspaces.
     Rescan { node: usize, boot: u32 },
     /// A kernel executes a lockspace command.
-    SpaceLand(Box<(usize, u32, Op, SpaceName, SpaceCommand)>),
+    LockspaceLand(Box<(usize, u32, Op, LockspaceName, LockspaceCommand)>),
     /// The kernel's reply to its agent.
-    SpaceAnswer { node: usize, boot: u32, op: Op, result: Result<(), SpaceError> },
+    LockspaceAnswer { node: usize, boot: u32, op: Op, result: Result<(), LockspaceError> },
     /// A paused machine continues.
     Resume { node: usize, pause: u64 },
     /// A watchdog may expire.
@@ -57,10 +57,10 @@ pub(super) enum Due {
     Restore(Box<(Micros, Machine)>),
     /// Check whether a node that leaves has finished, or has waited too long.
     Leave { node: usize, boot: u32, since: Micros },
-    /// A node stands still for this long, as announced.
-    Standstill { node: usize, length: Micros },
+    /// A node is paused for this long, as announced.
+    Pause { node: usize, length: Micros },
     /// An operator looks for nodes that wait for an `ack`.
-    Acknowledge { until: Micros },
+    ConfirmOff { until: Micros },
     /// A target restarts with this state.
     RollBack(usize, Box<Unit>),
     /// The heuristics of a node change their result.
@@ -130,11 +130,11 @@ impl World {
             Due::App { node, boot } => self.app_turn(node, boot),
             Due::Mounts { node, boot } => self.mounts_turn(node, boot),
             Due::Rescan { node, boot } => self.rescan(node, boot),
-            Due::SpaceLand(told) => {
+            Due::LockspaceLand(told) => {
                 let (node, boot, op, name, command) = *told;
-                self.space_land(node, boot, op, name, command);
+                self.lockspace_land(node, boot, op, name, command);
             }
-            Due::SpaceAnswer { node, boot, op, result } => self.give(node, boot, Input::SpaceDone(op, result)),
+            Due::LockspaceAnswer { node, boot, op, result } => self.give(node, boot, Input::LockspaceDone(op, result)),
             Due::Resume { node, pause } => self.resume_if(node, pause),
             Due::Watchdog { node, boot } => self.poll_watchdog(node, boot),
             Due::Boot { node, boot } => self.boot(node, boot),
@@ -143,10 +143,10 @@ impl World {
             Due::Restore(snapshot) if self.faults_on => self.restore_snapshot(snapshot.0, snapshot.1),
             Due::Snapshot { .. } | Due::Restore(_) => {}
             Due::Leave { node, boot, since } => self.poll_departure(node, boot, since),
-            Due::Standstill { node, length } if self.faults_on => self.stand_still(node, length),
+            Due::Pause { node, length } if self.faults_on => self.pause_as_announced(node, length),
             Due::RollBack(disk, state) if self.faults_on => self.roll_back_target(disk, *state),
-            Due::Standstill { .. } | Due::RollBack(..) => {}
-            Due::Acknowledge { until } => self.acknowledge_all(until),
+            Due::Pause { .. } | Due::RollBack(..) => {}
+            Due::ConfirmOff { until } => self.confirm_all_off(until),
             Due::Flap { node, until } => self.flap(node, until),
             Due::Answer { node, boot } => self.heuristics_answer(node, boot),
             Due::NoRouter(silence) => self.no_router(silence),

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::base::{Incarnations, NodeSet, Roster, SpaceCommand, SpaceError, SpaceName};
+use quorate::base::{Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeSet, Roster};
 use quorate::cluster::event::Op;
 
 use super::machine::{Input, Machine, Power};
@@ -21,14 +21,14 @@ const SLOW: Micros = 3 * S;
 /// The lockspaces of one machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kernel {
-    pub spaces: BTreeMap<SpaceName, Space>,
+    pub spaces: BTreeMap<LockspaceName, Lockspace>,
     /// The incarnations to which the DLM has connections.
     pub connected: BTreeSet<IncarnationId>,
 }
 
 /// A lockspace in one kernel.
 #[derive(Debug, Clone)]
-pub struct Space {
+pub struct Lockspace {
     /// Identifies this stay among those of all machines.
     pub instance: u64,
     /// The lockspace has started at least once, and its mount has returned.
@@ -42,8 +42,8 @@ pub struct Space {
 }
 
 impl World {
-    pub(super) fn space_names(&self) -> impl Iterator<Item = SpaceName> + use<> {
-        (0..self.options.lockspaces).map(|index| SpaceName::new(&format!("store{index}")).expect("a name"))
+    pub(super) fn lockspace_names(&self) -> impl Iterator<Item = LockspaceName> + use<> {
+        (0..self.options.lockspaces).map(|index| LockspaceName::new(&format!("store{index}")).expect("a name"))
     }
 
     /// Mounts or unmounts a file system from time to time.
@@ -56,20 +56,20 @@ impl World {
         if self.machines[node].power != Power::On || !self.machines[node].gate_open {
             return;
         }
-        for name in self.space_names() {
+        for name in self.lockspace_names() {
             let (dice, heard) = (self.locks_rng.below(10), self.locks_rng.below(20) > 0);
             let instance = self.ticket();
             let spaces = &mut self.machines[node].kernel.spaces;
             let input = match spaces.get_mut(&name) {
                 // After all faults are healed, file systems are only mounted.
                 None if dice < 6 || !self.faults_on => {
-                    let space = Space { instance, entered: false, running: false, leaving: false, roster: None };
+                    let space = Lockspace { instance, entered: false, running: false, leaving: false, roster: None };
                     spaces.insert(name, space);
-                    Input::SpaceOnline(name)
+                    Input::LockspaceOnline(name)
                 }
                 Some(space) if space.entered && !space.leaving && dice == 0 && self.faults_on => {
                     space.leaving = true;
-                    Input::SpaceOffline(name)
+                    Input::LockspaceOffline(name)
                 }
                 None | Some(_) => continue,
             };
@@ -85,14 +85,14 @@ impl World {
         let boot = self.machines[node].boot;
         let spaces = self.machines[node].kernel.spaces.iter_mut();
         let ready = spaces.filter(|(_, space)| space.entered && !space.leaving);
-        let names: Vec<SpaceName> = ready
+        let names: Vec<LockspaceName> = ready
             .map(|(name, space)| {
                 space.leaving = true;
                 *name
             })
             .collect();
         for name in names {
-            self.give(node, boot, Input::SpaceOffline(name));
+            self.give(node, boot, Input::LockspaceOffline(name));
         }
     }
 
@@ -100,7 +100,7 @@ impl World {
     pub(super) fn withdraw(&mut self, node: usize) {
         let machine = &self.machines[node];
         if let Some((name, _)) = machine.kernel.spaces.iter().find(|(_, space)| space.entered && !space.leaving) {
-            self.give(node, machine.boot, Input::SpaceWithdrawn(*name));
+            self.give(node, machine.boot, Input::LockspaceWithdrawn(*name));
         }
     }
 
@@ -115,7 +115,7 @@ impl World {
             for (name, space) in killed.collect::<Vec<_>>() {
                 self.tell(|| format!("n{}: the mount of {name} is killed", node + 1));
                 self.checker.left(name, space.instance);
-                self.give(node, boot, Input::SpaceGone(name));
+                self.give(node, boot, Input::LockspaceGone(name));
             }
         }
     }
@@ -129,8 +129,8 @@ impl World {
         let spaces = self.machines[node].kernel.spaces.iter();
         let waiting: Vec<Input> = spaces
             .filter_map(|(name, space)| match (space.entered, space.leaving) {
-                (false, _) => Some(Input::SpaceOnline(*name)),
-                (true, true) => Some(Input::SpaceOffline(*name)),
+                (false, _) => Some(Input::LockspaceOnline(*name)),
+                (true, true) => Some(Input::LockspaceOffline(*name)),
                 (true, false) => None,
             })
             .collect();
@@ -150,11 +150,11 @@ impl World {
     }
 
     /// The agent sends a command to the kernel.
-    pub(super) fn space_command(&mut self, node: usize, op: Op, name: SpaceName, command: SpaceCommand) {
+    pub(super) fn lockspace_command(&mut self, node: usize, op: Op, name: LockspaceName, command: LockspaceCommand) {
         let boot = self.machines[node].boot;
         let long = self.locks_rng.below(200) == 0;
         let takes = if long { self.locks_rng.between(MS, SLOW) } else { self.locks_rng.between(20, 30 * MS) };
-        self.queue.push(self.now + takes, Due::SpaceLand(Box::new((node, boot, op, name, command))));
+        self.queue.push(self.now + takes, Due::LockspaceLand(Box::new((node, boot, op, name, command))));
     }
 
     /// The agent tells the kernel which connections remain. The kernel waits for all other peers when it leaves its
@@ -164,43 +164,50 @@ impl World {
         let kernel = &mut self.machines[node].kernel;
         kernel.connected.retain(|peer| cluster.contains(peer.0) && incarnations.of(peer.0) == peer.1);
         let fails = self.faults_on && self.locks_rng.below(60) == 0;
-        let result = if fails { Err(SpaceError::Errno(-5)) } else { Ok(()) };
-        self.queue.push(now + MS, Due::SpaceAnswer { node, boot, op, result });
+        let result = if fails { Err(LockspaceError::Errno(-5)) } else { Ok(()) };
+        self.queue.push(now + MS, Due::LockspaceAnswer { node, boot, op, result });
     }
 
-    pub(super) fn space_land(&mut self, node: usize, boot: u32, op: Op, name: SpaceName, command: SpaceCommand) {
+    pub(super) fn lockspace_land(
+        &mut self,
+        node: usize,
+        boot: u32,
+        op: Op,
+        name: LockspaceName,
+        command: LockspaceCommand,
+    ) {
         if self.machines[node].boot != boot || self.machines[node].power == Power::Off {
             return;
         }
         if self.machines[node].power != Power::On {
             // The kernel is paused as well.
-            let due = Due::SpaceLand(Box::new((node, boot, op, name, command)));
+            let due = Due::LockspaceLand(Box::new((node, boot, op, name, command)));
             return self.queue.push(self.now + 100 * MS, due);
         }
         let fails = self.faults_on && self.locks_rng.below(60) == 0;
         // A failed start may have been executed; other failed commands were not.
-        let done = !fails || (matches!(command, SpaceCommand::Start { .. }) && self.locks_rng.coin());
+        let done = !fails || (matches!(command, LockspaceCommand::Start { .. }) && self.locks_rng.coin());
         let result = match done {
             true => self.kernel_obeys(node, name, &command, fails),
             false => Ok(()),
         };
-        let result = if fails { Err(SpaceError::Errno(-5)) } else { result };
+        let result = if fails { Err(LockspaceError::Errno(-5)) } else { result };
         self.tell(|| format!("n{}: kernel {name}: {} {result:?}", node + 1, brief(&command)));
-        self.give(node, boot, Input::SpaceDone(op, result));
+        self.give(node, boot, Input::LockspaceDone(op, result));
     }
 
     fn kernel_obeys(
         &mut self,
         node: usize,
-        name: SpaceName,
-        command: &SpaceCommand,
+        name: LockspaceName,
+        command: &LockspaceCommand,
         half: bool,
-    ) -> Result<(), SpaceError> {
+    ) -> Result<(), LockspaceError> {
         let who = self.machines[node].incarnation_id();
-        let Some(space) = self.machines[node].kernel.spaces.get_mut(&name) else { return Err(SpaceError::Gone) };
+        let Some(space) = self.machines[node].kernel.spaces.get_mut(&name) else { return Err(LockspaceError::Gone) };
         match command {
-            SpaceCommand::Stop => space.running = false,
-            SpaceCommand::Refuse => {
+            LockspaceCommand::Stop => space.running = false,
+            LockspaceCommand::Refuse => {
                 if space.entered {
                     self.checker.fail(
                         "LOCKS",
@@ -213,7 +220,7 @@ impl World {
                 self.machines[node].kernel.spaces.remove(&name);
                 self.checker.left(name, instance);
             }
-            SpaceCommand::Leave => {
+            LockspaceCommand::Leave => {
                 if space.running || !space.leaving {
                     self.checker.fail(
                         "LOCKS",
@@ -225,7 +232,7 @@ impl World {
                 self.machines[node].kernel.spaces.remove(&name);
                 self.checker.left(name, instance);
             }
-            SpaceCommand::Start { roster, cluster, incarnations, entering } => {
+            LockspaceCommand::Start { roster, cluster, incarnations, entering } => {
                 let before = space.roster;
                 let started = Started { name, who, instance: space.instance, roster: *roster, before };
                 if *entering == space.entered {
@@ -255,13 +262,13 @@ impl World {
     }
 
     /// This lockspace on every other running machine, and whether that machine can still write to a data disk.
-    fn other_kernels(&self, node: usize, name: SpaceName) -> Vec<(IncarnationId, Space, bool)> {
+    fn other_kernels(&self, node: usize, name: LockspaceName) -> Vec<(IncarnationId, Lockspace, bool)> {
         let others = self.machines.iter().filter(|machine| machine.index != node && machine.power != Power::Off);
-        let with_space = others.filter(|machine| !machine.rewound).filter_map(|machine| {
+        let with_lockspace = others.filter(|machine| !machine.rewound).filter_map(|machine| {
             let space = machine.kernel.spaces.get(&name)?.clone();
             Some((machine.incarnation_id(), space, self.can_write(machine.index)))
         });
-        with_space.collect()
+        with_lockspace.collect()
     }
 
     /// Whether all nodes run every lockspace together, without waiting for a node that is gone.
@@ -271,7 +278,7 @@ impl World {
             return false;
         }
         let all = (0..self.machines.len()).map(node_id).collect();
-        self.space_names().all(|name| {
+        self.lockspace_names().all(|name| {
             let mut first = None;
             self.machines.iter().all(|machine| {
                 let Some(space) = machine.kernel.spaces.get(&name) else { return false };
@@ -294,7 +301,7 @@ impl World {
                     space.running,
                     space.leaving,
                     members.unwrap_or_default(),
-                    machine.node.as_ref().map(|node| node.spaces_status())
+                    machine.node.as_ref().map(|node| node.lockspaces_status())
                 ));
             }
         }
@@ -303,9 +310,9 @@ impl World {
 }
 
 /// A short description of a command.
-pub(super) fn brief(command: &SpaceCommand) -> String {
+pub(super) fn brief(command: &LockspaceCommand) -> String {
     match command {
-        SpaceCommand::Start { roster, entering, .. } => format!("start [{}] entering {entering}", roster.members),
+        LockspaceCommand::Start { roster, entering, .. } => format!("start [{}] entering {entering}", roster.members),
         other => format!("{other:?}"),
     }
 }

@@ -7,7 +7,7 @@ use quorate::base::directives::ServiceRequest;
 use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
-use quorate::base::{Incarnation, NodeId, Phase, PrKey, SpaceError, SpaceName, View};
+use quorate::base::{Incarnation, LockspaceError, LockspaceName, NodeId, Phase, PrKey, View};
 use quorate::cluster::event::{Op, Score, SelfFence, System};
 use quorate::cluster::status::Status;
 use quorate::cluster::trace::{ServiceEvent, Trace};
@@ -38,16 +38,16 @@ pub(super) enum Input {
     Score(Score),
     Fence(NodeId),
     Leave,
-    Acknowledge(NodeId),
+    ConfirmOff(NodeId),
     Admit(NodeId),
     Dismiss,
     ExpectPause(u32),
     Config(Box<Settings>),
-    SpaceOnline(SpaceName),
-    SpaceOffline(SpaceName),
-    SpaceWithdrawn(SpaceName),
-    SpaceGone(SpaceName),
-    SpaceDone(Op, Result<(), SpaceError>),
+    LockspaceOnline(LockspaceName),
+    LockspaceOffline(LockspaceName),
+    LockspaceWithdrawn(LockspaceName),
+    LockspaceGone(LockspaceName),
+    LockspaceDone(Op, Result<(), LockspaceError>),
     System(System),
     ServiceRequest(ServiceRequest),
     ResourceDone(Op, Outcome),
@@ -352,8 +352,8 @@ impl World {
         };
         let machine = &mut self.machines[node];
         let unheard = machine.wire.as_mut().and_then(Wire::take_unheard);
-        let twin = unheard.and_then(|unheard| unheard.twin);
-        if matches!(input, Input::Frame(_)) && opened.is_none() && twin.is_none() {
+        let clone = unheard.and_then(|unheard| unheard.clone);
+        if matches!(input, Input::Frame(_)) && opened.is_none() && clone.is_none() {
             if let Some(unheard) = unheard {
                 self.greet(node, &unheard);
             }
@@ -370,7 +370,7 @@ impl World {
         let event = match &input {
             Input::Tick => Event::Tick,
             Input::Frame(_) if opened.is_none() => {
-                Event::Twin { from: unheard.expect("checked above").node, incarnation: twin.expect("checked above") }
+                Event::Clone { from: unheard.expect("checked above").node, incarnation: clone.expect("checked above") }
             }
             Input::Frame(_) => {
                 let Opened { from, incarnation, nonce, message } = opened.as_ref().expect("opened above");
@@ -384,26 +384,26 @@ impl World {
             Input::Score(score) => Event::Score(*score),
             Input::Fence(victim) => Event::Fence(*victim),
             Input::Leave => Event::Leave,
-            Input::Acknowledge(victim) => Event::Acknowledge(*victim),
+            Input::ConfirmOff(victim) => Event::ConfirmOff(*victim),
             Input::ExpectPause(ms) => Event::ExpectPause(*ms),
             Input::Dismiss => Event::Dismiss,
             Input::Admit(node) => Event::Admit(*node),
             Input::Config(settings) => Event::Config(settings),
-            Input::SpaceOnline(name) => Event::SpaceOnline(*name),
-            Input::SpaceOffline(name) => Event::SpaceOffline { name: *name, failed: false },
-            Input::SpaceWithdrawn(name) => Event::SpaceOffline { name: *name, failed: true },
-            Input::SpaceGone(name) => Event::SpaceGone(*name),
-            Input::SpaceDone(op, result) => Event::SpaceDone { op: *op, result: *result },
+            Input::LockspaceOnline(name) => Event::LockspaceOnline(*name),
+            Input::LockspaceOffline(name) => Event::LockspaceOffline { name: *name, failed: false },
+            Input::LockspaceWithdrawn(name) => Event::LockspaceOffline { name: *name, failed: true },
+            Input::LockspaceGone(name) => Event::LockspaceGone(*name),
+            Input::LockspaceDone(op, result) => Event::LockspaceDone { op: *op, result: *result },
             Input::System(system) => Event::System(*system),
             Input::ServiceRequest(request) => Event::ServiceRequest(*request),
             Input::ResourceDone(op, outcome) => Event::ResourceDone { op: *op, outcome: *outcome },
         };
         *self.counters.inputs.entry(event_kind(&event)).or_default() += 1;
         let who = (node_id(node), machine.incarnation);
-        if let Input::SpaceWithdrawn(_) = input {
+        if let Input::LockspaceWithdrawn(_) = input {
             self.checker.journal_left(who);
         }
-        if let Input::Acknowledge(owner) = input
+        if let Input::ConfirmOff(owner) = input
             && core.status(now_ms).qdisk.is_some_and(|qdisk| qdisk.lost.contains(owner))
         {
             let others = (0..usize::from(self.options.nodes)).filter(|other| *other != owner.index());
@@ -422,7 +422,7 @@ impl World {
             self.checker.slots_shown(machine.qdisk_read, who, &image.slots);
         }
         if let Event::Frame { message: Message::Heartbeat(heartbeat), .. } = &event {
-            self.checker.heartbeat_shown(self.now, who, heartbeat.standing);
+            self.checker.heartbeat_shown(self.now, who, heartbeat.flags);
         }
         // The panic is caught here, so that the trace leads up to it.
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| core.step(now_ms, event, &mut actions, &mut machine.log)))
@@ -450,7 +450,7 @@ impl World {
     }
 
     /// Reads the events that the node has recorded since its last step. The checkers verify its claims of commits and
-    /// releases.
+    /// activations.
     fn read_traces(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         let next = machine.log.next_number();
@@ -472,7 +472,7 @@ impl World {
                     let (who, boot) = (self.machines[node].incarnation_id(), self.machines[node].boot);
                     self.checker.started(who, boot);
                 }
-                Trace::Committed(..) | Trace::Released(..) => self.check_claim(node),
+                Trace::Committed(..) | Trace::Activated(..) => self.check_claim(node),
                 Trace::QdiskUp => {
                     if let Some(written) = self.machines[node].unconfirmed_slot.take() {
                         self.checker.slot_reported(&written);
@@ -497,8 +497,8 @@ impl World {
                 self.check_healthy_members(&view);
             }
         }
-        if phase == Phase::Released && view.id.term.node == Some(who.0) && view.id.term.incarnation == who.1 {
-            self.checker.released_by(self.now, who, &view);
+        if phase == Phase::Active && view.id.term.node == Some(who.0) && view.id.term.incarnation == who.1 {
+            self.checker.activated_by(self.now, who, &view);
         }
     }
 
@@ -518,9 +518,9 @@ impl World {
                 && !self.checker.requested_evictions.contains(&who);
             // A view that was accepted before may have been committed, so its successor has to carry it out.
             let was_decided =
-                |known: &Known| known.seen < calm_since && !known.withdrawn && known.view.condemns(who.0, who.1);
+                |known: &Known| known.seen < calm_since && !known.abandoned && known.view.evicts(who.0, who.1);
             let is_new = || !self.checker.views.values().any(was_decided);
-            if well && registered && wanted && view.condemns(who.0, who.1) && is_new() {
+            if well && registered && wanted && view.evicts(who.0, who.1) && is_new() {
                 let text = format!("view {} evicts {}, which has been healthy for at least 5 s", view.id, who.0);
                 self.checker.fail("I8", self.now, text);
             }
@@ -550,7 +550,7 @@ impl World {
             Action::QdiskRepair { op, what, .. } => self.qdisk_repair(node, op, in_time, what),
             Action::QdiskRead { op, .. } => self.qdisk_read(node, op, in_time),
             Action::Pr { disk, op, command, .. } => self.pr_issue(node, disk, op, in_time, command),
-            Action::Space { op, name, command } => self.space_command(node, op, name, command),
+            Action::Lockspace { op, name, command } => self.lockspace_command(node, op, name, command),
             Action::Disconnect { op, cluster, incarnations } => self.disconnect(node, op, cluster, &incarnations),
             Action::Resource { op, service, resource, operation, timeout_ms } => {
                 self.begin_operation(node, op, (service, resource), operation, timeout_ms);
@@ -629,7 +629,7 @@ impl World {
 }
 
 fn on_off(on: bool) -> &'static str {
-    if on { "running" } else { "standing" }
+    if on { "running" } else { "flags" }
 }
 
 fn reason(why: SelfFence) -> &'static str {

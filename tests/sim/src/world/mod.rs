@@ -71,7 +71,7 @@ mod switch;
 mod watchdog;
 
 use due::{Due, Mend};
-pub use kernel::Space;
+pub use kernel::Lockspace;
 use machine::Machine;
 pub use multipath::Link;
 use net::Net;
@@ -376,7 +376,7 @@ impl World {
             known.committed.is_some() && known.view.config_before != quorate::base::ConfigStamp::NONE
         };
         self.counters.configs_agreed = self.checker.views.values().filter(goes_over).count() as u64;
-        self.counters.views_released = self.checker.released.len() as u64;
+        self.counters.views_activated = self.checker.active.len() as u64;
         let configs = self.checker.configs.into_values().chain([self.settings]).collect();
         let (options, violation) = (self.options, self.checker.violation);
         Report { options, violation, counters: self.counters, trace: self.log, configs }

@@ -155,7 +155,7 @@ impl World {
             Fault::Withdrawal => self.withdraw(node),
             Fault::MountKilled => self.kill_mounts(),
             Fault::AnnouncedPause => self.announce_pause(node, length),
-            Fault::Acknowledge => self.acknowledge_all(end),
+            Fault::ConfirmOff => self.confirm_all_off(end),
             Fault::Dismiss => self.dismiss(node_id(node)),
             Fault::FenceByHand => self.request_fence(node),
             Fault::Leave => self.begin_departure(node),
@@ -360,7 +360,7 @@ impl World {
         }
     }
 
-    /// L1: all nodes are members of one released view that each of them knows, with open gates, and every data disk is
+    /// L1: all nodes are members of one active view that each of them knows, with open gates, and every data disk is
     /// reserved and accepts their writes.
     pub fn converged(&self) -> bool {
         let all: NodeSet = (0..self.machines.len()).map(node_id).collect();
@@ -391,7 +391,7 @@ impl World {
                         status.stage,
                         view.unwrap_or("-".to_string()),
                         status.waiting_for,
-                        status.standing,
+                        status.flags,
                         if self.machines[node].gate_open { "open" } else { "closed" },
                         status.qdisk.filter(|qdisk| !qdisk.usable),
                     )

@@ -65,7 +65,7 @@ impl Wire {
         }
     }
 
-    /// Follows the core to another configuration.
+    /// Follows the core to a different configuration.
     pub fn follow(&mut self, nodes: NodeSet, config: ConfigStamp, own: Key, previous: Option<Key>) {
         self.verifier.admit(nodes);
         self.verifier.keys_mut().follow(config, own, previous);
@@ -286,9 +286,9 @@ impl World {
             self.machines[opened.from.index()].heard += 1;
         }
         match opened.message {
-            Message::Withdrawn { id } => self.checker.told_withdrawn(who, id),
-            Message::Promise { accepted: Some(proposal), phase: Phase::Withdrawn, .. } => {
-                self.checker.told_withdrawn(who, proposal.view.id);
+            Message::Abandoned { id } => self.checker.told_abandoned(who, id),
+            Message::Promise { accepted: Some(proposal), phase: Phase::Abandoned, .. } => {
+                self.checker.told_abandoned(who, proposal.view.id);
             }
             _ => {}
         }
@@ -311,25 +311,25 @@ impl World {
                 checker.names_committed(now, who, heartbeat.committed);
                 checker.acknowledged(now, who, heartbeat.acked_view);
             }
-            Message::Promise { term, accepted, phase, standing } => {
-                checker.promise_said(now, who, *term, *standing);
+            Message::Promise { term, accepted, phase, flags } => {
+                checker.promise_said(now, who, *term, *flags);
                 if let Some(proposal) = accepted {
                     checker.proposal_seen(now, proposal, *phase);
                 }
             }
             Message::Accept { proposal, .. } => checker.proposal_seen(now, proposal, Phase::Accepted),
-            Message::Accepted { id, standing, .. } => {
-                checker.acceptance_said(now, who, *id, *standing);
+            Message::Accepted { id, flags, .. } => {
+                checker.acceptance_said(now, who, *id, *flags);
                 checker.check_same_config(now, who, *id, &configs);
             }
             Message::Commit { view, phase } => {
                 checker.committed(now, view);
-                if *phase == Phase::Released && view.id.term.node == Some(who.0) {
-                    checker.released_by(now, who, view);
+                if *phase == Phase::Active && view.id.term.node == Some(who.0) {
+                    checker.activated_by(now, who, view);
                 }
             }
             Message::Ack { id, .. } => checker.acknowledged(now, who, *id),
-            Message::Withdrawn { id } => checker.withdrawn(now, *id),
+            Message::Abandoned { id } => checker.abandoned(now, *id),
             _ => {}
         }
         if !matches!(

@@ -26,30 +26,30 @@ impl World {
         self.expect_pause(node_id(node), within);
         if self.rng.below(4) != 0 {
             let at = self.now + self.rng.between(0, length / 2);
-            self.queue.push(at, Due::Standstill { node, length });
+            self.queue.push(at, Due::Pause { node, length });
         }
     }
 
-    pub(super) fn stand_still(&mut self, node: usize, length: Micros) {
+    pub(super) fn pause_as_announced(&mut self, node: usize, length: Micros) {
         let clock_runs = self.rng.coin() || self.options.watchdog.is_some();
         self.pause_for(node, Some(length), clock_runs);
     }
 
     /// Operators confirm only the truth: the machine is off, and none of its commands is on its way.
-    pub(super) fn acknowledge_all(&mut self, until: Micros) {
+    pub(super) fn confirm_all_off(&mut self, until: Micros) {
         if self.now >= until {
             return;
         }
-        self.queue.push(self.now + 500 * MS, Due::Acknowledge { until });
+        self.queue.push(self.now + 500 * MS, Due::ConfirmOff { until });
         let nodes = self.machines.len();
         for (by, victim) in (0..nodes).flat_map(|by| (0..nodes).map(move |victim| (by, victim))) {
             let core = self.machines[by].node.as_ref().filter(|_| self.machines[by].power == Power::On);
             if self.machines[victim].power == Power::Off
-                && core.is_some_and(|core| core.may_acknowledge(node_id(victim)).is_ok())
+                && core.is_some_and(|core| core.may_confirm_off(node_id(victim)).is_ok())
                 && !self.has_commands_in_flight(victim)
             {
                 self.tell(|| format!("n{}: operator confirms that n{} is off", by + 1, victim + 1));
-                self.acknowledge(node_id(by), node_id(victim));
+                self.confirm_off(node_id(by), node_id(victim));
             }
         }
     }

@@ -4,7 +4,7 @@
 
 use quorate::base::limits::FRAME_BYTES_MAX;
 use quorate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Term, View, ViewId};
-use quorate::disk::Standing;
+use quorate::disk::NodeFlags;
 use quorate::wire::envelope::HEAD_BYTES;
 use quorate::wire::{Envelope, Heartbeat, Key, Message, seal};
 
@@ -49,7 +49,7 @@ impl World {
         let (from, incarnation) = (node_id(from), self.machines[from].incarnation);
         let later = Incarnation(incarnation.0.saturating_add(self.rng.below(3) as u32));
         let term = Term { counter: u64::MAX / 2, node: Some(from), incarnation };
-        let id = ViewId { term, epoch: u64::MAX / 2 };
+        let id = ViewId { term, sequence: u64::MAX / 2 };
         let message = match self.rng.below(4) {
             0 => Message::Heartbeat(Heartbeat {
                 number: u32::MAX,
@@ -57,11 +57,11 @@ impl World {
                 known_incarnation: Incarnation(u32::MAX - 1),
                 promised: term,
                 committed: id,
-                released: true,
+                active: true,
                 acked_view: id,
                 hears: NodeSet::EMPTY,
                 score: u16::MAX,
-                standing: Standing::all(),
+                flags: NodeFlags::all(),
                 config: self.settings.stamp(),
                 staged: self.settings.stamp(),
                 spaces: u32::MAX,
@@ -69,12 +69,12 @@ impl World {
                 returned_keys: NodeSet::EMPTY,
             }),
             1 => Message::Prepare { term },
-            2 => Message::Withdrawn { id: self.status(to).and_then(|status| status.view).map_or(id, |view| view.0.id) },
+            2 => Message::Abandoned { id: self.status(to).and_then(|status| status.view).map_or(id, |view| view.0.id) },
             _ => match self.status(to).and_then(|status| status.view) {
                 None => Message::Ack { id, spaces: u32::MAX },
                 Some((view, _)) => {
                     let members = view.members.without(NodeSet::of(node_id(to)));
-                    Message::Commit { view: View { id, members, ..view }, phase: Phase::Released }
+                    Message::Commit { view: View { id, members, ..view }, phase: Phase::Active }
                 }
             },
         };

@@ -52,7 +52,7 @@ pub(super) struct Placing {
     pub(super) free: bool,
     /// Links that are cut independently of the deviations, as sender and receiver.
     pub(super) parted: Vec<(usize, usize)>,
-    /// Continuations that wait until the other nodes release a newer view.
+    /// Continuations that wait until the other nodes activate a newer view.
     pub(super) waits: Vec<Wait>,
     /// Commands whose reply is replaced by an error: node, boot, operation.
     pub(super) spoiled: Vec<(usize, u32, u64)>,
@@ -273,7 +273,7 @@ impl World {
                 (*times <= REPEATS_COUNTED).then_some(Output::Frame)
             }
             Action::QdiskWrite { slot, .. } => {
-                let says = hash((slot.incarnation, slot.promised, slot.accepted, slot.phase, slot.standing));
+                let says = hash((slot.incarnation, slot.promised, slot.accepted, slot.phase, slot.flags));
                 said.slot_is_new = said.slot.replace(says) != Some(says);
                 said.slot_is_new.then_some(Output::SlotWrite)
             }
@@ -285,7 +285,7 @@ impl World {
                 (!audit).then_some(Output::Pr)
             }
             Action::Pr { .. } => Some(Output::Pr),
-            Action::Space { .. } | Action::Disconnect { .. } => Some(Output::Space),
+            Action::Lockspace { .. } | Action::Disconnect { .. } => Some(Output::Lockspace),
             Action::OpenGate { .. } => Some(Output::Gate),
             // Explored worlds have no services.
             Action::Resource { .. } => None,
@@ -299,12 +299,12 @@ impl World {
         }
     }
 
-    /// Whether the gate is open under a released view, so that reads of a data disk may belong to the audit.
+    /// Whether the gate is open under an active view, so that reads of a data disk may belong to the audit.
     fn is_settled(&self, node: usize, action: &Action) -> bool {
         use quorate::cluster::status::Stage;
         matches!(action, Action::Pr { .. })
             && self.machines[node].gate_open
-            && self.status(node).is_some_and(|status| status.stage == Stage::Released)
+            && self.status(node).is_some_and(|status| status.stage == Stage::Active)
     }
 }
 
@@ -330,7 +330,7 @@ fn brief(action: &Action) -> String {
         Action::QdiskRepair { .. } => "repairs the qdisk".to_string(),
         Action::Resource { operation, .. } => format!("{operation:?} of a resource"),
         Action::Pr { disk, command, .. } => format!("disk {disk} <- {command:?}"),
-        Action::Space { name, command, .. } => format!("lockspace {name}: {}", super::kernel::brief(command)),
+        Action::Lockspace { name, command, .. } => format!("lockspace {name}: {}", super::kernel::brief(command)),
         Action::Disconnect { cluster, .. } => format!("kernel: connections only to {cluster}"),
         Action::OpenGate { view } => format!("gate opens under {view}"),
         Action::SelfFence(why) => format!("fences itself: {why:?}"),

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use quorate::base::NodeId;
 use quorate::cluster::event::{Op, Repair};
-use quorate::disk::{DiskError, Slot, SlotRead, Standing};
+use quorate::disk::{DiskError, NodeFlags, Slot, SlotRead};
 
 use super::machine::{Input, Power};
 use super::{Device, Due, World};
@@ -79,8 +79,8 @@ impl World {
         if let Some(proposal) = &slot.accepted {
             self.checker.proposal_seen(self.now, proposal, slot.phase);
             let who = self.machines[node].incarnation_id();
-            if slot.phase == quorate::base::Phase::Released && proposal.view.id.term.node == Some(who.0) {
-                self.checker.released_by(self.now, who, &proposal.view);
+            if slot.phase == quorate::base::Phase::Active && proposal.view.id.term.node == Some(who.0) {
+                self.checker.activated_by(self.now, who, &proposal.view);
             }
         }
         self.tell(|| {
@@ -378,7 +378,7 @@ impl World {
                     && !write.damaged
                     && knows_the_disk
                 {
-                    if slot.standing.contains(Standing::QDISK_OK) {
+                    if slot.flags.contains(NodeFlags::QDISK_OK) {
                         self.checker.slot_reported(&slot);
                     } else {
                         // After an outage a write counts once a read shows that no other node repairs the slot.
@@ -408,7 +408,7 @@ impl World {
         let unreadable = slots.iter().filter(|slot| matches!(slot, SlotRead::Unreadable)).count();
         (0..unreadable).for_each(|_| self.counters.mishap(Mishap::Unreadable));
         self.machines[node].qdisk_read = read.began;
-        let announces = |slot: &Slot| slot.standing.contains(Standing::REPAIRS_SLOTS);
+        let announces = |slot: &Slot| slot.flags.contains(NodeFlags::REPAIRS_SLOTS);
         if let Some(written) = self.machines[node].unconfirmed_slot.take()
             && slots[node].valid() == Some(&written)
             && read.began >= self.machines[node].slot_lost

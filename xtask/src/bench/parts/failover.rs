@@ -50,10 +50,10 @@ pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Re
             victims.into_iter().try_for_each(|(cluster, id)| cluster.fail(id, fault))?;
             settle(&mut clusters, PATIENCE_MS)?;
             for cluster in &clusters {
-                let section = format!("Fault to last survivor released, ms; {}", cluster.timing);
-                report.add(&section, row, cluster, cluster.released_ms());
+                let section = format!("Fault to last survivor activated, ms; {}", cluster.timing);
+                report.add(&section, row, cluster, cluster.activated_ms());
             }
-            pictures.push((clusters[0].released_ms(), timeline::draw(row, &clusters[..contestants.len()])));
+            pictures.push((clusters[0].activated_ms(), timeline::draw(row, &clusters[..contestants.len()])));
         }
         if let Some(file) = file {
             // The picture shows quorate's median round.

@@ -42,7 +42,7 @@ pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Re
         let counts = |matches: fn(Event) -> bool| cluster.nodes.iter().map(move |node| node.count(matches) as i64);
         report.add(&section, "views", cluster, counts(|event| event == Event::Committed).max());
         // corosync also forms a new view with the same members, and never resets a node.
-        let smaller = counts(|event| matches!(event, Event::Released(size) if size < NODES.into()));
+        let smaller = counts(|event| matches!(event, Event::Active(size) if size < NODES.into()));
         report.add(&section, "views that lack a node", cluster, smaller.max());
         if cluster.contestant.is_quorate() {
             report.add(&section, "resets", cluster, Some(counts(|event| event == Event::Exited).sum()));

@@ -20,7 +20,7 @@ use crate::wait;
 
 /// The size of a cluster in all parts but `scale`.
 const NODES: u8 = 5;
-/// The timings at which fail-over is measured, and whose forgiven pause is verified.
+/// The timings at which fail-over is measured, and whose tolerated pause is verified.
 const COMPARED: [Timing; 2] = [Timing::Plain(1100), Timing::Tuned(1000)];
 /// A cluster that takes longer to settle has failed.
 const PATIENCE_MS: i64 = 40_000;

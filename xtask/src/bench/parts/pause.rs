@@ -1,4 +1,4 @@
-//! Verifies the forgiven pause: stops a node, resumes it, and looks for an eviction.
+//! Verifies the tolerated pause: stops a node, resumes it, and looks for an eviction.
 
 use anyhow::Result;
 use rustix::process::Signal;
@@ -26,7 +26,7 @@ pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Re
     let mut clusters = create(contestants, NODES, &COMPARED, report)?;
     let mut rounds = Vec::new();
     for (round, percent) in std::iter::repeat_n(100, bench.rounds).chain(LADDER).enumerate() {
-        eprintln!("pause: {percent} % of the forgiven pause, round {} of {}", round + 1, bench.rounds + LADDER.len());
+        eprintln!("pause: {percent} % of the tolerated pause, round {} of {}", round + 1, bench.rounds + LADDER.len());
         complete(&mut clusters)?;
         rounds.push(pause(&mut clusters, (round % usize::from(NODES)) as u8 + 1, percent)?);
     }
@@ -38,7 +38,8 @@ pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Re
         let views = trials().take(bench.rounds).filter(|trial| trial.disturbed).count();
         report.add(&section, &format!("new views in {}", bench.rounds), cluster, Some(views as i64));
         let pauses = |evicted| trials().filter(move |trial| trial.evicted == evicted).map(|trial| trial.pause_ms);
-        for (row, ms) in [("longest forgiven, ms", pauses(false).max()), ("shortest evicted, ms", pauses(true).min())] {
+        for (row, ms) in [("longest tolerated, ms", pauses(false).max()), ("shortest evicted, ms", pauses(true).min())]
+        {
             if ms.is_some() {
                 report.add(&section, row, cluster, ms);
             }
@@ -53,7 +54,7 @@ fn pause(clusters: &mut [Cluster], id: u8, percent: u32) -> Result<Vec<Trial>> {
     for (index, cluster) in clusters.iter_mut().enumerate() {
         cluster.begin()?;
         cluster.node(id).signal(Signal::STOP)?;
-        let pause_ms = cluster.timing.forgive_ms().unwrap_or_default() * percent / 100;
+        let pause_ms = cluster.timing.max_pause_ms().unwrap_or_default() * percent / 100;
         ends.push((cluster.began_ms + i64::from(pause_ms), index));
     }
     let verdict_ms = now_ms() + VERDICT_MS;
@@ -66,7 +67,7 @@ fn pause(clusters: &mut [Cluster], id: u8, percent: u32) -> Result<Vec<Trial>> {
     }
     sleep_until(verdict_ms);
     clusters.iter_mut().try_for_each(Cluster::poll)?;
-    let eviction = |event| event == Event::Exited || matches!(event, Event::Released(size) if size < NODES.into());
+    let eviction = |event| event == Event::Exited || matches!(event, Event::Active(size) if size < NODES.into());
     let trial = |(cluster, pause_ms): (&Cluster, i64)| {
         let saw = |matches: fn(Event) -> bool| cluster.nodes.iter().any(|node| node.count(matches) > 0);
         Trial { pause_ms, evicted: saw(eviction), disturbed: saw(|event| event == Event::Committed) }

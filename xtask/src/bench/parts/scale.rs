@@ -16,13 +16,13 @@ use crate::bench::report::Report;
 const SIZES: [u8; 4] = [5, 16, 32, 64];
 /// Larger clusters run without corosync, and one at a time: one build must not starve the other.
 const SIDE_BY_SIDE_MAX: u8 = 16;
-/// The pause that quorate forgives by default. corosync is measured at it too: its own default is longer, grows with
+/// The pause that quorate tolerates by default. corosync is measured at it too: its own default is longer, grows with
 /// the cluster, and so costs less.
 const EQUAL_PAUSE_MS: u32 = 3000;
 /// The time for the traffic of the start to end.
 const WARM_UP_MS: i64 = 1000;
-const FAILOVER: &str = "Fault to last survivor released, ms; member's host dead, default timing";
-const VIEW_CHANGE: &str = "First loss noticed to last survivor released, ms; member's host dead";
+const FAILOVER: &str = "Fault to last survivor activated, ms; member's host dead, default timing";
+const VIEW_CHANGE: &str = "First loss noticed to last survivor activated, ms; member's host dead";
 const STARVED: &str = "Starved nodes: stalled, reset, or lost contact with a running peer";
 
 type Rate = fn(&Usage, &Usage) -> i64;
@@ -70,7 +70,7 @@ fn measure(bench: &Bench, contestants: &[Contestant], size: u8, report: &mut Rep
         }
         settle(&mut clusters, PATIENCE_MS)?;
         for cluster in &clusters {
-            report.add(FAILOVER, &row, cluster, cluster.released_ms());
+            report.add(FAILOVER, &row, cluster, cluster.activated_ms());
             report.add(VIEW_CHANGE, &row, cluster, cluster.view_change_ms());
         }
     }
@@ -89,7 +89,7 @@ fn rest(clusters: &mut [Cluster], seconds: u32, row: &str, report: &mut Report) 
     sleep_until(now_ms() + i64::from(seconds) * 1000);
     for (cluster, before) in clusters.iter_mut().zip(before) {
         cluster.poll()?;
-        let row = &cluster.timing.forgive_ms().map_or(row.into(), |ms| format!("{row}, at {ms} ms"));
+        let row = &cluster.timing.max_pause_ms().map_or(row.into(), |ms| format!("{row}, at {ms} ms"));
         for (node, from) in cluster.nodes.iter().zip(before) {
             let span = from.zip(usage(node));
             for (section, rate) in RATES {

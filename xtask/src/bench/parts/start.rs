@@ -24,11 +24,11 @@ pub fn run(bench: &Bench, contestants: &[Contestant], report: &mut Report) -> Re
         for first in (0..bench.rounds).step_by(BATCH) {
             let rounds = BATCH.min(bench.rounds - first);
             let mut clusters = create(contestants, NODES, &vec![timing; rounds], report)?;
-            let section = format!("Start to all five released, ms; {timing}");
+            let section = format!("Start to all five activated, ms; {timing}");
             let mut measure = |row: &str, clusters: &mut [Cluster]| {
                 eprintln!("start: {row}, {timing}, rounds {} to {} of {}", first + 1, first + rounds, bench.rounds);
                 start(clusters)
-                    .map(|()| clusters.iter().for_each(|one| report.add(&section, row, one, one.released_ms())))
+                    .map(|()| clusters.iter().for_each(|one| report.add(&section, row, one, one.activated_ms())))
             };
             measure("first start", &mut clusters)?;
 

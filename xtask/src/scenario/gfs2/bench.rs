@@ -10,15 +10,15 @@ const ROUNDS: usize = 10;
 
 /// Pauses one node after the other while all are working.
 pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
-    let (mut released, mut replayed) = (Vec::new(), Vec::new());
+    let (mut active, mut replayed) = (Vec::new(), Vec::new());
     for (round, &node) in (1..=ROUNDS).zip(stage.ids().iter().cycle()) {
         println!("   round {round} of {ROUNDS}");
         let fallen = faults::fall(story, stage, &[(node, Fault::Pause)])?;
-        released.push(fallen.released.as_millis());
+        active.push(fallen.active.as_millis());
         replayed.push(fallen.replayed.as_millis());
         faults::rise(story, stage, &fallen)?;
     }
-    let figures = format!("released after {}; journal replayed after {}", spread(&mut released), spread(&mut replayed));
+    let figures = format!("activated after {}; journal replayed after {}", spread(&mut active), spread(&mut replayed));
     story.saw(&figures);
     story.figure(figures);
     Ok(())

@@ -39,11 +39,11 @@ fn leaves(story: &mut Story, stage: &Stage<'_>, leaver: u8) -> Result<()> {
     talk(story, stage, leaver, "leave\nyes")?;
     watch.heard(leaver, LEFT, &console, RECOVERED_WITHIN)?;
     let all = since.elapsed().as_millis();
-    let (released, line) = watch.released(&left, &console, since, RECOVERED_WITHIN)?;
-    story.saw(format_args!("node {leaver} left after {all} ms; released after {} ms; {line}", released.as_millis()));
+    let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
+    story.saw(format_args!("node {leaver} left after {all} ms; activated after {} ms; {line}", active.as_millis()));
     let said = watch.said(leaver, &console)?;
     for line in
-        said.lines().filter(|line| ["mount ", "payload", "leave", "left"].iter().any(|word| line.contains(word)))
+        said.lines().filter(|line| ["mount ", "workload", "leave", "left"].iter().any(|word| line.contains(word)))
     {
         story.saw(format_args!("node {leaver}: {}", crate::scenario::watch::plain(line)));
     }
@@ -79,8 +79,8 @@ fn is_fenced(story: &mut Story, stage: &Stage<'_>, operator: u8, victim: u8) -> 
     let since = Instant::now();
     let name = watch.names(&[victim]);
     talk(story, stage, operator, &format!("fence {name}\nyes"))?;
-    let (released, line) = watch.released(&left, &console, since, RECOVERED_WITHIN)?;
-    story.saw(format_args!("released after {} ms; {line}", released.as_millis()));
+    let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
+    story.saw(format_args!("activated after {} ms; {line}", active.as_millis()));
     let (took, said) = stage.replayed(&left, journal, &lines, since)?;
     story.saw(format_args!("journal {journal} of node {victim} is replayed after {} ms; {said}", took.as_millis()));
     talk(story, stage, operator, "fences")?;

@@ -74,8 +74,8 @@ pub struct Fallen {
     last: Vec<LastRecord>,
     console: Marks,
     lines: Marks,
-    /// The time from the fault to the released view, and to the last replayed journal.
-    pub released: Duration,
+    /// The time from the fault to the active view, and to the last replayed journal.
+    pub active: Duration,
     pub replayed: Duration,
 }
 
@@ -135,15 +135,15 @@ impl Struck {
     pub fn replayed(&self, story: &Story, stage: &Stage<'_>) -> Result<(Duration, Duration)> {
         let gone = self.gone();
         let left = stage.watch.but(&gone);
-        let (released, line) = stage.watch.released(&left, &self.console, self.since, RECOVERED_WITHIN)?;
-        story.saw(format_args!("released {} ms after the fault; {line}", released.as_millis()));
-        let mut replayed = released;
+        let (active, line) = stage.watch.wait_active(&left, &self.console, self.since, RECOVERED_WITHIN)?;
+        story.saw(format_args!("activated {} ms after the fault; {line}", active.as_millis()));
+        let mut replayed = active;
         for (id, &journal) in gone.iter().zip(&self.journals) {
             let (took, said) = stage.replayed(&left, journal, &self.lines, self.since)?;
             story.saw(format_args!("journal {journal} of node {id} is replayed after {} ms; {said}", took.as_millis()));
             replayed = replayed.max(took);
         }
-        Ok((released, replayed))
+        Ok((active, replayed))
     }
 }
 
@@ -152,7 +152,7 @@ pub fn gone_on(
     story: &Story,
     stage: &Stage<'_>,
     struck: Struck,
-    (released, replayed): (Duration, Duration),
+    (active, replayed): (Duration, Duration),
 ) -> Result<Fallen> {
     let (watch, gone) = (stage.watch, struck.gone());
     let left = watch.but(&gone);
@@ -173,7 +173,7 @@ pub fn gone_on(
         watch.keys()?.len()
     ));
     watch.check_no_reset_except(&gone, &console)?;
-    Ok(Fallen { struck, before, last, console, lines, released, replayed })
+    Ok(Fallen { struck, before, last, console, lines, active, replayed })
 }
 
 /// Clears the faults. All failed nodes must reset if necessary, boot, join, mount and resume work, and no other node
@@ -222,8 +222,8 @@ fn there_and_back(story: &mut Story, stage: &Stage<'_>, struck: &[(u8, Fault)]) 
     let fallen = fall(story, stage, struck)?;
     rise(story, stage, &fallen)?;
     verify(story, stage, &fallen)?;
-    let (released, replayed) = (fallen.released.as_millis(), fallen.replayed.as_millis());
-    story.figure(format_args!("released after {released} ms, replayed after {replayed} ms"));
+    let (active, replayed) = (fallen.active.as_millis(), fallen.replayed.as_millis());
+    story.figure(format_args!("activated after {active} ms, replayed after {replayed} ms"));
     Ok(())
 }
 

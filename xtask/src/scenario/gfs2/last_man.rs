@@ -20,7 +20,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         let (console, lines, since) = (watch.marks(), stage.marks()?, std::time::Instant::now());
         Fault::Kill.inject(stage, node)?;
         story.did(Fault::Kill.told(node));
-        watch.released(&left, &console, since, RECOVERED_WITHIN)?;
+        watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
         let (replayed, _) = stage.replayed(&left, journal, &lines, since)?;
         took.push(replayed.as_millis());
         stage.works_on(&left)?;
@@ -56,17 +56,17 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 /// The first node that mounts again replays every journal. All nodes must be able to write and to fence, whichever node
 /// held the reservation.
 pub fn blackout(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
-    let mut released = Vec::new();
+    let mut active = Vec::new();
     for round in 1..=stage.rounds {
         black_out(story, stage)?;
         let holder = stage.watch.holder()?;
         let fallen = faults::fall(story, stage, &[(holder, Fault::Kill)])?;
-        released.push(fallen.released.as_millis());
+        active.push(fallen.active.as_millis());
         faults::rise(story, stage, &fallen)?;
         faults::verify(story, stage, &fallen)?;
         story.saw(format_args!("round {round} of {}", stage.rounds));
     }
-    story.figure(format_args!("released {released:?} ms after the loss of the holder"));
+    story.figure(format_args!("activated {active:?} ms after the loss of the holder"));
     Ok(())
 }
 

@@ -85,7 +85,7 @@ const TRIALS: [Trial; 18] = [
     },
     Trial { name: "bench", what: "the time from a pause to the replayed journal, ten times", run: bench::run },
     Trial { name: "workload", what: "random faults for --minutes", run: workload::run },
-    // Must be the last trial: afterwards the cluster runs a configuration with another key, which no image has.
+    // Must be the last trial: afterwards the cluster runs a configuration with a different key, which no image has.
     CONFIG,
 ];
 

@@ -218,7 +218,7 @@ fn numbers(stage: &Stage<'_>, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Checks that all nodes are in a released view with their old incarnations, none was reset, and all acknowledge
+/// Checks that all nodes are in an active view with their old incarnations, none was reset, and all acknowledge
 /// another record.
 fn unchanged(stage: &Stage<'_>, before: &Members, console: &Marks) -> Result<()> {
     let now = stage.watch.together(&stage.ids())?;
@@ -244,8 +244,8 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
         watch.cluster.version
     ));
     stage.forget_workers(&[id]);
-    let (released, line) = watch.released(&left, &console, since, RECOVERED_WITHIN)?;
-    story.saw(format_args!("the others have evicted it after {} ms; {line}", released.as_millis()));
+    let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
+    story.saw(format_args!("the others have evicted it after {} ms; {line}", active.as_millis()));
     watch.heard(id, BOOTS, &console, BOOT_WITHIN)?;
     let booted = since.elapsed();
     watch.heard(id, &format!("Now running configuration {}", now.version), &console, BOOT_WITHIN)?;

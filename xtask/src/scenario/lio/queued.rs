@@ -1,5 +1,5 @@
 //! A node dies while its writes are queued in LIO, whose backing disk takes one write a second. None of them may land
-//! after the release, and no other node may be harmed.
+//! after the activation, and no other node may be harmed.
 //!
 //! The victim's initiator is really dead: its connections are neither read nor closed. That of a paused QEMU would go
 //! on answering the target, which hides that LIO's PREEMPT AND ABORT waits for such answers.
@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate::config::Payload;
+use quorate::config::Workload;
 use quorate_guest::line::Command;
 
 use super::{DISKS, NODES, set_paths};
@@ -46,8 +46,8 @@ pub const TRIALS: [(&str, (Death, Role)); 4] = [
 
 /// Half of the commands that LIO accepts from a session, so that the victim's agent still reaches the disk.
 const WRITES_MAX: u8 = 32;
-/// The timeout for the release. It is longer than LIO waits for a silent initiator, 45 s, and a reboot after that.
-const RELEASED_WITHIN: Duration = Duration::from_secs(180);
+/// The timeout for the activation. It is longer than LIO waits for a silent initiator, 45 s, and a reboot after that.
+const ACTIVE_WITHIN: Duration = Duration::from_secs(180);
 /// The timeout for the queue to fill or to empty, on a busy host.
 const QUEUE_WITHIN: Duration = Duration::from_secs(90);
 /// Part of the status of a coordinator that waits for `admit`.
@@ -76,7 +76,7 @@ struct Figures {
     /// The number of writes that landed after the PREEMPT had reached LIO, which removes the key first.
     after_key: usize,
     last_write: Option<Duration>,
-    release: Duration,
+    activation: Duration,
     late: usize,
     resets: usize,
     lost_sessions: u32,
@@ -84,23 +84,23 @@ struct Figures {
 
 impl Figures {
     const HEADER: [&str; 2] = [
-        "            queued PREEMPT  answer   writes  last release   late  other     lost",
+        "            queued PREEMPT  answer   writes  last activation   late  other     lost",
         "trial       writes    at s after s after it  at s    at s writes resets sessions",
     ];
 
     fn row(&self, trial: &str) -> String {
         let seconds = |time: Option<Duration>| time.map_or("-".into(), |time| format!("{:.1}", time.as_secs_f64()));
-        let [preempt, answer, last, release] =
-            [Some(self.preempt), self.answer, self.last_write, Some(self.release)].map(seconds);
+        let [preempt, answer, last, activation] =
+            [Some(self.preempt), self.answer, self.last_write, Some(self.activation)].map(seconds);
         let Self { queued, after_key, late, resets, lost_sessions, .. } = self;
         format!(
-            "{trial:<12}{queued:>6}{preempt:>8}{answer:>8}{after_key:>9}{last:>6}{release:>8}{late:>7}{resets:>7}\
+            "{trial:<12}{queued:>6}{preempt:>8}{answer:>8}{after_key:>9}{last:>6}{activation:>8}{late:>7}{resets:>7}\
              {lost_sessions:>9}"
         )
     }
 
     fn check(&self) -> Result<()> {
-        ensure!(self.late == 0, "LATE WRITE: {} writes of the victim landed after the release", self.late);
+        ensure!(self.late == 0, "LATE WRITE: {} writes of the victim landed after the activation", self.late);
         ensure!(self.resets == 0, "NEEDLESS RESET of {} other nodes", self.resets);
         ensure!(self.lost_sessions == 0, "the other nodes lost {} iSCSI sessions", self.lost_sessions);
         ensure!(self.after_key > 0, "this proves nothing: no write was queued at the PREEMPT; raise --writes");
@@ -111,7 +111,7 @@ impl Figures {
 /// Runs the rounds of each chosen trial, and prints a table of them. It goes on after a round with bad figures.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     ensure!((1..=WRITES_MAX).contains(&run.writes), "--writes must be 1 to {WRITES_MAX}");
-    let config = super::config(run)?.with_payload(Payload::Program("/bin/guest\0/dev/ttyS1".try_into()?));
+    let config = super::config(run)?.with_workload(Workload::Program("/bin/guest\0/dev/ttyS1".try_into()?));
     let extras = Extras::default().with_program("bin/busybox", "/bin/busybox".as_ref()).with_script("writers", WRITERS);
     let cluster = config.cluster()?;
     let mut rounds = Vec::new();
@@ -162,18 +162,18 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     lab.partition(&[&others]);
     story.did(format_args!("cut the network of node {victim}"));
     if death == Death::AtPreempt {
-        wait::until("a PREEMPT", RELEASED_WITHIN, || landings.look().and_then(|()| lab.first_preempt(since)))?;
+        wait::until("a PREEMPT", ACTIVE_WITHIN, || landings.look().and_then(|()| lab.first_preempt(since)))?;
     }
     set_paths(lab, &[victim], Path::Hang)?;
     // Otherwise its initiator would try to log in again.
     lab.node(victim)?.freeze()?;
     story.did(format_args!("silenced its connections to both disks, and stopped its host process"));
 
-    let released = wait::until("a released view without the victim", RELEASED_WITHIN, || {
-        // In this order, a write that is found together with the release counts as late.
-        let released = is_released(watch, victim, &marks)?.then(Instant::now);
+    let active = wait::until("an active view without the victim", ACTIVE_WITHIN, || {
+        // In this order, a write that is found together with the activation counts as late.
+        let active = is_active(watch, victim, &marks)?.then(Instant::now);
         landings.look()?;
-        Ok(released)
+        Ok(active)
     })?;
     wait::until("LIO's queue to empty", QUEUE_WITHIN, || {
         let empty = lio.queued_writes()? == 0;
@@ -182,8 +182,8 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     })?;
     lio.limit_writes(0)?;
     // The victim stays silent until the PREEMPT has ended. Closing its connection would help an abort that hangs.
-    let (sender, preempt) = wait::until("the PREEMPT to end", RELEASED_WITHIN, || {
-        let (sender, preempt) = lab.first_preempt(since)?.context("the view was released without a PREEMPT")?;
+    let (sender, preempt) = wait::until("the PREEMPT to end", ACTIVE_WITHIN, || {
+        let (sender, preempt) = lab.first_preempt(since)?.context("the view was activated without a PREEMPT")?;
         let ended = preempt.answered.is_some() || sessions(lab, &others)? > sessions_before;
         Ok(ended.then_some((sender, preempt)))
     })?;
@@ -198,8 +198,8 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
         answer: preempt.answered.map(|answered| answered - preempt.sent),
         after_key: landings.after(preempt.sent),
         last_write: landings.times.last().and_then(|last| last.checked_duration_since(since)),
-        release: released - since,
-        late: landings.after(released),
+        activation: active - since,
+        late: landings.after(active),
         resets: others.iter().filter(|id| watch.check_no_reset_except(&watch.but(&[**id]), &marks).is_err()).count(),
         lost_sessions: sessions(lab, &others)? - sessions_before,
     })
@@ -238,10 +238,10 @@ fn bring_back(story: &Story, watch: &Watch<'_>, victim: u8) -> Result<()> {
     watch.together(&watch.ids()).map(drop)
 }
 
-/// Whether a node has reported a released view without the victim.
-fn is_released(watch: &Watch<'_>, victim: u8, marks: &Marks) -> Result<bool> {
+/// Whether a node has reported an active view without the victim.
+fn is_active(watch: &Watch<'_>, victim: u8, marks: &Marks) -> Result<bool> {
     let victim = watch.names(&[victim]);
-    Ok(watch.releases(marks)?.iter().any(|(_, names)| names.split(", ").all(|name| name != victim)))
+    Ok(watch.activations(marks)?.iter().any(|(_, names)| names.split(", ").all(|name| name != victim)))
 }
 
 /// The number of sessions that these nodes have had with both disks.

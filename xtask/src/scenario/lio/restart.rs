@@ -11,7 +11,7 @@ use crate::lab::{ANSWER_WITHIN, BOOT_WITHIN, Lab, Which};
 use crate::relay::Path;
 use crate::scenario::Run;
 use crate::scenario::qdisk::calm;
-use crate::scenario::steps::{self, Paused, RELEASED_WITHIN, RESETS};
+use crate::scenario::steps::{self, ACTIVE_WITHIN, Paused, RESETS};
 use crate::scenario::story::Story;
 use crate::scenario::watch::{Marks, Watch};
 use crate::scenario::writes::LastWrite;
@@ -136,7 +136,7 @@ fn fence_holder(story: &Story, watch: &Watch<'_>) -> Result<Paused> {
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(node)?.pause()?;
     story.did(format_args!("paused node {node}, which holds the reservation"));
-    story.saw(watch.released(&watch.but(&[node]), &marks, since, RELEASED_WITHIN)?.1);
+    story.saw(watch.wait_active(&watch.but(&[node]), &marks, since, ACTIVE_WITHIN)?.1);
     Ok(Paused { node, incarnation, last_write: LastWrite::of(watch.lab.data_file(), node, incarnation)? })
 }
 
@@ -191,7 +191,7 @@ fn key_goes(story: &Story, watch: &Watch<'_>, victim: u8) -> Result<()> {
 /// Waits until the members write again under a reservation, with no other key. Returns how many of them were reset.
 fn recover(story: &Story, watch: &Watch<'_>, others: &[u8], marks: &Marks) -> Result<usize> {
     let mut last = anyhow::anyhow!("no attempt");
-    // A member can be in a released view, and even write, before it finds out that it has lost its key.
+    // A member can be in an active view, and even write, before it finds out that it has lost its key.
     let recovered = wait::until("the members to recover", BOOT_WITHIN, || {
         let attempt = watch.together(others).and_then(|members| {
             watch.keys_of(&members)?;

@@ -18,7 +18,7 @@ use crate::{build, console, debian, paths, toolbox, wait};
 /// A working path. Its delay keeps the writers from using all of the host's processors.
 pub const WORKS: relay::Path = relay::Path::Slow(Duration::from_millis(25));
 /// The writer's message for any failed write.
-pub const REFUSED: &str = "payload: write refused";
+pub const REFUSED: &str = "workload: write refused";
 const WITHIN: Duration = Duration::from_secs(180);
 
 const PACKAGES: &str = "udev open-iscsi multipath-tools kpartx dmsetup libdevmapper1.02.1 libaio1 liburcu8 \

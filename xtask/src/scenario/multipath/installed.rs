@@ -12,8 +12,8 @@ use crate::scenario::story::Story;
 use crate::scenario::{Run, transcript};
 
 const BOARD: &str = "debian";
-/// Systems that boot under emulation stand still for seconds.
-const TIMING: &str = "[timing]\nforgive_ms = 8800\nheartbeat_ms = 200\njoin_wait_ms = 15000\n";
+/// Systems that boot under emulation are paused for seconds.
+const TIMING: &str = "[timing]\nmax_pause_ms = 8800\nheartbeat_ms = 200\njoin_wait_ms = 15000\n";
 const ALIAS: &str = "multipaths {
     multipath {
         wwid  36001405aedaa00000000000000000000

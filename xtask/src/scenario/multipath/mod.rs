@@ -26,7 +26,7 @@ const SLOW: Path = Path::Slow(Duration::from_millis(1200));
 const BOTH: [usize; 2] = [0, 1];
 /// Messages of the agent and its writer.
 const COMMITTED: &str = " committed";
-const RELEASED: &str = " is active";
+const ACTIVE: &str = " is active";
 const FENCED: &str = "Fenced ";
 const WRITES: &str = "writes acknowledged";
 
@@ -174,15 +174,15 @@ fn fence(story: &mut Story, survivor: &Host, victim: &Host, path: usize, fault: 
     survivor.heard(COMMITTED, mark)?;
     fault.inject(survivor, path)?;
     fault.inject(victim, path)?;
-    story.saw(survivor.heard(RELEASED, mark)?);
-    let released = Instant::now();
+    story.saw(survivor.heard(ACTIVE, mark)?);
+    let active = Instant::now();
     story.figure(survivor.heard(FENCED, mark)?.rsplit("quorate: ").take(1).collect::<String>().trim());
     story.saw(victim.heard(REFUSED, 0)?);
     [survivor, victim].iter().for_each(|host| host.relays[path].set(WORKS));
     victim.run("write_through_each_path")?;
     victim.run("signal_agent CONT")?;
     story.saw(victim.heard(super::steps::RESETS, 0)?);
-    let late: usize = BOTH.iter().map(|&path| victim.writes(path, released)).sum();
+    let late: usize = BOTH.iter().map(|&path| victim.writes(path, active)).sum();
     ensure!(late == 0, "the disk accepted {late} writes of node {} after its fence", victim.id);
     victim.run("as_after_reboot")?;
     survivor.await_writes(&[1 - path])

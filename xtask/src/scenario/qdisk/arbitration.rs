@@ -132,7 +132,11 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
     let blocked = since.elapsed();
     watch.lasts(&ids, HELD_FOR)?;
     watch.check_no_reset_except(&[], &marks)?;
-    ensure!(watch.releases(&marks)?.is_empty(), "a view was released without a quorum: {:?}", watch.releases(&marks)?);
+    ensure!(
+        watch.activations(&marks)?.is_empty(),
+        "a view was activated without a quorum: {:?}",
+        watch.activations(&marks)?
+    );
     let healed = Instant::now();
     calm(watch)?;
     story.did("restored the network and the quorum disk");
@@ -166,7 +170,7 @@ fn between_members(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         ensure!(status.quorate && status.nodes as usize == ids.len(), "node {node}: {status:?}");
     }
     watch.writing(&before)?;
-    ensure!(watch.releases(&marks)?.is_empty(), "the view changed: {:?}", watch.releases(&marks)?);
+    ensure!(watch.activations(&marks)?.is_empty(), "the view changed: {:?}", watch.activations(&marks)?);
     calm(watch)?;
     ensure!(watch.together(&ids)? == before, "a node was reset");
     story.saw("the view does not change, all nodes have quorum and write, and none is reset");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::{RELEASED_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
+use super::{ACTIVE_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
 use crate::lab::{BOOT_WITHIN, Which};
 use crate::relay::Path;
 use crate::scenario::story::Story;
@@ -99,7 +99,7 @@ fn errors(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         Ok(format!("made reads and writes of the data disk fail for node {ill}"))
     };
     let meanwhile = |story: &mut Story, before: &Members| {
-        let line = watch.heard(ill, "payload: write refused", &marks, TOLD_WITHIN)?;
+        let line = watch.heard(ill, "workload: write refused", &marks, TOLD_WITHIN)?;
         story.saw(format_args!("node {ill}: {line}"));
         let incarnation = before[&ill];
         let count = || Ok::<_, anyhow::Error>(writes::highest(watch.lab.data_file(), ill)?.get(&incarnation).copied());
@@ -178,9 +178,9 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let since = Instant::now();
     watch.lab.node(dead)?.kill();
     story.did(format_args!("switched off node {dead}"));
-    let (took, line) = watch.released(&left, &marks, since, RELEASED_WITHIN)?;
-    story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
-    story.figure(format_args!("released after {} ms", took.as_millis()));
+    let (took, line) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
+    story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
+    story.figure(format_args!("activated after {} ms", took.as_millis()));
     story.saw(format_args!("node {} is the coordinator now", watch.coordinator(others[0])?));
     let members: Members = before.into_iter().filter(|(id, _)| *id != dead).collect();
     watch.keys_of(&members)?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use fs_err as fs;
 
-use super::{RELEASED_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
+use super::{ACTIVE_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
 use crate::config::Config;
 use crate::lab::{BOOT_WITHIN, Which};
 use crate::relay::Path;
@@ -105,9 +105,9 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let since = Instant::now();
     watch.lab.node(dead)?.kill();
     story.did(format_args!("switched off node {dead}"));
-    let (took, line) = watch.released(&left, &marks, since, RELEASED_WITHIN)?;
-    story.saw(format_args!("released after {} ms; {line}", took.as_millis()));
-    story.figure(format_args!("released after {} ms", took.as_millis()));
+    let (took, line) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
+    story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
+    story.figure(format_args!("activated after {} ms", took.as_millis()));
     let leads = watch.coordinator(others[0])?;
     story.saw(format_args!("node {leads} is the coordinator now"));
     let members: Members = before.into_iter().filter(|(id, _)| *id != dead).collect();

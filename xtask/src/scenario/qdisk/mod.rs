@@ -20,11 +20,11 @@ use crate::lab::{BOOT_WITHIN, Which};
 use crate::relay::Path;
 use crate::wait;
 
-/// The timeout from a fault to the released view of the surviving side.
-const RELEASED_WITHIN: Duration = Duration::from_secs(45);
+/// The timeout from a fault to the active view of the surviving side.
+const ACTIVE_WITHIN: Duration = Duration::from_secs(45);
 /// The timeout from a fault to its report.
 pub(super) const TOLD_WITHIN: Duration = Duration::from_secs(45);
-/// The duration of a fault that must not reset any node: several suspect times, head starts and I/O timeouts.
+/// The duration of a fault that must not reset any node: several suspect times, fencing delays and I/O timeouts.
 const HELD_FOR: Duration = Duration::from_secs(8);
 
 /// A trial.
@@ -102,7 +102,7 @@ fn must_survive(
 }
 
 /// The same if the rules permit several surviving sets, or if there is a fault already. Returns the survivors, and the
-/// time to their released view.
+/// time to their active view.
 pub(super) fn one_side_survives(
     story: &mut Story,
     watch: &Watch<'_>,
@@ -114,14 +114,14 @@ pub(super) fn one_side_survives(
     watch.writing(before)?;
     let (marks, since) = (watch.marks(), Instant::now());
     story.did(fault()?);
-    let winners = wait::until(&format!("a released view of {sets:?}"), RELEASED_WITHIN, || {
-        let released = watch.releases(&marks)?;
+    let winners = wait::until(&format!("an active view of {sets:?}"), ACTIVE_WITHIN, || {
+        let active = watch.activations(&marks)?;
         let has = |names: &str, id: &u8| names.split(", ").any(|name| name == watch.names(&[*id]));
-        for (node, names) in &released {
+        for (node, names) in &active {
             let fits = sets.iter().any(|set| set.iter().all(|id| has(names, id)));
-            ensure!(fits, "a released view does not match any of {sets:?}: node {node} saw {names}");
+            ensure!(fits, "an active view does not match any of {sets:?}: node {node} saw {names}");
         }
-        Ok(sets.iter().find(|set| released.iter().any(|(_, names)| *names == watch.names(set))))
+        Ok(sets.iter().find(|set| active.iter().any(|(_, names)| *names == watch.names(set))))
     })?;
     let took = since.elapsed();
     let winners: &[u8] = winners;
@@ -129,8 +129,8 @@ pub(super) fn one_side_survives(
     // Read immediately, because any later write is a late one.
     let file = watch.lab.data_file();
     let last = lost.iter().map(|id| LastWrite::of(file, *id, before[id])).collect::<Result<Vec<_>>>()?;
-    story.saw(format_args!("a view of {winners:?} is released {} ms after the fault", took.as_millis()));
-    story.figure(format_args!("{winners:?} survive, released after {} ms", took.as_millis()));
+    story.saw(format_args!("a view of {winners:?} is activated {} ms after the fault", took.as_millis()));
+    story.figure(format_args!("{winners:?} survive, activated after {} ms", took.as_millis()));
     let members: Members =
         before.iter().filter(|(id, _)| winners.contains(id)).map(|(id, incarnation)| (*id, *incarnation)).collect();
     watch.keys_of(&members)?;
@@ -155,7 +155,7 @@ pub(super) fn one_side_survives(
     watch.keys_of(&after)?;
     last.iter().try_for_each(LastWrite::check)?;
     story.saw(
-        "all nodes are in one released view; no view without the survivors was released, and there is no late write",
+        "all nodes are in one active view; no view without the survivors was activated, and there is no late write",
     );
     Ok((winners.to_vec(), took))
 }

@@ -75,7 +75,11 @@ fn trap_and_split(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     }
     watch.lasts(&ids, super::HELD_FOR)?;
     watch.check_no_reset_except(&[], &marks)?;
-    ensure!(watch.releases(&marks)?.is_empty(), "a view was released without a quorum: {:?}", watch.releases(&marks)?);
+    ensure!(
+        watch.activations(&marks)?.is_empty(),
+        "a view was activated without a quorum: {:?}",
+        watch.activations(&marks)?
+    );
     story.saw(watch.votes_table(many[0])?);
     super::calm(watch)?;
     story.did("restored the network and the router");

@@ -46,7 +46,7 @@ pub struct Outcome {
     /// The nodes that wrote to the disk, in their order.
     writers: Vec<u8>,
     booted: Vec<u8>,
-    /// From the release of the view without the old owner to the start of the first resource.
+    /// From the activation of the view without the old owner to the start of the first resource.
     start_after_ms: Option<u64>,
 }
 
@@ -54,7 +54,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { gap, owners: (old, new), writers, booted, start_after_ms } = self;
         write!(out, "gap {:4.1} s, owner {old} -> {new}, writers {writers:?}, booted {booted:?}", gap.as_secs_f32())?;
-        start_after_ms.map_or(Ok(()), |ms| write!(out, ", start {ms} ms after the release"))
+        start_after_ms.map_or(Ok(()), |ms| write!(out, ", start {ms} ms after the activation"))
     }
 }
 
@@ -215,7 +215,7 @@ fn hold(story: &Story, stage: &Stage<'_>, id: u8, wrapper: &str) -> Result<()> {
     stage.wait_for(id, &format!("pgrep -x {HOLDER}"))
 }
 
-/// The time between the last start of a service and the release before it, by the agent's clock.
+/// The time between the last start of a service and the activation before it, by the agent's clock.
 pub fn start_after_ms(report: &Value) -> Result<u64> {
     let mut events = report["events"].as_array().into_iter().flatten().rev();
     let mut ms_ago = |words: &str| {

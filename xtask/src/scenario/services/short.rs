@@ -73,7 +73,7 @@ fn steps(story: &mut Story, watch: &Watch<'_>, client: &Client) -> Result<()> {
         lab.node(first)?.kill();
         serving(watch, client, &[second], &booted)?;
         let after_ms = fault::start_after_ms(&lab.node(second)?.report("events", ANSWER_WITHIN)?)?;
-        story.figure(format_args!("gap {:.1?}, start {after_ms} ms after the release", client.longest_gap(since)));
+        story.figure(format_args!("gap {:.1?}, start {after_ms} ms after the activation", client.longest_gap(since)));
         Ok(())
     })?;
     story.step("it boots again: the service stays", |_| {

@@ -121,6 +121,6 @@ fn other_key(story: &Story, admin: &mut Admin<'_>) -> Result<()> {
         admin.type_line(story, id, "quorate status", &["another cluster key".into()])?;
     }
     admin.expect_boot(3)?;
-    admin.type_line(story, 1, "quorate setup --start reboot --yes", &["node3 has another cluster key".into()])?;
+    admin.type_line(story, 1, "quorate setup --start reboot --yes", &["node3 has a different cluster key".into()])?;
     admin.share_storage(story, &THREE)
 }

@@ -13,11 +13,11 @@ use crate::paths::RunDir;
 
 const BOARD: &str = "debian";
 const DATA_BYTES: u64 = 512 << 20;
-/// Three busy systems under emulation stand still for seconds.
+/// Three busy systems under emulation are paused for seconds.
 const MORE_CONFIG: &str = r#"
 [timing]
 heartbeat_ms = 1000
-forgive_ms = 10000
+max_pause_ms = 10000
 disk_interval_ms = 3000
 io_timeout_ms = 30000
 fence_timeout_ms = 60000

@@ -228,7 +228,7 @@ impl DataDisk {
     fn take_ports(&mut self, op: Op, all: &Vec<Registrant, REGISTRANTS_MAX>, facts: &Facts, now_ms: u64) {
         let (cluster, known) = (facts.own.cluster, &self.foreign.known);
         let foreign = || all.iter().filter(|registrant| registrant.key.owner(cluster).is_none());
-        if facts.in_released_view {
+        if facts.in_active_view {
             for (node, port) in all.iter().filter_map(|one| Some((one.key.owner(cluster)?.0, one.port))) {
                 self.foreign.ports[node.index()] = Some(port);
             }

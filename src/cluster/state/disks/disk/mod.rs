@@ -25,7 +25,7 @@ use crate::config::Fencing;
 use crate::config::defaults::DRAIN_MS;
 use crate::scsi::{Held, Port, PrCommand, PrError, Registrant, SlowAbort, TYPE_WERO};
 
-/// Maximum number of foreign registrations tracked per disk. Any excess counts as unknown and blocks a release.
+/// Maximum number of foreign registrations tracked per disk. Any excess counts as unknown and blocks an activation.
 const FOREIGN_MAX: usize = 8;
 
 /// This node's registration on one disk. An incarnation registers once. It registers again only if the target has lost
@@ -118,7 +118,7 @@ struct OwnKey {
 /// A record of the commands of fenced nodes that may still be inside the target. It outlives a term.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Quiesce {
-    /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last release.
+    /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last activation.
     abort_begun: NodeSet,
     /// For each node, the highest incarnation whose abort this node has seen end.
     aborted: Incarnations,
@@ -189,8 +189,8 @@ pub struct Facts {
     pub warm: bool,
     /// The gate is open.
     pub gate_open: bool,
-    /// The gate is open, and the committed view is released.
-    pub in_released_view: bool,
+    /// The gate is open, and the committed view is active.
+    pub in_active_view: bool,
     /// The committed view orders this node to register again on this disk.
     pub ordered: bool,
     /// The last operation that was issued before any other member had reported that it is registered. Later READ KEYS
@@ -359,7 +359,7 @@ impl DataDisk {
     }
 
     /// Has the target lost all registrations? Then a view has to order new ones.
-    pub fn has_lost_keys(&self) -> bool {
+    pub fn keys_are_cleared(&self) -> bool {
         self.lost_state
     }
 
@@ -452,7 +452,7 @@ impl DataDisk {
 
     // ---- commands of fenced nodes -----------------------------------------------------------------------------------
 
-    /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last release.
+    /// Victims for which this node, or an earlier coordinator, may have sent an abort since the last activation.
     pub fn aborts_begun(&self) -> NodeSet {
         self.quiesce.abort_begun
     }

@@ -58,8 +58,8 @@ impl World {
         if let Some(core) = machine.node.as_ref().filter(|_| machine.marked)
             && let Some((view, _)) = core.followed()
         {
-            let patience_ms = u64::from(self.settings.timing.io_timeout_ms) / 2;
-            let silent = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| machine.stepped_ms - at_ms > patience_ms);
+            let delay_ms = u64::from(self.settings.timing.io_timeout_ms) / 2;
+            let silent = |at_ms: &Option<u64>| at_ms.is_none_or(|at_ms| machine.stepped_ms - at_ms > delay_ms);
             let no_disk = reasons.answered_ms[..self.settings.data_disks.into()].iter().any(silent);
             reasons.disk_fault = if no_disk { Some(self.now) } else { reasons.disk_fault };
             // Healthy services leave a node before it is evicted for a disk fault under another one.

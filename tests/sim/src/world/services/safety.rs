@@ -108,14 +108,14 @@ impl World {
         let wishes = self.checker.wishes(view, spec.id, node);
         let local_stop = stops && (host.shutting_down || self.has_typed_stop(node, spec.id));
         let configured = self.checker.history_of(view, spec.id).next().map(|(_, spec)| spec);
-        let released = self.checker.views.get(&view).is_some_and(|known| known.released.is_some());
+        let active = self.checker.views.get(&view).is_some_and(|known| known.active.is_some());
         let beside_rival = || rivals(&host.specs, spec.id).any(|rival| host.holds_part_of(rival));
         let later_held = || host.held.range(resource + 1..all.end).any(|(_, held)| held.origin.is_some());
         let rules = [
             ("V1", starts && !(all.start..resource).all(|below| host.held.contains_key(&below)), "out of order"),
             ("V1", stops && later_held(), "out of order"),
             ("V2", starts && configured.map(resources_of) != Some(all.clone()), "by an outdated configuration"),
-            ("V1", starts && !released, "before the release"),
+            ("V1", starts && !active, "before the activation"),
             ("V5", starts && !self.has_quorum(node), "without quorum"),
             ("V6", starts && wishes.stopped, "although the service was stopped"),
             ("V6", starts && wishes.drained, "although the node was drained"),

@@ -15,15 +15,15 @@ export function change(title, original, body, edit) {
         const parsed = new Toml(original);
         const file = edit(parsed) ?? parsed;
         const [cluster] = file.all("cluster");
-        const { in_force, staged } = await query("config", "status");
+        const { active, staged } = await query("config", "status");
         const version = cluster?.get("version") ?? 1;
-        cluster?.set("version", Math.max(version, staged?.version ?? in_force.version) + 1);
+        cluster?.set("version", Math.max(version, staged?.version ?? active.version) + 1);
 
         const { code, text } = await inspectDraft(["apply", "--dry-run"], `${file}`);
         if (code !== EXIT.ok && code !== EXIT.no) throw new Error(text);
         const { label, about, finish } = code === EXIT.ok ? LIVE : AT_BOOT;
         dialog.ask([
-            version < in_force.version && notice("warn", "This node's file is older than the configuration in force",
+            version < active.version && notice("warn", "This node's file is older than the active configuration",
                 h("p", "Applying it takes back the changes that were made elsewhere.")),
             h("pre.output", text), about(),
         ], label, () => dialog.work(async log => {
@@ -45,7 +45,7 @@ const LIVE = {
         const words = ["--start", "later"];
         const { all } = await dryRun(words);
         if (all("plan").some(step => BEYOND_A_CHANGE.test(step.command))) {
-            return notice("warn", "Saved, but not in force",
+            return notice("warn", "Saved, but not active",
                 h("p", "Setup has more to do than this change. “Update all machines” shows its plan."));
         }
         return carryOut(words, log, "The file is applied, and the machines that setup reached boot with it.");
@@ -59,5 +59,5 @@ const AT_BOOT = {
     label: "Save only",
     about: () => notice("warn", "A running cluster cannot make this change",
         h("p", "Go back and correct it, or save it for an outage. ", OUTAGE)),
-    finish: () => notice("warn", "Saved, but not in force", h("p", OUTAGE)),
+    finish: () => notice("warn", "Saved, but not active", h("p", OUTAGE)),
 };

@@ -1,4 +1,4 @@
-// Shows cluster.toml, and whether it is the configuration in force.
+// Shows cluster.toml, and whether it is the active configuration.
 
 import { change } from "./change.js";
 import { EXIT } from "./command.js";
@@ -26,12 +26,12 @@ export function drift({ text, running, boot, error }) {
     }
     if (running.code === EXIT.no) {
         const apply = () => change("Apply the file", text, h("p", `Bring the cluster to ${SOURCE} as it is now.`), () => {});
-        return notice("warn", "cluster.toml is not the configuration in force",
+        return notice("warn", "cluster.toml is not the active configuration",
             h("pre", running.text), button("Apply the file", apply));
     }
     if (running.code !== EXIT.ok) return notice("warn", "Cannot check cluster.toml", h("pre", running.text));
     return boot.code !== EXIT.ok
-        && notice("warn", "This node would boot with another configuration", button("Update all machines", repair));
+        && notice("warn", "This node would boot with a different configuration", button("Update all machines", repair));
 }
 
 const list = value => [value ?? []].flat().join(", ");

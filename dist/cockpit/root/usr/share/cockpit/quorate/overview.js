@@ -55,9 +55,9 @@ function nodeState(node, cluster) {
     if (node.online && node.silent) return state("warn", `Silent for ${duration(node.heard_ms_ago)}`);
     if (!node.online) return state(words === "Joining" ? "warn" : "bad", words);
     const limits = [
-        !node.standing.includes("data-ok") && "no data disk",
-        cluster.qdisk && !node.standing.includes("qdisk-ok") && "no quorum disk",
-        cluster.qdisk && !node.standing.includes("score-ok") && "score too low",
+        !node.flags.includes("data-ok") && "no data disk",
+        cluster.qdisk && !node.flags.includes("qdisk-ok") && "no quorum disk",
+        cluster.qdisk && !node.flags.includes("score-ok") && "score too low",
         cluster.services.drained.includes(node.id) && "drained",
     ].filter(Boolean);
     return state(limits.length ? "warn" : "good", [words, ...limits].join(", "));

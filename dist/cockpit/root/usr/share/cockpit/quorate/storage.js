@@ -34,7 +34,7 @@ export function reservations({ keys, reservation, status, name }) {
     });
     const byWatchdog = status.renewed_ms_ago !== null;
     return card("Reservations", null, byWatchdog ? hint("None. Watchdogs fence the nodes.") : disks,
-        status.residues.map(residue => hint(`${capital(residue)}.`)));
+        status.warnings.map(warning => hint(`${capital(warning)}.`)));
 }
 
 export function lockspaces({ lockspaces, status, name }) {

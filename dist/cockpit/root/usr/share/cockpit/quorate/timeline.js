@@ -8,7 +8,7 @@ const PHASES = {
     silence: "Contact lost",
     view: "Eviction agreed",
     fence: "Cut off from disks",
-    release: "Storage released",
+    activation: "View active",
     journal: "GFS2 recovery",
     service: "Services changed",
 };

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts the agent: udev has named the network cards, and no root is mounted.
+# Starts the agent: udev has named the network interfaces, and no root is mounted.
 # dracut sources this.
 
 udevadm settle --timeout=10

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::files::{Files, clear, mkdir, mkdir_new, number, read, rmdir, write};
-use super::{Progress, SPACES, nodes_in};
+use super::{LOCKSPACES, Progress, nodes_in};
 use crate::base::limits::NODES_MAX;
-use crate::base::space::{Roster, SpaceName, Stay};
+use crate::base::lockspace::{JoinGeneration, LockspaceName, Roster};
 use crate::base::{Incarnation, NodeId};
 use crate::drv::file_error::{FileError, Path, path};
 
@@ -18,19 +18,19 @@ const START_POLL: Duration = Duration::from_millis(10);
 
 /// The members of a lockspace as set in the kernel.
 pub struct Members {
-    name: SpaceName,
-    /// Per node, the incarnation and `Stay` for which its entry was created.
-    made: [Option<(Incarnation, Stay)>; NODES_MAX],
+    name: LockspaceName,
+    /// Per node, the incarnation and `JoinGeneration` for which its entry was created.
+    made: [Option<(Incarnation, JoinGeneration)>; NODES_MAX],
 }
 
 impl Members {
     /// No members.
-    pub fn new(name: SpaceName) -> Members {
+    pub fn new(name: LockspaceName) -> Members {
         Members { name, made: [None; NODES_MAX] }
     }
 
     /// The lockspace.
-    pub fn name(&self) -> SpaceName {
+    pub fn name(&self) -> LockspaceName {
         self.name
     }
 
@@ -64,7 +64,7 @@ impl Members {
     pub fn set(&mut self, files: &mut impl Files, roster: &Roster) -> Result<(), FileError> {
         mkdir(files, &self.folder())?;
         let nodes = self.nodes();
-        let wanted = |node: NodeId| (roster.incarnations.of(node), roster.stays.of(node));
+        let wanted = |node: NodeId| (roster.incarnations.of(node), roster.generations.of(node));
         let mut kept = roster.members;
         for node in roster.members.iter() {
             kept.set(node, self.made[node.index()] == Some(wanted(node)));
@@ -94,12 +94,12 @@ impl Members {
     }
 }
 
-fn file(name: SpaceName, file: &str) -> Path {
-    path(&[SPACES, "/", name.as_str(), "/", file])
+fn file(name: LockspaceName, file: &str) -> Path {
+    path(&[LOCKSPACES, "/", name.as_str(), "/", file])
 }
 
 /// State of the lockspace's recovery.
-pub fn progress(files: &mut impl Files, name: SpaceName) -> Result<Progress, FileError> {
+pub fn progress(files: &mut impl Files, name: LockspaceName) -> Result<Progress, FileError> {
     let mut buffer = [0; 16];
     let status = u32::from_str_radix(read(files, &file(name, "recover_status"), &mut buffer)?, 16).unwrap_or(0);
     let asked = read(files, &file(name, "recover_nodeid"), &mut buffer)?.parse().unwrap_or(0);
@@ -107,23 +107,23 @@ pub fn progress(files: &mut impl Files, name: SpaceName) -> Result<Progress, Fil
 }
 
 /// Stops (0) or starts (1) a lockspace. A start succeeds here even if it fails later.
-pub fn control(files: &mut impl Files, name: SpaceName, what: &str) -> Result<(), FileError> {
+pub fn control(files: &mut impl Files, name: LockspaceName, what: &str) -> Result<(), FileError> {
     write(files, &file(name, "control"), what)
 }
 
 /// Sets the lockspace id that kernels use in their messages.
-pub fn set_id(files: &mut impl Files, name: SpaceName) -> Result<(), FileError> {
+pub fn set_id(files: &mut impl Files, name: LockspaceName) -> Result<(), FileError> {
     write(files, &file(name, "id"), &number(name.id()))
 }
 
 /// Completes the kernel's request to join or leave, with 0 or a negative errno.
-pub fn event_done(files: &mut impl Files, name: SpaceName, result: i32) -> Result<(), FileError> {
+pub fn event_done(files: &mut impl Files, name: LockspaceName, result: i32) -> Result<(), FileError> {
     write(files, &file(name, "event_done"), &number(result))
 }
 
 /// Checks that the lockspace is stopped; otherwise the kernel would ignore a start. The status is 0 for both a new and a
 /// stopped lockspace (fs/dlm/member.c dlm_ls_stop).
-pub fn must_be_stopped(files: &mut impl Files, name: SpaceName) -> Result<(), FileError> {
+pub fn must_be_stopped(files: &mut impl Files, name: LockspaceName) -> Result<(), FileError> {
     match progress(files, name)?.status {
         0 => Ok(()),
         _ => Err(FileError::ignored("start", &file(name, "control"), "the lockspace is not stopped")),
@@ -132,7 +132,7 @@ pub fn must_be_stopped(files: &mut impl Files, name: SpaceName) -> Result<(), Fi
 
 /// Starts the lockspace and verifies that recovery has begun. The status changes only after all other members have answered; before that,
 /// only the kernel log shows it.
-pub fn start(files: &mut impl Files, name: SpaceName) -> Result<(), FileError> {
+pub fn start(files: &mut impl Files, name: LockspaceName) -> Result<(), FileError> {
     files.kernel_log(&mut |_| {});
     control(files, name, "1")?;
     let mut said = None;
@@ -157,7 +157,7 @@ pub fn start(files: &mut impl Files, name: SpaceName) -> Result<(), FileError> {
 
 /// Evaluates a line of the kernel log: true if the lockspace was started (fs/dlm/recoverd.c ls_recover), false if that failed
 /// (fs/dlm/member.c dlm_ls_start, fs/dlm/config.c dlm_config_nodes).
-fn start_said(name: SpaceName, line: &str) -> Option<bool> {
+fn start_said(name: LockspaceName, line: &str) -> Option<bool> {
     if line == "dlm: zero members_count" {
         return Some(false);
     }
@@ -172,11 +172,11 @@ fn start_said(name: SpaceName, line: &str) -> Option<bool> {
 }
 
 /// The message in a line of the kernel log about this lockspace (fs/dlm/dlm_internal.h log_error, log_rinfo).
-fn about(name: SpaceName, line: &str) -> Option<&str> {
+fn about(name: LockspaceName, line: &str) -> Option<&str> {
     line.strip_prefix("dlm: ")?.strip_prefix(name.as_str())?.strip_prefix(": ")
 }
 
 /// True if this line of the kernel log says that the lockspace is waiting to leave (fs/dlm/lockspace.c do_uevent).
-pub fn is_leaving(name: SpaceName, line: &str) -> bool {
+pub fn is_leaving(name: LockspaceName, line: &str) -> bool {
     about(name, line) == Some("leaving the lockspace group...")
 }

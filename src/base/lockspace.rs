@@ -4,27 +4,27 @@ use core::fmt;
 use crc::{CRC_32_ISO_HDLC, Crc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::limits::{NODES_MAX, SPACE_NAME_BYTES_MAX};
+use super::limits::{LOCKSPACE_NAME_BYTES_MAX, NODES_MAX};
 use super::{Incarnation, Incarnations, NodeId, NodeSet, ViewId, serde_array};
 
 /// The name of a lockspace as in /sys/kernel/dlm. For GFS2 it is the part of the lock table name after the colon. 1 to 64 bytes
 /// (DLM_LOCKSPACE_LEN in include/uapi/linux/dlmconstants.h) of printable ASCII without slashes, because it is used as a directory name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SpaceName {
-    bytes: [u8; SPACE_NAME_BYTES_MAX],
+pub struct LockspaceName {
+    bytes: [u8; LOCKSPACE_NAME_BYTES_MAX],
     len: u8,
 }
 
-impl SpaceName {
+impl LockspaceName {
     /// `None` if the name is not valid for a lockspace.
-    pub fn new(name: &str) -> Option<SpaceName> {
-        let fits = (1..=SPACE_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..");
+    pub fn new(name: &str) -> Option<LockspaceName> {
+        let fits = (1..=LOCKSPACE_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..");
         if !fits || !name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/') {
             return None;
         }
-        let mut bytes = [0; SPACE_NAME_BYTES_MAX];
+        let mut bytes = [0; LOCKSPACE_NAME_BYTES_MAX];
         bytes[..name.len()].copy_from_slice(name.as_bytes());
-        Some(SpaceName { bytes, len: name.len() as u8 })
+        Some(LockspaceName { bytes, len: name.len() as u8 })
     }
 
     /// The name as text.
@@ -44,51 +44,51 @@ impl SpaceName {
     }
 }
 
-impl fmt::Display for SpaceName {
+impl fmt::Display for LockspaceName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.as_str())
     }
 }
 
-impl fmt::Debug for SpaceName {
+impl fmt::Debug for LockspaceName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
 }
 
-impl Serialize for SpaceName {
+impl Serialize for LockspaceName {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self.as_str())
     }
 }
 
-impl<'de> Deserialize<'de> for SpaceName {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<SpaceName, D::Error> {
+impl<'de> Deserialize<'de> for LockspaceName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<LockspaceName, D::Error> {
         let name = <&str>::deserialize(deserializer)?;
-        SpaceName::new(name).ok_or_else(|| serde::de::Error::custom("not a valid lockspace name"))
+        LockspaceName::new(name).ok_or_else(|| serde::de::Error::custom("not a valid lockspace name"))
     }
 }
 
 /// Counts how often a node has entered lockspaces in one incarnation. A node that leaves and returns has a new number; the other kernels
 /// must drop its previous stay before they add the new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
-pub struct Stay(pub u16);
+pub struct JoinGeneration(pub u16);
 
 /// The stay number of each node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Stays(#[serde(with = "serde_array")] pub [Stay; NODES_MAX]);
+pub struct JoinGenerations(#[serde(with = "serde_array")] pub [JoinGeneration; NODES_MAX]);
 
-impl Stays {
+impl JoinGenerations {
     /// No stays.
-    pub const NONE: Stays = Stays([Stay(0); NODES_MAX]);
+    pub const NONE: JoinGenerations = JoinGenerations([JoinGeneration(0); NODES_MAX]);
 
     /// The entry of one node.
-    pub const fn of(&self, node: NodeId) -> Stay {
+    pub const fn of(&self, node: NodeId) -> JoinGeneration {
         self.0[node.index()]
     }
 }
 
-impl fmt::Debug for Stays {
+impl fmt::Debug for JoinGenerations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries((0..NODES_MAX).filter(|&i| self.0[i].0 != 0).map(|i| (i + 1, self.0[i].0))).finish()
     }
@@ -101,17 +101,20 @@ pub struct Roster {
     pub members: NodeSet,
     /// Incarnations of the members; 0 for all other nodes.
     pub incarnations: Incarnations,
-    /// Stays of the members; 0 for all other nodes.
-    pub stays: Stays,
+    /// JoinGenerations of the members; 0 for all other nodes.
+    pub generations: JoinGenerations,
 }
 
 impl Roster {
     /// No members.
-    pub const EMPTY: Roster = Roster { members: NodeSet::EMPTY, incarnations: Incarnations::NONE, stays: Stays::NONE };
+    pub const EMPTY: Roster =
+        Roster { members: NodeSet::EMPTY, incarnations: Incarnations::NONE, generations: JoinGenerations::NONE };
 
     /// True if exactly this stay of this incarnation is a member.
-    pub fn has(&self, node: NodeId, incarnation: Incarnation, stay: Stay) -> bool {
-        self.members.contains(node) && self.incarnations.of(node) == incarnation && self.stays.of(node) == stay
+    pub fn has(&self, node: NodeId, incarnation: Incarnation, generation: JoinGeneration) -> bool {
+        self.members.contains(node)
+            && self.incarnations.of(node) == incarnation
+            && self.generations.of(node) == generation
     }
 }
 
@@ -138,7 +141,7 @@ impl fmt::Display for Change {
 
 /// A command for one lockspace of the local kernel. Steps and order follow dlm_controld's action.c.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum SpaceCommand {
+pub enum LockspaceCommand {
     /// Stop granting locks (`control` = 0). They are stopped when the command returns.
     Stop,
     /// Set the members and start recovery (`control` = 1). Failed nodes must be removed from `comms` first, or the kernel does not replay
@@ -161,7 +164,7 @@ pub enum SpaceCommand {
 
 /// Why a command to the kernel failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum SpaceError {
+pub enum LockspaceError {
     /// A system call failed with this errno.
     Errno(i32),
     /// The write succeeded but had no effect. Only the kernel log has the reason.
@@ -170,12 +173,12 @@ pub enum SpaceError {
     Gone,
 }
 
-impl fmt::Display for SpaceError {
+impl fmt::Display for LockspaceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SpaceError::Errno(errno) => write!(f, "kernel error {errno}"),
-            SpaceError::Ignored => f.write_str("the kernel did not start the lockspace; see dmesg"),
-            SpaceError::Gone => f.write_str("the lockspace no longer exists"),
+            LockspaceError::Errno(errno) => write!(f, "kernel error {errno}"),
+            LockspaceError::Ignored => f.write_str("the kernel did not start the lockspace; see dmesg"),
+            LockspaceError::Gone => f.write_str("the lockspace no longer exists"),
         }
     }
 }
@@ -186,16 +189,16 @@ mod tests {
 
     #[test]
     fn names_are_valid_directory_names() {
-        assert_eq!(SpaceName::new("storage").unwrap().as_str(), "storage");
-        assert!(SpaceName::new(&"x".repeat(64)).is_some());
+        assert_eq!(LockspaceName::new("storage").unwrap().as_str(), "storage");
+        assert!(LockspaceName::new(&"x".repeat(64)).is_some());
         for bad in ["", ".", "..", "a/b", "a b", "a\n", "ä", &"x".repeat(65)] {
-            assert!(SpaceName::new(bad).is_none(), "{bad:?}");
+            assert!(LockspaceName::new(bad).is_none(), "{bad:?}");
         }
     }
 
     #[test]
     fn the_id_equals_that_of_dlm_controld() {
         // The expected value comes from zlib.crc32(b"dlm:ls:storage\0").
-        assert_eq!(SpaceName::new("storage").unwrap().id(), 0x6417_9744);
+        assert_eq!(LockspaceName::new("storage").unwrap().id(), 0x6417_9744);
     }
 }

@@ -3,26 +3,27 @@
 use heapless::Vec;
 
 use super::{NodeState, Table, free_place};
-use crate::base::limits::{PAGE_SPACES_MAX, SPACES_MAX};
+use crate::base::limits::{LOCKSPACES_MAX, PAGE_LOCKSPACES_MAX};
 use crate::base::{
-    Change, Incarnations, NodeId, NodeSet, Roster, SpaceCommand, SpaceError, SpaceName, Stay, View, ViewId,
+    Change, Incarnations, JoinGeneration, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Roster,
+    View, ViewId,
 };
 use crate::cluster::event::Op;
-use crate::wire::{SpaceOrder, SpaceReport, SpacesPage};
+use crate::wire::{LockspaceOrder, LockspaceReport, LockspacesPage};
 
 /// Pause before a command that the kernel refused is sent again.
 const RETRY_MS: u64 = 1_000;
 
 /// The lockspaces of this node's kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Spaces {
-    table: Table<Space>,
+pub struct LocalLockspaces {
+    table: Table<Lockspace>,
     /// Version of the report. Increases whenever the report changes; 0 before the first lockspace.
     version: u32,
     /// The most recently assigned stay number.
-    last_stay: u16,
+    last_generation: u16,
     /// Lockspaces that the kernel is waiting to enter but for which there is no room.
-    refused: Vec<SpaceName, SPACES_MAX>,
+    refused: Vec<LockspaceName, LOCKSPACES_MAX>,
     /// Nodes to which the kernel may have connections, with the incarnations for which they were made.
     connected: NodeSet,
     connected_incarnations: Incarnations,
@@ -32,9 +33,9 @@ pub struct Spaces {
 
 /// One lockspace of this node's kernel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Space {
-    name: SpaceName,
-    stay: Stay,
+struct Lockspace {
+    name: LockspaceName,
+    generation: JoinGeneration,
     /// The kernel is waiting to leave.
     leaving: bool,
     kernel: Kernel,
@@ -43,12 +44,12 @@ struct Space {
     /// The last change for which a stop was ordered. This node never starts an older one.
     promised: Change,
     /// The start that was ordered for the promised change, until it is carried out.
-    order: Option<SpaceOrder>,
+    order: Option<LockspaceOrder>,
     /// The last change for which the kernel was started, with its members.
     started: Option<(Change, Roster)>,
     /// The last change for which the kernel could not be started.
     failed: Change,
-    error: Option<SpaceError>,
+    error: Option<LockspaceError>,
     not_before_ms: u64,
     since_ms: u64,
 }
@@ -70,7 +71,7 @@ struct InFlight {
     op: Op,
     kind: CommandKind,
     /// The lockspace and its stay; `None` for `Disconnect`.
-    space: Option<(SpaceName, Stay)>,
+    space: Option<(LockspaceName, JoinGeneration)>,
     since_ms: u64,
 }
 
@@ -88,7 +89,7 @@ enum CommandKind {
 #[allow(clippy::large_enum_variant)] // boxing needs a heap
 pub enum KernelCommand {
     /// A command for one lockspace.
-    Space(SpaceName, SpaceCommand),
+    Lockspace(LockspaceName, LockspaceCommand),
     /// Close all connections except those to these nodes in these incarnations.
     Disconnect(NodeSet, Incarnations),
 }
@@ -112,9 +113,9 @@ pub enum Activity {
 
 /// A lockspace, for the status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct SpaceStatus {
+pub struct LockspaceStatus {
     /// Its name.
-    pub name: SpaceName,
+    pub name: LockspaceName,
     /// Its state.
     pub activity: Activity,
     /// When that state began.
@@ -124,16 +125,16 @@ pub struct SpaceStatus {
     /// The members of that change.
     pub members: NodeSet,
     /// The kernel's last error, until a command succeeds.
-    pub error: Option<SpaceError>,
+    pub error: Option<LockspaceError>,
 }
 
-impl Spaces {
+impl LocalLockspaces {
     /// No lockspace.
-    pub fn new() -> Spaces {
-        Spaces {
+    pub fn new() -> LocalLockspaces {
+        LocalLockspaces {
             table: Table::new(),
             version: 0,
-            last_stay: 0,
+            last_generation: 0,
             refused: Vec::new(),
             connected: NodeSet::EMPTY,
             connected_incarnations: Incarnations::NONE,
@@ -149,23 +150,23 @@ impl Spaces {
 
     /// The kernel is waiting to enter a lockspace. Returns false if the request will be refused, because there is no
     /// room for another lockspace, or stay numbers are exhausted.
-    pub fn online(&mut self, name: SpaceName, now_ms: u64) -> bool {
+    pub fn online(&mut self, name: LockspaceName, now_ms: u64) -> bool {
         if self.find(name).is_some() {
             // Duplicate event.
             return true;
         }
         let place = free_place(&mut self.table);
-        let (Some(stay), Some(place)) = (self.last_stay.checked_add(1), place) else {
+        let (Some(generation), Some(place)) = (self.last_generation.checked_add(1), place) else {
             if !self.refused.contains(&name) {
                 // If this list is full as well, the next scan of the kernel's lockspaces repeats the event.
                 let _ = self.refused.push(name);
             }
             return false;
         };
-        self.last_stay = stay;
-        self.table[place] = Some(Space {
+        self.last_generation = generation;
+        self.table[place] = Some(Lockspace {
             name,
-            stay: Stay(stay),
+            generation: JoinGeneration(generation),
             leaving: false,
             kernel: Kernel::Entering,
             entered: false,
@@ -182,7 +183,7 @@ impl Spaces {
     }
 
     /// The kernel is waiting to leave. Returns whether that is new.
-    pub fn offline(&mut self, name: SpaceName, now_ms: u64) -> bool {
+    pub fn offline(&mut self, name: LockspaceName, now_ms: u64) -> bool {
         let Some(space) = self.find(name).filter(|space| !space.leaving) else { return false };
         space.leaving = true;
         space.since_ms = now_ms;
@@ -192,15 +193,15 @@ impl Spaces {
 
     /// The kernel no longer has this lockspace, although it did not ask to leave: an attempt to enter has failed.
     /// Returns whether that is new.
-    pub fn gone(&mut self, name: SpaceName) -> bool {
-        self.remove_space(name)
+    pub fn gone(&mut self, name: LockspaceName) -> bool {
+        self.remove_lockspace(name)
     }
 
     /// Handles the result of command `op`. Returns its lockspace, and whether the node has left it. `None` if the
     /// command is not in flight, or was a `Disconnect`.
-    pub fn done(&mut self, op: Op, result: Result<(), SpaceError>, now_ms: u64) -> Option<(SpaceName, bool)> {
+    pub fn done(&mut self, op: Op, result: Result<(), LockspaceError>, now_ms: u64) -> Option<(LockspaceName, bool)> {
         let sent = self.in_flight.take_if(|sent| sent.op == op)?;
-        let Some((name, stay)) = sent.space else {
+        let Some((name, generation)) = sent.space else {
             if result.is_err() {
                 // Former members may still be connected. A set of all nodes makes the next poll try again.
                 self.connected = NodeSet(u64::MAX);
@@ -211,12 +212,12 @@ impl Spaces {
         self.changed();
         let has_left = matches!(sent.kind, CommandKind::Leave | CommandKind::Refuse) && result.is_ok();
         let answer = Some((name, has_left));
-        let Some(space) = self.find(name).filter(|space| space.stay == stay) else { return answer };
+        let Some(space) = self.find(name).filter(|space| space.generation == generation) else { return answer };
         space.since_ms = now_ms;
         space.error = result.err();
         match (sent.kind, result) {
-            (CommandKind::Leave | CommandKind::Refuse, Ok(())) | (_, Err(SpaceError::Gone)) => {
-                self.remove_space(name);
+            (CommandKind::Leave | CommandKind::Refuse, Ok(())) | (_, Err(LockspaceError::Gone)) => {
+                self.remove_lockspace(name);
             }
             // Has no lockspace, and was handled above.
             (CommandKind::Disconnect, _) => {}
@@ -236,21 +237,21 @@ impl Spaces {
     }
 
     /// Handles an order of the coordinator of the committed view.
-    pub fn take_order(&mut self, state: &NodeState<'_>, change: Change, name: SpaceName, order: &SpaceOrder) {
+    pub fn take_order(&mut self, state: &NodeState<'_>, change: Change, name: LockspaceName, order: &LockspaceOrder) {
         if change.view != state.view.id {
             return;
         }
         let Some(space) = self.find(name) else { return };
         match order {
-            SpaceOrder::Stop if change > space.promised => {
+            LockspaceOrder::Stop if change > space.promised => {
                 space.promised = change;
                 space.order = None;
                 self.changed();
             }
-            SpaceOrder::Start { .. } if change == space.promised && !space.was_started_for(change) => {
+            LockspaceOrder::Start { .. } if change == space.promised && !space.was_started_for(change) => {
                 space.order = Some(*order);
             }
-            SpaceOrder::Stop | SpaceOrder::Start { .. } => {}
+            LockspaceOrder::Stop | LockspaceOrder::Start { .. } => {}
         }
     }
 
@@ -269,25 +270,25 @@ impl Spaces {
             self.in_flight = Some(InFlight { op, kind: CommandKind::Disconnect, space: None, since_ms: state.now_ms });
             return Some(KernelCommand::Disconnect(*members, *incarnations));
         }
-        let (name, stay, command) = match to_stop {
-            Some(space) => (space.name, space.stay, SpaceCommand::Stop),
+        let (name, generation, command) = match to_stop {
+            Some(space) => (space.name, space.generation, LockspaceCommand::Stop),
             None => match self.refused.pop() {
-                Some(name) => (name, Stay(0), SpaceCommand::Refuse),
+                Some(name) => (name, JoinGeneration(0), LockspaceCommand::Refuse),
                 None => {
                     let mut spaces = self.table.iter().flatten();
-                    spaces.find_map(|space| Some((space.name, space.stay, space.next_command(state)?)))?
+                    spaces.find_map(|space| Some((space.name, space.generation, space.next_command(state)?)))?
                 }
             },
         };
         let kind = match command {
-            SpaceCommand::Stop => CommandKind::Stop,
-            SpaceCommand::Start { .. } => CommandKind::Start,
-            SpaceCommand::Leave => CommandKind::Leave,
-            SpaceCommand::Refuse => CommandKind::Refuse,
+            LockspaceCommand::Stop => CommandKind::Stop,
+            LockspaceCommand::Start { .. } => CommandKind::Start,
+            LockspaceCommand::Leave => CommandKind::Leave,
+            LockspaceCommand::Refuse => CommandKind::Refuse,
         };
-        self.in_flight = Some(InFlight { op, kind, space: Some((name, stay)), since_ms: state.now_ms });
+        self.in_flight = Some(InFlight { op, kind, space: Some((name, generation)), since_ms: state.now_ms });
         self.changed();
-        if let SpaceCommand::Start { roster, .. } = &command
+        if let LockspaceCommand::Start { roster, .. } = &command
             && let Some(space) = self.find(name)
         {
             // The kernel may grant locks from now on, even before the command returns.
@@ -296,7 +297,7 @@ impl Spaces {
             space.kernel = Kernel::Running;
             self.set_connected(*members, incarnations);
         }
-        Some(KernelCommand::Space(name, command))
+        Some(KernelCommand::Lockspace(name, command))
     }
 
     fn set_connected(&mut self, members: NodeSet, incarnations: &Incarnations) {
@@ -305,12 +306,12 @@ impl Spaces {
     }
 
     /// Is this node in the lockspace, or waiting to enter it?
-    pub fn contains(&self, name: SpaceName) -> bool {
+    pub fn contains(&self, name: LockspaceName) -> bool {
         self.table.iter().flatten().any(|space| space.name == name)
     }
 
     /// The last change for which the kernel was started; `Change::ZERO` if none.
-    pub fn change_of(&self, name: SpaceName) -> Change {
+    pub fn change_of(&self, name: LockspaceName) -> Change {
         let space = self.table.iter().flatten().find(|space| space.name == name);
         space.and_then(|space| space.started).map_or(Change::ZERO, |(change, _)| change)
     }
@@ -323,22 +324,22 @@ impl Spaces {
 
     /// The report to the coordinator of this view. While the gate is shut no lockspace can be started here, so those
     /// that the kernel is waiting to enter are left out. Otherwise the other members would wait for this node.
-    pub fn report(&self, state: &NodeState<'_>) -> impl Iterator<Item = SpacesPage> {
-        let is_reported = |space: &&Space| state.gate_open || space.kernel != Kernel::Entering;
+    pub fn report(&self, state: &NodeState<'_>) -> impl Iterator<Item = LockspacesPage> {
+        let is_reported = |space: &&Lockspace| state.gate_open || space.kernel != Kernel::Entering;
         let mut rest = self.table.iter().flatten().filter(is_reported);
-        let (view, count) = (state.view.id, rest.clone().count().div_ceil(PAGE_SPACES_MAX).max(1) as u8);
+        let (view, count) = (state.view.id, rest.clone().count().div_ceil(PAGE_LOCKSPACES_MAX).max(1) as u8);
         (0..count).map(move |index| {
             let spaces = core::array::from_fn(|_| rest.next().map(|space| self.report_of(space, view)));
-            SpacesPage { view, version: self.version, index, count, spaces }
+            LockspacesPage { view, version: self.version, index, count, spaces }
         })
     }
 
-    fn report_of(&self, space: &Space, view: ViewId) -> SpaceReport {
+    fn report_of(&self, space: &Lockspace, view: ViewId) -> LockspaceReport {
         let busy = self.is_busy(space);
         let number_in_view = |change: Change| if change.view == view { change.number } else { 0 };
-        SpaceReport {
+        LockspaceReport {
             name: space.name,
-            stay: space.stay,
+            generation: space.generation,
             leaving: space.leaving,
             running: space
                 .started
@@ -355,12 +356,12 @@ impl Spaces {
         }
     }
 
-    fn is_busy(&self, space: &Space) -> bool {
-        self.in_flight.is_some_and(|sent| sent.space == Some((space.name, space.stay)))
+    fn is_busy(&self, space: &Lockspace) -> bool {
+        self.in_flight.is_some_and(|sent| sent.space == Some((space.name, space.generation)))
     }
 
     /// The state of every lockspace.
-    pub fn status(&self) -> impl Iterator<Item = SpaceStatus> + '_ {
+    pub fn status(&self) -> impl Iterator<Item = LockspaceStatus> + '_ {
         self.table.iter().flatten().map(|space| {
             let sent = self.in_flight.filter(|_| self.is_busy(space));
             let activity = match (sent.map(|sent| sent.kind), space.kernel) {
@@ -375,15 +376,15 @@ impl Spaces {
             let (change, members) =
                 space.started.map_or((Change::ZERO, NodeSet::EMPTY), |(change, roster)| (change, roster.members));
             let since_ms = sent.map_or(space.since_ms, |sent| sent.since_ms);
-            SpaceStatus { name: space.name, activity, since_ms, change, members, error: space.error }
+            LockspaceStatus { name: space.name, activity, since_ms, change, members, error: space.error }
         })
     }
 
-    fn find(&mut self, name: SpaceName) -> Option<&mut Space> {
+    fn find(&mut self, name: LockspaceName) -> Option<&mut Lockspace> {
         self.table.iter_mut().flatten().find(|space| space.name == name)
     }
 
-    fn remove_space(&mut self, name: SpaceName) -> bool {
+    fn remove_lockspace(&mut self, name: LockspaceName) -> bool {
         let place = self.table.iter_mut().find(|place| place.as_ref().is_some_and(|space| space.name == name));
         let Some(place) = place else { return false };
         *place = None;
@@ -403,13 +404,13 @@ impl Spaces {
     }
 }
 
-impl Default for Spaces {
-    fn default() -> Spaces {
-        Spaces::new()
+impl Default for LocalLockspaces {
+    fn default() -> LocalLockspaces {
+        LocalLockspaces::new()
     }
 }
 
-impl Space {
+impl Lockspace {
     fn was_started_for(&self, change: Change) -> bool {
         self.started.is_some_and(|(started, _)| started == change)
     }
@@ -425,25 +426,25 @@ impl Space {
     }
 
     /// The next command for a lockspace that is not running; `None` if it has to wait.
-    fn next_command(&self, state: &NodeState<'_>) -> Option<SpaceCommand> {
+    fn next_command(&self, state: &NodeState<'_>) -> Option<LockspaceCommand> {
         if state.now_ms < self.not_before_ms || self.kernel == Kernel::Running {
             return None;
         }
         if !self.entered && self.failed != Change::ZERO {
-            return Some(SpaceCommand::Refuse);
+            return Some(LockspaceCommand::Refuse);
         }
-        let may = self.promised.view == state.view.id && state.released && state.quorate && state.gate_open;
-        let Some(SpaceOrder::Start { members, stays }) = self.order.filter(|_| may) else { return None };
+        let may = self.promised.view == state.view.id && state.active && state.quorate && state.gate_open;
+        let Some(LockspaceOrder::Start { members, generations }) = self.order.filter(|_| may) else { return None };
         if !members.contains(state.me) {
             // The order may be a duplicate from an earlier stay, so the kernel leaves only if it asked for that.
-            return self.leaving.then_some(SpaceCommand::Leave);
+            return self.leaving.then_some(LockspaceCommand::Leave);
         }
-        if stays.of(state.me) != self.stay {
+        if generations.of(state.me) != self.generation {
             return None;
         }
-        let roster = Roster { members, incarnations: incarnations_in(state.view, members), stays };
+        let roster = Roster { members, incarnations: incarnations_in(state.view, members), generations };
         let (cluster, incarnations) = (state.view.members, state.view.incarnations);
-        Some(SpaceCommand::Start { roster, cluster, incarnations, entering: !self.entered })
+        Some(LockspaceCommand::Start { roster, cluster, incarnations, entering: !self.entered })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The built-in test payload. It writes stamps to the node's region of the first data disk as fast as the disk accepts them. It is a
+//! The built-in test workload. It writes stamps to the node's region of the first data disk as fast as the disk accepts them. It is a
 //! separate process, so that hanging I/O cannot affect the agent, with normal priority, so that it cannot delay the agent.
 
 use std::fs::{File, OpenOptions};
@@ -16,7 +16,7 @@ use crate::disk::stamp::{self, Stamp};
 use crate::drv::emu::EmuDisk;
 use crate::drv::serial::Serial;
 use crate::drv::{boot, clock, process};
-use crate::ui::options::PayloadCommand;
+use crate::ui::options::WriterCommand;
 
 /// Delay before a refused write is retried.
 const RETRY: Duration = Duration::from_millis(300);
@@ -38,7 +38,7 @@ enum Disk {
 }
 
 impl Disk {
-    fn open(options: &PayloadCommand) -> io::Result<Disk> {
+    fn open(options: &WriterCommand) -> io::Result<Disk> {
         if let Some(folder) = &options.emulate {
             let path = emulated_path(folder, &options.device);
             refuse_content(&path)?;
@@ -78,7 +78,7 @@ fn refuse_content(path: &Path) -> io::Result<()> {
         Some(signature) => {
             let path = path.display();
             Err(io::Error::other(format!(
-                "{path} contains {signature}, which the test writer would destroy; remove [payload] from the \
+                "{path} contains {signature}, which the test writer would destroy; remove [workload] from the \
                  configuration"
             )))
         }
@@ -86,10 +86,10 @@ fn refuse_content(path: &Path) -> io::Result<()> {
 }
 
 /// Runs the writer. Returns only if the disk cannot be opened.
-pub fn run(options: &PayloadCommand) -> io::Result<()> {
-    // The payload must end with its agent. In emulation the agent's process represents the machine.
+pub fn run(options: &WriterCommand) -> io::Result<()> {
+    // The workload must end with its agent. In emulation the agent's process represents the machine.
     if !process::is_child_of(options.agent) {
-        return Err(io::Error::other("the agent that started this payload has ended"));
+        return Err(io::Error::other("the agent that started this workload has ended"));
     }
     let _ = process::oom_score(0);
     let node = options.node;
@@ -134,7 +134,7 @@ impl Count {
                 self.failing = None;
                 due.then(|| {
                     self.reported_ms = now_ms;
-                    format!("payload: {} writes acknowledged", self.acknowledged)
+                    format!("workload: {} writes acknowledged", self.acknowledged)
                 })
             }
             Err(error) => {
@@ -146,7 +146,7 @@ impl Count {
                         Some(rustix::io::Errno::BADE) => "reservation conflict (EBADE)".to_string(),
                         _ => error.to_string(),
                     };
-                    format!("payload: write refused: {what}; {} writes acknowledged before", self.acknowledged)
+                    format!("workload: write refused: {what}; {} writes acknowledged before", self.acknowledged)
                 })
             }
         }
@@ -171,14 +171,14 @@ mod tests {
     #[test]
     fn a_refused_write_is_reported_once() {
         let mut count = Count { acknowledged: 0, failing: None, reported_ms: 0 };
-        assert_eq!(count.note(&Ok(()), 1).unwrap(), "payload: 1 writes acknowledged");
+        assert_eq!(count.note(&Ok(()), 1).unwrap(), "workload: 1 writes acknowledged");
         assert_eq!(count.note(&Ok(()), 2), None);
         let refused = || Err(io::Error::from_raw_os_error(rustix::io::Errno::BADE.raw_os_error()));
         assert_eq!(
             count.note(&refused(), 3).unwrap(),
-            "payload: write refused: reservation conflict (EBADE); 2 writes acknowledged before"
+            "workload: write refused: reservation conflict (EBADE); 2 writes acknowledged before"
         );
         assert_eq!(count.note(&refused(), 4), None);
-        assert_eq!(count.note(&Ok(()), 5).unwrap(), "payload: 3 writes acknowledged");
+        assert_eq!(count.note(&Ok(()), 5).unwrap(), "workload: 3 writes acknowledged");
     }
 }

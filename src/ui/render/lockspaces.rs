@@ -2,14 +2,14 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::facts::{Snapshot, SpaceState, SpaceWait};
+use super::super::facts::{LockspaceState, LockspaceWait, Snapshot};
 use super::super::json::Json;
 use super::super::words::{Age, WithNames};
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::NodeSet;
 use crate::base::ViewId;
-use crate::base::limits::SPACES_MAX;
+use crate::base::limits::LOCKSPACES_MAX;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if snapshot.facts.spaces.is_empty() {
@@ -17,8 +17,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     }
     for space in snapshot.facts.spaces {
         writeln!(out, "{}:", space.name)?;
-        let (epoch, number) = space.change;
-        writeln!(out, "  id {:#010x}, change {}.{number}", space.id, ViewId { epoch, ..ViewId::ZERO }.number())?;
+        let (sequence, number) = space.change;
+        writeln!(out, "  id {:#010x}, change {}.{number}", space.id, ViewId { sequence, ..ViewId::ZERO }.number())?;
         out.indent(12);
         writeln!(out, "  members {}", WithNames(snapshot, space.members))?;
         out.indent(4);
@@ -31,19 +31,19 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             writeln!(out, "  last error: {error}")?;
         }
     }
-    writeln!(out, "Lockspaces in use here: {} of at most {SPACES_MAX}.", snapshot.facts.spaces.len())
+    writeln!(out, "Lockspaces in use here: {} of at most {LOCKSPACES_MAX}.", snapshot.facts.spaces.len())
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("lockspaces", |list| {
         snapshot.facts.spaces.iter().try_for_each(|space| {
             list.object("", |row| {
-                let (epoch, number) = space.change;
+                let (sequence, number) = space.change;
                 row.text("name", space.name)?;
                 row.number("id", space.id)?;
                 row.list("members", |list| ids(space.members, list))?;
-                // Written as a string, since the epoch can exceed 2^53.
-                row.text("epoch", epoch)?;
+                // Written as a string, since the sequence can exceed 2^53.
+                row.text("sequence", sequence)?;
                 row.number("change", number)?;
                 row.text("state", word(space.state))?;
                 match space.error {
@@ -63,45 +63,45 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     })
 }
 
-const fn word(state: SpaceState) -> &'static str {
+const fn word(state: LockspaceState) -> &'static str {
     match state {
-        SpaceState::Entering => "entering",
-        SpaceState::Starting => "starting",
-        SpaceState::Running => "running",
-        SpaceState::Recovering => "recovering",
-        SpaceState::Stopping => "stopping",
-        SpaceState::Stopped => "stopped",
-        SpaceState::Leaving => "leaving",
+        LockspaceState::Entering => "entering",
+        LockspaceState::Starting => "starting",
+        LockspaceState::Running => "running",
+        LockspaceState::Recovering => "recovering",
+        LockspaceState::Stopping => "stopping",
+        LockspaceState::Stopped => "stopped",
+        LockspaceState::Leaving => "leaving",
     }
 }
 
 /// The condition as one word, and the nodes that it concerns.
-const fn kind(waits: SpaceWait) -> (&'static str, NodeSet) {
+const fn kind(waits: LockspaceWait) -> (&'static str, NodeSet) {
     match waits {
-        SpaceWait::Quorum => ("quorum", NodeSet::EMPTY),
-        SpaceWait::Release => ("release", NodeSet::EMPTY),
-        SpaceWait::ToStop(nodes) => ("stop", nodes),
-        SpaceWait::ToStart(nodes) => ("start", nodes),
-        SpaceWait::Report(nodes) => ("report", nodes),
-        SpaceWait::Kernel => ("kernel", NodeSet::EMPTY),
-        SpaceWait::Coordinator(node) => ("coordinator", NodeSet::of(node)),
+        LockspaceWait::Quorum => ("quorum", NodeSet::EMPTY),
+        LockspaceWait::Activation => ("activation", NodeSet::EMPTY),
+        LockspaceWait::ToStop(nodes) => ("stop", nodes),
+        LockspaceWait::ToStart(nodes) => ("start", nodes),
+        LockspaceWait::Report(nodes) => ("report", nodes),
+        LockspaceWait::Kernel => ("kernel", NodeSet::EMPTY),
+        LockspaceWait::Coordinator(node) => ("coordinator", NodeSet::of(node)),
     }
 }
 
-impl Display for WithNames<'_, SpaceWait> {
+impl Display for WithNames<'_, LockspaceWait> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.1 {
-            SpaceWait::Quorum => f.write_str("quorum; see `status`"),
-            SpaceWait::Release => f.write_str("proof that the evicted nodes can no longer write; see `status`"),
-            SpaceWait::ToStop(nodes) => write!(f, "{} to stop it", WithNames(self.0, nodes)),
-            SpaceWait::ToStart(nodes) => write!(f, "{} to start it", WithNames(self.0, nodes)),
-            SpaceWait::Report(nodes) => {
+            LockspaceWait::Quorum => f.write_str("quorum; see `status`"),
+            LockspaceWait::Activation => f.write_str("proof that the evicted nodes can no longer write; see `status`"),
+            LockspaceWait::ToStop(nodes) => write!(f, "{} to stop it", WithNames(self.0, nodes)),
+            LockspaceWait::ToStart(nodes) => write!(f, "{} to start it", WithNames(self.0, nodes)),
+            LockspaceWait::Report(nodes) => {
                 write!(f, "{} to report whether it is in the lockspace", WithNames(self.0, nodes))
             }
-            SpaceWait::Coordinator(node) => {
+            LockspaceWait::Coordinator(node) => {
                 write!(f, "the coordinator {}; see `lockspaces` there", WithNames(self.0, node))
             }
-            SpaceWait::Kernel => f.write_str("this node's kernel; see its log if this persists"),
+            LockspaceWait::Kernel => f.write_str("this node's kernel; see its log if this persists"),
         }
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 
 /// A view change and its fence take no longer than this on the simulated disks.
 const FENCE: u64 = 100 * MS;
-const LEARNS: Timing = Timing { forgive_max_ms: Some(30_000), ..TIMING };
+const LEARNS: Timing = Timing { max_learned_pause_ms: Some(30_000), ..TIMING };
 
 fn all() -> NodeSet {
     set(&[1, 2, 3])
@@ -54,26 +54,26 @@ fn cut_off(world: &mut World, id: NodeId, cut: bool) {
     world.cut(&[id], &[node(1), node(2), node(3)], cut);
 }
 
-/// P1: at any moment, the configured standstill or outage is forgiven, and any death costs hardly more.
-pub(super) fn p1_forgiven_standstill_is_one_number() {
-    for timing in [Timing::forgiving(1100), TIMING] {
-        let ((mut world, leader, member), forgiven) = (with_timing(timing), timing.standstill_ms() * MS);
+/// P1: at any moment, the configured pause or outage is tolerated, and any death costs hardly more.
+pub(super) fn p1_tolerated_pause_is_one_number() {
+    for timing in [Timing::tolerating(1100), TIMING] {
+        let ((mut world, leader, member), tolerated) = (with_timing(timing), timing.tolerated_pause_ms() * MS);
         for id in [leader, member].repeat(8) {
             world.run_to(world.now() + u64::from(timing.heartbeat_ms) * MS / 16);
             let took = recovery(&world, id);
-            assert!(took <= forgiven * 11 / 10 + FENCE, "the death of {id} took {took} us");
-            assert!(survives(&mut world.clone(), id, forgiven), "{id} was evicted for a pause");
+            assert!(took <= tolerated * 11 / 10 + FENCE, "the death of {id} took {took} us");
+            assert!(survives(&mut world.clone(), id, tolerated), "{id} was evicted for a pause");
             let mut cut = world.clone();
             cut_off(&mut cut, id, true);
-            cut.run_to(cut.now() + forgiven);
+            cut.run_to(cut.now() + tolerated);
             cut_off(&mut cut, id, false);
             assert!(survives(&mut cut, id, 0), "{id} was evicted for an outage");
         }
     }
 }
 
-/// P2: an announcement covers a standstill for its time. It does not cover a node that runs behind a cut.
-pub(super) fn p2_announced_pause_is_forgiven() {
+/// P2: an announcement covers a pause for its time. It does not cover a node that runs behind a cut.
+pub(super) fn p2_announced_pause_is_tolerated() {
     let (world, leader, member) = with_timing(TIMING);
     for id in [leader, member] {
         let mut world = world.clone();
@@ -97,25 +97,25 @@ pub(super) fn p2_announced_pause_is_forgiven() {
     }
 }
 
-/// P3: a node with growing standstills is not evicted, and the death of another one costs no more for it.
-pub(super) fn p3_each_peer_is_forgiven_what_it_has_needed() {
+/// P3: a node with growing pauses is not evicted, and the death of another one costs no more for it.
+pub(super) fn p3_each_peer_is_tolerated_what_it_has_needed() {
     let (mut world, leader, member) = with_timing(LEARNS);
     assert!(!survives(&mut world.clone(), member, 5 * S));
     for seconds in [3, 5, 9, 17, 30] {
         assert!(survives(&mut world, member, seconds * S), "evicted after {seconds} s");
     }
     assert!(recovery(&world, leader) < 4 * S);
-    assert!(!survives(&mut world, member, 33 * S), "forgiven beyond the limit");
+    assert!(!survives(&mut world, member, 33 * S), "tolerated beyond the limit");
     let (mut world, _, member) = settled(Options { timing: LEARNS, ..Options::calm(3, false) });
     for cut in [true, false] {
         world.cut_network(0, cut);
         world.run_to(world.now() + 8 * S);
     }
-    assert!(recovery(&world, member) < 4 * S, "an outage of the network was taken for a standstill");
+    assert!(recovery(&world, member) < 4 * S, "an outage of the network was taken for a pause");
 }
 
-/// P4: all nodes announce a pause, one stands still, and the coordinator leaves. It ends without an answer, so it is
-/// silent, excused, and asks for its own eviction.
+/// P4: all nodes announce a pause, one is paused, and the coordinator leaves. It ends without an answer, so it is
+/// silent, tolerated, and asks for its own eviction.
 pub(super) fn p4_node_that_leaves_during_a_pause_is_lost_once() {
     let (mut world, leader, _) = all_in(Options { timing: TIMING, ..Options::calm(5, true) });
     let nodes = set(&[1, 2, 3, 4, 5]);
@@ -154,7 +154,7 @@ pub(super) fn p6_rejoin_waits_for_no_heartbeat() {
 
 /// P7: after a migration a machine runs for a while before its frames pass again.
 pub(super) fn p7_network_may_return_after_an_announced_pause() {
-    for timing in [Timing::forgiving(1000), TIMING] {
+    for timing in [Timing::tolerating(1000), TIMING] {
         let (world, leader, member) = with_timing(timing);
         for id in [leader, member] {
             let mut world = world.clone();

@@ -5,10 +5,10 @@ use crate::base::{Incarnation, NodeId, NodeSet};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
-use crate::disk::{Slot, Standing};
+use crate::disk::{NodeFlags, Slot};
 use crate::wire::{Heartbeat, Message};
 
-/// The two bits of a node's standing that are a matter of choice. Both make other nodes take over.
+/// The two bits of a node's flags that are a matter of choice. Both make other nodes take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stance {
     /// It has failed to fence lately.
@@ -17,26 +17,26 @@ pub struct Stance {
     pub delays: bool,
 }
 
-/// This node's standing. `has_taint`: a disk has failed under one of its services.
-pub fn of(cx: &Cx, state: &State, stance: Stance, has_taint: bool) -> Standing {
-    let mut standing = Standing::empty();
-    standing.set(Standing::WARM, state.member.is_warm());
-    standing.set(Standing::REGISTERED, register::can_write_everywhere(cx, state));
-    standing.set(Standing::QUORATE, quorum::is_quorate(cx, state) && !stance.delays);
-    standing.set(Standing::CANNOT_FENCE, stance.yields || state.disks.held_by_earlier_key(cx).is_some());
-    standing.set(Standing::QDISK_OK, state.qdisk.is_usable(cx));
-    standing.set(Standing::DATA_OK, state.disks.are_usable());
-    standing.set(Standing::DISK_FAULT, state.disks.iter().any(DataDisk::has_failed) || has_taint);
-    standing.set(Standing::GATE_OPEN, state.member.gate_is_open());
-    standing.set(Standing::SCORE_OK, cx.score_ok());
-    standing.set(Standing::UNANSWERED, !cx.heuristics_passed());
-    standing
+/// This node's flags. `has_taint`: a disk has failed under one of its services.
+pub fn of(cx: &Cx, state: &State, stance: Stance, has_taint: bool) -> NodeFlags {
+    let mut flags = NodeFlags::empty();
+    flags.set(NodeFlags::WARM, state.member.is_warm());
+    flags.set(NodeFlags::REGISTERED, register::can_write_everywhere(cx, state));
+    flags.set(NodeFlags::QUORATE, quorum::is_quorate(cx, state) && !stance.delays);
+    flags.set(NodeFlags::CANNOT_FENCE, stance.yields || state.disks.held_by_earlier_key(cx).is_some());
+    flags.set(NodeFlags::QDISK_OK, state.qdisk.is_usable(cx));
+    flags.set(NodeFlags::DATA_OK, state.disks.are_usable());
+    flags.set(NodeFlags::DISK_FAULT, state.disks.iter().any(DataDisk::has_failed) || has_taint);
+    flags.set(NodeFlags::GATE_OPEN, state.member.gate_is_open());
+    flags.set(NodeFlags::SCORE_OK, cx.score_ok());
+    flags.set(NodeFlags::UNANSWERED, !cx.heuristics_passed());
+    flags
 }
 
 /// The contents of this node's slot for the next write.
-pub fn own_slot(cx: &Cx, state: &State, mut standing: Standing) -> Slot {
+pub fn own_slot(cx: &Cx, state: &State, mut flags: NodeFlags) -> Slot {
     assert!(cx.has_incarnation(), "a clone has no incarnation, and writes nothing");
-    standing.set(Standing::REPAIRS_SLOTS, state.qdisk.announces_repair());
+    flags.set(NodeFlags::REPAIRS_SLOTS, state.qdisk.announces_repair());
     Slot {
         cluster: cx.settings.cluster,
         node: cx.me(),
@@ -49,24 +49,24 @@ pub fn own_slot(cx: &Cx, state: &State, mut standing: Standing) -> Slot {
         phase: state.acceptor.phase(),
         hears: state.peers.hears(),
         score: cx.score.sum,
-        standing,
+        flags,
         disk: state.qdisk.uuid(),
     }
 }
 
 /// The part of a heartbeat that is the same for all peers. The caller adds what concerns operators and lockspaces.
-pub fn heartbeat(cx: &Cx, state: &State, standing: Standing) -> Heartbeat {
+pub fn heartbeat(cx: &Cx, state: &State, flags: NodeFlags) -> Heartbeat {
     Heartbeat {
         number: 0,
         echo: 0,
         known_incarnation: Incarnation::NONE,
         promised: state.acceptor.promised(),
         committed: state.member.committed_id(),
-        released: state.member.is_released(),
+        active: state.member.is_active(),
         acked_view: state.member.acked_view(),
         hears: state.peers.hears(),
         score: cx.score.sum,
-        standing,
+        flags,
         config: cx.config,
         staged: state.configs.staged_stamp(),
         spaces: 0,

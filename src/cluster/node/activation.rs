@@ -1,7 +1,7 @@
-//! From a committed view to its release, and to open gates.
+//! From a committed view to its activation, and to open gates.
 //!
-//! The coordinator goes through these steps: a fresh check that no newer view can exist; the proof that the victims are
-//! fenced; the acknowledgement of each member that it acts on no older view; and another fresh check.
+//! The coordinator goes through these steps: a leadership check that no newer view can exist; the proof that the victims are
+//! fenced; the acknowledgement of each member that it acts on no older view; and another leadership check.
 
 use super::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
@@ -9,7 +9,7 @@ use crate::cluster::event::SelfFence;
 use crate::cluster::policy::election;
 use crate::cluster::rules::proof::Proof;
 use crate::cluster::rules::{exclusion, gate, lease, paxos, proof, quorum, register};
-use crate::cluster::state::proposer::{Announcement, Check, CheckFor, Release};
+use crate::cluster::state::proposer::{Activation, Announcement, Check, CheckFor};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::scsi::PrCommand;
@@ -18,17 +18,17 @@ use crate::wire::{EvictionRequest, Message};
 impl Node {
     // ---- the coordinator --------------------------------------------------------------------------------------------
 
-    /// Drives the view that this node leads towards release; once it is released, answers joining members. Returns the
+    /// Drives the view that this node leads towards activation; once it is active, answers joining members. Returns the
     /// next command of the proof, with the index of its data disk.
-    pub(super) fn poll_release(&mut self, step: &mut Step<'_>) -> Option<(usize, PrCommand)> {
+    pub(super) fn poll_activation(&mut self, step: &mut Step<'_>) -> Option<(usize, PrCommand)> {
         let view = *quorum::led_view(&self.state)?;
-        if self.state.member.is_released() {
+        if self.state.member.is_active() {
             self.open_own_gate(step);
             self.poll_joins(&view, step);
             return None;
         }
         match self.prove(&view, step) {
-            Proof::Done => self.release(&view, step),
+            Proof::Done => self.activation(&view, step),
             Proof::KeyGone(disk) => self.self_fence(SelfFence::KeyGone { disk }, step),
             _ if !self.cx.is_over() && election::gives_up_fencing(&self.cx, &self.state, &view) => {
                 step.trace(Trace::CannotFence);
@@ -47,14 +47,14 @@ impl Node {
             return Proof::Wait;
         }
         self.state.disks.note_writable_disks(&self.cx, view);
-        // The fresh check must follow this node's last REGISTER. Then either the check detects the newer term, or that
-        // term's coordinator sees this node's key and removes it before releasing its view.
-        if !self.fresh_check(view, CheckFor::Fencing, step) {
+        // The leadership check must follow this node's last REGISTER. Then either the check detects the newer term, or that
+        // term's coordinator sees this node's key and removes it before activating its view.
+        if !self.leadership_check(view, CheckFor::Fencing, step) {
             return Proof::Wait;
         }
         let Node { cx, state, .. } = self;
-        let release = state.proposer.begin_proof(step.counters.op);
-        state.disks.note_ordered_keys(cx, view, |index| release.keys_after(index));
+        let activation = state.proposer.begin_proof(step.counters.op);
+        state.disks.note_ordered_keys(cx, view, |index| activation.keys_after(index));
         let (keys, fenced) = proof::of_keys(cx, state, view);
         state.disks.begin_drain(cx, fenced, step);
         if keys != Proof::Done {
@@ -74,7 +74,7 @@ impl Node {
     fn announce_victims(&mut self, view: &View, step: &mut Step<'_>) {
         let Node { cx, state, .. } = self;
         let victims = lease::victims_running(cx, state, view);
-        let next = match state.proposer.release().filter(|_| !victims.is_empty()).map(Release::announcement) {
+        let next = match state.proposer.activation().filter(|_| !victims.is_empty()).map(Activation::announcement) {
             Some(Announcement::Idle) => Announcement::Written { version: step.slot_changed() },
             Some(Announcement::Written { version }) if state.qdisk.confirms_view(version, view) => {
                 Announcement::Made { at_ms: cx.now_ms }
@@ -88,13 +88,13 @@ impl Node {
         }
     }
 
-    /// Releases a view whose victims are proven fenced, once its members have acknowledged it.
-    fn release(&mut self, view: &View, step: &mut Step<'_>) {
+    /// Activates a view whose victims are proven fenced, once its members have acknowledged it.
+    fn activation(&mut self, view: &View, step: &mut Step<'_>) {
         let acknowledged = register::unacknowledged(&self.cx, &self.state, view).is_empty();
-        if acknowledged && self.fresh_check(view, CheckFor::Release, step) {
-            self.learn(view, Phase::Released, step);
+        if acknowledged && self.leadership_check(view, CheckFor::Activation, step) {
+            self.learn(view, Phase::Active, step);
             step.heartbeat_now = true;
-            step.send(self.state.peers.alive(), Message::Commit { view: *view, phase: Phase::Released });
+            step.send(self.state.peers.alive(), Message::Commit { view: *view, phase: Phase::Active });
             self.open_own_gate(step);
         }
     }
@@ -105,10 +105,10 @@ impl Node {
         }
     }
 
-    /// Advances a fresh check of the view that this node leads. True once it has succeeded.
-    fn fresh_check(&mut self, view: &View, which: CheckFor, step: &mut Step<'_>) -> bool {
+    /// Advances a leadership check of the view that this node leads. True once it has succeeded.
+    fn leadership_check(&mut self, view: &View, which: CheckFor, step: &mut Step<'_>) -> bool {
         let Node { cx, state, .. } = self;
-        let check = state.proposer.release().expect("only the coordinator checks").check(which);
+        let check = state.proposer.activation().expect("only the coordinator checks").check(which);
         let passed = paxos::check_has_passed(cx, state, view, check);
         match check {
             Check::Done => return true,
@@ -127,14 +127,14 @@ impl Node {
         passed
     }
 
-    /// Retransmits unanswered fresh checks and unacknowledged commits. Called with every heartbeat.
+    /// Retransmits unanswered leadership checks and unacknowledged commits. Called with every heartbeat.
     pub(super) fn repeat_checks(&self, step: &mut Step<'_>) {
         let Node { cx, state, .. } = self;
-        let Some((view, release)) = quorum::led_view(state).zip(state.proposer.release()) else { return };
-        for check in release.checks() {
-            if let Check::Pending { round: Some(round), ballot, .. } = check {
+        let Some((view, activation)) = quorum::led_view(state).zip(state.proposer.activation()) else { return };
+        for check in activation.checks() {
+            if let Check::Pending { round: Some(round), votes, .. } = check {
                 let proposal = paxos::committed_proposal(state, view);
-                step.send(state.peers.alive().without(ballot.nodes()), Message::Accept { round, proposal });
+                step.send(state.peers.alive().without(votes.nodes()), Message::Accept { round, proposal });
             }
         }
         let missing = register::unacknowledged(cx, state, view).intersection(state.peers.alive());
@@ -146,8 +146,8 @@ impl Node {
     /// A member acknowledges this view.
     pub(super) fn on_ack(&mut self, from: NodeId, id: ViewId) {
         self.state.peers.record_ack(from, id);
-        if let Some(release) = self.state.proposer.release().filter(|release| release.id() == id) {
-            self.policy.detector.answer(from, release.since_ms());
+        if let Some(activation) = self.state.proposer.activation().filter(|activation| activation.id() == id) {
+            self.policy.detector.answer(from, activation.since_ms());
         }
     }
 
@@ -155,14 +155,14 @@ impl Node {
     pub(super) fn confirm_off(&mut self, node: NodeId, step: &mut Step<'_>) {
         let Node { cx, state, .. } = self;
         let Ok(EvictionRequest { incarnation, .. }) = proof::may_confirm_off(cx, state, node) else { return };
-        if state.qdisk.slot_is_lost(cx, node) {
+        if state.qdisk.slot_is_unrecoverable(cx, node) {
             // This confirms only that no promise of the node is lost. Its machine does not count as fenced. In case it
             // runs after all, the slot gets an earlier incarnation, or the node would take it for a clone's.
             let earlier = Incarnation(incarnation.0.saturating_sub(state.peers.is_alive(node).into()));
             return state.qdisk.presume_no_promise(cx, node, earlier);
         }
-        state.member.vouch(node, incarnation);
-        step.trace(Trace::VouchedFor(node, incarnation));
+        state.member.confirm_off(node, incarnation);
+        step.trace(Trace::ConfirmedOff(node, incarnation));
     }
 
     // ---- joins ------------------------------------------------------------------------------------------------------
@@ -177,9 +177,9 @@ impl Node {
         self.state.peers.record_report(from, id, nonce, ordered, step.counters.op);
     }
 
-    /// Answers the reports that have arrived. One fresh check and one read of the keys serve all of them together.
+    /// Answers the reports that have arrived. One leadership check and one read of the keys serve all of them together.
     fn poll_joins(&mut self, view: &View, step: &mut Step<'_>) {
-        if self.state.proposer.release().and_then(Release::joiners_keys_after).is_none() {
+        if self.state.proposer.activation().and_then(Activation::joiners_keys_after).is_none() {
             let waiting = gate::waiting_members(&self.cx, &self.state, view);
             if waiting.is_empty() {
                 return;
@@ -188,14 +188,14 @@ impl Node {
             self.state.disks.read_keys_after(step.counters.op, |_| true);
             step.progressed = true;
         }
-        if !self.fresh_check(view, CheckFor::Joining, step) || !gate::keys_are_read(&self.state) {
+        if !self.leadership_check(view, CheckFor::Joining, step) || !gate::keys_are_read(&self.state) {
             return;
         }
         step.progressed = true;
         for node in self.state.proposer.end_joins().iter() {
             let Some(report) = self.state.peers.mark_report_handled(node) else { continue };
             if gate::may_answer(&self.cx, &self.state, view, node, &report) {
-                // The member opens its gate now. No view is released while its key is missing, even if the heartbeat
+                // The member opens its gate now. No view is active while its key is missing, even if the heartbeat
                 // that reports the open gate is lost.
                 self.state.peers.record_open_gate(node, step.counters.op);
                 step.send(NodeSet::of(node), Message::JoinAnswer { id: view.id, nonce: report.nonce });
@@ -213,12 +213,12 @@ impl Node {
         }
     }
 
-    /// The coordinator answers that report. After the report had arrived, it made a fresh check and read this node's
+    /// The coordinator answers that report. After the report had arrived, it made a leadership check and read this node's
     /// key on every disk.
     pub(super) fn on_join_answer(&mut self, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {
         let Some(view) = self.state.member.joined(&self.cx).copied() else { return };
         if gate::answer_is_current(&self.cx, &self.state, id, nonce) {
-            self.learn(&view, Phase::Released, step);
+            self.learn(&view, Phase::Active, step);
         }
         if let Some(permit) = gate::of_member(&self.cx, &self.state, id, nonce) {
             self.open_gate(permit, step);
@@ -256,13 +256,13 @@ mod tests {
         node.state.proposer.begin_joins(NodeSet::of(id(2)), 0);
         let in_round = [7, 7, 8].map(|nonce| {
             node.in_step(|node, step| node.on_registered(id(2), ViewId::ZERO, Nonce(nonce), step));
-            node.state.proposer.release().unwrap().joiners_keys_after().is_some()
+            node.state.proposer.activation().unwrap().joiners_keys_after().is_some()
         });
         assert_eq!(in_round, [true, true, false]);
     }
 
     #[test]
-    fn a_release_waits_for_the_announcement_and_the_lease() {
+    fn an_activation_waits_for_the_announcement_and_the_lease() {
         let (mut node, evicting) = (Node::with_watchdog(), View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) });
         node.state.proposer = Proposer::of_test(evicting.id, 10_000);
         let left_ms = |node: &mut Node| {

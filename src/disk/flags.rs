@@ -1,13 +1,13 @@
-//! Text form of the standing bits.
+//! Text form of the flags.
 
 use core::fmt;
 
-use super::Standing;
+use super::NodeFlags;
 
 /// One letter per bit in the order of the bits, `-` where it is not set: `WRQ-DA-S`.
 ///
 /// W warm, R registered, Q quorate, C cannot fence, D quorum disk, A data disks, G gate open, S score reached.
-impl fmt::Display for Standing {
+impl fmt::Display for NodeFlags {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut letters = *b"--------";
         for (bit, letter) in b"WRQCDAGS".iter().enumerate() {
@@ -28,8 +28,9 @@ mod tests {
     fn every_bit_has_a_letter() {
         use crate::base::limits::FRAME_BYTES_MAX;
         let mut text = heapless::String::<FRAME_BYTES_MAX>::new();
-        for standing in [Standing::empty(), Standing::all(), Standing::WARM | Standing::QDISK_OK | Standing::SCORE_OK] {
-            fmt::write(&mut text, format_args!("{standing} ")).unwrap();
+        for flags in [NodeFlags::empty(), NodeFlags::all(), NodeFlags::WARM | NodeFlags::QDISK_OK | NodeFlags::SCORE_OK]
+        {
+            fmt::write(&mut text, format_args!("{flags} ")).unwrap();
         }
         assert_eq!(text, "-------- WRQCDAGS W---D--S ");
     }

@@ -43,7 +43,7 @@ pub(super) fn f2_registrations_lost_during_proof_are_read_again() {
     world.reset_target(0);
     world.resume(leader);
     check_no_busy_loop(&mut world);
-    reach(&mut world, "the survivor released alone", |world| world.all_in(NodeSet::of(leader)));
+    reach(&mut world, "the survivor activated alone", |world| world.all_in(NodeSet::of(leader)));
     check_recovery(world);
 }
 
@@ -77,9 +77,9 @@ pub(super) fn f4_reserve_refused_as_not_ready_reads_keys() {
     check_recovery(world);
 }
 
-/// F5: the qdisk is formatted while a view that counts it waits for its release. The new disk cannot confirm that view,
+/// F5: the qdisk is formatted while a view that counts it waits for its activation. The new disk cannot confirm that view,
 /// and the coordinator waited for it forever. The nodes have a quorum for a view without the disk.
-pub(super) fn f5_qdisk_replaced_before_release_is_dropped() {
+pub(super) fn f5_qdisk_replaced_before_activation_is_dropped() {
     let mut world = World::new(Options { trace: true, ..Options::calm(2, true) });
     reach(&mut world, "the proof is complete", |world| world.story().iter().any(|line| line.contains("Proven")));
     world.new_qdisk(0x77);
@@ -180,7 +180,7 @@ pub(super) fn f47_unanswered_probe_blocks_no_node() {
 }
 
 /// A pause of this length is always tolerated with the default timing.
-const FORGIVEN: u64 = 3 * S;
+const TOLERATED: u64 = 3 * S;
 
 /// Five nodes with the timing for real hosts and a slow network. Returns the coordinator and the others.
 fn on_real_hosts(qdisk: bool) -> (World, NodeId, [NodeId; 4]) {
@@ -210,7 +210,7 @@ fn pause_nodes(qdisk: bool) {
     let (mut world, leader, [second, third, fourth, fifth]) = on_real_hosts(qdisk);
     let all = set(&[1, 2, 3, 4, 5]);
     let before = incarnations(&world, all);
-    let next = FORGIVEN - 5 * MS;
+    let next = TOLERATED - 5 * MS;
     let cases: [&[(NodeId, u64)]; 7] = [
         &[(second, 0)],
         &[(leader, 0)],
@@ -224,7 +224,7 @@ fn pause_nodes(qdisk: bool) {
     for phase in 0..6 {
         for (number, case) in cases.iter().enumerate() {
             let begun = world.now();
-            let ends = case.iter().map(|&(node, at)| (at + FORGIVEN, node, false));
+            let ends = case.iter().map(|&(node, at)| (at + TOLERATED, node, false));
             let mut moments: Vec<_> = case.iter().map(|&(node, at)| (at, node, true)).chain(ends).collect();
             moments.sort();
             for (at, node, begins) in moments {
@@ -238,17 +238,17 @@ fn pause_nodes(qdisk: bool) {
             let others: Vec<NodeId> = all.without(NodeSet::of(silent)).iter().collect();
             world.cut(&[silent], &others, true);
             // The frames that are under way are lost too.
-            world.run_to(world.now() + FORGIVEN - 80 * MS);
+            world.run_to(world.now() + TOLERATED - 80 * MS);
             world.cut(&[silent], &others, false);
             world.run_to(world.now() + 2 * S);
             assert!(world.all_in(all) && incarnations(&world, all) == before, "phase {phase}, {silent} silent");
         }
         // The disks hang for the same time.
         all.iter().for_each(|node| {
-            world.hang_qdisk(node, world.now() + FORGIVEN);
-            world.hang_disk(node, 0, world.now() + FORGIVEN);
+            world.hang_qdisk(node, world.now() + TOLERATED);
+            world.hang_disk(node, 0, world.now() + TOLERATED);
         });
-        world.run_to(world.now() + FORGIVEN + 2 * S);
+        world.run_to(world.now() + TOLERATED + 2 * S);
         assert!(world.all_in(all) && incarnations(&world, all) == before, "phase {phase}, disks");
         world.run_to(world.now() + 170 * MS);
     }
@@ -265,7 +265,7 @@ pub(super) fn f49_node_paused_during_prepare_stays_member() {
     // The remaining node with the lowest rank proposes.
     stop(&mut world, others[0], prepares);
     world.pause(others[3], true);
-    world.run_to(world.now() + FORGIVEN);
+    world.run_to(world.now() + TOLERATED);
     world.resume(others[3]);
     reach(&mut world, "a view without the coordinator", |world| world.all_in(left));
     assert_eq!(incarnations(&world, left), before, "a node was reset");
@@ -288,7 +288,7 @@ pub(super) fn f52_own_pause_is_not_silence_of_others() {
             if stands { world.pause(node(id), id == 1) } else { world.resume(node(id)) }
         }
         world.run_to(world.now() + 8 * S);
-        assert!(!world.story().iter().any(|line| line.contains("PeerLost")), "a node was considered lost");
+        assert!(!world.story().iter().any(|line| line.contains("PeerUnreachable")), "a node was considered lost");
         assert!(world.all_in(all), "a node was evicted: {:?}", world.counters.self_fences);
         check_recovery(world);
     }
@@ -310,12 +310,12 @@ pub(super) fn f55_qdisk_with_a_members_lost_slot_is_dropped() {
     check_recovery(world);
 }
 
-/// F66: a view that evicts the paused coordinator is accepted and withdrawn, and no acceptor learns of the withdrawal.
+/// F66: a view that evicts the paused coordinator is accepted and abandoned, and no acceptor learns of the abandonment.
 /// The promises of its proposer show a later proposal. The coordinator can never propose again, and must make way.
 pub(super) fn f66_coordinator_that_no_view_may_admit_makes_way() {
     let (mut world, leader, others) = all_in(Options::calm(5, false));
     let (proposer, acceptors) = (others[0], &others[1..]);
-    world.lose_frames(proposer, |message| matches!(message, Message::Withdrawn { .. }));
+    world.lose_frames(proposer, |message| matches!(message, Message::Abandoned { .. }));
     for acceptor in acceptors {
         world.lose_frames(*acceptor, |message| matches!(message, Message::Accepted { .. } | Message::Prepare { .. }));
     }

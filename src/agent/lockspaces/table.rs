@@ -4,14 +4,14 @@
 //! reported twice. A lockspace is identified by its name and the inode number of its directory, because one that leaves can be
 //! followed immediately by another one with the same name.
 
-use crate::base::limits::SPACES_MAX;
-use crate::base::{SpaceError, SpaceName};
+use crate::base::limits::LOCKSPACES_MAX;
+use crate::base::{LockspaceError, LockspaceName};
 use crate::cluster::Event;
 use crate::drv::dlm::{Progress, Seen};
 use crate::ui::facts::DeviceNode;
 
 /// Room for all active lockspaces, plus some that are being refused or torn down.
-pub const ENTRIES_MAX: usize = SPACES_MAX + 8;
+pub const ENTRIES_MAX: usize = LOCKSPACES_MAX + 8;
 /// A new lockspace's uevent is considered lost after this time.
 const EVENT_LOST_MS: u64 = 1_000;
 
@@ -42,25 +42,25 @@ pub enum Stage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Happened {
     /// The kernel is waiting to join the lockspace.
-    Online(SpaceName),
+    Online(LockspaceName),
     /// The kernel is waiting to leave the lockspace.
     Offline {
         /// The lockspace.
-        name: SpaceName,
+        name: LockspaceName,
         /// The other nodes must treat it as if this node had failed: see `drv::uevent::Uevent::Offline`.
         failed: bool,
     },
     /// The lockspace disappeared without a request to leave.
-    Gone(SpaceName),
+    Gone(LockspaceName),
 }
 
 impl Happened {
     /// The event for the core.
     pub fn event(self) -> Event<'static> {
         match self {
-            Happened::Online(name) => Event::SpaceOnline(name),
-            Happened::Offline { name, failed } => Event::SpaceOffline { name, failed },
-            Happened::Gone(name) => Event::SpaceGone(name),
+            Happened::Online(name) => Event::LockspaceOnline(name),
+            Happened::Offline { name, failed } => Event::LockspaceOffline { name, failed },
+            Happened::Gone(name) => Event::LockspaceGone(name),
         }
     }
 }
@@ -77,13 +77,13 @@ enum Reported {
 #[derive(Debug, Clone, Copy)]
 pub struct Entry {
     /// Its name.
-    pub name: SpaceName,
+    pub name: LockspaceName,
     /// State in the kernel.
     pub stage: Stage,
     /// Progress of its last recovery.
     pub progress: Progress,
     /// Error of the last command, if it failed.
-    pub error: Option<SpaceError>,
+    pub error: Option<LockspaceError>,
     /// The device of its file system, if that has grown beyond the data disks.
     pub unfenced: Option<DeviceNode>,
     inode: u64,
@@ -118,12 +118,12 @@ impl Table {
     }
 
     /// The current lockspace with this name.
-    fn present(&mut self, name: SpaceName) -> Option<&mut Entry> {
+    fn present(&mut self, name: LockspaceName) -> Option<&mut Entry> {
         self.entries.iter_mut().find(|entry| entry.name == name && entry.stage != Stage::Vanished)
     }
 
     /// Updates the table from a scan. Calls `no_room` for lockspaces that do not fit.
-    pub fn found(&mut self, seen: &[Seen], now_ms: u64, no_room: &mut dyn FnMut(SpaceName)) {
+    pub fn found(&mut self, seen: &[Seen], now_ms: u64, no_room: &mut dyn FnMut(LockspaceName)) {
         for entry in &mut self.entries {
             match seen.iter().find(|seen| seen.name == entry.name && seen.inode == entry.inode) {
                 Some(seen) => entry.progress = seen.progress,
@@ -164,7 +164,7 @@ impl Table {
     }
 
     /// Sets `Entry::unfenced` of these lockspaces, and clears that of all others.
-    pub fn mark_unfenced(&mut self, unfenced: impl Iterator<Item = (SpaceName, DeviceNode)>) {
+    pub fn mark_unfenced(&mut self, unfenced: impl Iterator<Item = (LockspaceName, DeviceNode)>) {
         self.entries.iter_mut().for_each(|entry| entry.unfenced = None);
         for (name, device) in unfenced {
             self.present(name).into_iter().for_each(|entry| entry.unfenced = Some(device));
@@ -172,14 +172,14 @@ impl Table {
     }
 
     /// The kernel is waiting to join. Applies only to a lockspace whose directory has been found.
-    pub fn enters(&mut self, name: SpaceName) {
+    pub fn enters(&mut self, name: LockspaceName) {
         if let Some(entry) = self.present(name).filter(|entry| matches!(entry.stage, Stage::Found { .. })) {
             entry.stage = Stage::Enters;
         }
     }
 
     /// The kernel is waiting to leave.
-    pub fn leaves(&mut self, name: SpaceName, failed: bool) {
+    pub fn leaves(&mut self, name: LockspaceName, failed: bool) {
         if let Some(entry) = self.present(name).filter(|entry| entry.stage != Stage::Releasing) {
             let failed = failed || entry.stage == Stage::Leaves { failed: true };
             entry.stage = Stage::Leaves { failed };
@@ -187,12 +187,12 @@ impl Table {
     }
 
     /// True if there is an event for a lockspace other than `but`.
-    pub fn has_event(&self, but: Option<SpaceName>) -> bool {
+    pub fn has_event(&self, but: Option<LockspaceName>) -> bool {
         self.entries.iter().any(|entry| Some(entry.name) != but && entry.owed().is_some())
     }
 
     /// The next event for a lockspace other than `but`. Events of a lockspace are held back while a command for it is in progress.
-    pub fn tell(&mut self, but: Option<SpaceName>) -> Option<Happened> {
+    pub fn tell(&mut self, but: Option<LockspaceName>) -> Option<Happened> {
         let index = self.entries.iter().position(|entry| Some(entry.name) != but && entry.owed().is_some())?;
         let entry = &mut self.entries[index];
         let owed = entry.owed();
@@ -206,26 +206,34 @@ impl Table {
 
     /// Call this before completing a leave or refusing a join, because the directory may disappear immediately after
     /// that.
-    pub fn begin_release(&mut self, name: SpaceName) {
+    pub fn begin_release(&mut self, name: LockspaceName) {
         if let Some(entry) = self.present(name) {
             entry.stage = Stage::Releasing;
         }
     }
 
     /// Processes the result of a command. `before` is the state of the lockspace before it.
-    pub fn done(&mut self, name: SpaceName, before: Option<Stage>, started: bool, result: Result<(), SpaceError>) {
+    pub fn done(
+        &mut self,
+        name: LockspaceName,
+        before: Option<Stage>,
+        started: bool,
+        result: Result<(), LockspaceError>,
+    ) {
         let Some(entry) = self.present(name) else { return };
         entry.error = result.err();
         match (result, entry.stage, before) {
             (Ok(()), Stage::Enters, _) if started && entry.reported == Reported::Online => entry.stage = Stage::In,
             // The command failed, so the lockspace is neither leaving nor refused.
-            (Err(SpaceError::Errno(_) | SpaceError::Ignored), Stage::Releasing, Some(before)) => entry.stage = before,
+            (Err(LockspaceError::Errno(_) | LockspaceError::Ignored), Stage::Releasing, Some(before)) => {
+                entry.stage = before
+            }
             _ => {}
         }
     }
 
     /// State of the lockspace with this name.
-    pub fn stage(&mut self, name: SpaceName) -> Option<Stage> {
+    pub fn stage(&mut self, name: LockspaceName) -> Option<Stage> {
         self.present(name).map(|entry| entry.stage)
     }
 }
@@ -234,8 +242,8 @@ impl Table {
 mod tests {
     use super::*;
 
-    fn name(name: &str) -> SpaceName {
-        SpaceName::new(name).unwrap()
+    fn name(name: &str) -> LockspaceName {
+        LockspaceName::new(name).unwrap()
     }
 
     fn seen(all: &[(&str, u64)]) -> Vec<Seen> {
@@ -358,9 +366,9 @@ mod tests {
         told(&mut table);
         let before = table.stage(name("a"));
         table.begin_release(name("a"));
-        table.done(name("a"), before, false, Err(SpaceError::Errno(12)));
+        table.done(name("a"), before, false, Err(LockspaceError::Errno(12)));
         assert_eq!(table.stage(name("a")), before);
-        assert_eq!(table.entries()[0].error, Some(SpaceError::Errno(12)));
+        assert_eq!(table.entries()[0].error, Some(LockspaceError::Errno(12)));
         assert_eq!(told(&mut table), [], "the core repeats the command by itself");
     }
 

@@ -14,9 +14,9 @@ use rustix::io::Errno;
 use self::coverage::{Coverage, Devices};
 use self::table::{ENTRIES_MAX, Entry, Happened, Stage, Table};
 use super::worker::{WORKER_STACK_BYTES, Worker};
-use crate::base::limits::{NODES_MAX, SPACES_MAX};
+use crate::base::limits::{LOCKSPACES_MAX, NODES_MAX};
 use crate::base::{
-    Incarnations, NodeId, NodeSet, Plock, PlockRequest, PlockResult, SpaceCommand, SpaceError, SpaceName,
+    Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Plock, PlockRequest, PlockResult,
 };
 use crate::cluster::Event;
 use crate::config::Cluster;
@@ -48,19 +48,19 @@ struct Job {
 }
 
 enum Asked {
-    Space(SpaceName, SpaceCommand),
+    Lockspace(LockspaceName, LockspaceCommand),
     Disconnect(NodeSet, Incarnations),
 }
 
 /// A result from the command thread.
 struct Done {
     op: u64,
-    result: Result<(), SpaceError>,
+    result: Result<(), LockspaceError>,
 }
 
 /// A submitted command.
 struct UnderWay {
-    name: SpaceName,
+    name: LockspaceName,
     /// State of the lockspace before the command.
     before: Option<Stage>,
     starts: bool,
@@ -77,7 +77,7 @@ struct Shared {
 #[derive(Default)]
 struct Heard {
     table: Table,
-    under_way: Option<SpaceName>,
+    under_way: Option<LockspaceName>,
     /// POSIX lock requests in the kernel's order.
     requests: heapless::Deque<(PlockRequest, Plock), REQUESTS_MAX>,
     /// Entries for the event log. Those that do not fit are dropped.
@@ -93,16 +93,16 @@ impl Shared {
 }
 
 /// The main loop's interface to the threads.
-pub struct Spaces {
+pub struct Lockspaces {
     commands: Worker<Job, Done>,
     shared: Arc<Shared>,
     under_way: Option<UnderWay>,
     plocks: Option<Arc<Plocks>>,
 }
 
-impl Spaces {
+impl Lockspaces {
     /// Initializes the kernel's DLM and starts the threads. After that, file systems can be mounted.
-    pub fn start(cluster: &Cluster, node: NodeId) -> Result<Spaces, CannotStart> {
+    pub fn start(cluster: &Cluster, node: NodeId) -> Result<Lockspaces, CannotStart> {
         // Open this first, so that no uevent is missed after the DLM is initialized.
         let uevents = Uevents::open().map_err(CannotStart::Listen)?;
         // Boxed, because a closure is copied several times on its thread's small stack.
@@ -116,14 +116,14 @@ impl Spaces {
         let commands = Worker::start("spaces", move |Job { op, asked }| {
             dlm.know(*theirs.addresses.lock().unwrap_or_else(PoisonError::into_inner));
             let result = match asked {
-                Asked::Space(name, command) => {
+                Asked::Lockspace(name, command) => {
                     dlm.command(name, &command).inspect_err(|error| log::error!("lockspace {name}: {error}"))
                 }
                 Asked::Disconnect(cluster, incarnations) => {
                     dlm.disconnect(cluster, &incarnations).inspect_err(|error| log::error!("lockspaces: {error}"))
                 }
             };
-            Done { op, result: result.map_err(|error| error.space_error()) }
+            Done { op, result: result.map_err(|error| error.lockspace_error()) }
         });
         let commands = commands.map_err(CannotStart::Listen)?;
         let mut listener = Listener {
@@ -139,7 +139,7 @@ impl Spaces {
             .stack_size(WORKER_STACK_BYTES)
             .spawn(move || listener.run())
             .map_err(CannotStart::Listen)?;
-        Ok(Spaces { commands, shared, under_way: None, plocks })
+        Ok(Lockspaces { commands, shared, under_way: None, plocks })
     }
 
     /// Switches to the addresses of another configuration.
@@ -148,26 +148,26 @@ impl Spaces {
     }
 
     /// Submits a command. EBUSY while another one is in progress.
-    pub fn submit(&mut self, op: u64, name: SpaceName, command: SpaceCommand) -> Result<(), SpaceError> {
+    pub fn submit(&mut self, op: u64, name: LockspaceName, command: LockspaceCommand) -> Result<(), LockspaceError> {
         if self.under_way.is_some() {
-            return Err(SpaceError::Errno(Errno::BUSY.raw_os_error()));
+            return Err(LockspaceError::Errno(Errno::BUSY.raw_os_error()));
         }
         let mut heard = self.shared.heard();
         let before = heard.table.stage(name);
-        if matches!(command, SpaceCommand::Leave | SpaceCommand::Refuse) {
+        if matches!(command, LockspaceCommand::Leave | LockspaceCommand::Refuse) {
             heard.table.begin_release(name);
         }
         heard.under_way = Some(name);
-        self.under_way = Some(UnderWay { name, before, starts: matches!(command, SpaceCommand::Start { .. }) });
+        self.under_way = Some(UnderWay { name, before, starts: matches!(command, LockspaceCommand::Start { .. }) });
         // Cannot fail, because no command is in progress.
-        let _ = self.commands.submit(Job { op, asked: Asked::Space(name, command) });
+        let _ = self.commands.submit(Job { op, asked: Asked::Lockspace(name, command) });
         Ok(())
     }
 
     /// Submits a command to disconnect from all nodes except these incarnations. EBUSY while another command is in progress.
-    pub fn disconnect(&mut self, op: u64, cluster: NodeSet, incarnations: Incarnations) -> Result<(), SpaceError> {
+    pub fn disconnect(&mut self, op: u64, cluster: NodeSet, incarnations: Incarnations) -> Result<(), LockspaceError> {
         let submitted = self.commands.submit(Job { op, asked: Asked::Disconnect(cluster, incarnations) });
-        submitted.map_err(|_| SpaceError::Errno(Errno::BUSY.raw_os_error()))
+        submitted.map_err(|_| LockspaceError::Errno(Errno::BUSY.raw_os_error()))
     }
 
     /// The next event or result. Call this until it returns `None`.
@@ -179,7 +179,7 @@ impl Spaces {
             if let Some(UnderWay { name, before, starts }) = self.under_way.take() {
                 heard.table.done(name, before, starts, result);
             }
-            return Some(Event::SpaceDone { op, result });
+            return Some(Event::LockspaceDone { op, result });
         }
         let under_way = heard.under_way;
         heard.table.tell(under_way).map(Happened::event)
@@ -225,7 +225,7 @@ impl Spaces {
     }
 }
 
-impl Drop for Spaces {
+impl Drop for Lockspaces {
     fn drop(&mut self) {
         self.shared.closed.store(true, Ordering::SeqCst);
     }
@@ -367,7 +367,7 @@ fn scan(
     files: &mut impl Files,
     mut coverage: Option<&mut Coverage<impl Devices>>,
     now_ms: u64,
-    entering: &[SpaceName],
+    entering: &[LockspaceName],
 ) {
     let mut seen = heapless::Vec::<Seen, SEEN_MAX>::new();
     if let Err(error) = dlm::scan(files, &mut |space| _ = seen.push(space)) {
@@ -378,11 +378,11 @@ fn scan(
     if let Some(coverage) = &mut coverage {
         coverage.check(files, &mut seen, &mut |news| _ = shared.heard().news.push_back(news));
     }
-    let known: heapless::Vec<SpaceName, ENTRIES_MAX> =
+    let known: heapless::Vec<LockspaceName, ENTRIES_MAX> =
         shared.heard().table.entries().iter().map(|entry| entry.name).collect();
     // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs that it is leaving
     // before another one with the same name can be created, so no line is attributed to a successor.
-    let mut leaving = heapless::Vec::<SpaceName, ENTRIES_MAX>::new();
+    let mut leaving = heapless::Vec::<LockspaceName, ENTRIES_MAX>::new();
     files.kernel_log(&mut |line| {
         if let Some(name) = known.iter().find(|&&name| dlm::is_leaving(name, line)) {
             let _ = leaving.push(*name);
@@ -393,7 +393,7 @@ fn scan(
     // Check for a withdrawn GFS2 after reading the log: the log does not say why a lockspace is leaving, and the withdrawal precedes the
     // log line. Do not wait for the lockspace to leave: the kernel may hang while holding locks that all other nodes need.
     dlm::journals_left(files, &mut |name| shared.heard().table.leaves(name, true));
-    let mut no_room = heapless::Vec::<SpaceName, SEEN_MAX>::new();
+    let mut no_room = heapless::Vec::<LockspaceName, SEEN_MAX>::new();
     let mut heard = shared.heard();
     leaving.iter().for_each(|&name| heard.table.leaves(name, false));
     heard.table.found(&seen, now_ms, &mut |name| _ = no_room.push(name));
@@ -406,7 +406,7 @@ fn scan(
     }
     drop(heard);
     for name in no_room {
-        log::error!("lockspace {name}: refused, because at most {SPACES_MAX} can be in use");
+        log::error!("lockspace {name}: refused, because at most {LOCKSPACES_MAX} can be in use");
         if let Err(error) = dlm::refuse(files, name, Errno::NOSPC) {
             log::error!("lockspace {name}: {error}");
         }
@@ -416,7 +416,7 @@ fn scan(
 /// The uevents received since the last check.
 struct Events {
     any: bool,
-    entering: heapless::Vec<SpaceName, ENTERING_MAX>,
+    entering: heapless::Vec<LockspaceName, ENTERING_MAX>,
 }
 
 #[cfg(test)]
@@ -485,10 +485,10 @@ mod tests {
     }
 
     /// For tests of the main loop: fake lockspaces, without a kernel or a listener.
-    impl Spaces {
-        pub(in crate::agent) fn fake() -> Spaces {
+    impl Lockspaces {
+        pub(in crate::agent) fn fake() -> Lockspaces {
             let commands = Worker::start_ordinary("fake", |Job { op, .. }| Done { op, result: Ok(()) }).unwrap();
-            Spaces { commands, shared: Arc::new(shared()), under_way: None, plocks: None }
+            Lockspaces { commands, shared: Arc::new(shared()), under_way: None, plocks: None }
         }
 
         /// Lets the kernel have the lockspace of a mounted file system, or none.
@@ -504,8 +504,8 @@ mod tests {
         }
     }
 
-    fn name() -> SpaceName {
-        SpaceName::new("storage").unwrap()
+    fn name() -> LockspaceName {
+        LockspaceName::new("storage").unwrap()
     }
 
     fn shared() -> Shared {
@@ -513,7 +513,7 @@ mod tests {
         Shared { heard: Mutex::default(), closed: AtomicBool::new(false), addresses }
     }
 
-    fn scan(shared: &Shared, kernel: &mut FakeKernel, now_ms: u64, entering: &[SpaceName]) {
+    fn scan(shared: &Shared, kernel: &mut FakeKernel, now_ms: u64, entering: &[LockspaceName]) {
         super::scan(shared, kernel, None::<&mut Coverage>, now_ms, entering);
     }
 
@@ -556,7 +556,7 @@ mod tests {
     /// `Some` if the next event reports the lockspace as leaving; true if it leaves a dirty journal behind.
     fn leaves(shared: &Shared) -> Option<bool> {
         match shared.heard().table.tell(None)?.event() {
-            Event::SpaceOffline { failed, .. } => Some(failed),
+            Event::LockspaceOffline { failed, .. } => Some(failed),
             _ => None,
         }
     }
@@ -680,7 +680,7 @@ mod tests {
             (uuid, GFS2_ID, Ok("254:0\n"), 0, Some(None)),
             ("lvm_global", GFS2_ID, Ok("254:0\n"), 1, None),
         ] {
-            let (shared, name) = (shared(), SpaceName::new(space).unwrap());
+            let (shared, name) = (shared(), LockspaceName::new(space).unwrap());
             let (folders, files) = (vec![(space.into(), 1)], vec![(file.into(), text)]);
             let mut kernel = FakeKernel { folders, files, ..FakeKernel::default() };
             let devices = FakeVolume { layout: layout.into(), ..FakeVolume::default() };

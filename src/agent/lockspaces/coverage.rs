@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::base::{CRC32C, SpaceName};
+use crate::base::{CRC32C, LockspaceName};
 use crate::config::Cluster;
 use crate::drv::dlm::files::Files;
 use crate::drv::dlm::{self, SEEN_MAX, Seen, User};
@@ -75,7 +75,7 @@ pub struct Coverage<D = DataDisks> {
     cluster: String,
     devices: D,
     /// By name and inode number, as in `table`.
-    verdicts: heapless::Vec<(SpaceName, u64, Verdict), SEEN_MAX>,
+    verdicts: heapless::Vec<(LockspaceName, u64, Verdict), SEEN_MAX>,
 }
 
 impl Coverage {
@@ -126,7 +126,7 @@ impl<D: Devices> Coverage<D> {
     }
 
     /// An error, with the device if it is known, unless the lockspace is proven harmless.
-    fn decide(&self, files: &mut impl Files, name: SpaceName) -> Result<Verdict, Option<DeviceNode>> {
+    fn decide(&self, files: &mut impl Files, name: LockspaceName) -> Result<Verdict, Option<DeviceNode>> {
         let User::FileSystem(number) = dlm::user_of(files, &self.cluster, name) else {
             return Ok(Verdict::NoFileSystem);
         };
@@ -140,7 +140,7 @@ impl<D: Devices> Coverage<D> {
     }
 
     /// The lockspaces whose file system has grown beyond the data disks, with its device.
-    pub fn unfenced(&self) -> impl Iterator<Item = (SpaceName, DeviceNode)> {
+    pub fn unfenced(&self) -> impl Iterator<Item = (LockspaceName, DeviceNode)> {
         self.verdicts.iter().filter_map(|(name, _, verdict)| match verdict {
             Verdict::Admitted { device, fenced: false, .. } => Some((*name, *device)),
             _ => None,
