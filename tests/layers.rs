@@ -221,3 +221,11 @@ fn one_place_opens_the_gate() {
     let files: Vec<String> = code_of("cluster").into_iter().filter(opens).map(|(path, _)| path).collect();
     assert_eq!(files, ["cluster/node/transitions.rs"]);
 }
+
+/// A field that its encoding leaves out has to be stored elsewhere by hand. docs/formats.md has the way to add one.
+#[test]
+fn every_field_is_encoded() {
+    for (path, code) in CORE.into_iter().flat_map(code_of) {
+        assert!(!code.contains("serde(skip"), "{path} leaves a field out of its encoding");
+    }
+}
