@@ -85,9 +85,11 @@ fn config_apply_shows_differences_before_it_asks() {
     let running: &[u8] = running.leak().as_bytes();
     let stamp = Settings::from_cluster(&text::cluster(&old).unwrap()).stamp();
     let status: &[u8] = format!("quorate 1 0\nConfiguration {stamp} is active here.\n").leak().as_bytes();
-    let (name, server) = serve_all("apply", vec![running, status]);
+    let key_id = Settings::from_cluster(&text::cluster(&old).unwrap()).qdisk.unwrap().key_check;
+    let qdisk: &[u8] = format!("quorate 1 0\nKey id: {key_id}\n").leak().as_bytes();
+    let (name, server) = serve_all("apply", vec![running, status, qdisk]);
     let (code, out, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
-    assert_eq!(server.join().unwrap(), "config show\nconfig status\n");
+    assert_eq!(server.join().unwrap(), "config show\nconfig status\nqdisk\n");
     let told = "next.toml: version 2, 5 nodes, 9 votes expected
 Differs from the running configuration:
 cluster.version: 1 -> 2
@@ -103,32 +105,26 @@ Nothing was done.
     let key = &old[old.find("key = \"").unwrap() + 7..][..64];
     let other = new.replace(key, &format!("{}\"\nprevious_key = \"{key}", "ab".repeat(32)));
     write("key.toml", &other);
-    let (name, server) = serve_all("apply-key", vec![running, status]);
+    let (name, server) = serve_all("apply-key", vec![running, status, qdisk]);
     let (code, out, _) = quorate_in(&folder, &["config", "apply", "key.toml", "--socket", &name]);
     server.join().unwrap();
     assert_eq!(code, Some(1));
     assert!(out.contains("\ncluster.key: (set) -> a different one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
     // The key id reveals a different quorum disk key.
-    let signed =
-        |text: &str, key: &str| text.replace("[qdisk]\n", &format!("[qdisk]\nsigning_key = \"{}\"\n", key.repeat(32)));
-    let old = text::cluster(&signed(&old, "c1")).unwrap();
-    let mut running_signed = String::from("quorate 1 0\n");
-    show::toml(&old, &mut running_signed).unwrap();
-    let stamp = Settings::from_cluster(&old).stamp();
-    let status_signed = format!("quorate 1 0\nConfiguration {stamp} is active here.\n");
-    let qdisk = format!("quorate 1 0\nSigned: yes, key id {}\n", Settings::from_cluster(&old).qdisk.unwrap().key_check);
-    let answers: [&'static [u8]; 3] = [running_signed, status_signed, qdisk].map(|text| text.leak().as_bytes());
+    let signing_key = &old[old.find("signing_key = \"").unwrap() + 15..][..64];
+    let answers = [running, status, qdisk];
+    let other_key = &*"c2".repeat(32);
     let only_key = new.replace(key, &"ab".repeat(32));
     for (text, key, signing_differs, key_differs) in [
-        (&new, "c1", false, false),
-        (&new, "c2", true, false),
-        (&other, "c1", false, true),
-        (&other, "c2", true, true),
-        (&only_key, "c1", false, true),
-        (&only_key, "c2", true, true),
+        (&new, signing_key, false, false),
+        (&new, other_key, true, false),
+        (&other, signing_key, false, true),
+        (&other, other_key, true, true),
+        (&only_key, signing_key, false, true),
+        (&only_key, other_key, true, true),
     ] {
-        write("signed.toml", &signed(text, key));
+        write("signed.toml", &text.replace(signing_key, key));
         let (name, server) = serve_all("apply-signed", answers.to_vec());
         let (_, out, _) = quorate_in(&folder, &["config", "apply", "signed.toml", "--socket", &name]);
         server.join().unwrap();
@@ -140,7 +136,7 @@ Nothing was done.
     let mut shown = String::from("quorate 1 0\n");
     show::toml(&both, &mut shown).unwrap();
     let in_use = format!("quorate 1 0\nConfiguration {} is active here.\n", Settings::from_cluster(&both).stamp());
-    let answers: [&'static [u8]; 2] = [shown, in_use].map(|text| text.leak().as_bytes());
+    let answers = [shown.leak().as_bytes(), in_use.leak().as_bytes(), qdisk];
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
         let (name, server) = serve_all("apply-drop", answers.to_vec());

@@ -35,7 +35,7 @@ type Edit = fn(&mut Cluster);
 fn a_refused_change_is_named_by_its_place() {
     let before = cluster(3);
     // The last field says whether the core can detect the change. It knows no names, keys or devices.
-    let cases: [(&str, Edit, bool); 12] = [
+    let cases: [(&str, Edit, bool); 13] = [
         ("cluster.version", |new| new.version -= 1, true),
         ("cluster", |new| new.name = "b".try_into().unwrap(), false),
         ("cluster.port", |new| new.port += 1, false),
@@ -44,10 +44,11 @@ fn a_refused_change_is_named_by_its_place() {
         ("fencing", |new| new.fencing.abort = Demand::Preferred, true),
         ("cluster.wait_for_all", |new| new.wait_for_all = !new.wait_for_all, true),
         ("qdisk.votes", |new| new.qdisk.as_mut().unwrap().votes += 1, false),
+        ("qdisk.signing_key", |new| new.qdisk.as_mut().unwrap().signing_key[0] ^= 1, true),
         ("qdisk", |new| new.qdisk = None, true),
         ("node", |new| new.nodes.retain(|one| one.id != node(1)), true),
         ("node 2", |new| new.nodes[1].name = "other".try_into().unwrap(), false),
-        ("timing.heartbeat_ms", |new| new.timing.heartbeat_ms *= 5, false),
+        ("timing.max_pause_ms", |new| new.timing.heartbeat_ms *= 5, false),
     ];
     for (place, edit, core) in cases {
         let mut after = before.clone();

@@ -21,6 +21,11 @@ const LAB_KEYS: [&str; 2] = [LAB_KEY, "6c61622d6469736b2d6b65792d6e6f742d666f722
 const LAB_PASSWORD: &str = "pbkdf2-sha256$10000$000102030405060708090a0b0c0d0e0f$\
     d443894a08f399faa685ee18b52a789ea548f72096078f011499730d642b5c2f";
 
+/// Puts the keys of the example files back into the output of `show`.
+fn with_keys(shown: &str) -> String {
+    LAB_KEYS.iter().fold(shown.to_owned(), |text, key| text.replacen("(set)", key, 1))
+}
+
 fn configs() -> Vec<(String, String)> {
     let mut all: Vec<_> = fs::read_dir("configs")
         .unwrap()
@@ -141,8 +146,7 @@ fn a_shown_configuration_can_be_read_again() {
         let mut shown = String::new();
         show::toml(&cluster, &mut shown).unwrap();
         assert!(!shown.contains(LAB_KEY) && shown.contains("key = \"(set)\""), "{path}: the key is not shown");
-        let again =
-            text::cluster(&shown.replace("(set)", LAB_KEY)).unwrap_or_else(|error| panic!("{path}: {error}\n{shown}"));
+        let again = text::cluster(&with_keys(&shown)).unwrap_or_else(|error| panic!("{path}: {error}\n{shown}"));
         assert!(again == cluster && differences(&again, &cluster).is_empty(), "{path}:\n{shown}");
     }
     let extras = "[workload]\nprogram = \"/bin/guest\"\narguments = [\"two words\", \"\", \"a\\\"\\\\b\"]\n\
@@ -161,7 +165,7 @@ fn a_shown_configuration_can_be_read_again() {
         assert!(!shown.contains(part), "the password is not shown");
     }
     let again = shown.replace("password = \"(set)\"", &format!("password = \"{LAB_PASSWORD}\""));
-    assert_eq!(text::cluster(&again.replace("(set)", LAB_KEY)), Ok(cluster));
+    assert_eq!(text::cluster(&with_keys(&again)), Ok(cluster));
     golden("config-shown.toml", &shown);
 }
 
@@ -545,13 +549,13 @@ fn check_compile_show_diff_and_import() {
         let (code, _, err) = quorate(words);
         assert!(
             code == Some(5)
-                && unwrapped(&err).contains("example.toml:9:1: cluster.key: this is the public key of the example"),
+                && unwrapped(&err).contains("example.toml:10:1: cluster.key: this is the public key of the example"),
             "{err}"
         );
     }
     assert!(!Path::new(&out).exists());
     assert_eq!(quorate(&["show", &example]).0, Some(0));
-    let five_node = || five_node().replace(LAB_KEY, &"ab".repeat(32));
+    let five_node = || five_node().replace("6c61622d", "abababab");
     let good = write(&folder, "good.toml", &five_node(), 0o600);
     let (code, out, err) = quorate(&["check", &good]);
     assert_eq!((code, err.as_str()), (Some(0), ""));
@@ -577,7 +581,7 @@ fn check_compile_show_diff_and_import() {
     let bad = write(&folder, "bad.toml", &five_node().replace("min_score", "min_scor"), 0o600);
     let (code, out, err) = quorate(&["check", &bad]);
     assert_eq!((code, out.as_str()), (Some(5), ""));
-    assert!(unwrapped(&err).contains("bad.toml:17:1: qdisk.min_scor: unknown name"), "{err}");
+    assert!(unwrapped(&err).contains("bad.toml:19:1: qdisk.min_scor: unknown name"), "{err}");
 
     let blob = folder.0.join("blob").display().to_string();
     assert_eq!(quorate(&["compile", &good, "-o", &blob]).0, Some(0));

@@ -146,6 +146,9 @@ impl At<'_> {
         if place == "cluster.key" {
             return refuse!("{place}"; "this key is missing"; "let `quorate config new` write a file with one, or add key = \"...\", the same on all nodes, from: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
         }
+        if place == "qdisk.signing_key" {
+            return refuse!("{place}"; "this key is missing"; "add signing_key = \"...\", the same on all nodes and different from cluster.key, from: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+        }
         let line = match self.place.starts_with("node[") && self.key.name == "id" {
             true => format!("id = {}", self.free_id()),
             false => names::example(self.key),

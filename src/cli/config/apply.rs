@@ -48,7 +48,7 @@ impl ConfigCommand {
                     return Err((Exit::Config, format!("{}: {why}", path.display())));
                 }
                 tell_differences(&running, cluster);
-                let present = self.fetch("services json")?;
+                let present = if running.services.is_empty() { String::new() } else { self.fetch("services json")? };
                 preview(&running, cluster, &present).iter().for_each(say);
                 services.extend(affected(&running, cluster, &present).map(|(name, _)| name));
                 lines = approvals(&running, cluster);
