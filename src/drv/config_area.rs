@@ -163,6 +163,7 @@ mod tests {
         };
         let mut content = vec![0xee; bytes];
         header::encode(&header, Unit::SMALLEST, content.first_chunk_mut().unwrap());
+        record::sign(content.first_chunk_mut().unwrap(), &expect().key);
         std::fs::write(&path, content).unwrap();
         path
     }

@@ -56,7 +56,6 @@ impl Lab {
             node.addresses[0].ip = IpAddr::V4(ip);
         }
         cluster.workload = Workload::Nothing;
-        cluster.timing.join_wait_ms = 2_700;
         edit(&mut cluster);
         let lab = Lab { folder, cluster };
         lab.write_config("config", &lab.cluster);

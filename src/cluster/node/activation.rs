@@ -285,9 +285,9 @@ mod tests {
             assert_eq!(left_ms(&mut node), None, "not announced: {uuid} {good:?}");
         }
         node.state.qdisk.pretend(DISK, Some(cycle(version, Term::ZERO)));
-        for (now_ms, expected_ms) in [(90_000, 15_000), (104_999, 1), (105_000, 0)] {
+        for (now_ms, expected_ms) in [(90_000, 16_000), (105_999, 1), (106_000, 0)] {
             node.cx.now_ms = now_ms;
-            assert_eq!(left_ms(&mut node), Some(expected_ms), "the lease is 15 s, from 90 s");
+            assert_eq!(left_ms(&mut node), Some(expected_ms), "the lease is 16 s, from 90 s");
         }
     }
 }

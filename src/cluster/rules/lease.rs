@@ -161,8 +161,8 @@ mod tests {
         let (cx, mut state) = member();
         assert!(may_feed_watchdog(&cx, &state, 10_000), "the gate is still shut");
         assert!(!holds(&cx, &state, 10_000));
-        state.lease.renew(cx.others(), 8_000);
-        assert!(holds(&cx, &state, 10_000) && !holds(&cx, &state, 10_001), "renewal_ms is 2000");
+        state.lease.renew(cx.others(), 7_000);
+        assert!(holds(&cx, &state, 10_000) && !holds(&cx, &state, 10_001), "renewal_ms is 3000");
         state.member.open_gate(state.member.committed_id(), 10_000);
         assert!(may_feed_watchdog(&cx, &state, 10_000) && !may_feed_watchdog(&cx, &state, 10_001));
     }

@@ -127,6 +127,7 @@ fn every_imported_cluster_comes_up() {
             .lines()
             .map(|line| match line {
                 "# key = \"64 hex digits\"" => format!("key = \"{}\"\n", "5a".repeat(32)),
+                "# signing_key = \"64 hex digits\"" => format!("signing_key = \"{}\"\n", "6b".repeat(32)),
                 "# addresses = [\"IP/24\"]" => {
                     nodes += 1;
                     format!("addresses = [\"10.0.0.{nodes}/24\"]\n")

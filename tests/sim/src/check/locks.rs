@@ -34,7 +34,7 @@ pub struct Locks {
     /// JoinGenerations that ended with a regular leave.
     left: BTreeSet<(LockspaceName, u64)>,
     /// The one stay that each stay number of the core stands for.
-    stays: BTreeMap<(LockspaceName, IncarnationId, JoinGeneration), u64>,
+    generations: BTreeMap<(LockspaceName, IncarnationId, JoinGeneration), u64>,
 }
 
 impl Checker {
@@ -58,10 +58,12 @@ impl Checker {
             let text = format!("{} (incarnation {}) starts {name} without itself", who.0, who.1);
             return self.fail("LOCKS", now, text);
         }
-        let stay = (*name, *who, roster.generations.of(who.0));
+        let generation = (*name, *who, roster.generations.of(who.0));
         // A clock that was set back may give an incarnation number twice (docs/PROTOCOL.md, section 2).
-        if self.locks.stays.insert(stay, *instance).is_some_and(|before| before != *instance) && !self.clock_went_back {
-            let text = format!("two stays of {} in {name} have the same number", who.0);
+        if self.locks.generations.insert(generation, *instance).is_some_and(|before| before != *instance)
+            && !self.clock_went_back
+        {
+            let text = format!("two generations of {} in {name} have the same number", who.0);
             return self.fail("LOCKS", now, text);
         }
         for (other, space, writes) in others.iter().filter(|(_, _, writes)| *writes) {
@@ -86,13 +88,13 @@ impl Checker {
         }
         let Some(before) = before else { return };
         for node in before.members.iter() {
-            let (was, stay) = ((node, before.incarnations.of(node)), before.generations.of(node));
-            let instance = self.locks.stays.get(&(*name, was, stay)).copied();
+            let (was, generation) = ((node, before.incarnations.of(node)), before.generations.of(node));
+            let instance = self.locks.generations.get(&(*name, was, generation)).copied();
             let left = instance.is_some_and(|instance| self.locks.left.contains(&(*name, instance)));
             // The file system is already unmounted when the kernel waits to leave.
             let leaves = others.iter().any(|(other, space, _)| *other == was && space.leaving && !space.running);
             // A lockspace that never started has no journal and no locks.
-            if roster.has(node, was.1, stay) || left || leaves || instance.is_none() {
+            if roster.has(node, was.1, generation) || left || leaves || instance.is_none() {
                 continue;
             }
             if cluster.contains(node) && incarnations.of(node) == was.1 {
