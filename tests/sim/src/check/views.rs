@@ -340,6 +340,10 @@ impl Checker {
         self.check_proof(now, coordinator, view);
         let known = self.views.get_mut(&view.id).expect("just seen");
         // After a restore from a snapshot, a coordinator may have used the same name for another view.
+        if known.view != *view {
+            known.seen = now;
+            self.active.retain(|(_, id)| *id != view.id);
+        }
         (known.view, known.active) = (*view, Some(now));
         self.active.push((now, view.id));
         self.check_watchdogs(now, view);

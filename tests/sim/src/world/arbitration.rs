@@ -4,6 +4,7 @@
 
 use quorate::base::{NodeId, NodeSet};
 use quorate::cluster::HOLD_DOWN_MS;
+use quorate::cluster::status::Tolerance;
 
 use super::{Device, Mend, World, node_id};
 use crate::options::Fault;
@@ -259,7 +260,7 @@ impl World {
         let split = self.draw_split(fault);
         let begun = self.now;
         self.tell(|| "*** the last split".to_string());
-        let bound = begun + self.split_bound();
+        let bound = begun + self.split_bound() + self.announced_pause_left();
         self.split_until(&split, bound);
         let able: Vec<NodeSet> = split.sides().into_iter().filter(|side| self.can_survive(&split, *side)).collect();
         let settled = |world: &World| able.iter().any(|side| world.survives(*side));
@@ -311,6 +312,17 @@ impl World {
         let qdisk = self.settings.qdisk.map_or(0, |qdisk| u32::from(qdisk.votes));
         let expected = votes(self.settings.nodes) + qdisk;
         2 * (votes(side) + if claims { qdisk } else { 0 }) > expected
+    }
+
+    /// The longest pause that a node still announces. An announcement outlasts the faults if the clock of its node
+    /// stopped during a pause.
+    fn announced_pause_left(&self) -> Micros {
+        let statuses = self.settings.nodes.iter().filter_map(|node| self.status_of(node));
+        let left_ms = statuses.flat_map(|status| status.nodes).map(|node| match node.tolerated {
+            Tolerance::Announced(ms) => ms,
+            _ => 0,
+        });
+        left_ms.max().unwrap_or(0) * MS
     }
 
     /// The time after a split within which a side that can have quorum must be in an active view.
