@@ -94,7 +94,7 @@ fn mark_in(markers: &Path, boot_id: u128, view: ViewId) -> io::Result<()> {
     fs::write(marker(markers, boot_id), format!("gate opened in view {view}\n"))
 }
 
-/// Starts the built-in workload writer.
+/// Starts the built-in test writer.
 pub fn start_writer(device: &str, node: NodeId, incarnation: Incarnation, emulate: Option<&str>) -> io::Result<Child> {
     let [node, incarnation] = [u32::from(node.get()), incarnation.0].map(|number| number.to_string());
     let mut command = this_binary("test-writer");
@@ -105,7 +105,7 @@ pub fn start_writer(device: &str, node: NodeId, incarnation: Incarnation, emulat
     command.stdout(Stdio::null()).spawn()
 }
 
-/// Starts the workload program in its own process group, and returns it with a pipe for its output. The program is started through this
+/// Starts the workload's program in its own process group, and returns it with a pipe for its output. The program is started through this
 /// binary, which first applies settings that only the process itself can change.
 pub fn start_program<'a>(words: impl Iterator<Item = &'a str>) -> io::Result<(Child, PipeReader)> {
     let (pipe, theirs) = io::pipe()?;

@@ -44,8 +44,8 @@ fn state(activity: Activity, recovering: bool) -> LockspaceState {
     }
 }
 
-/// The condition that a lockspace waits for. Only the coordinator knows which nodes are outstanding; other nodes can only report
-/// their own kernel or the coordinator.
+/// The condition that a lockspace waits for. Only the coordinator knows which nodes are outstanding; other nodes can
+/// only report their own kernel or the coordinator.
 fn waits_for(node: &Node, space: &LockspaceStatus, waits: Option<WaitingFor>) -> Option<LockspaceWait> {
     match waits {
         Some(WaitingFor::Reports(nodes)) => return Some(LockspaceWait::Report(nodes)),

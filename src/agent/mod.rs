@@ -11,7 +11,7 @@
 //! | `config`, `config-file` | the configuration on the quorum disk, and the file that an operator named |
 //! | `heuristic0` ..., `hook0` ... | one heuristic, one hook |
 //! | `login` | hashes of typed passwords |
-//! | `spaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`spaces`]) |
+//! | `spaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`lockspaces`]) |
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |

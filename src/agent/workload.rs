@@ -1,5 +1,5 @@
-//! The workload: everything that runs while the gate is open, first the mounts, then the program. All of it consists of separate processes.
-//! The main loop starts them, reads their output without blocking, and reaps them.
+//! The workload: everything that runs while the gate is open, first the mounts, then the program. All of it consists of
+//! separate processes. The main loop starts them, reads their output without blocking, and reaps them.
 
 use std::io::{self, PipeReader, Read};
 
@@ -14,13 +14,13 @@ use crate::config::{self, Cluster};
 use crate::drv::{process, program};
 use crate::ui::MountFacts;
 
-/// Delay before a program that ended is restarted.
+/// Delay before the program is restarted after it has ended.
 const RETRY_MS: u64 = 1_000;
-/// How long a program may take to exit before it is killed.
+/// How long the program may take to exit before it is killed.
 const KILL_MS: u64 = 20_000;
 /// Maximum output line length in bytes; longer lines are split.
 const LINE_BYTES_MAX: usize = 200;
-/// Maximum output reads per turn of the main loop, so that a program cannot block it.
+/// Maximum output reads per turn of the main loop, so that the program cannot block it.
 const PIECES_MAX: usize = 4;
 /// Maximum output reads after the program has exited.
 const LAST_PIECES_MAX: usize = 16;

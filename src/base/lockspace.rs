@@ -70,16 +70,16 @@ impl<'de> Deserialize<'de> for LockspaceName {
 }
 
 /// Counts how often a node has entered lockspaces in one incarnation. A node that leaves and returns has a new number; the other kernels
-/// must drop its previous stay before they add the new one.
+/// must drop its previous entry before they add the new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct JoinGeneration(pub u16);
 
-/// The stay number of each node.
+/// The join generation of each node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct JoinGenerations(#[serde(with = "serde_array")] pub [JoinGeneration; NODES_MAX]);
 
 impl JoinGenerations {
-    /// No stays.
+    /// No node has joined.
     pub const NONE: JoinGenerations = JoinGenerations([JoinGeneration(0); NODES_MAX]);
 
     /// The entry of one node.
@@ -101,7 +101,7 @@ pub struct Roster {
     pub members: NodeSet,
     /// Incarnations of the members; 0 for all other nodes.
     pub incarnations: Incarnations,
-    /// JoinGenerations of the members; 0 for all other nodes.
+    /// Join generations of the members; 0 for all other nodes.
     pub generations: JoinGenerations,
 }
 
@@ -110,7 +110,7 @@ impl Roster {
     pub const EMPTY: Roster =
         Roster { members: NodeSet::EMPTY, incarnations: Incarnations::NONE, generations: JoinGenerations::NONE };
 
-    /// True if exactly this stay of this incarnation is a member.
+    /// True if exactly this join generation of this incarnation is a member.
     pub fn has(&self, node: NodeId, incarnation: Incarnation, generation: JoinGeneration) -> bool {
         self.members.contains(node)
             && self.incarnations.of(node) == incarnation

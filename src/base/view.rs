@@ -45,7 +45,7 @@ pub struct ViewId {
 impl ViewId {
     /// Less than every real view.
     pub const ZERO: ViewId = ViewId { term: Term::ZERO, sequence: 0 };
-    /// The low bits of the sequence number count the views. The others rank it above the sequences that all nodes have forgotten.
+    /// The low bits of the sequence number count the views. The others rank it above the numbers that all nodes have forgotten.
     pub const NUMBER_BITS: u32 = 24;
 
     /// The number by which people know the view. Unlike the id, it restarts if the cluster forgets all views.

@@ -79,7 +79,7 @@ fn commands() -> impl Iterator<Item = &'static str> {
     <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
 }
 
-/// Parses the command line and runs the command. `agent` and `workload` run the agent and its workload writer.
+/// Parses the command line and runs the command. `agent` and `workload` run the agent and its test writer.
 pub fn main(
     agent: impl FnOnce(AgentCommand) -> ExitCode,
     workload: impl FnOnce(WriterCommand) -> ExitCode,

@@ -231,7 +231,7 @@ pub enum Repair {
 pub enum SelfFence {
     /// A committed view evicts this incarnation.
     Evicted(ViewId),
-    /// A view that may be committed excludes this node, and was not withdrawn.
+    /// A view that may be committed excludes this node, and was not abandoned.
     Excluded(ViewId),
     /// This node's key is gone from a data disk.
     KeyGone {

@@ -8,9 +8,9 @@
 //! | `policy` | who acts, and when | its own timers |
 //! | `node` | the wiring: it asks `policy`, then `rules`, and applies the result | everything |
 //!
-//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules` and `votes` for the conditions, `node::activation`
-//! for their order, and `state::disks` for the registration and the drain. Neither `policy` nor `status` matters for
-//! that. `lockspaces`, `services` and `plocks` are machines of their own that follow the views.
+//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules` and `votes` for the conditions,
+//! `node::activation` for their order, and `state::disks` for the registration and the drain. Neither `policy` nor
+//! `status` matters for that. `lockspaces`, `services` and `plocks` are machines of their own that follow the views.
 //!
 //! Terms used in all modules (docs/PROTOCOL.md has the others):
 //!
@@ -21,7 +21,7 @@
 //! - A view *evicts* every incarnation that it knows and does not have as a member. Keys of these are preempted.
 //! - *Leadership check*: the coordinator confirms that its view is still the newest (`state::proposer`).
 //! - *Cycle*: a write of this node's slot, and then a read of the whole quorum disk (`state::qdisk`).
-//! - *NodeFlags*: what a node says about itself in its heartbeats and its slot (`disk::NodeFlags`).
+//! - *Flags*: what a node says about itself in its heartbeats and its slot (`disk::NodeFlags`).
 
 mod cx;
 pub mod event;

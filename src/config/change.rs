@@ -8,8 +8,8 @@ use crate::base::NodeId;
 /// The way out for a change that a running cluster cannot make.
 pub const REBOOT: &str = "build new images and boot all nodes from them";
 
-/// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload, hooks, `[console]` and
-/// MAC addresses take effect at a node's next boot and are no reason to refuse.
+/// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload,
+/// hooks, `[console]` and MAC addresses take effect at a node's next boot and are no reason to refuse.
 ///
 /// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data disk.
 pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), CheckError> {

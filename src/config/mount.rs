@@ -1,5 +1,5 @@
-//! File systems that a node mounts when its gate opens, and the workload that it starts then. Both are local to each node: they are not
-//! part of the configuration's stamp, and nodes that differ here still vote together.
+//! File systems that a node mounts when its gate opens, and the workload that it starts then. Both are local to each node: they are
+//! not part of the configuration's stamp, and nodes that differ here still vote together.
 
 use core::fmt::Display;
 

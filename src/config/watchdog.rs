@@ -1,8 +1,8 @@
 //! Fencing by the victim's own watchdog, for data disks without persistent reservations.
 //!
 //! A node with an open gate feeds its watchdog only while it has recent proof that no view without it was announced. That proof is its
-//! renewal. A coordinator announces an eviction on the quorum disk, and activates the view only when the watchdog of every victim must have
-//! fired. At the defaults, and with the `fence_timeout_ms` of configs/watchdog.toml:
+//! renewal. A coordinator announces an eviction on the quorum disk, and activates the view only when the watchdog of every victim must
+//! have fired. At the defaults, and with the `fence_timeout_ms` of configs/watchdog.toml:
 //!
 //! ```text
 //! T+0      The victim begins the quorum disk cycle, or sends the heartbeat, that turns out to be its last renewal.

@@ -1,5 +1,5 @@
-//! The block format of the test workload that stands in for an application. It records writer, incarnation and write number, so that a write
-//! which reaches a data disk after its writer was fenced is visible on the disk.
+//! The block format of the test workload that stands in for an application. It records writer, incarnation and write number, so that a
+//! write which reaches a data disk after its writer was fenced is visible on the disk.
 //!
 //! | bytes | content |
 //! |---|---|

@@ -128,8 +128,8 @@ pub fn refuse_change(out: &mut dyn Write) -> fmt::Result {
     out.write_str("only root and the agent's user may do that; [console] read_group may only read\n")
 }
 
-/// `Ok` if the configuration is active and this node's heuristics succeed. Otherwise `No` and what it is waiting for; `Config` if a later
-/// configuration has replaced it; `Device` if its heuristics fail.
+/// `Ok` if the configuration is active and this node's heuristics succeed. Otherwise `No` and what it is waiting for; `Config` if a
+/// later configuration has replaced it; `Device` if its heuristics fail.
 fn active(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let active = snapshot.status.config;
     if active == asked {

@@ -222,7 +222,7 @@ pub struct LockspaceFacts {
     pub id: u32,
     /// Its members.
     pub members: NodeSet,
-    /// The last change of its members: the view's sequence, and the number within it.
+    /// The last change of its members: the view's sequence number, and the number within it.
     pub change: (u64, u32),
     /// Its state.
     pub state: LockspaceState,
@@ -357,7 +357,7 @@ impl<'a> Snapshot<'a> {
         node.id == self.status.node || (node.alive && (node.member || !self.facts.departures.iter().any(is_gone)))
     }
 
-    /// For how long a member has been paused, if that is noticeable and it is still tolerated.
+    /// For how long a member has been paused, if that is noticeable and still tolerated.
     pub fn paused_ms(&self, node: &NodeStatus) -> Option<u64> {
         let timing = &self.facts.cluster.timing;
         let noticeable_ms = timing.echo_lag_ms().max(MAX_PAUSE_MS.into()).min(timing.silence_ms());

@@ -1,4 +1,4 @@
-//! The options of the agent and of its workload writer.
+//! The options of the agent and of its test writer.
 
 use argh::{ArgsInfo, FromArgs};
 

@@ -124,7 +124,7 @@ pub enum Request {
     Admit(NodeName),
     /// End the alarms of this node that stay until an operator has seen them.
     Dismiss,
-    /// Tolerate this node any pause within this many seconds.
+    /// Tolerate any pause of this node within this many seconds.
     ExpectPause(u32),
     /// Leave the cluster if the other members keep quorum.
     Leave,

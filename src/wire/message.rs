@@ -217,7 +217,7 @@ pub struct LockspacesPage {
 pub struct LockspaceReport {
     /// The lockspace.
     pub name: LockspaceName,
-    /// The sender's current stay in it.
+    /// The sender's current join generation in it.
     pub generation: JoinGeneration,
     /// The kernel is waiting to leave.
     pub leaving: bool,
@@ -240,7 +240,7 @@ pub enum LockspaceOrder {
     Start {
         /// The members, in the incarnations that the view admitted.
         members: NodeSet,
-        /// The members' stays.
+        /// The members' join generations.
         generations: JoinGenerations,
     },
 }

@@ -297,8 +297,8 @@ impl Lockspace {
     fn unfinished(&self) -> NodeSet {
         let Step::Starting { number, members, generations } = self.step else { return NodeSet::EMPTY };
         let unfinished = self.reports().filter(|(node, report)| match members.contains(*node) {
-            // A node whose stay differs from the one in the order waits for the next change. A failure ends this
-            // change.
+            // A node whose join generation differs from the one in the order waits for the next change. A failure ends
+            // this change.
             true => report.generation == generations.of(*node) && report.stopped == number && report.failed != number,
             // A node that has entered since then waits for the next change.
             false => report.leaving,

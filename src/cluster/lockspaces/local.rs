@@ -20,7 +20,7 @@ pub struct LocalLockspaces {
     table: Table<Lockspace>,
     /// Version of the report. Increases whenever the report changes; 0 before the first lockspace.
     version: u32,
-    /// The most recently assigned stay number.
+    /// The most recently assigned join generation.
     last_generation: u16,
     /// Lockspaces that the kernel is waiting to enter but for which there is no room.
     refused: Vec<LockspaceName, LOCKSPACES_MAX>,
@@ -39,7 +39,7 @@ struct Lockspace {
     /// The kernel is waiting to leave.
     leaving: bool,
     kernel: Kernel,
-    /// The kernel has been started at least once in this stay. Until then its request to enter can still be refused.
+    /// The kernel has been started at least once since this join. Until then its request to enter can still be refused.
     entered: bool,
     /// The last change for which a stop was ordered. This node never starts an older one.
     promised: Change,
@@ -70,7 +70,7 @@ enum Kernel {
 struct InFlight {
     op: Op,
     kind: CommandKind,
-    /// The lockspace and its stay; `None` for `Disconnect`.
+    /// The lockspace and its join generation; `None` for `Disconnect`.
     space: Option<(LockspaceName, JoinGeneration)>,
     since_ms: u64,
 }
@@ -149,7 +149,7 @@ impl LocalLockspaces {
     }
 
     /// The kernel is waiting to enter a lockspace. Returns false if the request will be refused, because there is no
-    /// room for another lockspace, or stay numbers are exhausted.
+    /// room for another lockspace, or join generations are exhausted.
     pub fn online(&mut self, name: LockspaceName, now_ms: u64) -> bool {
         if self.find(name).is_some() {
             // Duplicate event.
@@ -436,7 +436,7 @@ impl Lockspace {
         let may = self.promised.view == state.view.id && state.active && state.quorate && state.gate_open;
         let Some(LockspaceOrder::Start { members, generations }) = self.order.filter(|_| may) else { return None };
         if !members.contains(state.me) {
-            // The order may be a duplicate from an earlier stay, so the kernel leaves only if it asked for that.
+            // The order may be a duplicate from an earlier join, so the kernel leaves only if it asked for that.
             return self.leaving.then_some(LockspaceCommand::Leave);
         }
         if generations.of(state.me) != self.generation {

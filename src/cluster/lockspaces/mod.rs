@@ -4,9 +4,9 @@
 //! members of a lockspace are stopped before any of them is started, all are given the same members, and a node that is
 //! removed without having left can no longer write to any disk.
 //!
-//! [`LockspaceCoordinator`] runs on the coordinator and decides. [`LocalLockspaces`] runs on every node: it carries out the
-//! coordinator's orders and reports. Both are separate state machines, so that tests can try every ordering of events.
-//! `glue` connects them with the node.
+//! [`LockspaceCoordinator`] runs on the coordinator and decides. [`LocalLockspaces`] runs on every node: it carries out
+//! the coordinator's orders and reports. Both are separate state machines, so that tests can try every ordering of
+//! events. `glue` connects them with the node.
 //!
 //! A *change* gives one lockspace new members, in two steps:
 //!
@@ -18,8 +18,8 @@
 //! one. The new coordinator begins no change before all members have announced that they follow its view. Nodes that
 //! still follow the older view are fenced before the new one is active.
 //!
-//! A *stay* is the time from entering a lockspace to leaving it. It has a number, since a node may leave and come back
-//! while a message about its earlier stay is in flight.
+//! Each join of a lockspace has a number, the *join generation*, since a node may leave and come back
+//! while a message about its earlier join is in flight.
 
 mod coordinator;
 pub(super) mod glue;

@@ -1,7 +1,7 @@
 //! From a committed view to its activation, and to open gates.
 //!
-//! The coordinator goes through these steps: a leadership check that no newer view can exist; the proof that the victims are
-//! fenced; the acknowledgement of each member that it acts on no older view; and another leadership check.
+//! The coordinator goes through these steps: a leadership check that no newer view can exist; the proof that the
+//! victims are fenced; the acknowledgement of each member that it acts on no older view; and another leadership check.
 
 use super::Node;
 use crate::base::{Incarnation, NodeId, NodeSet, Nonce, Phase, View, ViewId};
@@ -47,8 +47,8 @@ impl Node {
             return Proof::Wait;
         }
         self.state.disks.note_writable_disks(&self.cx, view);
-        // The leadership check must follow this node's last REGISTER. Then either the check detects the newer term, or that
-        // term's coordinator sees this node's key and removes it before activating its view.
+        // The leadership check must follow this node's last REGISTER. Then either the check detects the newer term, or
+        // that term's coordinator sees this node's key and removes it before activating its view.
         if !self.leadership_check(view, CheckFor::Fencing, step) {
             return Proof::Wait;
         }
@@ -195,7 +195,7 @@ impl Node {
         for node in self.state.proposer.end_joins().iter() {
             let Some(report) = self.state.peers.mark_report_handled(node) else { continue };
             if gate::may_answer(&self.cx, &self.state, view, node, &report) {
-                // The member opens its gate now. No view is active while its key is missing, even if the heartbeat
+                // The member opens its gate now. No view is activated while its key is missing, even if the heartbeat
                 // that reports the open gate is lost.
                 self.state.peers.record_open_gate(node, step.counters.op);
                 step.send(NodeSet::of(node), Message::JoinAnswer { id: view.id, nonce: report.nonce });
@@ -213,8 +213,8 @@ impl Node {
         }
     }
 
-    /// The coordinator answers that report. After the report had arrived, it made a leadership check and read this node's
-    /// key on every disk.
+    /// The coordinator answers that report. After the report had arrived, it made a leadership check and read this
+    /// node's key on every disk.
     pub(super) fn on_join_answer(&mut self, id: ViewId, nonce: Nonce, step: &mut Step<'_>) {
         let Some(view) = self.state.member.joined(&self.cx).copied() else { return };
         if gate::answer_is_current(&self.cx, &self.state, id, nonce) {

@@ -161,7 +161,7 @@ impl Node {
     }
 
     /// Until when this node may answer on the addresses and ports of its services (rule V5). Every step may move this
-    /// time, in either direction. The caller abandons them while it is in the past, also if no step is taken.
+    /// time, in either direction. The caller withdraws them while it is in the past, also if no step is taken.
     pub fn service_lease_ms(&self) -> u64 {
         services::lease_ms(&self.cx, &self.state)
     }

@@ -1,7 +1,7 @@
 //! The failure detector: how long a silent peer still counts as alive (docs/timing.md).
 //!
-//! A peer is alive while it is heard and echoes this node's heartbeats. The configured pause is always tolerated. A
-//! peer gets longer if it has announced a pause or was seen to need it, but only while it really is paused: the two
+//! A peer is alive while it is heard and echoes this node's heartbeats. A pause of `max_pause_ms` is always tolerated.
+//! A peer gets longer if it has announced a pause or was seen to need it, but only while it really is paused: the two
 //! sides of a partition must lose each other at about the same time.
 
 use super::requests::Requests;
@@ -21,7 +21,8 @@ pub const PAUSE_MS_MAX: u32 = 600_000;
 /// Time that nodes may need to hear each other again once the network works. After some seconds of silence Linux has
 /// dropped their MAC addresses from its ARP cache, and asks for them once a second (`retrans_time_ms` of arp(7)).
 pub(super) const RETURN_MS: u64 = 3_000;
-/// Until it has watched its peers for this long, a node with `max_learned_pause_ms` tolerates at least the default.
+/// Until it has watched its peers for this long, a node with `max_learned_pause_ms` tolerates at least the default
+/// pause.
 const LEARNING_MS: u64 = 3_600_000;
 
 /// The signs of life of one peer.
@@ -69,7 +70,7 @@ impl Watch {
         Some(self.heard_until_ms(cx)?.min(echoed_until_ms))
     }
 
-    /// The end of the longer pause that it is tolerated; 0 if it has none.
+    /// Until when a longer pause of this peer is tolerated; 0 if none is.
     fn tolerated_until_ms(&self, cx: &Cx) -> u64 {
         let learned_until_ms = match (self.learned(cx), self.echoed_ms) {
             (Tolerance::Learning(ms) | Tolerance::Learned(ms), Some(echoed_ms)) => echoed_ms + ms,
@@ -136,8 +137,8 @@ impl Detector {
 
     // ---- verdicts ---------------------------------------------------------------------------------------------------
 
-    /// Is this peer alive now? Also notes that it is paused and that this is tolerated: no wait for its answer may expire
-    /// meanwhile.
+    /// Is this peer alive now? Also notes that it is paused and that this is tolerated: no wait for its answer may
+    /// expire meanwhile.
     pub fn poll(&mut self, cx: &Cx, state: &State, requests: &Requests, node: NodeId) -> bool {
         let watch = self.of_mut(node);
         // A request counts only while its sender is alive, so a silent leaver would be lost for its own request, and
@@ -181,7 +182,7 @@ impl Detector {
         self.of(node).alive_until_ms(cx)
     }
 
-    /// For how long after its last echo a peer is tolerated; 0 if it is not.
+    /// For how long after its last echo a peer's longer pause is tolerated; 0 if none is.
     pub(super) fn tolerated_for_ms(&self, cx: &Cx, node: NodeId) -> u64 {
         self.of(node).tolerated_until_ms(cx).saturating_sub(self.echoed_ms(node).unwrap_or(0))
     }
@@ -196,7 +197,7 @@ impl Detector {
         self.echoed_ms(node).unwrap_or(cx.started_ms) + cx.suspect_ms() / 2
     }
 
-    /// For `status`: the age of a peer's last echo, its longest silence in the last hour, and what it is tolerated.
+    /// For `status`: the age of a peer's last echo, its longest silence in the last hour, and its tolerated pause.
     pub fn report(&self, cx: &Cx, node: NodeId, now_ms: u64) -> (Option<u64>, u64, Tolerance) {
         let watch = self.of(node);
         let tolerated = match watch.pause_until_ms.saturating_sub(cx.now_ms) {

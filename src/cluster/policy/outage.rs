@@ -12,7 +12,7 @@
 //!  2.1 s  half the suspect time: the heuristics run at once
 //!  3.3 s  the peers are lost; if their slots have stopped changing too, they are evicted
 //! 18.3 s  `HOLD_DOWN_MS` is over, and the grace period begins
-//! 22.5 s  they are evicted if the heuristics have passed, after a fencing delay in favour of any stronger partition
+//! 22.5 s  they are evicted if the heuristics have passed, after a fencing delay for any stronger partition
 //! ```
 
 use super::detector::{Detector, RETURN_MS};
@@ -182,7 +182,7 @@ impl Outage {
     /// A partition cuts off all remote nodes at once, but their timeouts expire up to two heartbeats apart. If this
     /// node acted on the first, it would count the rest as its own side, mistake that side for the stronger one, and
     /// evict working nodes. So it waits while any live peer has been silent for half the suspect time. Packet loss can
-    /// look the same, so the wait is capped at one suspect time, or the longer pause that the peer is tolerated.
+    /// look the same, so the wait is capped at one suspect time, or the peer's tolerated pause if that is longer.
     ///
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {

@@ -20,7 +20,8 @@ struct Strength {
     lowest: core::cmp::Reverse<u8>,
 }
 
-/// Is a stronger partition still within the fencing delay that lets it evict this node? `since_ms`: start of the wait.
+/// Is the fencing delay still running, in which a stronger partition may evict this node? `since_ms`: start of the
+/// wait.
 pub(super) fn must_delay_fencing(cx: &Cx, state: &State, outage: &Outage, since_ms: u64, step: &mut Step<'_>) -> bool {
     // While the disk was down, partitions could neither see nor evict each other.
     let until_ms = since_ms.max(outage.grace_until_ms(cx)) + FENCING_DELAY_INTERVALS * cx.disk_interval_ms();

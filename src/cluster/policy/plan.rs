@@ -77,7 +77,7 @@ fn joining(cx: &Cx, state: &State, view: &View, staying: NodeSet) -> NodeSet {
         _ if staying != view.members => true,
         // A flapping node is delayed only while the cluster is otherwise undisturbed.
         true => flapping::kept_out_ms(cx, state, *node) == 0,
-        // Before the activation a node joins only if it has a key on a disk already, which would be evicted otherwise.
+        // Before the activation a node joins only if it has a key on a disk already; it would be evicted otherwise.
         false => has_key(*node),
     };
     let outside = state.peers.hears().without(staying).iter();

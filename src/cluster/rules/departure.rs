@@ -56,7 +56,7 @@ pub fn reason(
 
 /// Does the new coordinator of a view with this base know all nodes that may have writes queued?
 ///
-/// A node with an open gate has missed none: a view is active only when that node has acknowledged it or was fenced.
+/// A node with an open gate has missed none: a view is activated only when that node has acknowledged it or was fenced.
 /// Any other node knows all writers only of a base that was activated.
 pub fn knows_all_writers(state: &State, base: Option<&View>) -> bool {
     state.member.gate_is_open() || base.is_some_and(|base| state.member.has_activated(base))

@@ -42,7 +42,7 @@ pub fn proposer_will_tell(state: &State, id: ViewId) -> bool {
     proposer.is_some_and(|node| state.peers.of(node).incarnation == id.term.incarnation)
 }
 
-/// Has this node waited long enough for the abandonment of the view, so that it counts as committed?
+/// Has this node waited long enough for the view to be abandoned, so that it now counts as committed?
 pub fn is_final(cx: &Cx, state: &State, exclusion: PendingExclusion) -> bool {
     let read_again = exclusion.reads >= 2 || !state.qdisk.is_usable(cx);
     cx.now_ms - exclusion.since_ms >= 2 * cx.disk_interval_ms() && read_again

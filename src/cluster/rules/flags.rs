@@ -8,7 +8,7 @@ use crate::cluster::state::disks::DataDisk;
 use crate::disk::{NodeFlags, Slot};
 use crate::wire::{Heartbeat, Message};
 
-/// The two bits of a node's flags that are a matter of choice. Both make other nodes take over.
+/// The two flags of a node that are a matter of choice. Both make other nodes take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stance {
     /// It has failed to fence lately.

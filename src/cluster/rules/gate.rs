@@ -1,8 +1,8 @@
 //! When a node may use the shared storage (I6).
 //!
 //! The coordinator opens its gate when it activates its view. Any other member reports that it is registered. The
-//! coordinator then makes a leadership check and reads the keys on all disks before it answers. Its earlier knowledge may be
-//! outdated: another coordinator may have evicted the member since the activation.
+//! coordinator then makes a leadership check and reads the keys on all disks before it answers. Its earlier knowledge
+//! may be outdated: another coordinator may have evicted the member since the activation.
 
 use super::{lease, quorum, register};
 use crate::base::{NodeId, NodeSet, Nonce, View, ViewId};
@@ -74,8 +74,8 @@ pub fn keys_are_read(state: &State) -> bool {
         .is_some_and(|op| state.disks.were_read_after(op))
 }
 
-/// May this report be answered, after the leadership check and the reads of its round? A member whose key is missing gets no
-/// answer, and reports again.
+/// May this report be answered, after the leadership check and the reads of its round? A member whose key is missing
+/// gets no answer, and reports again.
 pub fn may_answer(cx: &Cx, state: &State, view: &View, node: NodeId, report: &Report) -> bool {
     assert!(state.member.has_activated(view), "I6: only an active view opens gates");
     let on_all = state.disks.iter().all(|disk| disk.lists(cx.key_in(view, node)));

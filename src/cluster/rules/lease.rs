@@ -19,7 +19,7 @@
 //! that it received.
 //!
 //! - If the victim renewed its lease by the quorum disk, that cycle began before its slot write reached the disk, and
-//!   the cycle of the announcement has read that write. A write that failed is repeated with the same sequence and
+//!   the cycle of the announcement has read that write. A write that failed is repeated with the same slot sequence and
 //!   cannot be told from the first one, so the lease counts from the first use of the sequence.
 //! - If the victim renewed its lease by heartbeats, this node had echoed one of them. The lease counts from when the
 //!   victim had sent that heartbeat, and that was before its last frame arrived here.

@@ -9,7 +9,7 @@ use crate::cluster::votes::{Votes, needs_cold_votes_for_eviction, needs_cold_vot
 
 /// The successor of the proposer's base, with those of `wanted` that may be members. `ballot`: the votes that it is
 /// expected to get. `joint`: it changes to the staged configuration. `None` if this node may not be a member itself, or
-/// on sequence overflow.
+/// if the sequence number overflows.
 pub fn build(
     cx: &Cx,
     state: &State,
@@ -97,7 +97,7 @@ fn victims(cx: &Cx, state: &State, base: Option<&View>, members: NodeSet, may_mi
     victims.without(members)
 }
 
-/// The sequence of the next view: higher than that of the base and of every proposal in this term. `None` on overflow.
+/// The next view's sequence number: above that of the base and of every proposal in this term. `None` on overflow.
 fn sequence(leading: &Leading, incarnations: &Incarnations, holds_qdisk: bool) -> Option<u64> {
     let mut sequence = leading.last_sequence().checked_add(1)?;
     if !holds_qdisk {

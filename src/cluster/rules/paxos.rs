@@ -197,8 +197,8 @@ pub fn is_committed(cx: &Cx, state: &State, proposal: &Proposal, tally: &Tally) 
     !lacks_qdisk && !forgets_a_member && state.configs.is_quorum_for(cx, view.config, votes, proposal.base.is_none())
 }
 
-/// Does a leadership check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a quorum
-/// with this node. Otherwise the others may have won a term without either of the two.
+/// Does a leadership check of this view have to ask other nodes? The quorum disk alone is enough only if it makes a
+/// quorum with this node. Otherwise the others may have won a term without either of the two.
 pub fn check_needs_nodes(cx: &Cx, view: &View) -> bool {
     let alone = Votes { warm: NodeSet::of(cx.me()), cold: NodeSet::EMPTY, qdisk: true };
     !view.holds_qdisk || !is_quorum(&cx.settings, alone, false)
@@ -238,7 +238,7 @@ pub fn unanswered(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
 }
 
 /// The abandonment of the last proposal, for peers that have its configuration staged. If such a peer has missed the
-/// abandonment, it stages no later configuration.
+/// message, it stages no later configuration.
 fn missed_abandonment(cx: &Cx, state: &State) -> Option<(NodeSet, Message)> {
     state.proposer.leading()?;
     let held = state.acceptor.accepted().filter(|_| state.acceptor.phase() == Phase::Abandoned)?;

@@ -1,12 +1,12 @@
 //! When the victims of a committed view are fenced (I3, I4).
 //!
-//! After a leadership check the coordinator removes each key that the view evicts, and reads keys and reservation as
-//! proof, on every data disk (`of_keys`). Then it waits for what a missing key does not stop (`late_writers`).
+//! After a leadership check the coordinator removes the key of each evicted incarnation, and reads keys and reservation
+//! as proof, on every data disk (`of_keys`). Then it waits for what a missing key does not stop (`late_writers`).
 //!
 //! A key does not name a machine. With sg_persist, somebody can register a node's path under a key of another cluster.
 //! The node's own key is gone then, as if the node were fenced, but it can still write. So a foreign key blocks every
-//! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to no
-//! node, or unless all nodes are members.
+//! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to
+//! no node, or unless all nodes are members.
 
 use super::{aborts, lease, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
@@ -123,7 +123,7 @@ fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     }
 }
 
-/// Does the view evict this key, and does no member lose its access with it?
+/// Does the view evict this key's incarnation, and does no member lose its access with the key?
 fn may_preempt(cx: &Cx, state: &State, view: &View, key: PrKey) -> bool {
     let spared = register::members_beside_earlier_key(cx, state, view);
     let is_evicted = |(node, incarnation)| view.evicts_key(node, incarnation) && !spared.contains(node);

@@ -55,7 +55,7 @@ fn qdisk_counts_through(cx: &Cx, state: &State, view: &View) -> bool {
     }
 }
 
-/// Is this node a member of a committed view that has quorum now? Active or not.
+/// Is this node a member of a committed view that has quorum now? The view need not be active.
 pub fn is_quorate(cx: &Cx, state: &State) -> bool {
     present_votes(cx, state).0 >= cx.quorum() && !state.member.is_excluded()
 }

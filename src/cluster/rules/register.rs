@@ -35,8 +35,8 @@ pub fn unacknowledged(cx: &Cx, state: &State, view: &View) -> NodeSet {
     view.members.iter().filter(|node| acked(*node) < view.id).collect()
 }
 
-/// May this node send a REGISTER to this disk now? Members of a committed view may, even before the activation, because a
-/// coordinator has to be registered to fence. `early`: it is this node's turn to register without a view.
+/// May this node send a REGISTER to this disk now? Members of a committed view may, even before the activation, because
+/// a coordinator has to be registered to fence. `early`: it is this node's turn to register without a view.
 pub fn may_register(cx: &Cx, state: &State, index: usize, early: bool) -> bool {
     let Some(view) = state.member.joined(cx) else {
         return index == SHARED_DISK && early && may_register_early(cx, state);

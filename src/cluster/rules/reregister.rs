@@ -33,8 +33,8 @@ fn had_registered(cx: &Cx, state: &State, view: &View, node: NodeId, disk: &Data
     state.peers.of(node).registered_op.is_some_and(|op| disk.was_read_after(op)) && !disk.lists(cx.key_in(view, node))
 }
 
-/// `View::reregister` and `View::cleared_disks` for `next`, the successor of `base`. The order names the members that have
-/// lost their keys since the base, and the nodes of the base's order that have not reported yet.
+/// `View::reregister` and `View::cleared_disks` for `next`, the successor of `base`. The order names the members that
+/// have lost their keys since the base, and the nodes of the base's order that have not reported yet.
 pub fn order(cx: &Cx, state: &State, base: &View, next: &View) -> (NodeSet, u8) {
     let added = members_without_keys(cx, state, base).without(next.forgotten);
     let is_unfinished = |node: &NodeId| {

@@ -1,8 +1,8 @@
 //! The key of a fenced node that is on a data disk again.
 //!
 //! A target may restart with an older copy of its reservations, or a tool may register the key. The fence is undone
-//! then, so every member that sees the key removes it and raises an alarm. That needs neither a view nor a leadership check:
-//! an active view has evicted the key, so no later view can have its owner as a member.
+//! then, so every member that sees the key removes it and raises an alarm. That needs neither a view nor a leadership
+//! check: an active view has evicted the key's owner, so no later view can have it as a member.
 
 use super::register;
 use crate::base::{Incarnation, NodeId, PrKey};

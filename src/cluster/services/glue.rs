@@ -103,7 +103,7 @@ pub fn lease_ms(cx: &Cx, state: &State) -> u64 {
     if quorum::is_quorate(cx, state) || feeds {
         return cx.now_ms + cx.suspect_ms();
     }
-    // One disk is enough: no view without this node is active while any disk has its key.
+    // One disk is enough: no view without this node is activated while any disk has its key.
     let read_ms = state.disks.iter().filter_map(DataDisk::own_key_ms).max();
     read_ms.map_or(0, |read_ms| read_ms + LEASE_INTERVALS * cx.disk_interval_ms())
 }

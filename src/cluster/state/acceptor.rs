@@ -7,7 +7,7 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{NodeId, Phase, Proposal, Term, View, ViewId};
 use crate::disk::Slot;
 
-/// Size of the abandonment history. Overflow is harmless: a later view may be based on one that never took effect.
+/// Abandoned proposals to remember. Overflow is harmless: a later view may be based on one that never took effect.
 const ABANDONED_MAX: usize = 8;
 
 /// The promise and the accepted proposal of this node. Its next incarnation reads both from the slot.

@@ -15,7 +15,7 @@ pub struct Member {
     committed: Option<View>,
     /// The phase of `committed`: `Committed` or `Active`.
     phase: Phase,
-    /// The last view that this node knows to be activated, and the last operation that was issued before it knew.
+    /// The last view that this node knows was activated, and the last operation that was issued before it knew.
     last_activation: Option<(View, Op)>,
     /// The last view that had this incarnation as a member. It acts on no older one.
     acked_view: Option<ViewId>,
@@ -106,12 +106,12 @@ impl Member {
         self.phase == Phase::Active
     }
 
-    /// Is this the committed view, and is it activated? Then its victims are fenced.
+    /// Is this the committed view, and is it active? Then its victims are fenced.
     pub fn has_activated(&self, view: &View) -> bool {
         self.is_active() && self.committed_id() == view.id
     }
 
-    /// The last view that this node knows to be activated, and the last operation that was issued before it knew.
+    /// The last view that this node knows was activated, and the last operation that was issued before it knew.
     pub fn last_activation(&self) -> Option<&(View, Op)> {
         self.last_activation.as_ref()
     }
@@ -144,7 +144,7 @@ impl Member {
         }
     }
 
-    /// Follows a newer committed view. It is not active until `active` says so.
+    /// Follows a newer committed view. It is not active until this node learns of its activation.
     pub fn follow(&mut self, view: &View) {
         assert!(self.committed().is_none_or(|known| known.id < view.id), "a node follows no older view");
         (self.committed, self.phase, self.exclusion) = (Some(*view), Phase::Committed, None);

@@ -81,7 +81,7 @@ pub struct Leading {
     /// As in `Preparing`.
     incarnations: Incarnations,
     base: Option<View>,
-    /// Highest sequence proposed in this term. The sequence of an abandoned proposal is not used again.
+    /// Highest sequence number proposed in this term. That of an abandoned proposal is not used again.
     sequence: u64,
     /// Number of the last round of `Message::Accept`.
     round: u32,
@@ -102,7 +102,7 @@ impl Leading {
         self.base.as_ref()
     }
 
-    /// The highest sequence of the base and of all proposals in this term.
+    /// The highest sequence number of the base and of all proposals in this term.
     pub fn last_sequence(&self) -> u64 {
         self.base().map_or(0, |base| base.id.sequence).max(self.sequence)
     }
@@ -353,7 +353,7 @@ impl Proposer {
         leading.failures
     }
 
-    // ---- leadership checks -----------------------------------------------------------------------------------------------
+    // ---- leadership checks ------------------------------------------------------------------------------------------
 
     /// Begins a check. `version`: see `Check::Pending`. Returns the number of its round if it `asks_nodes`.
     pub fn begin_check(&mut self, which: CheckFor, me: NodeId, version: Option<u64>, asks_nodes: bool) -> Option<u32> {
@@ -385,7 +385,7 @@ impl Proposer {
         }
     }
 
-    // ---- from the commit to the activation -----------------------------------------------------------------------------
+    // ---- from the commit to the activation --------------------------------------------------------------------------
 
     /// Begins the proof, unless it has begun. Keys that were read up to the operation `op` do not count.
     pub fn begin_proof(&mut self, op: Op) -> &Activation {

@@ -174,7 +174,7 @@ pub enum Waiting {
     JoinAnswer,
 }
 
-/// The pause that a peer is tolerated at present, with the reason.
+/// A peer's tolerated pause at present, with the reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Tolerance {
     /// `max_pause_ms`.
@@ -214,7 +214,7 @@ pub struct NodeStatus {
     pub heard_ms_ago: Option<u64>,
     /// Its longest silence in the last hour; 0 for this node.
     pub longest_silence_ms: u64,
-    /// The pause that it is tolerated.
+    /// Its tolerated pause.
     pub tolerated: Tolerance,
     /// Age of the last change of its slot on the quorum disk. For this node: age of the last good cycle. `None` if
     /// there was none.

@@ -59,8 +59,8 @@ impl Members {
         rmdir(files, &self.folder())
     }
 
-    /// Makes the entries match the roster. An entry for another incarnation or stay is replaced, because the kernel treats a member with a
-    /// new entry as having left and rejoined (fs/dlm/member.c dlm_recover_members).
+    /// Makes the entries match the roster. An entry for another incarnation or join generation is replaced, because the kernel treats a
+    /// member with a new entry as having left and rejoined (fs/dlm/member.c dlm_recover_members).
     pub fn set(&mut self, files: &mut impl Files, roster: &Roster) -> Result<(), FileError> {
         mkdir(files, &self.folder())?;
         let nodes = self.nodes();

@@ -194,7 +194,7 @@ fn setup() -> Setup<'static> {
     Setup { cluster: "vault", node: node(1), addresses }
 }
 
-/// A lockspace's members, with the incarnation and stay of each.
+/// A lockspace's members, with the incarnation and join generation of each.
 fn roster(members: &[(u8, u32, u16)]) -> Roster {
     let mut roster =
         Roster { members: NodeSet::EMPTY, incarnations: Incarnations::NONE, generations: JoinGenerations::NONE };

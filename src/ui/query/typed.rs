@@ -24,7 +24,7 @@ pub enum Query {
     Show(Noun, Form),
     /// All counters and gauges, for Prometheus.
     Metrics,
-    /// The configuration active, without its secrets.
+    /// The active configuration, without its secrets.
     Config,
     /// The versions of the configuration: active, staged, refused.
     ConfigStatus(Form),

@@ -117,7 +117,7 @@ pub(super) fn nearest_miss(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::
 /// Nodes that get a line of their own for a pause.
 const NAMED_MAX: usize = 4;
 
-/// Writes the members that are paused and are still tolerated.
+/// Writes the members that are in a pause that is still tolerated.
 pub(super) fn silent(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let silent = snapshot.status.nodes.iter().filter_map(|node| Some((node.id, snapshot.paused_ms(node)?)));
     silent.take(NAMED_MAX).try_for_each(|(node, ms)| {
@@ -126,7 +126,7 @@ pub(super) fn silent(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result
     })
 }
 
-/// Writes the nodes that are tolerated more than the configured pause.
+/// Writes the nodes whose tolerated pause is longer than the configured one.
 pub(super) fn tolerated(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let all = || snapshot.status.nodes.iter().map(|node| (snapshot.name(node.id), node.tolerated));
     let mut reasons = all().filter_map(|(name, tolerated)| match tolerated {

@@ -4,8 +4,8 @@
 //! target that aborts properly. In every other case a timer decides. It starts with the reads that show the key gone,
 //! and not with a reply: a reply can be lost, or can have gone to another coordinator.
 //!
-//! Every node notes who may have writes queued, as it follows the views, until it learns of an activation. So a successor
-//! owes the same wait as the coordinator that it replaces.
+//! Every node notes who may have writes queued, as it follows the views, until it learns of an activation. So a
+//! successor owes the same wait as the coordinator that it replaces.
 
 use super::{DataDisk, Disks};
 use crate::base::limits::DATA_DISKS_MAX;

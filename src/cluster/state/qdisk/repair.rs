@@ -105,7 +105,8 @@ impl Qdisk {
     /// Begins to repair the next damaged record, if one is due.
     pub(super) fn repair(&mut self, cx: &Cx, step: &mut Step<'_>) {
         let Some(cycle) = self.good_cycle else { return };
-        // The header is written right after a read. Later the path may lead to another disk, which would become a duplicate.
+        // The header is written right after a read. Later the path may lead to another disk, which would become a
+        // duplicate.
         let header_due = |since_ms: u64| cycle.at_ms == cx.now_ms && cx.now_ms >= since_ms + HEADER_AFTER_MS;
         let damaged = self.damage.slots.first().filter(|_| self.damage.announced);
         let what = if let Some(node) = damaged {
