@@ -322,7 +322,7 @@ impl Checker {
     /// The coordinator announces the activation of its view. Every guarantee of an activation is checked here.
     pub fn activated_by(&mut self, now: Micros, coordinator: IncarnationId, view: &View) {
         self.committed(now, view);
-        if self.views[&view.id].active.is_some() {
+        if self.views[&view.id].active.is_some() && self.views[&view.id].view == *view {
             return;
         }
         let known = &self.views[&view.id];
