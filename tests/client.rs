@@ -109,7 +109,7 @@ Nothing was done.
     let (code, out, _) = quorate_in(&folder, &["config", "apply", "key.toml", "--socket", &name]);
     server.join().unwrap();
     assert_eq!(code, Some(1));
-    assert!(out.contains("\ncluster.key: (set) -> a different one\n"), "{out}");
+    assert!(out.contains("\ncluster.key: (set) -> a new one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
     // The key id reveals a different quorum disk key.
     let signing_key = &old[old.find("signing_key = \"").unwrap() + 15..][..64];
@@ -128,15 +128,15 @@ Nothing was done.
         let (name, server) = serve_all("apply-signed", answers.to_vec());
         let (_, out, _) = quorate_in(&folder, &["config", "apply", "signed.toml", "--socket", &name]);
         server.join().unwrap();
-        assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a different one\n"), signing_differs, "{out}");
-        assert_eq!(out.contains("\ncluster.key: (set) -> a different one\n"), key_differs, "{out}");
+        assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a new one\n"), signing_differs, "{out}");
+        assert_eq!(out.contains("\ncluster.key: (set) -> a new one\n"), key_differs, "{out}");
     }
     // Dropping the previous key is announced before the question.
     let both = text::cluster(&other).unwrap();
     let mut shown = String::from("quorate 1 0\n");
     show::toml(&both, &mut shown).unwrap();
-    let in_use = format!("quorate 1 0\nConfiguration {} is active here.\n", Settings::from_cluster(&both).stamp());
-    let answers = [shown.leak().as_bytes(), in_use.leak().as_bytes(), qdisk];
+    let active = format!("quorate 1 0\nConfiguration {} is active here.\n", Settings::from_cluster(&both).stamp());
+    let answers = [shown.leak().as_bytes(), active.leak().as_bytes(), qdisk];
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
         let (name, server) = serve_all("apply-drop", answers.to_vec());

@@ -207,11 +207,7 @@ fn a_changed_password_is_listed_without_its_hash() {
     assert_eq!(differences(&one, &none), [added.replace("added", "removed")]);
     assert_eq!(
         differences(&one, &other),
-        [
-            "console.password: (set) -> a different one",
-            "console.idle_s: 600 -> 60",
-            "console.read_group: left out -> 7"
-        ]
+        ["console.password: (set) -> a new one", "console.idle_s: 600 -> 60", "console.read_group: left out -> 7"]
     );
     assert!(differences(&one, &one).is_empty());
 }

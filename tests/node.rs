@@ -192,7 +192,7 @@ impl World {
             ["ack", by, id] => self.step(node(by), Event::ConfirmOff(node(id))),
             ["leave", id] => self.step(node(id), Event::Leave),
             // The node's GFS2 withdraws after an error and leaves its journal to the other nodes.
-            ["abandon", id] => {
+            ["withdraw", id] => {
                 let name = LockspaceName::new("storage").unwrap();
                 self.step(node(id), Event::LockspaceOffline { name, failed: true });
             }

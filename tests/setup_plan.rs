@@ -65,9 +65,12 @@ impl World {
             ("running", _) => {
                 self.change("installed");
                 let digest = Settings::from_cluster(&self.decide("").0.cluster.unwrap()).stamp().digest;
-                self.change(&format!(
-                    r#"* +agent {{"cluster":"my-cluster","in_use":{{"version":1,"digest":{digest}}}}}"#
-                ));
+                // The answer has the form that the agent's renderer gives it.
+                let answer = std::fs::read_to_string("tests/golden/config-status.json").unwrap();
+                let mut answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
+                *answer.pointer_mut("/active/digest").unwrap() = digest.into();
+                let answer = serde_json::json!({ "cluster": answer["cluster"], "active": answer["active"] });
+                self.change(&format!("* +agent {answer}"));
                 self.change_all("* +member; * +gate-was-open; * +busy sdb /storage; * +mounted /storage gfs2");
                 self.change("* +journals /storage 3");
             }

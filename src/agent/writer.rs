@@ -89,7 +89,7 @@ fn refuse_content(path: &Path) -> io::Result<()> {
 pub fn run(options: &WriterCommand) -> io::Result<()> {
     // The workload must end with its agent. In emulation the agent's process represents the machine.
     if !process::is_child_of(options.agent) {
-        return Err(io::Error::other("the agent that started this workload has ended"));
+        return Err(io::Error::other("the agent that started this writer has ended"));
     }
     let _ = process::oom_score(0);
     let node = options.node;

@@ -99,7 +99,7 @@ pub struct ConfigCommand {
     /// apply: do not ask
     #[argh(switch)]
     pub yes: bool,
-    /// apply: seconds to wait until it is active (default 60), and then for its services (default 300)
+    /// apply: seconds to wait until the configuration is active (default 60), and then for its services (default 300)
     #[argh(option)]
     pub timeout: Option<u64>,
 }

@@ -51,7 +51,7 @@ pub struct MountCommand {
     pub socket: Option<String>,
 }
 
-/// Unmount a file system. Waits as long as the cluster takes to activate it, and lists the processes that use it.
+/// Unmount a file system. Waits as long as the cluster takes to allow it, and lists the processes that use it.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "umount")]
 pub struct UmountCommand {

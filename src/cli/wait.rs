@@ -11,7 +11,7 @@ use crate::ui::socket;
 /// Polling interval.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// Wait until this node's cluster is quorate, or its view active. Exit code 7: timed out.
+/// Wait until this node's cluster is quorate, or its view is active. Exit code 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "wait")]
 pub struct WaitCommand {

@@ -38,7 +38,7 @@ pub fn member_with_watchdog() -> (Cx, State) {
     let cx = Cx { incarnation: INCARNATION, ..Cx::new(settings, boot, 10_000) };
     let (mut state, view) = (State::new(&cx), view(4, &[1, 2, 3]));
     state.member.follow(&view);
-    state.member.wait_active(&view, 0);
+    state.member.record_activation(&view, 0);
     state.member.acknowledge_view();
     state.qdisk.pretend(DISK, None);
     cx.others().iter().for_each(|node| _ = state.peers.open(node, INCARNATION, Nonce(2), 0));

@@ -276,7 +276,7 @@ pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
 fn timing(timing: &Timing) -> Result<(), CheckError> {
     let tolerated_ms = timing.tolerated_pause_ms();
     if timing.max_learned_pause_ms.is_some_and(|ms| u64::from(ms) <= tolerated_ms) {
-        return refuse!("timing.max_learned_pause_ms"; "{tolerated_ms} ms are always tolerated"; "write more, or lower max_pause_ms");
+        return refuse!("timing.max_learned_pause_ms"; "a pause of {tolerated_ms} ms is always tolerated"; "write more, or lower max_pause_ms");
     }
     let Err(TimingFault { key, is, limit, limit_ms, effect }) = timing.check() else { return Ok(()) };
     let write = if is == "above" { "less" } else { "more" };

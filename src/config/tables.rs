@@ -189,7 +189,7 @@ table! {
     pub struct Timing = TIMING, "timing" {
         /// A node that is paused or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
         max_pause_ms: u32 = defaults::MAX_PAUSE_MS => "3000", 150..=45000;
-        /// A node that was seen to be paused is tolerated longer, up to this time.
+        /// A node that has been paused before may be paused for longer, up to this time.
         max_learned_pause_ms: Option<u32> = None => "none", 150..=120000;
         /// Time between two heartbeats. At most `max_pause_ms / 4`.
         heartbeat_ms: u32 = defaults::heartbeat_ms(max_pause_ms) => "`max_pause_ms / 15`, within 20 to 500", 20..=5000;

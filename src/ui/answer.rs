@@ -197,7 +197,7 @@ fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Resul
         return head(Exit::Ok, out);
     };
     head(Exit::No, out)?;
-    writeln!(out, "{} has not answered, so it may not tolerate the pause", WithNames(snapshot, silent.id))
+    writeln!(out, "{} has not answered, so it might not tolerate the pause", WithNames(snapshot, silent.id))
 }
 
 fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {

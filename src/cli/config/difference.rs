@@ -54,7 +54,7 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
         ("console.password", password(before).zip(password(after)).is_some_and(|(old, new)| old != new)),
     ];
     for (place, _) in secrets.iter().filter(|(_, differs)| *differs) {
-        found.push(format!("{place}: {} -> a different one", show::KEY_SET));
+        found.push(format!("{place}: {} -> a new one", show::KEY_SET));
     }
     for (table, keys) in &old {
         let Some((_, others)) = new.iter().find(|(other, _)| other == table) else {

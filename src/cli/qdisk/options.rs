@@ -73,7 +73,7 @@ pub struct ListCommand {
     pub timeout: Option<u64>,
 }
 
-/// Show a quorum disk with every node's slot: when it was last written, ballot, phase, score, flags.
+/// Show a quorum disk with every node's slot: when it was last written, promised term, accepted view, phase, score, flags.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,

@@ -91,8 +91,8 @@ impl Survey {
             json.split_once(key)?.1.split(['"', ',', '}']).next()
         }
         let status = self.one("agent");
-        let in_use = status.split_once("\"in_use\":")?.1;
-        let number = |key| value(in_use, key)?.parse().ok();
+        let active = status.split_once("\"active\":")?.1;
+        let number = |key| value(active, key)?.parse().ok();
         Some((value(status, "\"cluster\":\"")?, number("\"version\":")?, number("\"digest\":")?))
     }
 

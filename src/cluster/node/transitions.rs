@@ -203,9 +203,9 @@ impl Node {
     }
 
     fn record_activation(&mut self, view: &View, step: &mut Step<'_>) {
-        self.state.member.wait_active(view, step.counters.op);
-        self.state.departures.wait_active(self.cx.now_ms);
-        self.state.disks.wait_active(&self.cx, step.counters.op);
+        self.state.member.record_activation(view, step.counters.op);
+        self.state.departures.record_activation(self.cx.now_ms);
+        self.state.disks.record_activation(&self.cx, step.counters.op);
         step.trace(Trace::Activated(view.id, view.members));
     }
 

@@ -21,7 +21,7 @@ pub fn build(
     let leading = state.proposer.leading().expect("only a node that has won a term proposes");
     let base = leading.base();
     let config = if joint { state.configs.staged_stamp() } else { cx.config };
-    // `ballot` says which nodes are warm, and so which have to be named in `forgotten`. It knows only those that have
+    // `votes` says which nodes are warm, and so which have to be named in `forgotten`. It knows only those that have
     // promised or are alive.
     let known = wanted.intersection(votes.nodes().union(state.peers.hears()));
     let members: NodeSet = known.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();

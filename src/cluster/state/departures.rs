@@ -36,7 +36,7 @@ impl Departures {
     }
 
     /// The committed view is active, so all members that were evicted until now are fenced.
-    pub fn wait_active(&mut self, now_ms: u64) {
+    pub fn record_activation(&mut self, now_ms: u64) {
         self.all.iter_mut().for_each(|departure| _ = departure.activated_ms.get_or_insert(now_ms));
     }
 

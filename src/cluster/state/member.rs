@@ -151,7 +151,7 @@ impl Member {
     }
 
     /// The committed view is active. `op`: the last operation that was issued.
-    pub fn wait_active(&mut self, view: &View, op: Op) {
+    pub fn record_activation(&mut self, view: &View, op: Op) {
         assert!(self.committed().is_some_and(|known| known.id == view.id), "only the committed view is active");
         (self.phase, self.last_activation) = (Phase::Active, Some((*view, op)));
     }

@@ -148,7 +148,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     let waits = u8::from(status.waiting_for != Waiting::Nothing);
     writeln!(out, "quorate_waiting{{reason=\"{}\"}} {waits}", waiting_kind(&status.waiting_for))?;
     let help = "A node that is silent for longer is evicted.";
-    one(out, "suspect_seconds", help, Some(Value::Ms(facts.cluster.timing.silence_ms())))?;
+    one(out, "silence_limit_seconds", help, Some(Value::Ms(facts.cluster.timing.silence_ms())))?;
     for (name, help, value) in NODES {
         head(out, name, help)?;
         for node in &status.nodes {

@@ -135,14 +135,14 @@ pub(super) fn tolerated(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Res
         Tolerance::Announced(ms) => Some((name, Age(ms), " from now, as it has announced")),
     });
     for (name, time, why) in reasons.by_ref().take(NAMED_MAX) {
-        writeln!(out, "Tolerated: {name} may be paused for {time}{why}")?;
+        writeln!(out, "Tolerated pause: {name} may be paused for {time}{why}")?;
     }
     if let more @ 1.. = reasons.count() {
-        writeln!(out, "Tolerated: {more} more; see `nodes --json`")?;
+        writeln!(out, "Tolerated pause: {more} more; see `nodes --json`")?;
     }
     match all().map(|(_, tolerated)| tolerated).find(|tolerated| matches!(tolerated, Tolerance::Learning(_))) {
         Some(Tolerance::Learning(ms)) => {
-            writeln!(out, "Tolerated: at least {}, until this agent has run for an hour", Age(ms))
+            writeln!(out, "Tolerated pause: at least {}, until this agent has run for an hour", Age(ms))
         }
         _ => Ok(()),
     }
@@ -154,7 +154,7 @@ fn online(yes: bool) -> &'static str {
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     let status = snapshot.status;
-    json.number("suspect_ms", silence_ms(snapshot))?;
+    json.number("silence_limit_ms", silence_ms(snapshot))?;
     json.list("nodes", |list| {
         for node in &status.nodes {
             list.object("", |row| {

@@ -112,7 +112,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     super::mounts::json(snapshot, json)?;
     json.maybe_number("renewed_ms_ago", status.renewed_ms_ago)?;
     json.number("longest_silence_ms", status.nodes.iter().map(|node| node.longest_silence_ms).max().unwrap_or(0))?;
-    json.number("suspect_ms", facts.cluster.timing.silence_ms())?;
+    json.number("silence_limit_ms", facts.cluster.timing.silence_ms())?;
     json.object("waiting_for", |json| {
         json.text("kind", waiting_kind(&status.waiting_for))?;
         json.text("text", WithNames(snapshot, status.waiting_for))

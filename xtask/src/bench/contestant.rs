@@ -53,8 +53,8 @@ impl fmt::Display for Timing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Timing::Default => f.write_str("default timing"),
-            Timing::Plain(ms) => write!(f, "forgiving {ms} ms, knet untuned"),
-            Timing::Tuned(ms) => write!(f, "forgiving {ms} ms, corosync tuned"),
+            Timing::Plain(ms) => write!(f, "tolerating {ms} ms, knet untuned"),
+            Timing::Tuned(ms) => write!(f, "tolerating {ms} ms, corosync tuned"),
         }
     }
 }

@@ -71,7 +71,7 @@ impl Report {
     }
 
     /// Reports the surviving side.
-    pub fn wait_active(&self, outcome: &Outcome) -> Result<()> {
+    pub fn record_activation(&self, outcome: &Outcome) -> Result<()> {
         let before = self.open.as_ref().map_or(0, |drawn| drawn.coordinator);
         let coordinator = format!("{before} -> {}", outcome.coordinator()?);
         let (winners, ms) = (spaced(&outcome.winners), outcome.took.as_millis());

@@ -24,7 +24,7 @@ pub fn play(cluster: &mut Cluster, kind: Kind, early: bool, dice: &mut Dice, rep
     report.drawn(Drawn { kind, parts: parts.clone(), early, coordinator: before });
     let split = Split::begin(cluster, &parts)?;
     let outcome = split.outcome(cluster)?;
-    report.wait_active(&outcome)?;
+    report.record_activation(&outcome)?;
     outcome.losers_reset(cluster)?;
     let reset = split.elapsed();
     outcome.last_writes(cluster)?;

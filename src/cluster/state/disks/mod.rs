@@ -162,7 +162,7 @@ impl Disks {
     }
 
     /// The committed view is active, so no write of a node outside it is left. `op`: the last operation.
-    pub fn wait_active(&mut self, cx: &Cx, op: Op) {
+    pub fn record_activation(&mut self, cx: &Cx, op: Op) {
         self.drain = Drain::DONE;
         self.all.iter_mut().for_each(DataDisk::forget_aborts);
         // The keys of this node's earlier incarnations have been removed. The next read shows that it may register.

@@ -24,11 +24,11 @@ const track = (reached, otherwise) => h("ol.track.phases", Object.keys(PHASES).m
     return h(reached[phase] ? "li.reached" : "li", h("strong", capital(phase)), " ", value, hint(words));
 }));
 
-function silence(nodes, { suspect_ms }) {
+function silence(nodes, { silence_limit_ms }) {
     const longest = Math.max(...nodes.map(node => node.heard_ms_ago));
     return [
         h("p", state("warn", `No heartbeat from ${nodes.map(node => node.name).join(", ")}.`)),
-        track({ silence: [duration(longest), `The usual limit is ${duration(suspect_ms)}`] }, "Not yet"),
+        track({ silence: [duration(longest), `The usual limit is ${duration(silence_limit_ms)}`] }, "Not yet"),
     ];
 }
 
