@@ -68,6 +68,26 @@ pub fn own_slot_is_void(cx: &Cx, state: &State) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::Term;
+    use crate::cluster::fixture::id;
+
+    #[test]
+    fn the_base_of_an_abandoned_proposal_may_have_evicted_this_node() {
+        let cx = Cx::of_test(3);
+        let term = Term { counter: 1, node: Some(id(2)), ..Term::ZERO };
+        let mut base = View { id: ViewId { term, sequence: 1 }, ..View::of_test() };
+        base.incarnations.raise(cx.me(), cx.incarnation);
+        let view = View { id: ViewId { term, sequence: 2 }, ..base };
+        for (base, phase, expected) in [
+            (Some(base), Phase::Accepted, Some(view.id)),
+            (Some(base), Phase::Abandoned, Some(base.id)),
+            (None, Phase::Abandoned, None),
+        ] {
+            let (mut state, accepted) = (State::new(&cx), Some(Proposal { view, base }));
+            state.qdisk.pretend_slot(&Slot { accepted, phase, ..Slot::blank(cx.settings.cluster, id(2)) });
+            assert_eq!(on_qdisk(&cx, &state), expected, "{phase:?}");
+        }
+    }
 
     #[test]
     fn reads_from_before_a_pause_do_not_reset_a_node() {

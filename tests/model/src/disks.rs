@@ -328,7 +328,10 @@ impl Steps<'_> {
             return;
         }
         for peer in (0..self.model.nodes).filter(|peer| *peer != node) {
-            let slot = self.s.slots[peer];
+            let mut slot = self.s.slots[peer];
+            if self.model.has(Rule::Abandoned) && slot.accepted != 0 && slot.phase == phase::ABANDONED {
+                (slot.accepted, slot.phase) = (self.lore.get(slot.accepted).base, phase::ACCEPTED);
+            }
             if slot.accepted == 0 || slot.phase > phase::ACCEPTED {
                 continue;
             }
@@ -347,7 +350,7 @@ impl Steps<'_> {
                     && theirs.accepted != slot.accepted
                     && base != slot.accepted;
                 let heard = self.reaches(node, proposer) && !self.model.faults.evictions;
-                if slot.phase == phase::ABANDONED || says_so || moved_on || heard {
+                if says_so || moved_on || heard {
                     continue;
                 }
             }

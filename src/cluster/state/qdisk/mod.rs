@@ -350,6 +350,11 @@ impl Qdisk {
         (self.in_flight, self.own.sequence_ms) = (Some((1, InFlight::Read(Some(1)), sequence_ms)), sequence_ms);
     }
 
+    /// Pretends that this slot was read.
+    pub fn pretend_slot(&mut self, slot: &Slot) {
+        self.slots.record(slot.node, slot, 0);
+    }
+
     /// Pretends that the slot of this node has changed at that time.
     pub fn pretend_change(&mut self, cx: &Cx, node: NodeId, at_ms: u64) {
         let blank = Slot::blank(cx.settings.cluster, node);

@@ -275,18 +275,17 @@ impl Checker {
     /// this one.
     fn check_fresh(&self, known: &Known) -> Result<(), String> {
         let since = known.fenced.max(known.committed.unwrap_or(0));
-        if known.view.holds_qdisk {
-            return match self.looked.get(&known.view.id.term) {
-                Some(began) if *began >= since => Ok(()),
-                last => Err(format!(
-                    "the last read of the qdisk began at {last:?} us, but the last fence was at {since} us"
-                )),
-            };
+        let looked = self.looked.get(&known.view.id.term);
+        if known.view.holds_qdisk && looked.is_none_or(|began| *began < since) {
+            return Err(format!(
+                "the last read of the qdisk began at {looked:?} us, but the last fence was at {since} us"
+            ));
         }
         let said = known.accepted.iter().filter(|(_, at)| **at >= since).map(|(node, _)| *node);
         let coordinator = known.view.coordinator().filter(|node| known.accepted.get(node).is_none_or(|at| *at < since));
         let settings = self.settings_of(known.view.config);
-        let (votes, quorum) = (votes_of(settings, said.chain(coordinator)), quorum(settings));
+        let qdisk = settings.qdisk.filter(|_| known.view.holds_qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
+        let (votes, quorum) = (votes_of(settings, said.chain(coordinator)) + qdisk, quorum(settings));
         if votes < quorum {
             Err(format!("only {votes} of {quorum} votes confirmed the view since {since} us"))
         } else {
@@ -354,7 +353,12 @@ impl Checker {
     pub fn qdisk_read(&mut self, now: Micros, began: Micros, who: IncarnationId, slots: &[SlotRead]) {
         for slot in slots.iter().filter_map(SlotRead::valid) {
             match (&slot.accepted, slot.phase) {
-                (Some(proposal), Phase::Abandoned) => self.told_abandoned(who, proposal.view.id),
+                (Some(proposal), Phase::Abandoned) => {
+                    self.told_abandoned(who, proposal.view.id);
+                    if let Some(base) = proposal.base.filter(|base| base.evicts(who.0, who.1)) {
+                        self.shown.entry((who, base.id)).or_insert(now);
+                    }
+                }
                 (Some(proposal), Phase::Accepted) if proposal.view.evicts(who.0, who.1) => {
                     self.shown.entry((who, proposal.view.id)).or_insert(now);
                 }
