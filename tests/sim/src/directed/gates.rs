@@ -9,8 +9,12 @@ use super::*;
 
 /// Nodes 1 and 2 are members, and node 3 is about to boot: the world, the coordinator, the other member, and node 3.
 fn before_a_join() -> (World, NodeId, NodeId, NodeId) {
+    before_a_join_with(1)
+}
+
+fn before_a_join_with(seed: u64) -> (World, NodeId, NodeId, NodeId) {
     let trace = std::env::var_os("SIM_TRACE").is_some();
-    let mut world = World::new(Options { trace, timing: TIMING, ..Options::calm(3, true) });
+    let mut world = World::new(Options { seed, trace, timing: TIMING, ..Options::calm(3, true) });
     world.keep_off(node(3));
     reach(&mut world, "two are members", |world| world.all_in(set(&[1, 2])));
     let leader = led_by(&world, node(1)).unwrap().coordinator().unwrap();
@@ -58,19 +62,22 @@ pub(super) fn a1_answer_needs_a_new_check_and_new_keys() {
 
 /// The joiner's key is removed after its report. The view that evicts it has to wait, since another member is silent.
 pub(super) fn a1_joiner_without_a_key_gets_no_answer() {
-    let (mut world, leader, other, joiner) = before_a_join();
-    pause_at(&mut world, joiner, reports);
-    world.hold(leader, reads_keys);
-    world.hold(joiner, |_| true);
-    world.remove_key(joiner, 0);
-    world.resume(joiner);
-    world.pause(other, true);
-    world.run_to(world.now() + 2500 * MS);
-    world.release_held(leader);
-    check_gate_stays_shut(&mut world, joiner);
-    world.resume(other);
-    world.release_held(joiner);
-    check_recovery(world);
+    // The seed decides which of the coordinator's reads is the first to miss the key.
+    for seed in 1..=5 {
+        let (mut world, leader, other, joiner) = before_a_join_with(seed);
+        pause_at(&mut world, joiner, reports);
+        world.hold(leader, reads_keys);
+        world.hold(joiner, |_| true);
+        world.remove_key(joiner, 0);
+        world.resume(joiner);
+        world.pause(other, true);
+        world.run_to(world.now() + 2500 * MS);
+        world.release_held(leader);
+        check_gate_stays_shut(&mut world, joiner);
+        world.resume(other);
+        world.release_held(joiner);
+        check_recovery(world);
+    }
 }
 
 /// The answer arrives when the joiner follows the next view, which is not active.
@@ -234,4 +241,13 @@ pub(super) fn b10_check_asks_the_nodes_that_outvote_the_qdisk() {
     world.resume(node(1));
     assert!(!world.run_until(5 * S, |world| world.gate_open(node(1))), "the evicted coordinator opens its gate");
     holds(&world);
+}
+
+/// A member's report is kept as evidence after it was answered, and must not be answered again.
+pub(super) fn f26_open_gate_gets_no_further_answer() {
+    let (mut world, leader, ..) = before_a_join();
+    reach(&mut world, "all are members", |world| world.all_in(set(&[1, 2, 3])));
+    world.run_to(world.now() + S);
+    world.pause_before(leader, answers);
+    assert!(!world.run_until(3 * S, |world| world.is_paused(leader)), "the coordinator has answered again");
 }

@@ -259,6 +259,8 @@ pub(super) fn f50_all_nodes_write_and_fence_after_power_cut() {
         world.power_on(holder, 0);
         reach(&mut world, "the holder is a member again", |world| world.all_in(all));
     }
+    let renewed = world.counters.registrations_renewed;
+    assert!(renewed <= 3 * 2, "{renewed} renewals, but only a coordinator may register beside its earlier key");
     assert_eq!(world.counters.self_fences.values().sum::<u64>(), 0, "a node had to reset");
     check_recovery(world);
 }
@@ -337,7 +339,7 @@ pub(super) fn f51_registration_without_access_is_renewed() {
     reach(&mut world, "its earlier key is gone", |world| world.keys(0).len() <= 3);
     world.release_held(first);
     reach(&mut world, "all are members after the power cut", |world| world.all_in(all));
-    assert!(world.counters.registrations_renewed >= 2, "one for each coordinator");
+    assert_eq!(world.counters.registrations_renewed, 3, "one for each node, since each has been coordinator");
     assert_eq!(world.counters.self_fences.values().sum::<u64>(), 0, "a node had to reset");
     check_recovery(world);
 }

@@ -113,6 +113,7 @@ macro_rules! each_directed_scenario {
             f25_coordinator_with_later_incarnation_resets,
             f25_member_with_later_incarnation_is_evicted,
             f26_report_is_answered_once,
+            f26_open_gate_gets_no_further_answer,
             f29_term_that_loses_qdisk_starts_again,
             f33_remapped_lun_is_used_again,
             f35_coordinator_without_data_disk_delegates_fence,

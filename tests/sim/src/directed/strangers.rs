@@ -43,23 +43,30 @@ pub(super) fn o6_foreign_key_does_not_prevent_restart() {
 /// O6: a node is paused, and its path is registered again with a foreign key. Its own key is missing, as after a fence,
 /// but the node would be able to write when it resumes.
 pub(super) fn o6_victim_with_foreign_key_is_not_fenced() {
-    let (mut world, _, [victim, other]) = three_members();
-    world.pause(victim, true);
-    world.register_foreign_key(victim, 0);
-    world.run_to(world.now() + 20 * S);
-    let view = world.view_of(other).unwrap();
-    assert!(
-        !view.0.members.contains(victim) && view.1 == Phase::Committed,
-        "the others did not wait for the foreign key"
-    );
-    world.resume(victim);
-    world.run_to(world.now() + 2 * S);
-    world.set_foreign_initiator(0, false);
-    world.remove_key(victim, 0);
-    reach(&mut world, "the others continue", |world| {
-        world.all_in(set(&[1, 2, 3]).without(NodeSet::of(victim))) || world.all_in(set(&[1, 2, 3]))
-    });
-    check_recovery(world);
+    // One of the two does not hold the reservation, which would be another reason to wait.
+    for turn in 0..2 {
+        let (mut world, _, others) = three_members();
+        let [victim, other] = [others[turn], others[1 - turn]];
+        world.pause(victim, true);
+        world.register_foreign_key(victim, 0);
+        let is_evicted = |world: &World, phase| {
+            world.view_of(other).is_some_and(|view| !view.0.members.contains(victim) && view.1 == phase)
+        };
+        reach(&mut world, "the victim is evicted", |world| is_evicted(world, Phase::Committed));
+        // Longer than the timer that stands in for an abort.
+        assert!(
+            !world.run_until(40 * S, |world| is_evicted(world, Phase::Active)),
+            "the others did not wait for the foreign key"
+        );
+        world.resume(victim);
+        world.run_to(world.now() + 2 * S);
+        world.set_foreign_initiator(0, false);
+        world.remove_key(victim, 0);
+        reach(&mut world, "the others continue", |world| {
+            world.all_in(set(&[1, 2, 3]).without(NodeSet::of(victim))) || world.all_in(set(&[1, 2, 3]))
+        });
+        check_recovery(world);
+    }
 }
 
 /// O6: a forged key names one of our nodes with the highest possible incarnation, which leaves no later one for the
