@@ -80,7 +80,7 @@ kinds! {
 }
 
 /// Settings that the core only compares or copies.
-const IDENTIFIERS: [&str; 2] = ["cluster", "services.digest"];
+const IDENTIFIERS: [&str; 3] = ["cluster", "qdisk.key_check", "services.digest"];
 
 /// The sum of several runs.
 #[derive(Debug, Default)]
