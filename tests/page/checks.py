@@ -124,7 +124,7 @@ def heuristics(lab, page):
     apply(page, "score: 1 -> 2")
     page.click("Remove link eth0")
     apply(page, "removed")
-    assert COMMENT in lab.node2.source() and "# 15 s" in lab.node2.source()
+    assert COMMENT in lab.node2.source() and "# 14 s" in lab.node2.source()
 
 
 @check

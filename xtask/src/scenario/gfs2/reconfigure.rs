@@ -102,8 +102,9 @@ fn qdisk(cluster: &Cluster) -> Result<&str> {
 fn text(cluster: &Cluster) -> Result<String> {
     let mut text = String::new();
     show::toml(cluster, &mut text)?;
-    // The product's output omits the keys, of which the current one comes first.
-    for key in [Some(cluster.key), cluster.previous_key].into_iter().flatten() {
+    // The product's output omits the keys, which come in this order.
+    let signing_key = cluster.qdisk.as_ref().map(|qdisk| qdisk.signing_key);
+    for key in [Some(cluster.key), cluster.previous_key, signing_key].into_iter().flatten() {
         let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
         text = text.replacen(show::KEY_SET, &key, 1);
     }

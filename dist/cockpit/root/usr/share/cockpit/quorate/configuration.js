@@ -97,7 +97,7 @@ export function configuration({ text, running, boot, error }, cluster) {
     const same = ({ code }) => code === EXIT.ok ? state("good", "This file") : state("warn", "Another configuration");
     return [
         card(SOURCE, [button("Edit the file", () => editText(text)), button("Update all machines", repair)],
-            facts({ "Version": file.all("cluster")[0]?.get("version") ?? 1, "In force": same(running), "Next boot": same(boot) })),
+            facts({ "Version": file.all("cluster")[0]?.get("version") ?? 1, "Active": same(running), "Next boot": same(boot) })),
         nodes(file, text, cluster),
         h("div.halves", quorumDisk(file, text), heuristics(file, text)),
         services(file, text),
