@@ -346,12 +346,16 @@ def quorum_disk(lab, page):
 
 @check
 def add_quorum_disk(lab, page):
-    "quorum disk: add it to the file again"
+    "quorum disk: one that is added gets a new key, and needs an outage"
     qdisk = lab.node1.ask("qdisk status")["qdisk"]
     page.click("Add quorum disk")
     page.fill("Device", qdisk["device"])
     page.fill("Label", qdisk["label"])
-    apply(page, "version")
+    page.click("Show differences")
+    page.see("qdisk.signing_key: (set) -> a new one", "A running cluster cannot make this change", within="dialog")
+    page.click("Save only")
+    page.finish("Saved, but not active")
+    lab.node1.sh(f"cat > {SOURCE}", input=lab.node2.source())
     page.gone("not the active configuration")
 
 
