@@ -424,18 +424,11 @@ fn only_a_cluster_conf_is_imported() {
     let address = words(&["nobody=10.0.0.1"]);
     let given = Given { address: &address, ..Given::default() };
     assert_eq!(import(sample("walkthrough"), &given).unwrap_err().0, Exit::Usage);
-    let attributes: String = (0..3000).map(|n| format!(" a{n}=\"x\"")).collect();
     for (large, what) in [
         (format!("<cluster>{}", "<rm>".repeat(3000)), "elements are nested more than 16 deep"),
-        (format!("<cluster{attributes}/>"), "<cluster> has more than 100 attributes"),
-        (format!("<cluster name=\"{attributes}\"/>").replace("\"x\"", "x"), "<cluster>: name has more than 4096 bytes"),
         (
-            format!("<cluster>{}", "<clusternode/>".repeat(9000)),
-            "more nodes, fence devices and resources than any cluster has",
-        ),
-        (
-            format!("<cluster>\n<!--{}", "a comment without an end\n".repeat(9000)),
-            "line 2: not a cluster.conf: a tag or a comment of more than",
+            format!("<cluster>\n<!--{}", "without an end\n".repeat(200_000)),
+            "line 2: not a cluster.conf: the file has more",
         ),
     ] {
         let (_, why) = import(&large, &Given::default()).unwrap_err();

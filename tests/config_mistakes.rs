@@ -75,7 +75,7 @@ fn a_resource_needs_a_service_above_it() {
 }
 
 #[test]
-fn thousands_of_mistakes_fit_the_arena() {
+fn only_the_first_hundred_mistakes_are_listed() {
     let folder = Folder::new("config-many-mistakes");
     for text in ["?\n".repeat(8000), format!("[cluster]\n{}", "[[node]]\n".repeat(100))] {
         let (code, _, err) = quorate(&["check", &write(&folder, "c.toml", &text, 0o600)]);

@@ -308,3 +308,16 @@ fn mkqdisk_formats_the_disk_of_the_configuration() {
     let (code, _, err) = make(config, "y\n");
     assert!(code == Some(1) && err.contains("mkqdisk: ") && err.contains("holds a quorum disk of quorate"), "{err}");
 }
+
+/// These need several times the agent's arena.
+#[test]
+fn a_command_has_memory_for_many_disks() {
+    let lab = crate::lab::Lab::new("many-disks", 2, |_| ());
+    for (command, count) in [("show", 24), ("list", 800)] {
+        let disks = (0..count).map(|number| lab.folder.join(format!("{command}{number}")));
+        let disks: Vec<_> =
+            disks.inspect(|disk| std::fs::hard_link(lab.folder.join("qdisk.img"), disk).unwrap()).collect();
+        let output = lab.command().args(["qdisk", command, "--json"]).args(disks).output().unwrap();
+        assert_eq!(output.status.code(), Some(0), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}

@@ -136,7 +136,7 @@ pub fn agent(options: &AgentCommand) -> Exit {
 
 /// Initialization common to all agent processes.
 fn begin() {
-    memory::watch();
+    memory::confine();
     lines::install();
     if let Err(error) = process::start_reactor() {
         log::warn!("cannot start the async-io thread: {error}");

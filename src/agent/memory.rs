@@ -17,9 +17,9 @@ const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 5 << 19);
 /// The heap of the process.
 pub static HEAP: Arena<ARENA_CHUNKS> = Arena::new();
 
-/// Installs the out-of-memory handler.
-pub fn watch() {
-    HEAP.on_exhausted(exhausted);
+/// Confines this process to the arena. Commands do not call this, and take more memory from the kernel.
+pub fn confine() {
+    HEAP.confine(exhausted);
 }
 
 /// Marks the end of start-up.

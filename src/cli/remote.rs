@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-/// Commands run in a fixed arena, so their output is bounded. Of standard error only the end is kept.
-const OUTPUT_BYTES_MAX: usize = 96 * 1024;
+/// Ends a command that prints without end. Of standard error only the end is kept.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
 const ERRORS_BYTES_MAX: usize = 2048;
 /// Long enough to compare a host key and type a password.
 const LOGIN_TIMEOUT_S: u64 = 300;

@@ -12,8 +12,9 @@ use std::ptr::null_mut;
 use std::sync::{Mutex, PoisonError};
 
 use rustix::ioctl::{Getter, Updater, ioctl};
+use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous, munmap};
 
-use super::arena::{Book, CHUNK_BYTES, Usage};
+use super::arena::{ALIGN_BYTES_MAX, Book, CHUNK_BYTES, Usage};
 
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod malloc;
@@ -195,8 +196,9 @@ impl<const CHUNKS: usize> Arena<CHUNKS> {
         }
     }
 
-    /// Sets the function to call when an allocation fails. Without one, Rust's default handling applies.
-    pub fn on_exhausted(&self, tell: Exhausted) {
+    /// Confines the process to the arena, and sets the function to call when it is full. Until then, a block that does
+    /// not fit comes from the kernel: only the agent has fixed memory.
+    pub fn confine(&self, tell: Exhausted) {
         *self.exhausted.lock().unwrap_or_else(PoisonError::into_inner) = Some(tell);
     }
 
@@ -208,6 +210,10 @@ impl<const CHUNKS: usize> Arena<CHUNKS> {
     /// The current usage.
     pub fn usage(&self) -> Usage {
         self.book().usage()
+    }
+
+    fn handler(&self) -> Option<Exhausted> {
+        *self.exhausted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn book(&self) -> std::sync::MutexGuard<'_, Book<CHUNKS>> {
@@ -231,19 +237,29 @@ unsafe impl<const CHUNKS: usize> GlobalAlloc for Arena<CHUNKS> {
         match taken {
             // SAFETY: `take` returned an offset such that the next `layout.size()` bytes lie inside `blocks`.
             Some(offset) => unsafe { self.blocks.get().cast::<u8>().add(offset) },
-            None => {
-                let tell = *self.exhausted.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(tell) = tell {
-                    tell(layout.size(), self.usage());
+            None => match self.handler() {
+                Some(report) => {
+                    report(layout.size(), self.usage());
+                    null_mut()
                 }
-                std::ptr::null_mut()
-            }
+                None if layout.align() > ALIGN_BYTES_MAX => null_mut(),
+                None => {
+                    let access = ProtFlags::READ | ProtFlags::WRITE;
+                    // SAFETY: the kernel chooses the address, so the mapping replaces nothing. It is aligned to a page.
+                    let mapped = unsafe { mmap_anonymous(null_mut(), layout.size(), access, MapFlags::PRIVATE) };
+                    mapped.map_or(null_mut(), |block| block.cast())
+                }
+            },
         }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        let offset = block as usize - self.blocks.get() as usize;
-        self.book().give_back(offset, layout.size());
+        let offset = (block as usize).wrapping_sub(self.blocks.get() as usize);
+        if offset < CHUNKS * CHUNK_BYTES {
+            return self.book().give_back(offset, layout.size());
+        }
+        // SAFETY: a block outside the arena is a mapping of `alloc`, with as many pages as this size needs.
+        let _ = unsafe { munmap(block.cast(), layout.size()) };
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {

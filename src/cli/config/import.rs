@@ -59,30 +59,21 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
     if !blank.is_empty() {
         notes.push(format!("To fill in: {}.", blank.join(", ")));
     }
-    // The heap has no room for both the largest document and the largest configuration.
-    drop(elements);
     let refused = text::cluster(&toml).err().map(|error| error.to_string());
     Ok(Imported { toml, notes, refused })
 }
 
-/// Number of failover domains, and of shared resources of each kind, that are read.
-const DEFINITIONS_MAX: usize = 64;
-
-/// Bounds the memory used by unconverted elements, since a cluster.conf may hold hundreds of KiB of services. Keeps only the first element
-/// of each name, with a count, and drops all children except cluster file systems.
+/// Keeps the notes on unconverted elements short, since a cluster.conf may hold hundreds of them: only the first of each
+/// name is kept, with a count, and none of their children except cluster file systems.
 fn keep(found: &mut Vec<Element>, mut element: Element) -> usize {
     if element.name != "clusterfs" {
         let ancestors = || std::iter::successors(element.parent, |&index| found[index].parent);
         if let Some(skipped) = ancestors().find(|&index| left_whole(&found[index]).is_some()) {
             return skipped;
         }
-        let most = match element.parent.map(|parent| found[parent].name.as_str()) {
-            Some("rm") => SERVICES_MAX,
-            Some("resources" | "failoverdomains") => DEFINITIONS_MAX,
-            _ => usize::MAX,
-        };
-        let siblings = found.iter().filter(|other| other.parent == element.parent && other.name == element.name);
-        element.surplus = siblings.count() >= most;
+        let is_in_rm = element.parent.is_some_and(|parent| found[parent].name == "rm");
+        let siblings = found.iter().filter(|other| other.parent == element.parent && other.name == "service");
+        element.surplus = is_in_rm && element.name == "service" && siblings.count() >= SERVICES_MAX;
         // A service keeps its unconverted resources, since it must not start without them.
         let is_resource = element.name != "action" && ancestors().any(|index| found[index].name == "service");
         if left_whole(&element).is_some()
@@ -102,10 +93,7 @@ fn keep(found: &mut Vec<Element>, mut element: Element) -> usize {
 fn left_whole(element: &Element) -> Option<&'static str> {
     match fate(&element.name, "") {
         Some(Fate::Left(reason)) => Some(reason),
-        _ if element.surplus && element.name == "service" => {
-            Some("a cluster has at most 16 services; merge some, or split the cluster")
-        }
-        _ if element.surplus => Some("only 64 of a kind are read; remove the unused ones"),
+        _ if element.surplus => Some("a cluster has at most 16 services; merge some, or split the cluster"),
         _ if element.name == "fencedevice" && element.get("agent") != Some(SCSI_AGENT) => {
             Some("nodes are fenced only by reservations on the data disks")
         }

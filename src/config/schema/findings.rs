@@ -7,7 +7,8 @@ use std::vec::Vec;
 use super::names::{general, is_within};
 use crate::config::refusal::{CheckError, Report};
 
-/// Maximum number of mistakes, and of warnings, that are kept. Commands run in a fixed arena.
+/// Maximum number of mistakes, and of warnings, that are kept. Nobody reads more, and the file is then probably
+/// no configuration at all.
 pub const FINDINGS_MAX: usize = 100;
 
 /// A mistake or a warning.

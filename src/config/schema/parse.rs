@@ -17,7 +17,7 @@ use super::names::{Value, parent};
 use crate::base::nearest::nearest;
 use crate::config::keys::Takes;
 
-/// Maximum number of tables and values. Each takes memory while the text is read.
+/// Maximum number of tables and values. Reading takes time in proportion to its square.
 const ENTRIES_MAX: usize = 3072;
 /// Maximum length of a key path in bytes. All valid ones are shorter.
 const PLACE_BYTES_MAX: usize = 64;
@@ -27,8 +27,7 @@ const DEPTH_MAX: u32 = 6;
 /// Parses a text, and reports mistakes of syntax, names and types.
 pub(super) fn entries(text: &str, findings: &mut Findings) -> Entries {
     let source = Source::new(text);
-    let mut tokens = Vec::with_capacity(source.lex().count());
-    tokens.extend(source.lex());
+    let tokens: Vec<_> = source.lex().collect();
     let mut reader = Reader {
         source,
         entries: Entries::with_capacity(tokens.len().min(ENTRIES_MAX)),
@@ -231,7 +230,7 @@ impl Reader<'_> {
         true
     }
 
-    fn put(&mut self, mut place: String, value: Value, at: usize) {
+    fn put(&mut self, place: String, value: Value, at: usize) {
         if self.dry_run {
             return;
         }
@@ -243,7 +242,6 @@ impl Reader<'_> {
             self.findings.add(at, "no key has such a long name; look for an extra dot or bracket".into());
             self.findings.distrust(&place);
         } else {
-            place.shrink_to_fit();
             self.entries.admit(Entry { place, value, at }, self.source.input(), self.findings);
         }
     }

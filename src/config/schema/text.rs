@@ -6,8 +6,6 @@ use std::string::String;
 use std::vec::Vec;
 use std::{fmt, format, vec};
 
-use toml_parser::Source;
-
 use super::entries::line_and_column;
 use super::findings::Finding;
 pub use super::findings::{FINDINGS_MAX, Findings};
@@ -18,8 +16,6 @@ use crate::config::refusal::Report;
 
 /// Maximum file size in bytes. The largest configuration is about 50 KB.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
-/// Maximum number of tokens. Each takes memory while the text is read.
-const TOKENS_MAX: usize = 16384;
 
 /// An error in the TOML file, with its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,9 +87,6 @@ fn unreadable(text: &str) -> Option<String> {
             "this is XML, not TOML; convert an RHCS cluster.conf with `quorate config import cluster.conf -o my-cluster.toml`",
         ));
     }
-    if text.len() > TEXT_BYTES_MAX {
-        return Some(format!("the file has more than {TEXT_BYTES_MAX} bytes, which no configuration needs"));
-    }
-    (Source::new(text).lex().count() > TOKENS_MAX)
-        .then(|| format!("the file has more than {TOKENS_MAX} words, which no configuration needs"))
+    (text.len() > TEXT_BYTES_MAX)
+        .then(|| format!("the file has more than {TEXT_BYTES_MAX} bytes, which no configuration needs"))
 }

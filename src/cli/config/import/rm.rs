@@ -92,7 +92,7 @@ impl<'a> Import<'a> {
     /// The element of this kind with this name. An `ip` is named by its address.
     fn definition(&self, kind: &str, name: &str) -> Option<&'a Element> {
         let key = if kind == "ip" { "address" } else { "name" };
-        self.elements.iter().find(|other| other.name == kind && !other.surplus && other.get(key) == Some(name))
+        self.elements.iter().find(|other| other.name == kind && other.get(key) == Some(name))
     }
 
     /// Adds the resources below `parent` in their start order: each before its children, and those before its siblings.

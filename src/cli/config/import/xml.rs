@@ -6,17 +6,8 @@ use quick_xml::errors::IllFormedError;
 use quick_xml::events::{BytesStart, Event};
 use quick_xml::{Error, Reader};
 
-/// Memory budget for elements, in bytes. 64 nodes with two fence devices each need 300 KiB of the heap.
-const KEPT_BYTES_MAX: usize = 512 * 1024;
-/// Overhead per element and attribute in bytes, excluding its text.
-const BOOKS_BYTES: usize = 128;
-/// Maximum size of one token (tag, comment or text) in bytes. The reader buffers it, and holds two copies while the
-/// buffer grows.
-const PIECE_BYTES_MAX: usize = 128 * 1024;
-/// Maximum attributes per element.
-const ATTRIBUTES_MAX: usize = 100;
-/// Maximum attribute value length in bytes. Values that we convert need at most 240.
-const VALUE_BYTES_MAX: usize = 4096;
+/// Maximum size of a file in bytes. A cluster of 64 nodes with hundreds of services needs less than half of it.
+const FILE_BYTES_MAX: usize = 2 << 20;
 const DEPTH_MAX: usize = 16;
 
 /// An element.
@@ -29,7 +20,7 @@ pub struct Element {
     pub attributes: Vec<(String, String)>,
     /// Number of similar elements that were left out.
     pub more: usize,
-    /// The element is beyond the number of such elements that are converted.
+    /// A service beyond the number that a cluster can have.
     pub surplus: bool,
 }
 
@@ -44,11 +35,11 @@ impl Element {
     }
 }
 
-/// A reader that counts lines and fails on an oversized token.
+/// A reader that counts lines and fails on an oversized file.
 struct Lines<'a> {
     source: &'a mut dyn BufRead,
     line: usize,
-    /// Bytes left for the current token.
+    /// Bytes that may still be read.
     room: usize,
 }
 
@@ -74,7 +65,7 @@ impl BufRead for Lines<'_> {
     }
 }
 
-/// Parses a document of any length. `keep` appends or skips each element, and returns the index to use as the parent of its children. Text
+/// Parses a document. `keep` appends or skips each element, and returns the index to use as the parent of its children. Text
 /// between elements is ignored. Errors carry the line number and the reason.
 pub fn elements(
     source: &mut dyn BufRead,
@@ -84,13 +75,12 @@ pub fn elements(
     let is_utf16 =
         source.fill_buf().is_ok_and(|head| head.starts_with(&[0xff, 0xfe]) || head.starts_with(&[0xfe, 0xff]));
     let mut encoding = String::from(if is_utf16 { "UTF-16" } else { "ISO-8859-1" });
-    let mut reader = Reader::from_reader(Lines { source, line: 1, room: PIECE_BYTES_MAX });
+    let mut reader = Reader::from_reader(Lines { source, line: 1, room: FILE_BYTES_MAX });
     let mut found: Vec<Element> = Vec::new();
     let mut open: Vec<usize> = Vec::new();
-    let (mut piece, mut room) = (Vec::new(), KEPT_BYTES_MAX);
+    let mut piece = Vec::new();
     loop {
         piece.clear();
-        reader.get_mut().room = PIECE_BYTES_MAX;
         let here = reader.get_ref().line;
         let event = reader.read_event_into(&mut piece).map_err(|error| (here, words(&error, &encoding)))?;
         let (start, empty) = match &event {
@@ -125,18 +115,7 @@ pub fn elements(
             return Err((here, "there is a second root element; a cluster.conf has one, <cluster>".into()));
         }
         let element = element(start, parent, here).map_err(|what| (here, what))?;
-        let texts = element.attributes.iter().map(|(key, value)| BOOKS_BYTES + key.len() + value.len());
-        let (bytes, count) = (BOOKS_BYTES + texts.sum::<usize>(), found.len());
         let index = keep(&mut found, element);
-        if found.len() > count {
-            room = room.checked_sub(bytes).ok_or_else(|| {
-                (
-                    here,
-                    "there are more nodes, fence devices and resources than any cluster has; remove the unused ones"
-                        .into(),
-                )
-            })?;
-        }
         if !empty {
             open.push(index);
         }
@@ -147,7 +126,7 @@ pub fn elements(
 fn words(error: &Error, encoding: &str) -> String {
     let words = match error {
         Error::Io(error) if error.kind() == io::ErrorKind::FileTooLarge => {
-            return format!("a tag or a comment of more than {PIECE_BYTES_MAX} bytes begins here; remove it");
+            return format!("the file has more than {FILE_BYTES_MAX} bytes, which no cluster.conf needs");
         }
         Error::Io(error) => return format!("it cannot be read: {error}"),
         Error::Encoding(_) => {
@@ -173,16 +152,10 @@ fn element(start: &BytesStart<'_>, parent: Option<usize>, line: usize) -> Result
     }
     let mut attributes = Vec::new();
     for attribute in start.attributes() {
-        if attributes.len() == ATTRIBUTES_MAX {
-            return Err(format!("<{name}> has more than {ATTRIBUTES_MAX} attributes"));
-        }
         let attribute = attribute.map_err(|error| format!("<{name}>: {error}"))?;
         let key = attribute.key.as_ref().to_string();
         if !is_name(&key) {
             return Err(format!("<{name}>: attribute names may only use letters, digits, '-', '_', '.' and ':'"));
-        }
-        if attribute.value.len() > VALUE_BYTES_MAX {
-            return Err(format!("<{name}>: {key} has more than {VALUE_BYTES_MAX} bytes; shorten it"));
         }
         let value = quick_xml::escape::unescape(&attribute.value)
             .map_err(|_| format!("<{name}>: unescaped & in {key}; write &amp;"))?;
