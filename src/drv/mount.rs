@@ -6,9 +6,10 @@
 pub mod helper;
 pub(super) mod ocfs2;
 
-use std::ffi::CString;
+use std::ffi::{CString, OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -276,13 +277,13 @@ pub struct MountLine<'a> {
     /// Identifies the mount among those of all namespaces.
     pub id: &'a str,
     /// As the kernel writes it, with some characters escaped as a backslash and three octal digits.
-    directory: &'a str,
+    directory: &'a [u8],
     /// Type of the file system.
     pub kind: &'a str,
     /// `major:minor` of the file system.
     pub number: &'a str,
     /// The device, as it was named for mounting.
-    pub source: &'a str,
+    pub source: &'a Path,
     /// It was mounted read-only, or has become so after an error.
     pub read_only: bool,
 }
@@ -323,7 +324,7 @@ impl MountTable {
                     let _ = line.push(byte);
                     continue;
                 }
-                if let Some(line) = core::str::from_utf8(&line).ok().and_then(parse) {
+                if let Some(line) = parse(&line) {
                     show(&line);
                 }
                 line.clear();
@@ -333,38 +334,40 @@ impl MountTable {
 }
 
 /// `36 35 98:0 /root /directory rw,noatime master:1 - gfs2 /dev/sda rw`: Documentation/filesystems/proc.rst, 3.5.
-fn parse(line: &str) -> Option<MountLine<'_>> {
-    let mut fields = line.split(' ');
+///
+/// Paths and options are bytes: any user can give a directory a name that is not UTF-8.
+fn parse(line: &[u8]) -> Option<MountLine<'_>> {
+    let text = |field| str::from_utf8(field).unwrap_or("?");
+    let mut fields = line.split(|byte| *byte == b' ');
     let (id, number, directory, flags) = (fields.next()?, fields.nth(1)?, fields.nth(1)?, fields.next()?);
-    let mut fields = fields.skip_while(|field| *field != "-");
+    let mut fields = fields.skip_while(|field| *field != b"-");
     let (kind, source, options) =
         (fields.nth(1)?, fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
-    let read_only = flags.starts_with("ro") || options.split(',').any(|option| matches!(option, "ro" | "emergency_ro"));
-    Some(MountLine { id, directory, kind, number, source, read_only })
+    let read_only = flags.starts_with(b"ro")
+        || options.split(|byte| *byte == b',').any(|option| matches!(option, b"ro" | b"emergency_ro"));
+    let source = Path::new(OsStr::from_bytes(source));
+    Some(MountLine { id: text(id), directory, kind: text(kind), number: text(number), source, read_only })
 }
 
 impl MountLine<'_> {
     /// True if the line describes this mount point.
-    pub fn is_on(&self, directory: &str) -> bool {
-        plain(self.directory).eq(directory.bytes())
+    pub fn is_on(&self, directory: impl AsRef<Path>) -> bool {
+        plain(self.directory).eq(directory.as_ref().as_os_str().as_bytes().iter().copied())
     }
 
     /// The mount point.
-    pub fn directory(&self) -> String {
-        String::from_utf8(plain(self.directory).collect()).unwrap_or_else(|_| self.directory.into())
+    pub fn directory(&self) -> PathBuf {
+        OsString::from_vec(plain(self.directory).collect()).into()
     }
 
     /// The mount point, if it is below this directory.
-    pub fn below(&self, directory: &str) -> Option<String> {
-        let own = self.directory();
-        let below = own.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'));
-        below.then_some(own)
+    pub fn below(&self, directory: &str) -> Option<PathBuf> {
+        Some(self.directory()).filter(|own| own.starts_with(directory) && own != Path::new(directory))
     }
 }
 
 /// Decodes the octal escapes.
-fn plain(text: &str) -> impl Iterator<Item = u8> {
-    let mut rest = text.as_bytes();
+fn plain(mut rest: &[u8]) -> impl Iterator<Item = u8> {
     core::iter::from_fn(move || {
         let (byte, used) = match rest {
             [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', ..] => {
@@ -383,14 +386,16 @@ fn plain(text: &str) -> impl Iterator<Item = u8> {
 pub fn users(directory: &str, most: usize) -> Vec<String> {
     let mut found = Vec::new();
     let _ = MountTable::open().and_then(|table| {
-        table.each(&mut |line| found.extend(line.below(directory).map(|path| format!("the mount on {path}"))))
+        table.each(&mut |line| {
+            found.extend(line.below(directory).map(|path| format!("the mount on {}", path.display())))
+        })
     });
     let Ok(processes) = fs::read_dir("/proc") else { return found };
     for process in processes.flatten().map(|entry| entry.path()) {
         if found.len() >= most {
             break;
         }
-        if let Some(path) = use_of(&process, directory) {
+        if let Some(path) = use_of(&process, Path::new(directory)) {
             let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
             let pid = process.file_name().unwrap_or_default();
             found.push(format!("{} (process {}) for {}", name.trim_end(), pid.display(), path.display()));
@@ -400,7 +405,7 @@ pub fn users(directory: &str, most: usize) -> Vec<String> {
 }
 
 /// A path in the directory that the process uses as its working directory, root, executable, open file or mapping.
-pub fn use_of(process: &Path, directory: &str) -> Option<PathBuf> {
+pub fn use_of(process: &Path, directory: &Path) -> Option<PathBuf> {
     // Directories in /proc that are not processes do not have these links.
     for link in ["cwd", "root", "exe"] {
         if let Some(path) = link_into(&process.join(link), directory) {
@@ -419,7 +424,7 @@ pub fn use_of(process: &Path, directory: &str) -> Option<PathBuf> {
 }
 
 /// The target of a link, if it is in the directory.
-fn link_into(link: &Path, directory: &str) -> Option<PathBuf> {
+fn link_into(link: &Path, directory: &Path) -> Option<PathBuf> {
     fs::read_link(link).ok().filter(|path| path.starts_with(directory))
 }
 
@@ -464,13 +469,13 @@ mod tests {
 
     #[test]
     fn mountinfo_is_parsed() {
-        let line = parse("36 35 98:0 / /my\\040storage rw,noatime master:1 shared:7 - gfs2 /dev/sda rw").unwrap();
+        let line = parse(b"36 35 98:0 / /my\\040storage rw,noatime master:1 shared:7 - gfs2 /dev/sda rw").unwrap();
         assert_eq!(line.kind, "gfs2");
         assert!(line.is_on("/my storage") && !line.is_on("/my") && !line.is_on("/my storage/"));
         assert_eq!(line.below("/my storage"), None);
         assert_eq!(line.below("/my"), None);
-        assert_eq!(parse("36 35 98:0 / /a/b rw - ext4 /dev/sda rw").unwrap().below("/a"), Some("/a/b".into()));
-        assert!(parse("36 35 98:0 / /a/b rw").is_none() && parse("").is_none());
+        assert_eq!(parse(b"36 35 98:0 / /a/b rw - ext4 /dev/sda rw").unwrap().below("/a"), Some("/a/b".into()));
+        assert!(parse(b"36 35 98:0 / /a/b rw").is_none() && parse(b"").is_none());
         assert_eq!(mounted("/proc").unwrap().as_deref(), Some("proc"));
         assert_eq!(mounted("/nowhere").unwrap(), None);
     }

@@ -31,7 +31,7 @@ pub fn record(what: std::fmt::Arguments<'_>, cx: &Context<'_>) {
 /// A mounted file system.
 pub struct ErrorSources<'a> {
     pub root: &'a OwnedFd,
-    pub directory: &'a str,
+    pub directory: &'a Path,
     /// Its device, under the kernel's name.
     pub device: PathBuf,
     /// It should be writable, and is not.
@@ -44,14 +44,14 @@ impl ErrorSources<'_> {
         // ext4 and xfs refuse this call once they have shut down.
         let attribute = rustix::fs::getxattr(mount_point::path_of(self.root).as_str(), "user.quorate", &mut [0u8; 0]);
         if attribute == Err(Errno::IO) {
-            record(format_args!("{} has shut down", self.directory), cx);
+            record(format_args!("{} has shut down", self.directory.display()), cx);
         }
         let Some((count, is_io)) = self.ext4_errors().or_else(|| Some((btrfs_errors(&self.device)?, true))) else {
             return;
         };
         // The counters are stored on the disk, so only their growth is news.
         if is_io && cx.memory().error_count.is_some_and(|before| count > before) {
-            record(format_args!("the error counter of {} has risen to {count}", self.directory), cx);
+            record(format_args!("the error counter of {} has risen to {count}", self.directory.display()), cx);
         }
         cx.remember(|memory| memory.error_count = Some(count));
     }
@@ -75,7 +75,7 @@ impl ErrorSources<'_> {
             Ok(()) | Err(Errno::NOSPC | Errno::DQUOT) => {}
             // btrfs also reports EIO when it runs out of space for a transaction. Its counters are exact.
             Err(_) if btrfs_errors(&self.device).is_some() => {}
-            Err(errno) => record(format_args!("cannot write {} back: {errno}", self.directory), cx),
+            Err(errno) => record(format_args!("cannot write {} back: {errno}", self.directory.display()), cx),
         }
         self.inspect(cx);
     }

@@ -36,7 +36,7 @@ struct Mounted {
     id: String,
     number: String,
     source: PathBuf,
-    directory: String,
+    directory: PathBuf,
     read_only: bool,
     /// False for another file system that was mounted on top of ours or inside it.
     is_ours: bool,
@@ -50,14 +50,14 @@ impl Mounted {
     }
 
     fn contains(&self, inner: &Mounted) -> bool {
-        inner.directory != self.directory && Path::new(&inner.directory).starts_with(&self.directory)
+        inner.directory != self.directory && inner.directory.starts_with(&self.directory)
     }
 
     /// The writers of a frozen file system cannot be killed, and it keeps its device even when it is unmounted.
     fn thaw(&self, cx: &Context<'_>) {
         let Some(root) = self.root() else { return };
         if File::open(mount_point::path_of(&root)).is_ok_and(|file| sys::thaw(file.as_fd())) {
-            cx.note(format_args!("ended the fsfreeze of {}", self.directory));
+            cx.note(format_args!("ended the fsfreeze of {}", self.directory.display()));
         }
     }
 }
@@ -75,17 +75,17 @@ impl Mount<'_> {
         let mut outside: Vec<String> = Vec::new();
         let listed = MountTable::open().and_then(|table| {
             table.each(&mut |line| {
-                let (source, directory) = (Path::new(line.source), line.directory());
+                let (source, directory) = (line.source, line.directory());
                 let is_ours = Some(line.number) == wanted.as_deref()
                     || (source.starts_with("/dev")
                         && match (&wanted, device::number(source)) {
                             // btrfs shows a number of its own.
                             (Some(wanted), Some(number)) => *wanted == number,
                             // A mount outlasts its device.
-                            _ => directory == self.directory,
+                            _ => line.is_on(self.directory),
                         });
-                let is_ours = is_ours && directory != "/" && !device::is_foreign(source, cx);
-                if is_ours || found.iter().any(|outer| Path::new(&directory).starts_with(&outer.directory)) {
+                let is_ours = is_ours && !line.is_on("/") && !device::is_foreign(source, cx);
+                if is_ours || found.iter().any(|outer| directory.starts_with(&outer.directory)) {
                     let (id, number, source, read_only) =
                         (line.id.into(), line.number.into(), source.into(), line.read_only);
                     found.push(Mounted { id, number, source, directory, read_only, is_ours, is_borrowed: false });
@@ -103,7 +103,7 @@ impl Mount<'_> {
     /// The mount of the device that the directory leads to, and its root.
     fn in_place(&self, cx: &Context<'_>) -> Result<Option<(Mounted, OwnedFd)>, Fault> {
         for mounted in self.mounts(cx)?.into_iter().rev() {
-            if mounted.is_ours && mounted.directory == self.directory {
+            if mounted.is_ours && mounted.directory == Path::new(self.directory) {
                 let root = mounted.root();
                 if root.is_none() {
                     cx.note(format_args!("another mount covers {}", self.directory));
@@ -115,7 +115,7 @@ impl Mount<'_> {
     }
 
     fn create_directory(&self, cx: &Context<'_>) -> Result<OwnedFd, Fault> {
-        mount_point::create(self.directory).map_err(|errno| match errno {
+        mount_point::create(Path::new(self.directory)).map_err(|errno| match errno {
             Errno::LOOP => {
                 let why = format_args!("{} has a symbolic link that not only root can change", self.directory);
                 cx.fault(Fault::Misconfigured, why)

@@ -1,6 +1,7 @@
 //! Paths of mount points. A service's user may own a directory on the way, and swap it for a symbolic link at any time.
 //! So each path is opened without following links, and the system calls get the descriptor.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -47,18 +48,17 @@ fn is_controlled_by_root(path: &Path) -> bool {
 }
 
 /// Fails with ELOOP if there is a symbolic link on the way.
-fn open(path: &str) -> Result<OwnedFd, Errno> {
+fn open(path: &Path) -> Result<OwnedFd, Errno> {
     openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS)
 }
 
 /// The parent directory, and the last name.
-fn split(path: &str) -> (&str, &str) {
-    let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
-    (if parent.is_empty() { "/" } else { parent }, name)
+fn split(path: &Path) -> (&Path, &OsStr) {
+    (path.parent().unwrap_or(path), path.file_name().unwrap_or_default())
 }
 
 /// Opens a directory, after creating it and its parents where they are missing.
-pub fn create(path: &str) -> Result<OwnedFd, Errno> {
+pub fn create(path: &Path) -> Result<OwnedFd, Errno> {
     let (parent, name) = split(path);
     match open(path) {
         Err(Errno::NOENT) => match mkdirat(create(parent)?, name, Mode::from_raw_mode(0o755)) {
@@ -80,41 +80,41 @@ fn is_in_mount(file: &OwnedFd, id: &str) -> bool {
 }
 
 /// The root of the mount with this id. `None` if the path leads elsewhere, as when another mount covers it.
-pub fn root(path: &str, id: &str) -> Option<OwnedFd> {
+pub fn root(path: &Path, id: &str) -> Option<OwnedFd> {
     open(path).ok().filter(|root| is_in_mount(root, id))
 }
 
 /// True if a process or another mount uses the mount.
-pub fn is_busy(path: &str, id: &str) -> bool {
+pub fn is_busy(path: &Path, id: &str) -> bool {
     // This only marks an idle mount, and the next access removes the mark.
     unmount_with(path, id, UnmountFlags::EXPIRE) == Err(Errno::BUSY)
 }
 
 /// Unmounts the mount with this id.
-pub fn unmount(path: &str, id: &str) -> Result<(), Errno> {
+pub fn unmount(path: &Path, id: &str) -> Result<(), Errno> {
     unmount_with(path, id, UnmountFlags::empty())
 }
 
 /// Goes by way of the parent, because a descriptor of the mount itself would keep it busy.
-fn unmount_with(path: &str, id: &str, flags: UnmountFlags) -> Result<(), Errno> {
+fn unmount_with(path: &Path, id: &str, flags: UnmountFlags) -> Result<(), Errno> {
     // Another mount may cover it. A stale NFS mount cannot be opened, but can be unmounted.
     if open(path).is_ok_and(|top| !is_in_mount(&top, id)) {
         return Err(Errno::XDEV);
     }
     let (parent, name) = split(path);
     let parent = open(parent)?;
-    rustix::mount::unmount(format!("{}/{name}", path_of(&parent)).as_str(), flags | UnmountFlags::NOFOLLOW)
+    rustix::mount::unmount(Path::new(&path_of(&parent)).join(name), flags | UnmountFlags::NOFOLLOW)
 }
 
 /// Detaches a mount and all inside it from the namespace of a process. Their originals elsewhere stay mounted.
-pub fn detach(process: &Path, path: &str, id: &str) -> io::Result<()> {
+pub fn detach(process: &Path, path: &Path, id: &str) -> io::Result<()> {
     let namespace = File::open(process.join("ns/mnt"))?;
     let (flags, inside) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::NO_SYMLINKS | ResolveFlags::IN_ROOT);
     let top = openat2(File::open(process.join("root"))?, path, flags, Mode::empty(), inside)?;
     if !is_in_mount(&top, id) {
         return Err(Errno::BUSY.into());
     }
-    let (home, root) = (File::open("/proc/self/ns/mnt")?, open("/")?);
+    let (home, root) = (File::open("/proc/self/ns/mnt")?, open(Path::new("/"))?);
     move_into_link_name_space(namespace.as_fd(), None)?;
     let detached = fchdir(&top)
         .and_then(|()| mount_change(".", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC))

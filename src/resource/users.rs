@@ -33,7 +33,7 @@ impl Process {
     }
 
     /// The id of a mount of the device with this number in its namespace: on `directory`, or anywhere.
-    fn mount_of(&self, number: &str, directory: Option<&str>) -> Option<String> {
+    fn mount_of(&self, number: &str, directory: Option<&Path>) -> Option<String> {
         let mut found = None;
         let _ = MountTable::of(&self.1).ok()?.each(&mut |line| {
             if line.number == number && directory.is_none_or(|path| line.is_on(path)) {
@@ -43,7 +43,7 @@ impl Process {
         found
     }
 
-    fn uses(&self, number: &str, directory: &str) -> bool {
+    fn uses(&self, number: &str, directory: &Path) -> bool {
         let mut files = fs::read_dir(self.1.join("fd")).into_iter().flatten().flatten();
         let has_path = mount::use_of(&self.1, directory).is_some()
             || files.any(|file| self.bound_path(&file).is_some_and(|path| path.starts_with(directory)));
@@ -75,20 +75,20 @@ pub fn name(pid: Pid) -> String {
 }
 
 /// Signals the processes that use the device with this number on this directory, and names them in the log.
-pub fn signal(number: &str, directory: &str, signal: Signal, cx: &Context<'_>) {
+pub fn signal(number: &str, directory: &Path, signal: Signal, cx: &Context<'_>) {
     for process in Process::all().filter(|process| process.uses(number, directory)) {
         let name = process.name();
         if [Some(Pid::INIT), Some(getpid()), getppid()].contains(&Some(process.0)) {
-            cx.note(format_args!("{name} uses {directory}, and must not be killed"));
+            cx.note(format_args!("{name} uses {}, and must not be killed", directory.display()));
         } else if kill_process(process.0, signal).is_ok() {
-            cx.note(format_args!("killed {name}, which uses {directory}"));
+            cx.note(format_args!("killed {name}, which uses {}", directory.display()));
         }
     }
 }
 
 /// Detaches a tree of mounts from every namespace that has the outer file system. This must not propagate, and so
 /// each sandboxed daemon would keep its copy.
-pub fn detach_everywhere(outer_number: &str, number: &str, directory: &str) {
+pub fn detach_everywhere(outer_number: &str, number: &str, directory: &Path) {
     for process in Process::all().filter(|process| process.mount_of(outer_number, None).is_some()) {
         if let Some(id) = process.mount_of(number, Some(directory)) {
             let _ = mount_point::detach(&process.1, directory, &id);
@@ -119,7 +119,7 @@ pub fn describe_remaining(number: &str, directory: &str) -> String {
         }
     }
     let namespace = || in_other_namespace(number).map(|name| format!("the mount namespace of {name}"));
-    let user = Process::all().find(|process| process.uses(number, directory)).map(|process| process.name());
+    let user = Process::all().find(|process| process.uses(number, Path::new(directory))).map(|process| process.name());
     // With a limit of 0, this lists only the mounts inside.
     let found = mount::users(directory, 0).pop().or(user).or_else(namespace);
     found.unwrap_or_else(|| "the kernel, or by a process that has outlasted `umount -l`".into())

@@ -320,6 +320,18 @@ fn a_stop_spares_the_originals_of_what_is_bound_inside() {
 }
 
 #[test]
+fn a_stop_removes_a_busy_inner_mount_whose_name_is_not_utf8() {
+    isolated(|| {
+        let (rig, _disk) = formatted("");
+        rig.expect(Start, Done);
+        let inner = r"d=$(printf '/run/www/caf\351'); mkdir $d; mount -t tmpfs none $d; cd $d";
+        let _user = Background::sleep(&format!("{inner}; exec sleep 600"));
+        assert!(rig.expect(Stop, Done).contains("(sleep), which uses /run/www/caf"));
+        assert!(!exists("/run/www/lost+found"));
+    });
+}
+
+#[test]
 fn a_mount_is_stopped_although_it_is_covered_frozen_and_has_a_socket() {
     isolated(|| {
         let (rig, _disk) = formatted("");
