@@ -160,3 +160,17 @@ fn removing_a_node_names_the_votes_that_the_others_need() {
     after.nodes.iter_mut().for_each(|node| node.votes = 2);
     assert_eq!(judged(&before, &after), (String::new(), true));
 }
+
+#[test]
+fn with_watchdogs_no_vote_may_change() {
+    let text = std::fs::read_to_string("configs/watchdog.toml").unwrap();
+    let mut before = quorate::config::schema::text::cluster(&text).unwrap();
+    let mut after = before.clone();
+    after.version += 1;
+    (before.nodes[0].votes, before.nodes[1].votes) = (2, 1);
+    for (votes, is_allowed) in [((2, 1), true), ((1, 2), false), ((1, 32), false)] {
+        (after.nodes[0].votes, after.nodes[1].votes) = votes;
+        let outcome = quorate::config::change::allowed(&before, &after, before.nodes[0].id);
+        assert_eq!(outcome.is_ok(), is_allowed, "{votes:?}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::check::{EXAMPLE_KEY, secret_key, votes_to_outweigh};
 use super::refusal::{CheckError, refuse};
-use super::{Cluster, Timing};
+use super::{Cluster, Node, Timing};
 use crate::base::NodeId;
 
 /// The way out for a change that a running cluster cannot make.
@@ -62,10 +62,8 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
         }
     }
     if before.fencing.watchdog.is_some() {
-        let votes =
-            |cluster: &Cluster| cluster.nodes.iter().fold(0u64, |sum, node| sum * 31 + u64::from(node.votes) + 1);
-        let ids = |cluster: &Cluster| cluster.nodes.iter().fold(0u64, |set, node| set | 1 << node.id.index());
-        if ids(before) != ids(after) || votes(before) != votes(after) || before.timing != after.timing {
+        let voter = |node: &Node| (node.id, node.votes);
+        if !before.nodes.iter().map(voter).eq(after.nodes.iter().map(voter)) || before.timing != after.timing {
             return refuse!("fencing.method"; "with method = \"watchdog\" a running cluster cannot change nodes, votes or timing"; "{REBOOT}");
         }
     }
