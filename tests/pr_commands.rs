@@ -23,6 +23,7 @@ impl Scratch {
     fn new(name: &str) -> Scratch {
         let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("pr-{name}-{}", std::process::id()));
         fs::write(&path, [0; 4096]).unwrap();
+        fs::write(path.with_added_extension("pr"), quorate::scsi::target::Target::default().to_string()).unwrap();
         Scratch(path)
     }
 
@@ -199,4 +200,13 @@ fn requests_are_encoded_as_in_spc_4() {
         assert_eq!(list[16..], [0; 8], "{request:?}");
     }
     assert_eq!(Cdb::of(&PrCommand::ReadKeys.into()), Cdb::new(&PrCommand::ReadKeys));
+}
+
+#[test]
+fn an_ordinary_file_is_no_disk() {
+    let notes = Scratch::new("notes");
+    let state = notes.0.with_added_extension("pr");
+    fs::remove_file(&state).unwrap();
+    let (code, _, err) = notes.pr("register --key 1");
+    assert!(code == Some(6) && unwrapped(&err).contains("name a block device") && !state.exists(), "{err}");
 }

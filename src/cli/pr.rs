@@ -219,10 +219,16 @@ impl PrCommandLine {
             Ok(None) => return Err((Exit::Device, DeviceName::of(&self.device).missing().into())),
             Err(error) => return Err((Exit::Device, error.to_string())),
         };
+        if path.is_file() && !path.with_added_extension("pr").is_file() {
+            return Err((Exit::Device, "this is a file, and no disk of `agent --emulate`; name a block device".into()));
+        }
         let disk = Disk::open(&path, self.backend, self.key).map_err(|error| failure(error.into()))?;
         let changes = !matches!(request, Request::Pr(command) if !matches!(command, PrCommand::Register { .. }));
         if changes {
             self.look_around(&path, &disk)?;
+        }
+        if matches!(disk, Disk::Emulated(_)) {
+            eprintln!("{}: emulated reservations, which bind no real machine", self.device);
         }
         let mut out = String::new();
         if let (Disk::Sg(sg) | Disk::Both(_, sg), Request::Pr(PrCommand::ReadFullStatus)) = (&disk, request) {
