@@ -27,6 +27,7 @@ use quorate::ui::facts::DeviceNode;
 use quorate::ui::facts::Leaving;
 use quorate::ui::query::Query;
 use quorate::ui::render::render;
+use quorate::ui::words::gate_line;
 use quorate::ui::{
     AgentFacts, Exit, Form, Happening, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState,
     MountWait, Noun, Snapshot, answer, socket, usage,
@@ -519,7 +520,7 @@ fn every_reason_to_wait_is_shown() {
     ] {
         status.waiting_for = waiting;
         let mut console = Console::new("my-vm1");
-        with(&status, &cluster, |snapshot| console.note_gate(snapshot));
+        with(&status, &cluster, |snapshot| console.note(format_args!("{}", gate_line(snapshot).unwrap())));
         let shown = String::from_utf8(console.pending().to_vec()).unwrap();
         let shown = shown.replace("\r\x1b[K", "").replace("\r\n", "\n").replace("my-vm1> ", "");
         fits(&shown);
@@ -527,9 +528,7 @@ fn every_reason_to_wait_is_shown() {
     }
     golden("waiting.txt", &all);
     status.gate_open = Some(view_id());
-    let mut console = Console::new("my-vm1");
-    with(&status, &cluster, |snapshot| console.note_gate(snapshot));
-    assert!(console.pending().is_empty());
+    with(&status, &cluster, |snapshot| assert!(gate_line(snapshot).is_none()));
 }
 
 #[test]

@@ -101,7 +101,6 @@ fn long_output_is_paged() {
         session.step("status, Enter", b"status\r");
         session.step("Enter: a line", b"\r");
         session.console.note(format_args!("Something happened."));
-        session.console.note_gate(session.snapshot);
         session.read();
         session.step("a log line waits for the end of the output", b"");
         session.step("an unused key", b"x");

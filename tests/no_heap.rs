@@ -101,8 +101,9 @@ fn rendering_allocates_nothing() {
                     console.answer(&picture.unwrap(), snapshot);
                     assert_eq!(console.feed(b"q").1, None);
                 }
-                console.note_gate(snapshot);
-                console.note_events(snapshot, 0);
+                for entry in snapshot.traces.iter() {
+                    console.note(format_args!("{}", quorate::ui::render::sentence(snapshot, entry)));
+                }
                 let mut out = heapless::String::<8192>::new();
                 answer::answer("status json", snapshot, &mut out).unwrap();
                 answer::answer("may mount", snapshot, &mut out).unwrap();

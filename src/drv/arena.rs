@@ -80,11 +80,6 @@ impl<const CHUNKS: usize> Book<CHUNKS> {
         self.at_seal = self.used;
     }
 
-    /// True after `seal`.
-    pub fn is_sealed(&self) -> bool {
-        self.at_seal != 0
-    }
-
     /// The current usage.
     pub fn usage(&self) -> Usage {
         Usage {
@@ -174,7 +169,6 @@ mod tests {
         let mut book = Book::<1>::new();
         let kept = book.take(64, 8).unwrap();
         book.seal();
-        assert!(book.is_sealed());
         let passing = book.take(33, 8).unwrap();
         assert_ne!(kept, passing);
         book.give_back(passing, 33);

@@ -186,7 +186,7 @@ fn command_page(commands: &Commands) -> Result<String> {
          until it has been reset and readmitted.",
         "One binary provides the agent and all commands. Most commands query the local agent through a socket, which \
          is open to root and the user that the agent runs as. A command times out if the agent does not answer within \
-         three seconds.",
+         two seconds.",
         "For a mistyped command, the closest match is suggested. Every command accepts `--help`.",
     ] {
         page.paragraph(paragraph);

@@ -27,7 +27,6 @@ use super::query::Query;
 use super::refusal::refusal;
 use super::request::Request;
 use super::usage::{self, Misuse};
-use super::words::gate_line;
 use super::wrap::Wrap;
 use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
 use crate::base::nearest::Meant;
@@ -383,21 +382,6 @@ impl Console {
         if self.mode != Mode::Follow {
             self.show_line();
         }
-    }
-
-    /// Writes the reason, if any, why shared storage must not be mounted yet. Call this every few seconds.
-    pub fn note_gate(&mut self, snapshot: &Snapshot<'_>) {
-        if let Some(line) = gate_line(snapshot) {
-            self.note(format_args!("{line}"));
-        }
-    }
-
-    /// Writes every event numbered `from` and above, and returns the number to continue from.
-    pub fn note_events(&mut self, snapshot: &Snapshot<'_>, from: u64) -> u64 {
-        for entry in snapshot.traces.since(from) {
-            self.note(format_args!("* {}", super::render::sentence(snapshot, entry)));
-        }
-        snapshot.traces.next_number()
     }
 
     /// Bytes to send, oldest first; none while the pager waits for a key.

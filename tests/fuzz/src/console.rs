@@ -119,15 +119,10 @@ fn play(bytes: &[u8], snapshot: &Snapshot<'_>) {
                 let count = input.u8();
                 read(&mut pieces, &mut keys, count.into());
             }
-            0xf0..0xf4 => {
+            0xf0..0xf8 => {
                 [&mut pieces, &mut keys].map(|console| console.note(format_args!("a note"))).into_iter().collect()
             }
-            0xf4..0xf8 => [&mut pieces, &mut keys].map(|console| console.note_gate(snapshot)).into_iter().collect(),
-            0xf8..0xfc => [&mut pieces, &mut keys].map(|console| console.greet("0.1.0")).into_iter().collect(),
-            _ => {
-                let [one, other] = [&mut pieces, &mut keys].map(|console| console.note_events(snapshot, 0));
-                assert_eq!(one, other);
-            }
+            _ => [&mut pieces, &mut keys].map(|console| console.greet("0.1.0")).into_iter().collect(),
         }
         assert!(pieces.pending().len() <= OUTPUT_BYTES);
     }
