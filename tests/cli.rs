@@ -869,7 +869,7 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
         unfenced: Some(device),
     };
     let alarm = "storage on /dev/dm-3 is no longer entirely on [[data]] disks";
-    assert_eq!(hooks::kind_of(&Happening::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
+    assert_eq!(quorate::ui::level::kind_of(&Happening::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
     with(&active(), &cluster(), |snapshot| {
         let snapshot = Snapshot { facts: &AgentFacts { spaces: &[space], ..*snapshot.facts }, ..*snapshot };
         for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {

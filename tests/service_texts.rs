@@ -2,7 +2,6 @@
 
 use std::fmt::Write;
 
-use quorate::agent::hooks::kind_of;
 use quorate::agent::journal::Journal;
 use quorate::base::directives::{Amendment, Directive, ServiceRequest, Verb};
 use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
@@ -16,6 +15,7 @@ use quorate::cluster::status::{NodeStatus, Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::config::service::{Kind, Service, Services};
 use quorate::config::{Cluster, Node, hook, schema};
+use quorate::ui::level::kind_of;
 use quorate::ui::query::Query;
 use quorate::ui::request::ServiceName;
 use quorate::ui::services::progress::{DONE, FAILED, UNDER_WAY};

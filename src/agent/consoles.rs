@@ -112,20 +112,13 @@ impl Consoles {
             return;
         }
         let Consoles { shells, plain, kernel_log, .. } = self;
-        lines::take(&mut |text| {
-            for serial in plain.iter_mut() {
-                serial.put(text);
+        lines::take(&mut |level, line| {
+            plain.iter_mut().for_each(|serial| serial.put(line.as_bytes()));
+            let line = line.trim_end_matches('\n');
+            if let Some(log) = kernel_log {
+                log.put(level, line);
             }
-            for line in text.split(|&byte| byte == b'\n').filter(|line| !line.is_empty()) {
-                // Log lines are formatted text and thus UTF-8.
-                let line = core::str::from_utf8(line).unwrap_or("?");
-                if let Some(log) = kernel_log {
-                    log.put(line);
-                }
-                for shell in shells.iter_mut() {
-                    shell.console.note(format_args!("{line}"));
-                }
-            }
+            shells.iter_mut().for_each(|shell| shell.console.note(format_args!("{line}")));
         });
     }
 

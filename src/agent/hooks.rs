@@ -13,7 +13,7 @@ use heapless::{Deque, String};
 
 use super::lines::Truncated;
 use super::worker::Worker;
-use crate::base::directives::{Amendment, Verb};
+use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
 use crate::base::service::{Operation, State};
 use crate::base::trace::Entry;
@@ -23,10 +23,10 @@ use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
 use crate::drv::{clock, program};
-use crate::heuristics::{Note, Outcome, Output};
+use crate::heuristics::{Outcome, Output};
+use crate::ui::level::kind_of;
 use crate::ui::render::sentence;
 use crate::ui::words::WithNames;
-use crate::ui::words::services::needs_repair;
 use crate::ui::{Happening, Snapshot};
 
 /// Text passed to a hook program: the event description, or two digits and a space for each member.
@@ -300,66 +300,6 @@ impl Runner {
             log::warn!("{self}: {dropped} events were dropped");
         }
     }
-}
-
-/// Maps an event log entry to its hook event and, if it concerns a peer, that peer's id.
-pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
-    let core = match what {
-        Happening::Core(trace) => trace,
-        Happening::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
-        Happening::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
-        Happening::ExampleKey | Happening::Unfenced(..) => return Some((Kind::Alarm, None)),
-        Happening::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
-        Happening::Heuristics(_)
-        | Happening::Fenced(_)
-        | Happening::JournalRecovered(..)
-        | Happening::MountRefused(..)
-        | Happening::Remark(..)
-        | Happening::Requested(_)
-        | Happening::Applied(_)
-        | Happening::PlockRefused { .. } => {
-            return None;
-        }
-    };
-    Some(match core {
-        Trace::Quorate => (Kind::Quorate, None),
-        Trace::Inquorate { .. } => (Kind::Inquorate, None),
-        Trace::Activated(..) => (Kind::Active, None),
-        Trace::GateOpened(_) => (Kind::GateOpen, None),
-        Trace::CannotFence => (Kind::CannotFence, None),
-        Trace::QdiskUp => (Kind::QdiskUp, None),
-        Trace::QdiskLost(_) => (Kind::QdiskDown, None),
-        Trace::Service(event) => return service_alarm(*event),
-        Trace::Left(_) => (Kind::NodeLeft, None),
-        Trace::OtherConfig(node, _) | Trace::CloneNode(node) | Trace::ConfirmedOff(node, _) => {
-            (Kind::Alarm, Some(*node))
-        }
-        Trace::QdiskFault(_)
-        | Trace::QdiskRepaired(_)
-        | Trace::QdiskSlotUnrecoverable(_)
-        | Trace::StepUnfinished
-        | Trace::KeyReturned { .. }
-        | Trace::KeyReturnReported { .. }
-        | Trace::ReservationLost { .. }
-        | Trace::ForeignKey { .. } => (Kind::Alarm, None),
-        _ => return None,
-    })
-}
-
-/// The events about services whose sentences begin with `ALARM`.
-fn service_alarm(event: ServiceEvent) -> Option<(Kind, Option<NodeId>)> {
-    let node = match event {
-        ServiceEvent::State(_, node, State::Stuck) | ServiceEvent::Tainted(_, node) => Some(node),
-        ServiceEvent::Failed(_, node, failure) if needs_repair(failure) => Some(node),
-        ServiceEvent::Amended(Amendment { request, .. })
-            if matches!(request.verb, Verb::Reset | Verb::Conflict | Verb::ResetAfterFault) =>
-        {
-            request.node
-        }
-        ServiceEvent::GaveUp(..) | ServiceEvent::LeaseLost => None,
-        _ => return None,
-    };
-    Some((Kind::Alarm, node))
 }
 
 /// The hook event for a change of a service, which may be an alarm as well.

@@ -1,14 +1,13 @@
 //! The agent's event log: the core's events and those of the agent, in a single order.
 
-use super::hooks::kind_of;
 use crate::base::limits::SERVICES_MAX;
 use crate::base::trace::Ring;
 use crate::base::{ConfigStamp, NodeId, ServiceId};
 use crate::cluster::requests::Departure;
 use crate::cluster::trace::Trace;
 use crate::config::Cluster;
-use crate::config::hook::Kind;
 use crate::heuristics::Note;
+use crate::ui::level::Level;
 use crate::ui::remark::Remark;
 use crate::ui::request::{Request, ServiceName};
 use crate::ui::{Happening, Mismatch};
@@ -65,7 +64,7 @@ impl Journal {
     /// Logs an event that may be an alarm. Each occurrence of an alarm gets its own entry, because only new entries
     /// reach the log and the hooks.
     pub fn record(&mut self, at_ms: u64, what: Happening) {
-        let is_alarm = matches!(kind_of(&what), Some((Kind::Alarm, _)));
+        let is_alarm = Level::of(&what) == Level::Alarm;
         if is_alarm && at_ms > core::mem::replace(&mut self.alarm_ms, at_ms) + SAME_ALARM_MS {
             self.ring.push(at_ms, what);
         } else {

@@ -1,19 +1,21 @@
 //! The logger. The `log` macros may be used on any thread. The lines wait in a fixed buffer until the main loop sends them to the consoles.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::sync::{Mutex, PoisonError};
 
-use log::{LevelFilter, Log, Metadata, Record};
+use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::drv::clock;
 use crate::ui::date::WallClock;
+use crate::ui::level;
 
 /// Size of the buffer in bytes.
 const WAITING_BYTES_MAX: usize = 8 * 1024;
 /// Maximum line length in bytes; longer lines are truncated.
-const LINE_BYTES_MAX: usize = 336;
+const LINE_BYTES_MAX: usize = 352;
 
 struct Waiting {
+    /// For each line: its level as one byte, its text, and a newline.
     text: heapless::Vec<u8, WAITING_BYTES_MAX>,
     lost: u32,
 }
@@ -24,13 +26,18 @@ struct Lines;
 
 impl Log for Lines {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        // Skip messages from smol and other crates.
+        // Skip messages from other crates.
         metadata.target().starts_with("quorate")
     }
 
     fn log(&self, record: &Record<'_>) {
         if self.enabled(record.metadata()) {
-            put(*record.args());
+            let word = match record.level() {
+                Level::Error => "error: ",
+                Level::Warn => "warning: ",
+                _ => "",
+            };
+            put(record.level(), format_args!("{word}{}", record.args()));
         }
     }
 
@@ -45,7 +52,17 @@ pub fn install() {
     }
 }
 
-fn put(what: std::fmt::Arguments<'_>) {
+/// Logs an entry of the event log.
+pub fn event(level: level::Level, sentence: impl Display) {
+    match level {
+        level::Level::Info => log::info!("{sentence}"),
+        level::Level::Warning => log::warn!("{sentence}"),
+        // The sentence begins with a word of its own.
+        level::Level::Alarm => put(Level::Error, format_args!("{sentence}")),
+    }
+}
+
+fn put(level: Level, what: std::fmt::Arguments<'_>) {
     let mut line = heapless::String::<LINE_BYTES_MAX>::new();
     let now_ms = clock::boottime_ms();
     let wall = WallClock::read();
@@ -55,11 +72,12 @@ fn put(what: std::fmt::Arguments<'_>) {
     };
     let _ = Truncated(&mut line).write_fmt(what);
     let mut waiting = WAITING.lock().unwrap_or_else(PoisonError::into_inner);
-    let fits = waiting.text.len() + line.len() < waiting.text.capacity();
+    let fits = waiting.text.len() + 1 + line.len() < waiting.text.capacity();
     if !fits {
         waiting.lost += 1;
         return;
     }
+    let _ = waiting.text.push(level as u8);
     let _ = waiting.text.extend_from_slice(line.as_bytes());
     let _ = waiting.text.push(b'\n');
 }
@@ -74,17 +92,17 @@ impl<const N: usize> Write for Truncated<'_, N> {
     }
 }
 
-/// Drains the queued lines into `give`.
-pub fn take(give: &mut dyn FnMut(&[u8])) {
+/// Passes the queued lines to `give`, each with its newline, and forgets them.
+pub fn take(give: &mut dyn FnMut(Level, &str)) {
     let mut waiting = WAITING.lock().unwrap_or_else(PoisonError::into_inner);
-    if waiting.text.is_empty() && waiting.lost == 0 {
-        return;
+    for record in waiting.text.split_inclusive(|byte| *byte == b'\n') {
+        let level = Level::iter().find(|level| *level as u8 == record[0]).unwrap_or(Level::Info);
+        give(level, str::from_utf8(&record[1..]).unwrap_or("?\n"));
     }
-    give(&waiting.text);
     if waiting.lost > 0 {
         let mut note = heapless::String::<48>::new();
         let _ = writeln!(note, "({} lines lost)", waiting.lost);
-        give(note.as_bytes());
+        give(Level::Warn, &note);
     }
     waiting.text.clear();
     waiting.lost = 0;
@@ -92,8 +110,8 @@ pub fn take(give: &mut dyn FnMut(&[u8])) {
 
 /// Writes the queued lines to standard error. Used before the main loop runs, or if it cannot start.
 pub fn to_standard_error() {
-    take(&mut |text| {
-        let _ = rustix::io::write(rustix::stdio::stderr(), text);
+    take(&mut |_, line| {
+        let _ = rustix::io::write(rustix::stdio::stderr(), line.as_bytes());
     });
 }
 

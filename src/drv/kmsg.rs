@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
+use log::Level;
 use rustix::fs::{Mode, OFlags, SeekFrom, open, seek};
 use rustix::io::Errno;
 
@@ -12,8 +13,6 @@ const DEVICE: &str = "/dev/kmsg";
 const RECORD_BYTES_MAX: usize = 8192;
 /// Largest record written, in bytes. The kernel accepts up to 1023.
 const LINE_BYTES_MAX: usize = 512;
-/// linux/kern_levels.h: notice, of facility daemon (3 << 3).
-const PRIORITY: &str = "<29>";
 /// Records read per call. The rest is left for the next call, so that a flood of messages cannot block the caller.
 const RECORDS_MAX: usize = 4096;
 
@@ -63,11 +62,20 @@ impl Lines {
 
     /// Writes a line without its time stamp, since the kernel adds its own. The kernel rate-limits lines and drops the
     /// excess.
-    pub fn put(&self, line: &str) {
+    pub fn put(&self, level: Level, line: &str) {
         let mut record = heapless::String::<LINE_BYTES_MAX>::new();
         // Without a newline the kernel waits for a continuation, and shows the line only when the next one arrives.
-        let _ = [PRIORITY, without_time(line), "\n"].into_iter().try_for_each(|part| record.push_str(part));
+        let _ = [priority(level), without_time(line), "\n"].into_iter().try_for_each(|part| record.push_str(part));
         let _ = rustix::io::write(&self.device, record.as_bytes());
+    }
+}
+
+/// The facility daemon (3 << 3) with the level err, warning or notice (linux/kern_levels.h).
+const fn priority(level: Level) -> &'static str {
+    match level {
+        Level::Error => "<27>",
+        Level::Warn => "<28>",
+        Level::Info | Level::Debug | Level::Trace => "<29>",
     }
 }
 
@@ -88,10 +96,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_written_with_its_end() {
+    fn a_line_is_written_with_its_priority_and_its_end() {
         let (reader, writer) = io::pipe().unwrap();
-        Lines { device: writer.into() }.put("text");
-        assert_eq!(io::read_to_string(reader).unwrap(), format!("{PRIORITY}text\n"));
+        let lines = Lines { device: writer.into() };
+        [Level::Error, Level::Warn, Level::Info].into_iter().for_each(|level| lines.put(level, "text"));
+        drop(lines);
+        assert_eq!(io::read_to_string(reader).unwrap(), "<27>text\n<28>text\n<29>text\n");
     }
 
     #[test]

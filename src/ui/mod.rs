@@ -9,6 +9,7 @@ pub mod exit;
 pub mod facts;
 pub mod getopt;
 pub mod json;
+pub mod level;
 pub mod noun;
 pub mod options;
 pub mod password;

@@ -6,10 +6,11 @@ use super::{Agent, GATE_LINE_MS};
 use crate::agent::leaving::Leaving;
 use crate::agent::peers::Peers;
 use crate::agent::refusal::because;
-use crate::agent::{lockspace_facts, memory};
+use crate::agent::{lines, lockspace_facts, memory};
 use crate::drv::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
+use crate::ui::level::Level;
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
@@ -95,7 +96,7 @@ impl Agent {
         if events_due || gate_line_due {
             with_snapshot(&mut |snapshot| {
                 for entry in snapshot.traces.since(events_told) {
-                    log::info!("{}", sentence(snapshot, entry));
+                    lines::event(Level::of(&entry.what), sentence(snapshot, entry));
                     hooks.hear(snapshot, entry);
                 }
                 if gate_line_due && let Some(line) = gate_line(snapshot) {

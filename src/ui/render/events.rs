@@ -4,6 +4,7 @@ use core::fmt::{self, Display, Write};
 
 use super::super::facts::{Happening, Snapshot};
 use super::super::json::Json;
+use super::super::level::Level;
 use super::super::words::mounts::Unfenced;
 use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
@@ -35,6 +36,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("ms_ago", snapshot.facts.now_ms.saturating_sub(entry.at_ms))?;
                 row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(entry.at_ms))?;
                 row.number("times", entry.times)?;
+                row.text("level", Level::of(&entry.what).word())?;
                 if let Some(phase) = phase(snapshot, entry, &mut recovery_until_ms) {
                     row.text("phase", phase)?;
                     row.maybe_number("node", subject(snapshot, entry.what).map(NodeId::get))?;

@@ -54,10 +54,10 @@ function failover(fence, { events, nodes, name }) {
     return [h("p", `Last fail-over: ${story}, and was fenced.`), after.length > 0 && track(reached, "No event")];
 }
 
-function entry({ number, time_ms, ms_ago, phase, text, times }) {
+function entry({ number, time_ms, ms_ago, phase, level, text, times }) {
     const words = times > 1 ? `${text} (${times} times)` : text;
     return h("li", { "data-key": number }, h("time", clock(time_ms ?? Date.now() - ms_ago)),
-        text.startsWith("ALARM") ? state("bad", words) : h("span", words), h("span.tag", phase));
+        level === "alarm" ? state("bad", words) : h("span", words), h("span.tag", phase));
 }
 
 function toggle() {
