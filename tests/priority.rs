@@ -35,7 +35,6 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
     let of = |name: &str, policy: u32| (name.to_owned(), policy);
     let wanted = BTreeMap::from([
         of("quorate", urgent),
-        of("async-io", urgent),
         of("qdisk", urgent),
         of("disk0", urgent),
         of("config", ORDINARY),

@@ -4,6 +4,8 @@
 use core::task::Context;
 use std::io;
 
+use rustix::event::PollFd;
+
 use super::lines;
 use super::login::Logins;
 use crate::config::Login;
@@ -172,9 +174,13 @@ impl Consoles {
         self.plain.iter_mut().fold(left, |left, serial| serial.flush() | left)
     }
 
-    /// Wakes the task when there is input or a verified password.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> bool {
-        let judged = self.logins.as_ref().is_some_and(|logins| logins.poll(cx));
-        self.shells.iter_mut().fold(judged, |any, shell| shell.serial.poll_readable(cx).is_ready() | any)
+    /// Wakes the task when a password is verified.
+    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
+        self.logins.as_ref().is_some_and(|logins| logins.poll(cx))
+    }
+
+    /// The conditions of poll(2) for input.
+    pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
+        self.shells.iter().filter_map(|shell| shell.serial.input())
     }
 }

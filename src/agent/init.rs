@@ -138,9 +138,6 @@ pub fn agent(options: &AgentCommand) -> Exit {
 fn begin() {
     memory::confine();
     lines::install();
-    if let Err(error) = process::start_reactor() {
-        log::warn!("cannot start the async-io thread: {error}");
-    }
 }
 
 /// Returns only if the agent cannot start.

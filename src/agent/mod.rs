@@ -15,9 +15,8 @@
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |
-//! | `async-io` | smol's: waits for consoles, clients and children |
 //!
-//! The loop, `async-io`, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
+//! The loop, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
 //! quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
 
 mod config_area;

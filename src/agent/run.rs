@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags};
+
 use super::config_area::ConfigArea;
 use super::config_file::ConfigFile;
 use super::consoles::Consoles;
@@ -251,8 +253,8 @@ impl Agent {
             watchdog::feed(now_ms, turn_us, |at_ms| self.node.may_feed_watchdog(at_ms));
             let wake_ms = self.wake_ms(now_ms);
             if !self.has_work(&mut Context::from_waker(&waker)) {
-                let sockets = if now_ms < self.read_after_ms { &[] } else { self.machine.peers.sockets() };
-                self.sleeper.sleep(sockets, Duration::from_micros((wake_ms * 1000).saturating_sub(ended_us)));
+                let time = Duration::from_micros((wake_ms * 1000).saturating_sub(ended_us));
+                self.sleeper.sleep(self.descriptors(now_ms), time);
             }
             if let Some(late_us) = clock::boottime_us().checked_sub(wake_ms.saturating_mul(1000)) {
                 self.pace.lateness.record(late_us);
@@ -325,8 +327,16 @@ impl Agent {
         wake_ms.clamp(now_ms + 1, now_ms + REAP_MS)
     }
 
-    /// Has a thread, a console or a client something for the loop? If not, they wake it when they have. Only work that
-    /// the next turn can take may count, or the loop never sleeps.
+    /// The descriptors that end the loop's sleep. As for `has_work`, the next turn must be able to serve each.
+    fn descriptors(&self, now_ms: u64) -> impl Iterator<Item = PollFd<'_>> {
+        let sockets = if now_ms < self.read_after_ms { &[] } else { self.machine.peers.sockets() };
+        let frames = sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN));
+        let clients = self.server.iter().flat_map(Server::descriptors);
+        frames.chain(self.resources.descriptors()).chain(self.consoles.descriptors()).chain(clients)
+    }
+
+    /// Has a thread something for the loop? If not, they wake it when they have. Only work that the next turn can take
+    /// may count, or the loop never sleeps.
     fn has_work(&mut self, cx: &mut Context<'_>) -> bool {
         let mut ready = false;
         if let Some(qdisk) = &self.machine.qdisk {
@@ -343,12 +353,8 @@ impl Agent {
             ready |= target.poll_done(cx).is_ready();
         }
         ready |= self.probes.poll(cx);
-        ready |= self.resources.poll(cx);
         ready |= self.hooks.poll(cx);
         ready |= self.consoles.poll(cx);
-        if let Some(server) = &mut self.server {
-            ready |= server.poll(cx);
-        }
         ready
     }
 

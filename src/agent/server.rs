@@ -5,20 +5,19 @@
 //! identified by peer credentials. Group members are read-only and never displace privileged clients.
 
 use core::fmt;
-use core::task::Context;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
+use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
-use smol::Async;
 
-use crate::drv::{lock_file, ready};
+use crate::drv::lock_file;
 use crate::ui::answer;
 use crate::ui::query::SocketQuery;
 use crate::ui::socket;
@@ -30,6 +29,8 @@ const _: () = assert!(2 * CLIENT_MS_MAX <= socket::DEADLINE.as_millis() as u64);
 const CLIENTS_PER_TURN: usize = 8;
 /// Clients that may be connected without having sent a request.
 const IDLE_MAX: usize = 8;
+/// The most that `Server::descriptors` returns.
+pub const DESCRIPTORS_MAX: usize = 1 + IDLE_MAX;
 /// Pause after a connection could not be accepted, for lack of descriptors or memory. It stays in the queue meanwhile.
 const ACCEPT_PAUSE_MS: u64 = 100;
 /// Length of the kernel's connection queue.
@@ -40,8 +41,7 @@ type Answer = heapless::Vec<u8, { socket::ANSWER_BYTES_MAX }>;
 
 /// The socket and its clients.
 pub struct Server {
-    listener: Async<UnixListener>,
-    listener_ready: bool,
+    listener: UnixListener,
     /// The listener is ignored until this time.
     paused_until_ms: Option<u64>,
     /// Held until this process ends.
@@ -61,7 +61,7 @@ enum Access {
 }
 
 struct Client {
-    stream: Async<UnixStream>,
+    stream: UnixStream,
     access: Access,
     until_ms: u64,
     request: heapless::Vec<u8, { socket::REQUEST_BYTES_MAX }>,
@@ -78,9 +78,10 @@ impl Server {
             fs::set_permissions(folder, Permissions::from_mode(0o755))?;
         }
         let _lock = lock(path)?;
-        let listener = Async::new(listen(path, read_group)?)?;
+        let listener = listen(path, read_group)?;
+        listener.set_nonblocking(true)?;
         let (idle, answer) = (heapless::Vec::new(), Box::new(Answer::new()));
-        Ok(Server { listener, listener_ready: true, paused_until_ms: None, _lock, receiving: None, idle, answer })
+        Ok(Server { listener, paused_until_ms: None, _lock, receiving: None, idle, answer })
     }
 
     /// Serves the clients as far as possible without blocking. The number of new clients per call is limited.
@@ -139,30 +140,28 @@ impl Server {
         }
     }
 
-    /// Wakes the task when a client is ready, or when there is a new connection.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> bool {
-        if let Some(client) = &self.receiving {
-            return ready::to_write(&client.stream, cx);
-        }
-        self.listener_ready = self.paused_until_ms.is_none() && ready::to_read(&self.listener, cx);
-        self.idle.iter().fold(self.listener_ready, |any, client| ready::to_read(&client.stream, cx) | any)
+    /// The conditions of poll(2) under which `serve` has work.
+    pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
+        let listener = self.paused_until_ms.is_none().then(|| PollFd::new(&self.listener, PollFlags::IN));
+        let requests = self.idle.iter().map(|client| PollFd::new(&client.stream, PollFlags::IN)).chain(listener);
+        let answer = self.receiving.iter().map(|client| PollFd::new(&client.stream, PollFlags::OUT));
+        answer.chain(requests.filter(|_| self.receiving.is_none()))
     }
 
     fn accept(&mut self, now_ms: u64) -> Option<Client> {
         self.paused_until_ms.take_if(|until_ms| *until_ms <= now_ms);
-        if !self.listener_ready {
+        if self.paused_until_ms.is_some() {
             return None;
         }
-        let stream = match self.listener.get_ref().accept() {
+        let stream = match self.listener.accept() {
             Ok((stream, _)) => stream,
             Err(error) => {
-                self.listener_ready = false;
                 self.paused_until_ms = (error.kind() != io::ErrorKind::WouldBlock).then_some(now_ms + ACCEPT_PAUSE_MS);
                 return None;
             }
         };
+        stream.set_nonblocking(true).ok()?;
         let access = access(&stream);
-        let stream = Async::new(stream).ok()?;
         Some(Client { stream, access, until_ms: now_ms + CLIENT_MS_MAX, request: heapless::Vec::new(), sent: None })
     }
 }
@@ -195,7 +194,7 @@ impl Client {
         }
         let Some(sent) = &mut self.sent else { return false };
         while *sent < answer.len() {
-            match self.stream.get_ref().write(&answer[*sent..]) {
+            match self.stream.write(&answer[*sent..]) {
                 Ok(0) => return true,
                 Ok(count) => *sent += count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
@@ -212,7 +211,7 @@ impl Client {
                 return Line::Whole(end);
             }
             let mut bytes = [0u8; 64];
-            match self.stream.get_ref().read(&mut bytes) {
+            match self.stream.read(&mut bytes) {
                 // End of input: the request is complete.
                 Ok(0) if self.request.is_empty() => return Line::Gone,
                 Ok(0) => return Line::Whole(self.request.len()),
@@ -362,12 +361,11 @@ mod tests {
         // accept(2) fails.
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         theirs.write_all(b"x").unwrap();
-        server.listener = Async::new(std::os::fd::OwnedFd::from(ours).into()).unwrap();
-        let cx = &mut Context::from_waker(std::task::Waker::noop());
+        server.listener = std::os::fd::OwnedFd::from(ours).into();
         server.serve(0, &mut |_, _| {});
-        assert_eq!((server.poll(cx), server.deadline_ms()), (false, Some(ACCEPT_PAUSE_MS)));
+        assert_eq!((server.descriptors().count(), server.deadline_ms()), (0, Some(ACCEPT_PAUSE_MS)));
         server.serve(ACCEPT_PAUSE_MS, &mut |_, _| {});
-        assert!(server.poll(cx));
+        assert_eq!(server.deadline_ms(), Some(2 * ACCEPT_PAUSE_MS), "it was tried again");
         remove(&path);
     }
 }

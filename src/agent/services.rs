@@ -5,7 +5,8 @@ mod child;
 mod runner;
 
 use std::process::Stdio;
-use std::task::Context;
+
+use rustix::event::PollFd;
 
 use rustix::process::Pid;
 
@@ -158,9 +159,9 @@ impl Resources {
         self.runners.iter().filter_map(|runner| runner.deadline_ms(now_ms)).min().unwrap_or(u64::MAX)
     }
 
-    /// True if an operation may have ended.
-    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
-        self.runners.iter().any(|runner| runner.poll(cx))
+    /// The conditions of poll(2) for the operations that run.
+    pub fn descriptors(&self) -> impl Iterator<Item = PollFd<'_>> {
+        self.runners.iter().filter_map(Runner::descriptor)
     }
 }
 

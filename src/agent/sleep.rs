@@ -1,6 +1,7 @@
-//! Puts the main loop to sleep until a frame arrives, another thread has news, or a deadline has passed.
+//! Puts the main loop to sleep until a descriptor is ready, another thread has news, or a deadline has passed.
 //!
-//! Frames and deadlines wake the loop directly. Through smol's reactor thread each would cost a second context switch.
+//! This is one poll(2), without a reactor in between: its thread would need real-time priority, and would cost each
+//! heartbeat a second context switch.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,8 +11,12 @@ use std::time::Duration;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
-use crate::base::limits::NETWORKS_MAX;
-use crate::drv::udp::Socket;
+use super::consoles::CONSOLES_MAX;
+use super::server;
+use crate::base::limits::{NETWORKS_MAX, SERVICES_MAX};
+
+/// The eventfd, the networks, the consoles, one operation of each service, and the agent's socket with its clients.
+const DESCRIPTORS_MAX: usize = 1 + NETWORKS_MAX + CONSOLES_MAX + SERVICES_MAX + server::DESCRIPTORS_MAX;
 
 /// As a `Waker` it ends the present sleep, or the next one.
 pub struct Sleeper(OwnedFd);
@@ -30,10 +35,10 @@ impl Sleeper {
     }
 
     /// Sleeps for at most this time. It may return early without a reason.
-    pub fn sleep(&self, sockets: &[Socket], time: Duration) {
+    pub fn sleep<'a>(&'a self, descriptors: impl Iterator<Item = PollFd<'a>>, time: Duration) {
         let own = [PollFd::new(&self.0, PollFlags::IN)].into_iter();
-        let mut all: heapless::Vec<PollFd<'_>, { NETWORKS_MAX + 1 }> =
-            own.chain(sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN))).collect();
+        let mut all: heapless::Vec<PollFd<'_>, DESCRIPTORS_MAX> =
+            own.chain(descriptors).take(DESCRIPTORS_MAX).collect();
         let time = Timespec { tv_sec: time.as_secs() as _, tv_nsec: time.subsec_nanos().into() };
         if poll(&mut all, Some(&time)).is_ok() && !all[0].revents().is_empty() {
             let _ = rustix::io::read(&self.0, &mut [0; 8]);

@@ -24,7 +24,6 @@ pub mod probe;
 pub mod process;
 pub mod program;
 pub mod qdisk;
-pub mod ready;
 pub mod reset;
 pub mod root;
 pub mod rtnetlink;

@@ -90,18 +90,6 @@ pub fn spawn_with_priority(command: &mut std::process::Command) -> std::io::Resu
     child
 }
 
-/// Starts the thread of async-io that waits for consoles and clients. It shares locks with the main loop, so it needs the
-/// same priority. The crate has no setting for that and starts the thread at its first use, and threads inherit the priority of their
-/// creator. Call this before any other use of smol.
-pub fn start_reactor() -> std::io::Result<()> {
-    let starter = std::thread::Builder::new().spawn(|| {
-        // `raise_priority` reports the failure.
-        let _ = sys::sched_round_robin(ROUND_ROBIN_PRIORITY, true);
-        smol::block_on(std::future::ready(()));
-    })?;
-    starter.join().map_err(|_| std::io::Error::other("cannot start the async-io thread"))
-}
-
 /// Sets the OOM score adjustment: -1000 protects this process from the OOM killer, 0 is the default for children.
 pub fn oom_score(score: i32) -> Result<(), Refused> {
     oom_score_of("self", score).map_err(|why| Refused {

@@ -3,15 +3,14 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::task::{Context, Poll};
 
 use core::convert::Infallible;
 use embedded_io::{ErrorType, Read, ReadReady, Write, WriteReady};
 use heapless::Deque;
+use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{Mode, OFlags, open};
 use rustix::io::{Errno, read, write};
 use rustix::termios::{ControlModes, OptionalActions, tcgetattr, tcsetattr};
-use smol::Async;
 
 use super::process;
 
@@ -20,24 +19,17 @@ pub const PENDING_BYTES_MAX: usize = 16 * 1024;
 
 /// One console.
 pub struct Serial {
-    line: Line,
+    device: OwnedFd,
     pending: Option<Box<Deque<u8, PENDING_BYTES_MAX>>>,
     /// Bytes dropped because the device was too slow. Reset when the loss is reported.
     dropped: usize,
+    /// It is a tty in raw mode.
     raw: bool,
-    /// Input may have arrived since the last read.
-    readable: bool,
     /// The device has accepted all output of this turn.
     writable: bool,
     /// The tty has failed, was hung up by its other end or was taken over by a getty. It would be readable forever
     /// without returning data.
     hung_up: bool,
-}
-
-/// Regular files cannot be polled and are always ready.
-enum Line {
-    Polled(Async<OwnedFd>),
-    Plain(OwnedFd),
 }
 
 impl Serial {
@@ -51,20 +43,20 @@ impl Serial {
             // Ignore the carrier signal, which a three-wire serial line does not have.
             settings.control_modes |= ControlModes::CLOCAL;
             tcsetattr(&fd, OptionalActions::Now, &settings)?;
-            return Ok(Serial::with(Line::Polled(Async::new_nonblocking(fd)?), true));
+            return Ok(Serial::with(fd, true));
         }
         let write_only = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::APPEND | OFlags::CLOEXEC;
-        Ok(Serial::with(Line::Plain(open(path, write_only, Mode::empty())?), false))
+        Ok(Serial::with(open(path, write_only, Mode::empty())?, false))
     }
 
     /// The standard error of this process.
     pub fn standard_error() -> io::Result<Serial> {
-        Ok(Serial::with(Line::Plain(process::standard_error()?), false))
+        Ok(Serial::with(process::standard_error()?, false))
     }
 
-    fn with(line: Line, raw: bool) -> Serial {
+    fn with(device: OwnedFd, raw: bool) -> Serial {
         let pending = if raw { None } else { Some(Box::new(Deque::new())) };
-        Serial { line, pending, dropped: 0, raw, readable: true, writable: true, hung_up: false }
+        Serial { device, pending, dropped: 0, raw, writable: true, hung_up: false }
     }
 
     /// True if the device accepts input.
@@ -95,7 +87,7 @@ impl Serial {
         let Some(pending) = &mut self.pending else { return false };
         while !pending.is_empty() {
             let (front, _) = pending.as_slices();
-            match self.line.write(front) {
+            match write(&self.device, front) {
                 Ok(count) if count > 0 => (0..count).for_each(|_| _ = pending.pop_front()),
                 Err(Errno::INTR) => {}
                 Ok(_) | Err(Errno::AGAIN) => return true,
@@ -116,7 +108,7 @@ impl Serial {
             return 0;
         }
         loop {
-            match self.line.write(bytes) {
+            match write(&self.device, bytes) {
                 Ok(count) => return count,
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => {
@@ -133,24 +125,9 @@ impl Serial {
         self.writable = true;
     }
 
-    /// Wakes the task when there is input.
-    pub fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Line::Polled(fd) = &self.line else { return Poll::Pending };
-        if self.hung_up {
-            return Poll::Pending;
-        }
-        let polled = if super::ready::to_read(fd, cx) { Poll::Ready(()) } else { Poll::Pending };
-        self.readable |= polled.is_ready();
-        polled
-    }
-}
-
-impl Line {
-    fn write(&self, bytes: &[u8]) -> Result<usize, Errno> {
-        match self {
-            Line::Polled(fd) => write(fd.get_ref(), bytes),
-            Line::Plain(fd) => write(fd, bytes),
-        }
+    /// The condition of poll(2) for input; `None` if none can come.
+    pub fn input(&self) -> Option<PollFd<'_>> {
+        (self.raw && !self.hung_up).then(|| PollFd::new(&self.device, PollFlags::IN))
     }
 }
 
@@ -161,23 +138,20 @@ impl ErrorType for Serial {
 
 impl ReadReady for Serial {
     fn read_ready(&mut self) -> Result<bool, Infallible> {
-        Ok(self.readable)
+        // The device is non-blocking, so trying costs no more than asking.
+        Ok(self.input().is_some())
     }
 }
 
 impl Read for Serial {
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Infallible> {
-        self.readable = false;
-        Ok(match &self.line {
-            Line::Polled(fd) => match read(fd.get_ref(), buffer) {
-                Err(Errno::AGAIN | Errno::INTR) => 0,
-                Ok(0) | Err(_) => {
-                    self.hung_up = true;
-                    0
-                }
-                Ok(count) => count,
-            },
-            Line::Plain(_) => 0,
+        Ok(match read(&self.device, buffer) {
+            Err(Errno::AGAIN | Errno::INTR) => 0,
+            Ok(0) | Err(_) => {
+                self.hung_up = true;
+                0
+            }
+            Ok(count) => count,
         })
     }
 }
@@ -232,24 +206,21 @@ mod tests {
         let mut serial = Serial::open(&path).unwrap();
         write(&other_end, b"x").unwrap();
         let mut buffer = [0; 8];
-        let readable = |serial: &mut Serial| smol::block_on(std::future::poll_fn(|cx| serial.poll_readable(cx)));
-        readable(&mut serial);
+        let readable = |serial: &Serial| rustix::event::poll(&mut [serial.input().unwrap()], None).unwrap();
+        readable(&serial);
         assert_eq!(serial.read(&mut buffer), Ok(1));
         drop(other_end);
-        readable(&mut serial);
+        readable(&serial);
         assert_eq!(serial.read(&mut buffer), Ok(0));
-        let mut cx = Context::from_waker(std::task::Waker::noop());
-        assert!(serial.poll_readable(&mut cx).is_pending());
+        assert!(serial.input().is_none());
     }
 
     #[test]
     fn a_line_that_cannot_be_read_is_not_readable_for_ever() {
         // The writing end of a pipe without a reader reports an error to poll(2), and EBADF to read(2).
         let writer = OwnedFd::from(io::pipe().unwrap().1);
-        let mut serial = Serial::with(Line::Polled(Async::new(writer).unwrap()), true);
+        let mut serial = Serial::with(writer, true);
         assert_eq!(Read::read(&mut serial, &mut [0; 8]), Ok(0));
-        assert!(
-            serial.hung_up && serial.poll_readable(&mut Context::from_waker(std::task::Waker::noop())).is_pending()
-        );
+        assert!(serial.input().is_none());
     }
 }

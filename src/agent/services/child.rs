@@ -4,25 +4,23 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
-use std::task::Context;
 
+use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::io::Errno;
+use rustix::io::{Errno, ioctl_fionbio};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};
 use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, test_kill_process_group, waitpgid};
-use smol::Async;
 
 use crate::agent::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
-use crate::drv::ready;
 use crate::drv::{process, program};
 use crate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLessee};
 
 /// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.
 pub struct Child {
     pub pid: Pid,
-    socket: Async<OwnedFd>,
+    socket: OwnedFd,
     text: OwnedFd,
     /// The lease that it was last sent, if it holds an address or a port.
     lease_ms: Option<u64>,
@@ -35,9 +33,10 @@ impl Child {
     pub fn spawn(task: &Task, is_lessee: bool) -> io::Result<Child> {
         // A group exists until its orphans are reaped, and the init of a container may never do that.
         set_child_subreaper(Some(getpid()))?;
-        let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
-        task::send(ours.as_fd(), task)?;
-        let (socket, text) = (Async::new(ours)?, memfd_create(c"quorate-resource", MemfdFlags::CLOEXEC)?);
+        let (socket, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        task::send(socket.as_fd(), task)?;
+        ioctl_fionbio(&socket, true)?;
+        let text = memfd_create(c"quorate-resource", MemfdFlags::CLOEXEC)?;
         let mut command = gate::this_binary("child");
         // The name of the service is no argument, because `pgrep -f NAME` in a script would find it.
         command.arg0("quorate").args(["--", "resource"]).process_group(0);
@@ -87,9 +86,9 @@ impl Child {
         buffer[..length].trim_ascii()
     }
 
-    /// True if it may have reported or ended.
-    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
-        ready::to_read(&self.socket, cx)
+    /// The condition of poll(2) for its report or its end.
+    pub fn descriptor(&self) -> PollFd<'_> {
+        PollFd::new(&self.socket, PollFlags::IN)
     }
 
     pub fn kill(self) -> Killed {
@@ -114,7 +113,7 @@ mod tests {
     fn lessee() -> (Child, OwnedFd) {
         let (ours, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).unwrap();
-        let (socket, text) = (Async::new(ours).unwrap(), memfd_create(c"text", MemfdFlags::CLOEXEC).unwrap());
+        let (socket, text) = (ours, memfd_create(c"text", MemfdFlags::CLOEXEC).unwrap());
         (Child { pid: getpid(), socket, text, lease_ms: Some(2_000) }, theirs)
     }
 

@@ -1,6 +1,6 @@
 //! The processes of one service: at most one operation, the lessees of its endpoints, and those that were killed.
 
-use std::task::Context;
+use rustix::event::PollFd;
 
 use heapless::Vec;
 use rustix::io::Errno;
@@ -176,7 +176,7 @@ impl Runner {
     }
 
     /// True if the job may have a result.
-    pub fn poll(&self, cx: &mut Context<'_>) -> bool {
-        self.job.and_then(|job| self.children[job.resource].as_ref()).is_some_and(|child| child.poll(cx))
+    pub fn descriptor(&self) -> Option<PollFd<'_>> {
+        self.job.and_then(|job| self.children[job.resource].as_ref()).map(Child::descriptor)
     }
 }
