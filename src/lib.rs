@@ -13,6 +13,7 @@
 //! | L2 | [`cluster`] | the core: decides on membership, votes and fencing, without side effects |
 //! | L2 | [`heuristics`] | the score of a node's heuristics |
 //! | L3 | `drv` | access to files, sockets, SCSI devices and the kernel |
+//! | L3 | `api` | all that a program may rely on: exit codes, the agent's socket, typed replies |
 //! | L4 | `ui` | consoles, queries, and the text and JSON that answer them |
 //! | L4 | `resource` | operations on the resources of services |
 //! | L5 | `cli` | the commands |
@@ -24,6 +25,8 @@
 
 #[cfg(feature = "agent")]
 pub mod agent;
+#[cfg(feature = "agent")]
+pub mod api;
 pub mod base;
 #[cfg(feature = "agent")]
 pub mod cli;

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use quorate::agent::{init, memory, writer};
+use quorate::api::Exit;
 use quorate::drv::{process, sys};
-use quorate::ui::Exit;
 
 #[global_allocator]
 static ALLOCATOR: sys::Heap<{ memory::ARENA_CHUNKS }> = sys::Heap(&memory::HEAP);

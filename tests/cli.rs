@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use quorate::agent::hooks;
+use quorate::api::{Exit, socket};
 use quorate::base::limits::PLOCKS_MAX;
 use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
@@ -29,8 +30,8 @@ use quorate::ui::query::Query;
 use quorate::ui::render::render;
 use quorate::ui::words::gate_line;
 use quorate::ui::{
-    AgentFacts, Exit, Form, Happening, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState,
-    MountWait, Noun, Snapshot, answer, socket, usage,
+    AgentFacts, Form, Happening, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState, MountWait,
+    Noun, Snapshot, answer, usage,
 };
 use quorate::wire::Message;
 

@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
+use quorate::api::Exit;
 use quorate::cli::config::{self, Given, Imported, differences};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, show};
-use quorate::ui::Exit;
 
 use crate::folder::Folder;
 use crate::samples::Noise;

@@ -101,7 +101,7 @@ fn the_most_services_pass_every_command() {
     let blob = format!("{toml}.blob");
     assert_eq!(quorate(&["compile", &toml, "-o", &blob]).0, Some(0));
     let shown = quorate(&["show", &blob]).1;
-    assert!(shown.len() < quorate::ui::socket::ANSWER_BYTES_MAX);
+    assert!(shown.len() < quorate::api::socket::ANSWER_BYTES_MAX);
     let shown = write(&folder, "shown", &with_keys(&shown), 0o600);
     assert_eq!(quorate(&["diff", &toml, &shown]), (Some(0), String::new(), String::new()));
 

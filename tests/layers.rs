@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each module with the modules that it may name. `lib.rs` and `main.rs` may name all.
-const ARROWS: [(&str, &[&str]); 12] = [
+const ARROWS: [(&str, &[&str]); 13] = [
     ("base", &[]),
     ("wire", &["base", "disk"]),
     ("disk", &["base", "config"]),
@@ -14,10 +14,11 @@ const ARROWS: [(&str, &[&str]); 12] = [
     ("cluster", &["base", "wire", "disk", "scsi", "config"]),
     ("heuristics", &["base", "config"]),
     ("drv", &["base", "disk", "scsi", "heuristics"]),
-    ("ui", &["base", "disk", "scsi", "config", "cluster", "heuristics", "drv"]),
+    ("api", &[]),
+    ("ui", &["api", "base", "disk", "scsi", "config", "cluster", "heuristics", "drv"]),
     ("resource", &["base", "config", "drv"]),
-    ("cli", &["base", "disk", "scsi", "config", "cluster", "drv", "ui", "resource"]),
-    ("agent", &["base", "wire", "disk", "scsi", "config", "cluster", "heuristics", "drv", "ui", "resource"]),
+    ("cli", &["api", "base", "disk", "scsi", "config", "cluster", "drv", "ui", "resource"]),
+    ("agent", &["api", "base", "wire", "disk", "scsi", "config", "cluster", "heuristics", "drv", "ui", "resource"]),
 ];
 
 /// The library without the feature `agent`.

@@ -3,8 +3,8 @@
 
 use std::net::{SocketAddr, TcpListener};
 
+use quorate::api::Exit;
 use quorate::config::{Heuristic, Probe};
-use quorate::ui::Exit;
 use serde_json::Value;
 
 use crate::lab::Lab;

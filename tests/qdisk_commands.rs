@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::samples::*;
+use quorate::api::Exit;
 use quorate::base::NodeSet;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::cli::qdisk::{Extent, Kind, read_here};
@@ -15,7 +16,6 @@ use quorate::config::schema::text;
 use quorate::disk::{DiskError, Header, HeaderFault, Image, Signature, SlotRead, Unit};
 use quorate::drv::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
 use quorate::drv::qdisk::Qdisk;
-use quorate::ui::Exit;
 
 const DISK_BYTES: usize = 2 << 20;
 

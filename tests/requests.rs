@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
+use quorate::api::{Exit, socket};
 use quorate::cluster::Settings;
 use quorate::config::check::EXAMPLE_KEY;
 use quorate::config::{Cluster, Watchdog};
-use quorate::ui::{Exit, socket};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::lab::Lab;

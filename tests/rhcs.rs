@@ -54,13 +54,14 @@
 
 use std::fmt::Write as _;
 
+use quorate::api::{Exit, socket};
 use quorate::base::{ConfigStamp, Incarnation, NodeSet, Phase};
 use quorate::cli::qdisk::{Found, Kind};
 use quorate::cli::rhcs::mkqdisk;
 use quorate::cluster::status::{QdiskStatus, Stage, Status, Waiting};
 use quorate::config::Cluster;
 use quorate::disk::foreign::Rhcs;
-use quorate::ui::{AgentFacts, Exit, Snapshot, answer, socket};
+use quorate::ui::{AgentFacts, Snapshot, answer};
 
 use crate::scene::{self, active, node, set, with};
 use crate::text::golden;

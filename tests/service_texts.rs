@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use quorate::agent::journal::Journal;
+use quorate::api::{Exit, socket};
 use quorate::base::directives::{Amendment, Directive, ServiceRequest, Verb};
 use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
 use quorate::base::trace::Ring;
@@ -20,7 +21,7 @@ use quorate::ui::query::Query;
 use quorate::ui::request::ServiceName;
 use quorate::ui::services::progress::{DONE, FAILED, UNDER_WAY};
 use quorate::ui::words::WithNames;
-use quorate::ui::{AgentFacts, Exit, Happening, ServiceFacts, Snapshot, answer, socket};
+use quorate::ui::{AgentFacts, Happening, ServiceFacts, Snapshot, answer};
 use quorate::wire::ServicesReport;
 
 use crate::scene::{self, node, set};

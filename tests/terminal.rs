@@ -3,7 +3,7 @@
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-use quorate::ui::{Exit, socket};
+use quorate::api::{Exit, socket};
 use rustix::termios::tcgetattr;
 
 use crate::lab::Lab;

@@ -11,11 +11,11 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::api::Exit;
+use crate::api::socket;
 use crate::drv::{lock_file, process, root};
-use crate::ui::Exit;
 use crate::ui::options::AgentCommand;
 use crate::ui::query::{Goal, SocketQuery};
-use crate::ui::socket;
 
 /// Process name of the daemonized agent.
 const NAME: &str = "@quorate";

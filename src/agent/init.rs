@@ -13,6 +13,7 @@ use super::consoles::Consoles;
 use super::gate::{self, StaleBoot};
 use super::run::{Agent, Setup};
 use super::{early, lines, memory, watchdog};
+use crate::api::{Exit, socket};
 use crate::base::NodeId;
 use crate::config::{Address, Cluster, blob};
 use crate::drv::boot::Interface;
@@ -20,7 +21,6 @@ use crate::drv::neighbours::Claim;
 use crate::drv::{boot, clock, lock_file, probe, process, program, reset, rtnetlink};
 use crate::heuristics::Outcome;
 use crate::ui::options::{AgentCommand, SelfFenceWay};
-use crate::ui::{Exit, socket};
 
 /// Delay between attempts of PID 1 to start the agent.
 const RETRY: Duration = Duration::from_secs(5);

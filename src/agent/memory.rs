@@ -3,10 +3,10 @@
 //! If an allocation fails before that, the process ends with a message, since nothing has been decided yet. Afterwards no caller could
 //! handle the failure, so the machine is reset, as after any bug.
 
+use crate::api::Exit;
 use crate::drv::arena::{CHUNK_BYTES, Usage};
 use crate::drv::reset;
 use crate::drv::sys::Arena;
-use crate::ui::Exit;
 
 /// Size of the arena: 2.5 MiB in chunks. Unused pages cost no memory. A node uses about 1.3 MiB, and 4 KiB more for each
 /// path of a multipath device. The C library needs 32 KiB

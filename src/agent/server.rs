@@ -1,4 +1,4 @@
-//! The agent's local socket (`ui::socket`). Each connection is one request line and a text answer.
+//! The agent's local socket (`api::socket`). Each connection is one request line and a text answer.
 //!
 //! A client is answered as soon as its request arrives. Until then it sits in an idle list, which drops its oldest entry when full, so idle
 //! clients delay nobody. Every client has a timeout. The socket's file mode admits root, the agent's own user and one group. Clients are
@@ -17,10 +17,10 @@ use rustix::net::sockopt::socket_peercred;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 
+use crate::api::socket;
 use crate::drv::lock_file;
 use crate::ui::answer;
 use crate::ui::query::SocketQuery;
-use crate::ui::socket;
 
 /// Per-client timeout. Shorter than the timeout of a client queued behind it (`socket::DEADLINE`).
 pub const CLIENT_MS_MAX: u64 = 1_000;

@@ -3,11 +3,11 @@
 use std::fmt::{self, Write};
 use std::path::Path;
 
+use crate::api::Exit;
+use crate::api::socket::head;
 use crate::cluster::event::System;
 use crate::drv::{process, root};
 use crate::resource::unit;
-use crate::ui::Exit;
-use crate::ui::socket::head;
 
 /// Time that `system down` gives the cluster to record the stops, in addition to the time for the stops themselves.
 const RECORD_MS: u64 = 10_000;

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use crate::ui::Exit;
-use crate::ui::socket::{DEADLINE, Failure, exchange};
+use crate::api::Exit;
+use crate::api::socket::{DEADLINE, Failure, exchange};
 
 /// Asks the agent and prints its answer, on standard error if the request failed. Returns the exit code. `quiet` prints nothing.
 pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {

@@ -11,9 +11,9 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::config::complain;
 use super::remote::{Dialogue, Machine, quote};
+use crate::api::Exit;
+use crate::api::socket::Failure;
 use crate::drv::wwid;
-use crate::ui::Exit;
-use crate::ui::socket::Failure;
 use initiator::{SILENCE_S, how_to_clear};
 pub use report::Report;
 

@@ -6,12 +6,12 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::check_disk::initiator;
 use super::pr;
+use crate::api::Exit;
+use crate::api::socket;
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
 use crate::resource;
-use crate::ui::exit::Exit;
 use crate::ui::query::SocketQuery;
-use crate::ui::socket;
 
 /// Run a task that may hang, on behalf of another command (the agent, `mount` and `umount` start this).
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]

@@ -2,11 +2,11 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::by_hand::{AckCommand, AdmitCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand};
 use super::check_disk::CheckDiskCommand;
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
 use super::follow::{EventsCommand, WatchCommand};
+use super::membership::{AckCommand, AdmitCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand};
 use super::mount::{MountCommand, UmountCommand};
 use super::pr::PrCommandLine;
 use super::qdisk::QdiskCommand;

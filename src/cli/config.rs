@@ -20,9 +20,9 @@ use std::path::{Path, PathBuf};
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask;
+use crate::api::Exit;
+use crate::api::socket::Failure;
 use crate::config::{Cluster, show};
-use crate::ui::exit::Exit;
-use crate::ui::socket::Failure;
 use crate::ui::words::Count;
 use crate::ui::wrap::Wrap;
 

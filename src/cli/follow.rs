@@ -7,11 +7,11 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
-use super::by_hand::end;
-use crate::ui::Exit;
+use super::membership::end;
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::ui::console::WATCH_MS;
 use crate::ui::query::{Query, SocketQuery};
-use crate::ui::socket::{self, Failure};
 
 /// Interval between polls for new events.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);

@@ -15,12 +15,12 @@ macro_rules! eprintln {
 }
 
 mod ask;
-pub mod by_hand;
 pub mod check_disk;
 pub mod child;
 pub mod command;
 pub mod config;
 pub mod follow;
+pub mod membership;
 pub mod mount;
 pub mod pr;
 pub mod qdisk;
@@ -39,10 +39,11 @@ use std::process::ExitCode;
 
 use argh::FromArgs;
 
+use crate::api::Exit;
 use crate::base::nearest::nearest;
 use crate::ui::options::{AgentCommand, WriterCommand};
 use crate::ui::printable::Printable;
-use crate::ui::{Exit, Noun, usage};
+use crate::ui::{Noun, usage};
 use command::{Arguments, Command};
 
 /// Commands that the binary runs itself. No user types them.

@@ -1,6 +1,6 @@
 //! `quorate mount`, which waits for the gate, and `quorate umount`.
 //!
-//! Exit codes (`ui::Exit`): 1 not done; 2 bad options; 3 no agent; 4 not root; 6 bad device or contents; 7 the gate, the
+//! Exit codes (`api::Exit`): 1 not done; 2 bad options; 3 no agent; 4 not root; 6 bad device or contents; 7 the gate, the
 //! device or the kernel took longer than `--timeout`.
 
 use std::fmt::Display;
@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::api::Exit;
+use crate::api::socket;
 use crate::config::defaults;
 use crate::config::mount::{is_for_one_node, uses_dlm};
 use crate::drv::mount::helper::{Heard, Helper, Task};
 use crate::drv::mount::{self, Fault, Report, Wanted};
-use crate::ui::exit::Exit;
 use crate::ui::query::SocketQuery;
-use crate::ui::socket;
 use crate::ui::words::Age;
 use crate::ui::words::mounts::Trouble;
 use crate::ui::wrap::Wrap;

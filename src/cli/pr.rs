@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::base::PrKey;
 use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::emu::EmuDisk;
@@ -22,10 +24,8 @@ use crate::scsi::cdb::ANSWER_BYTES_MAX;
 use crate::scsi::reply::each_registrant;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply, Registrant, TYPE_WERO, is_type};
-use crate::ui::exit::Exit;
 use crate::ui::query::SocketQuery;
 use crate::ui::render::reservation_type;
-use crate::ui::socket::{self, Failure};
 use crate::ui::wrap::Wrap;
 
 /// The commands of `quorate pr`.

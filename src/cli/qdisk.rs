@@ -22,8 +22,8 @@ use rustix::fs::{FileType, stat};
 
 use self::options::patience;
 use super::show::QdiskStatusCommand;
+use crate::api::Exit;
 use crate::drv::scan;
-use crate::ui::Exit;
 use crate::ui::wrap::Wrap;
 
 pub use area::Area;

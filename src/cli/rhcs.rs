@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use self::options::{Options, code, refuse};
 use super::ask;
-use crate::ui::exit::Exit;
+use crate::api::Exit;
+use crate::api::socket;
 use crate::ui::query::{Goal, RhcsQuery, SocketQuery};
 use crate::ui::services::rgmanager::DOWN;
-use crate::ui::socket;
 
 pub use cman_tool::WORDS as CMAN_WORDS;
 

@@ -2,13 +2,13 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::by_hand::{Patience, confirm, submit};
 use super::config::complain;
-use crate::ui::exit::Exit;
+use super::membership::{Patience, confirm, submit};
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::services::progress::{DONE, UNDER_WAY};
-use crate::ui::socket::{self, Failure};
 use crate::ui::usage::{self, Misuse};
 
 /// Default time to wait, in seconds.

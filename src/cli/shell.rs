@@ -5,13 +5,13 @@
 
 use argh::{ArgsInfo, FromArgs};
 
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::drv::clock::boottime_ms;
 use crate::drv::terminal::{Heard, Terminal, is_there};
 use crate::ui::console::Console;
-use crate::ui::exit::Exit;
 use crate::ui::noun::{Form, Noun};
 use crate::ui::query::{Query, SocketQuery};
-use crate::ui::socket::{self, Failure};
 
 /// Interval between polls for new events.
 const FOLLOW_MS: u64 = 1_000;

@@ -3,7 +3,7 @@
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
-use crate::ui::Exit;
+use crate::api::Exit;
 use crate::ui::noun::Noun;
 
 /// Defines the command for a noun.

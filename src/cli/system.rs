@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::ui::exit::Exit;
+use crate::api::Exit;
+use crate::api::socket;
 use crate::ui::query::SocketQuery;
-use crate::ui::socket;
 
 /// Polling interval.
 const EVERY: Duration = Duration::from_millis(100);

@@ -2,17 +2,17 @@
 
 use core::fmt::{self, Write};
 
-use super::exit::Exit;
 use super::facts::{Leaving, Snapshot};
 use super::query::{Goal, Query, SocketQuery};
 use super::refusal::{Consequences, Refusal, only_releases_services, refusal, replaces_slot};
 use super::render;
 use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
-use super::socket::head;
 use super::usage::{self, Misuse};
 use super::words::{Now, When, WithNames};
 use super::wrap::Wrap;
+use crate::api::Exit;
+use crate::api::socket::head;
 use crate::base::nearest::Meant;
 use crate::base::{ConfigStamp, NodeSet};
 use crate::cluster::status::NodeStatus;

@@ -5,7 +5,6 @@ pub mod answer;
 pub mod console;
 pub mod date;
 mod declined;
-pub mod exit;
 pub mod facts;
 pub mod getopt;
 pub mod json;
@@ -20,12 +19,10 @@ pub mod remark;
 pub mod render;
 pub mod request;
 pub mod services;
-pub mod socket;
 pub mod usage;
 pub mod words;
 pub mod wrap;
 
-pub use exit::Exit;
 pub use facts::{
     AgentFacts, Counter, Happening, LockspaceFacts, LockspaceState, LockspaceWait, Memory, Mismatch, MountFacts,
     MountState, MountWait, Pace, ServiceFacts, Snapshot,

@@ -2,7 +2,7 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::socket;
+use crate::api::socket;
 use crate::base::NodeId;
 
 /// Run this node's agent. Exits with 8 when one is already running, with 86 when it fences itself and may not reset the

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use argh::{ArgsInfo, CommandInfoWithArgs, FlagInfo, FlagInfoKind, FromArgs, Optionality};
 use fs_err as fs;
+use quorate::api::Exit;
 use quorate::cli::INTERNAL;
 use quorate::cli::command::Arguments;
 use quorate::cli::rhcs;
-use quorate::ui::Exit;
 
 use crate::paths;
 use mdoc::{Page, argument};

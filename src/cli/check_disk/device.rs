@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::base::CRC32C;
 use crate::cli::pr::owned;
 use crate::disk::header;
@@ -17,8 +19,6 @@ use crate::drv::nvme::NvmeDisk;
 use crate::drv::{EmuDisk, SgDisk, scan, wwid};
 use crate::scsi::target::Request;
 use crate::scsi::{PrError, PrOutcome};
-use crate::ui::Exit;
-use crate::ui::socket::{self, Failure};
 
 /// The size of the test block: a multiple of every sector size.
 pub const BLOCK_BYTES: usize = 4096;

@@ -9,13 +9,13 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure, locate};
+use crate::api::Exit;
+use crate::api::socket::Failure;
 use crate::base::PrKey;
 use crate::drv::block::{AlignedBuf, BlockError};
 use crate::drv::sys;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply};
-use crate::ui::Exit;
-use crate::ui::socket::Failure;
 
 /// The longest wait for a line, in either direction.
 pub const SILENCE_S: u64 = 120;

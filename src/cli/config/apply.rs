@@ -3,13 +3,15 @@
 use std::io::{BufRead, IsTerminal};
 use std::time::{Duration, Instant};
 
-use super::super::by_hand::Patience;
+use super::super::membership::Patience;
 use super::super::{ask, service};
 use super::preview::affected;
 use super::services::approvals;
 use super::{
     ConfigCommand, complain, differences, file, load_and_warn, preview, say, version_stands, warn_of_mistakes,
 };
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::base::ConfigStamp;
 use crate::cluster::Settings;
 use crate::config::Cluster;
@@ -17,9 +19,7 @@ use crate::config::change::{allowed, take_over};
 use crate::config::console::{ITERATIONS, Password, SALT_BYTES};
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
-use crate::ui::exit::Exit;
 use crate::ui::query::SocketQuery;
-use crate::ui::socket::{self, Failure};
 use crate::ui::words::Count;
 
 /// Chunk size in bytes. A hex-encoded chunk must fit in one request.

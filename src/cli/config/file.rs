@@ -7,6 +7,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::doubts;
+use crate::api::Exit;
+use crate::api::socket::Failure;
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::config::Cluster;
 use crate::config::blob::{self, BlobError};
@@ -14,8 +16,6 @@ use crate::config::check::secret_key;
 use crate::config::refusal::Report;
 use crate::config::schema::text::{self, FINDINGS_MAX, Review, TEXT_BYTES_MAX, TextError};
 use crate::drv::clock;
-use crate::ui::exit::Exit;
-use crate::ui::socket::Failure;
 use crate::ui::words::Count;
 
 /// Only the owner may read the file, since it contains the cluster key.

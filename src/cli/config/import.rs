@@ -8,12 +8,12 @@ use std::fmt::{Display, Write as _};
 use std::io::BufRead;
 use std::net::IpAddr;
 
+use crate::api::Exit;
+use crate::api::socket::Failure;
 use crate::base::limits::SERVICES_MAX;
 use crate::config::schema::text;
 use crate::config::show::Text;
 use crate::config::{TIMING, defaults};
-use crate::ui::exit::Exit;
-use crate::ui::socket::Failure;
 
 use reasons::{Fate, fate};
 use xml::{Element, elements};

@@ -3,13 +3,13 @@
 use std::io::{IsTerminal, Read};
 
 use super::{ConfigCommand, print};
+use crate::api::Exit;
+use crate::api::socket::Failure;
 use crate::config::console::SALT_BYTES;
 use crate::drv::clock;
 use crate::drv::terminal::{Heard, Terminal};
 use crate::ui::console::{Hidden, Typed};
-use crate::ui::exit::Exit;
 use crate::ui::password::{NEW_ITERATIONS, Secret, fit, hash};
-use crate::ui::socket::Failure;
 
 /// Timeout of each wait for a keypress.
 const WAIT_MS: u64 = 60_000;

@@ -11,6 +11,7 @@ use super::list::Found;
 use super::options::FormatCommand;
 use super::reader::ReadError;
 use super::survey::{Kind, image};
+use crate::api::Exit;
 use crate::base::{Key, NodeSet};
 use crate::config::Cluster;
 use crate::disk::layout::RECORD_BYTES;
@@ -19,7 +20,6 @@ use crate::disk::signature::{PROBE_BYTES, at_end, at_start};
 use crate::disk::{Header, Signature, SlotRead, Unit, header};
 use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::drv::{boot, scan};
-use crate::ui::Exit;
 use crate::ui::words::Count;
 
 /// A running node writes once in each interval. A disk counts as unused after three intervals without a write.

@@ -9,10 +9,10 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use super::area::{Area, HEAD_BYTES};
+use crate::api::Exit;
 use crate::disk::config_area::COPIES_OF_ALL;
 use crate::disk::layout::{RECORD_BYTES, UNITS};
 use crate::drv::block::{Access, BlockError, BlockFile};
-use crate::ui::Exit;
 
 /// A wait that takes longer is reported.
 const TELL_AFTER: Duration = Duration::from_secs(2);

@@ -4,13 +4,13 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use super::options::{Options, refuse};
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::base::directives::Verb;
 use crate::cli::service::carry_out;
-use crate::ui::exit::Exit;
 use crate::ui::query::{CLUSVCADM, Query, SocketQuery};
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::services::rgmanager::{FAILURE, SUCCESS};
-use crate::ui::socket::{self, Failure};
 
 const TOOL: &str = "clusvcadm";
 

@@ -2,13 +2,13 @@
 
 use std::process::ExitCode;
 
-use super::super::by_hand::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
+use super::super::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
 use super::super::{ask, wait};
 use super::options::{Options, code, refuse, waited};
+use crate::api::Exit;
+use crate::api::socket;
 use crate::base::nearest::{Meant, nearest};
-use crate::ui::exit::Exit;
 use crate::ui::query::Goal;
-use crate::ui::socket;
 
 const TOOL: &str = "cman_tool";
 /// The commands of `cman_tool`.

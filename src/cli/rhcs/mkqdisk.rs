@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use super::super::qdisk::{self, FormatCommand, Found, Kind, ShowCommand};
 use super::options::{Options, code, refuse};
+use crate::api::Exit;
 use crate::disk::Unit;
 use crate::ui::date::{Ctime, Date};
-use crate::ui::exit::Exit;
 
 const TOOL: &str = "mkqdisk";
 

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use crate::ui::exit::Exit;
+use crate::api::Exit;
 use crate::ui::getopt::{Part, Parts};
 
 /// Exit code when the `-t` timeout expires.

@@ -22,9 +22,9 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use super::config::{self, Loaded, differences, preview};
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::drv::lock_file;
-use crate::ui::Exit;
-use crate::ui::socket::{self, Failure};
 use hosts::Hosts;
 use options::Start;
 use report::{Report, ask};

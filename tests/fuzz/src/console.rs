@@ -1,5 +1,6 @@
 //! The console: arbitrary keys in arbitrary pieces, and the resulting output.
 
+use quorate::api::socket;
 use quorate::base::Nonce;
 use quorate::base::limits::NODES_MAX;
 use quorate::base::trace::Ring;
@@ -12,7 +13,7 @@ use quorate::heuristics::Tracker;
 use quorate::ui::console::{Console, OUTPUT_BYTES};
 use quorate::ui::password::Secret;
 use quorate::ui::query::{Query, SocketQuery};
-use quorate::ui::{AgentFacts, Form, Happening, Memory, Noun, Pace, ServiceFacts, Snapshot, answer, socket, usage};
+use quorate::ui::{AgentFacts, Form, Happening, Memory, Noun, Pace, ServiceFacts, Snapshot, answer, usage};
 
 use crate::input::Input;
 use crate::values::node_id;

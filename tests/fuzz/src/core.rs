@@ -4,6 +4,7 @@
 //! A peer that has the cluster's key but sends false messages is outside the fault model. Even so, its messages must
 //! not crash an agent.
 
+use quorate::api::socket;
 use quorate::base::view::Incarnations;
 use quorate::base::{Change, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term, View, ViewId};
 use quorate::cluster::event::{Score, System};
@@ -12,7 +13,7 @@ use quorate::config::{Cluster, Demand, check};
 use quorate::disk::{DiskError, HeaderFacts, HeaderFault, NodeFlags, SlotRead};
 use quorate::scsi::{Capabilities, Target};
 use quorate::ui::render::render;
-use quorate::ui::{Form, Noun, socket};
+use quorate::ui::{Form, Noun};
 use quorate::wire::{EvictionRequest, Heartbeat, Message};
 
 use crate::console::{cluster, with_snapshot};

@@ -1,9 +1,9 @@
 //! Command lines of the process and the kernel, and names and lines received by a socket.
 
 use argh::FromArgs;
+use quorate::api::socket;
 use quorate::cli::command::{Arguments, Command};
 use quorate::drv::boot::cmdline_value;
-use quorate::ui::socket;
 
 use crate::console::request;
 

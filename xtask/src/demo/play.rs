@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate::api::socket;
 use quorate::cli::shell::{ConsoleCommand, Follow};
 use quorate::drv::clock::boottime_ms;
 use quorate::ui::console::Console;
 use quorate::ui::query::{Query, SocketQuery};
-use quorate::ui::socket;
 
 use super::PATIENCE;
 use super::screen::{CTRL_C, Input, Screen};

@@ -12,7 +12,7 @@ use super::status::Socket;
 use crate::{process, wait};
 
 /// The exit code of an agent that fenced itself. It stands in for a machine reset.
-pub const SELF_FENCE: i32 = quorate::ui::Exit::SelfFence as i32;
+pub const SELF_FENCE: i32 = quorate::api::Exit::SelfFence as i32;
 /// Signals are delivered at once, but a busy machine may take a moment to show the effect.
 const STOPPED_WITHIN: Duration = Duration::from_secs(5);
 

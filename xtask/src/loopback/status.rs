@@ -122,7 +122,7 @@ impl Socket {
 
     /// A connection to the agent, with a timeout for its reply.
     pub fn connect(&self) -> std::io::Result<UnixStream> {
-        let stream = UnixStream::connect(quorate::ui::socket::path(&self.0))?;
+        let stream = UnixStream::connect(quorate::api::socket::path(&self.0))?;
         stream.set_read_timeout(Some(ANSWER_WITHIN))?;
         Ok(stream)
     }

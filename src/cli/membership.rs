@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::ui::exit::Exit;
+use crate::api::Exit;
+use crate::api::socket::{self, Failure};
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::request::{NodeName, Request, pause_s};
-use crate::ui::socket::{self, Failure};
 use crate::ui::wrap::COLUMNS;
 
 /// Interval between polls of the progress.

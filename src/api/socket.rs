@@ -214,7 +214,6 @@ fn read_head(head: &[u8]) -> Option<Exit> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::answer::refuse_change;
     use super::*;
 
     #[test]
@@ -229,7 +228,7 @@ mod tests {
     #[test]
     fn the_first_line_carries_the_exit_code() {
         let mut text = std::string::String::new();
-        refuse_change(&mut text).unwrap();
+        head(Exit::Permission, &mut text).unwrap();
         assert_eq!(read_head(text.lines().next().unwrap().as_bytes()), Some(Exit::Permission));
         assert_eq!(read_head(b"quorate 2 0"), None);
         assert_eq!(read_head(b"quorate 1 99"), None);
