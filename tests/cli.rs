@@ -3,8 +3,7 @@
 
 use std::fmt::Write as _;
 
-use quorate::agent::hooks;
-use quorate::api::{Exit, socket};
+use quorate::api::{Exit, State, reply, socket};
 use quorate::base::limits::PLOCKS_MAX;
 use quorate::base::lockspace::{LockspaceError, LockspaceName};
 use quorate::base::trace::Ring;
@@ -468,21 +467,19 @@ fn may_mount_answers_with_the_reason_of_a_closed_gate() {
     let kind = "gfs2".try_into().unwrap();
     let (device, directory) = ("lun:0".try_into().unwrap(), "/storage".try_into().unwrap());
     cluster.mounts.push(Mount { device, directory, kind, options: "noatime".try_into().unwrap() }).unwrap();
-    let answer = |status: &Status, request: &str| {
-        let mut text = String::new();
-        with(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
-        text
-    };
-    assert_eq!(answer(&active(), "may mount"), "quorate 1 0\n");
-    let shut = answer(&blocked(), "may mount");
-    assert!(shut.starts_with("quorate 1 1\nThe gate is shut; waiting for votes: 2 present, 5 needed."), "{shut}");
-    let mut later = blocked();
-    later.gate_open = Some(view_id());
-    let shut = answer(&later, "may mount");
-    assert!(shut.starts_with("quorate 1 1\nNew mounts are waiting for votes"), "{shut}");
-    assert_eq!(answer(&active(), "mount /storage"), "quorate 1 0\nlun:0\ngfs2\nnoatime\n");
-    let none = answer(&active(), "mount /other");
-    assert!(none.starts_with("quorate 1 1\nthe configuration has no mount for /other; name the device"), "{none}");
+    let ask = |status: &Status, query: &str| with(status, &cluster, |snapshot| scene::reply(query, snapshot));
+    assert_eq!(ask(&active(), "may mount").state, State::Done);
+    let later = Status { gate_open: Some(view_id()), ..blocked() };
+    for (status, query, state, text) in [
+        (blocked(), "may mount", State::Waiting, "The gate is shut; waiting for votes: 2 present, 5 needed."),
+        (later, "may mount", State::Waiting, "New mounts are waiting for votes"),
+        (active(), "mount /other", State::Failed, "the configuration has no mount for /other; name the device"),
+    ] {
+        let reply = ask(&status, query);
+        assert!(reply.state == state && reply.text.starts_with(text), "{reply:?}");
+    }
+    let mount = reply::Mount { device: "lun:0".into(), kind: "gfs2".into(), options: "noatime".into() };
+    assert_eq!(ask(&active(), "mount /storage").into_value(), Ok(mount));
 }
 
 /// Each reason is one sentence with a remedy, and is wrapped for the console.
@@ -581,15 +578,13 @@ fn events_since_returns_only_newer_events() {
     let cluster = cluster();
     with(&active(), &cluster, |snapshot| {
         let ask = |from: u64| {
-            let mut text = String::new();
-            answer::answer(&format!("events since {from}"), snapshot, &mut text).unwrap();
-            text.lines().skip(1).map(str::to_owned).collect::<Vec<_>>()
+            let events = scene::reply::<reply::Events>(&format!("events since {from}"), snapshot);
+            (events.value.unwrap().next, events.text.lines().map(str::to_owned).collect::<Vec<_>>())
         };
-        let all = ask(0);
-        let next: u64 = all[0].parse().unwrap();
-        assert_eq!(all.len(), snapshot.traces.iter().count() + 2, "the first answer ends with the time and its zone");
-        assert_eq!(ask(next), [all[0].clone()]);
-        assert_eq!(ask(next - 1), [all[0].clone(), all[all.len() - 2].clone()]);
+        let (next, all) = ask(0);
+        assert_eq!(all.len(), snapshot.traces.iter().count() + 1, "the first answer ends with the time and its zone");
+        assert_eq!(ask(next), (next, vec![]));
+        assert_eq!(ask(next - 1), (next, vec![all[all.len() - 2].clone()]));
     });
 }
 
@@ -785,13 +780,12 @@ fn a_leaving_node_permits_no_mount() {
     with(&active(), &cluster(), |snapshot| {
         let gate = |leaving| {
             let facts = AgentFacts { leaving, ..*snapshot.facts };
-            let mut answer = String::new();
-            answer::answer("may mount", &Snapshot { facts: &facts, ..*snapshot }, &mut answer).unwrap();
-            answer
+            scene::reply::<()>("may mount", &Snapshot { facts: &facts, ..*snapshot })
         };
-        assert_eq!(gate(None), "quorate 1 0\n");
+        assert_eq!(gate(None).state, State::Done);
         for leaving in [Leaving::Closing, Leaving::Asking, Leaving::Gone] {
-            assert!(gate(Some(leaving)).starts_with("quorate 1 1\nThis node is leaving the cluster"), "{leaving:?}");
+            let reply = gate(Some(leaving));
+            assert!(reply.state == State::Waiting && reply.text.starts_with("This node is leaving"), "{reply:?}");
         }
     });
 }

@@ -6,9 +6,10 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use quorate::cluster::Settings;
 use quorate::config::schema::text;
-use quorate::config::show;
+use quorate::ui::answer;
+
+use crate::scene::{active, with};
 
 fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
     quorate_in(".", words)
@@ -28,6 +29,19 @@ fn listen(what: &str) -> (String, UnixListener) {
     (path.to_str().unwrap().to_owned(), UnixListener::bind(path).unwrap())
 }
 
+/// Replies as the agent of the first release writes them. Later commands must still understand these.
+const DONE: &[u8] = b"quorate 1 0\n{\"text\":\"\",\"state\":\"done\"}\n";
+const WAITING: &[u8] = b"quorate 1 0\n{\"text\":\"not yet\",\"state\":\"waiting\"}\n";
+const LEFT: &[u8] = b"quorate 1 0\n{\"text\":\"\",\"state\":\"done\",\"value\":{\"exits\":false}}\n";
+
+/// The agent's reply to `config running`.
+fn running(toml: &str) -> &'static [u8] {
+    let mut answer = String::new();
+    with(&active(), &text::cluster(toml).unwrap(), |snapshot| answer::answer("config running", snapshot, &mut answer))
+        .unwrap();
+    answer.leak().as_bytes()
+}
+
 /// Answers one request. Returns the path of the socket, and the thread that returns the request.
 fn serve(what: &str, answer: &'static [u8]) -> (String, std::thread::JoinHandle<String>) {
     serve_all(what, vec![answer])
@@ -42,7 +56,7 @@ fn serve_all(what: &str, answers: Vec<&'static [u8]>) -> (String, std::thread::J
         for answer in answers {
             let (mut stream, _) = listener.accept().unwrap();
             BufReader::new(stream.try_clone().unwrap()).read_line(&mut asked).unwrap();
-            stream.write_all(answer).unwrap();
+            stream.write_all(&[answer, if answer.is_empty() { b"" } else { b"\0" }].concat()).unwrap();
         }
         std::fs::remove_file(path).unwrap();
         asked
@@ -80,16 +94,9 @@ fn config_apply_shows_differences_before_it_asks() {
         std::fs::set_permissions(folder.join(name), PermissionsExt::from_mode(0o600)).unwrap();
     };
     write("next.toml", &new);
-    let mut running = String::from("quorate 1 0\n");
-    show::toml(&text::cluster(&old).unwrap(), &mut running).unwrap();
-    let running: &[u8] = running.leak().as_bytes();
-    let stamp = Settings::from_cluster(&text::cluster(&old).unwrap()).stamp();
-    let status: &[u8] = format!("quorate 1 0\nConfiguration {stamp} is active here.\n").leak().as_bytes();
-    let key_id = Settings::from_cluster(&text::cluster(&old).unwrap()).qdisk.unwrap().key_check;
-    let qdisk: &[u8] = format!("quorate 1 0\nKey id: {key_id}\n").leak().as_bytes();
-    let (name, server) = serve_all("apply", vec![running, status, qdisk]);
+    let (name, server) = serve("apply", running(&old));
     let (code, out, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
-    assert_eq!(server.join().unwrap(), "config show\nconfig status\nqdisk\n");
+    assert_eq!(server.join().unwrap(), "config running\n");
     let told = "next.toml: version 2, 5 nodes, 9 votes expected
 Differs from the running configuration:
 cluster.version: 1 -> 2
@@ -97,23 +104,22 @@ qdisk.heuristic[1].score: 2 -> 3
 Takes effect at each node's next boot:
 mount[1]: added: device = \"lun:0\", directory = \"/s\", type = \"gfs2\", options = \"\"
 hook[1]: added: program = \"/bin/tell\", on = [\"alarm\"], timeout_ms = 10000
-Nothing was done.
+The running cluster switches to this configuration, and no node restarts.
 ";
-    assert_eq!((code, out.as_str()), (Some(1), told));
-    assert_eq!(err, "No terminal to confirm on; use --yes.\n");
-    // The agent does not show its key, but the stamp of its configuration reveals that the file has a different one.
+    assert_eq!((code, out.as_str()), (Some(2), told));
+    assert_eq!(err, "quorate config: no terminal to confirm on; use --yes\n");
+    // The agent does not show its key, but its id reveals that the file has a different one.
     let key = &old[old.find("key = \"").unwrap() + 7..][..64];
     let other = new.replace(key, &format!("{}\"\nprevious_key = \"{key}", "ab".repeat(32)));
     write("key.toml", &other);
-    let (name, server) = serve_all("apply-key", vec![running, status, qdisk]);
+    let (name, server) = serve("apply-key", running(&old));
     let (code, out, _) = quorate_in(&folder, &["config", "apply", "key.toml", "--socket", &name]);
     server.join().unwrap();
-    assert_eq!(code, Some(1));
+    assert_eq!(code, Some(2));
     assert!(out.contains("\ncluster.key: (set) -> a new one\n"), "{out}");
     assert!(out.contains("\ncluster.previous_key: left out -> \"(set)\"\n"), "{out}");
     // The key id reveals a different quorum disk key.
     let signing_key = &old[old.find("signing_key = \"").unwrap() + 15..][..64];
-    let answers = [running, status, qdisk];
     let other_key = &*"c2".repeat(32);
     let only_key = new.replace(key, &"ab".repeat(32));
     for (text, key, signing_differs, key_differs) in [
@@ -125,30 +131,26 @@ Nothing was done.
         (&only_key, other_key, true, true),
     ] {
         write("signed.toml", &text.replace(signing_key, key));
-        let (name, server) = serve_all("apply-signed", answers.to_vec());
+        let (name, server) = serve("apply-signed", running(&old));
         let (_, out, _) = quorate_in(&folder, &["config", "apply", "signed.toml", "--socket", &name]);
         server.join().unwrap();
         assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a new one\n"), signing_differs, "{out}");
         assert_eq!(out.contains("\ncluster.key: (set) -> a new one\n"), key_differs, "{out}");
     }
     // Dropping the previous key is announced before the question.
-    let both = text::cluster(&other).unwrap();
-    let mut shown = String::from("quorate 1 0\n");
-    show::toml(&both, &mut shown).unwrap();
-    let active = format!("quorate 1 0\nConfiguration {} is active here.\n", Settings::from_cluster(&both).stamp());
-    let answers = [shown.leak().as_bytes(), active.leak().as_bytes(), qdisk];
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
-        let (name, server) = serve_all("apply-drop", answers.to_vec());
+        let (name, server) = serve("apply-drop", running(&other));
         let (_, _, err) = quorate_in(&folder, &["config", "apply", "drop.toml", "--socket", &name]);
         server.join().unwrap();
         assert_eq!(err.starts_with("Dropping the previous key locks out"), warns, "{err}");
     }
     // The request is still sent to an agent of a different version whose output cannot be parsed.
-    let (name, server) = serve_all("apply-odd", vec![b"quorate 1 0\n[cluster]\nnew = 1\n", status]);
+    let (name, server) =
+        serve("apply-odd", b"quorate 1 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}");
     let (code, _, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
     server.join().unwrap();
-    assert!(code == Some(1) && err.starts_with("Cannot show the differences: the agent's configuration: "), "{err}");
+    assert!(code == Some(2) && err.starts_with("Cannot show the differences: the agent's configuration: "), "{err}");
     let (code, out, _) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", "nobody-listens-here"]);
     assert_eq!((code, out.contains("Differs")), (Some(3), false));
     std::fs::remove_dir_all(folder).unwrap();
@@ -368,10 +370,10 @@ fn a_link_selects_the_tool_of_rhcs() {
 #[test]
 fn clustat_q_prints_nothing() {
     let nothing = |code| (Some(code), String::new(), String::new());
-    let (name, server) = serve("q-yes", b"quorate 1 0\n");
+    let (name, server) = serve("q-yes", DONE);
     assert_eq!(quorate(&["clustat", "--socket", &name, "-Q"]), nothing(0));
     assert_eq!(server.join().unwrap(), "wait quorate\n");
-    let (name, server) = serve("q-no", b"quorate 1 1\nthe node waits for votes\n");
+    let (name, server) = serve("q-no", WAITING);
     assert_eq!(quorate(&["clustat", "--socket", &name, "-Q"]), nothing(1));
     server.join().unwrap();
     assert_eq!(quorate(&["clustat", "--socket", "nobody-listens-here", "-Q"]), nothing(1));
@@ -414,7 +416,7 @@ fn cman_tool_asks_the_agent_to_fence_and_to_leave() {
 #[test]
 fn cman_tool_leave_w_waits() {
     let begun: &[u8] = b"quorate 1 0\nThis node is about to leave.\n";
-    let (name, server) = serve_all("leave-w", vec![begun, b"quorate 1 1\nunmounts\n", b"quorate 1 0\n"]);
+    let (name, server) = serve_all("leave-w", vec![begun, WAITING, LEFT]);
     let (code, out, err) = quorate(&["cman_tool", "--socket", &name, "leave", "-w"]);
     assert_eq!((code, out.as_str()), (Some(0), "This node has left the cluster.\n"), "{err}");
     assert_eq!(server.join().unwrap(), "leave\nleaving\nleaving\n");
@@ -423,25 +425,32 @@ fn cman_tool_leave_w_waits() {
     let (code, _, err) = quorate(&["cman_tool", "--socket", &name, "leave", "-w", "-t", "5"]);
     assert_eq!((code, err.as_str()), (Some(1), "cman_tool: Nothing was done: votes\n"));
     server.join().unwrap();
-    let answers = std::iter::repeat_n(b"quorate 1 1\nunmounts\n" as &[u8], 200);
+    let answers = std::iter::repeat_n(WAITING, 200);
     let (name, _) = serve_all("leave-w-late", std::iter::once(begun).chain(answers).collect());
     let (code, _, err) = quorate(&["cman_tool", "--socket", &name, "leave", "force", "-wt1"]);
     assert_eq!(code, Some(2), "{err}");
-    assert!(err.ends_with("cman_tool: timed out: unmounts\n"), "{err}");
+    assert!(err.ends_with("cman_tool: timed out: not yet\n"), "{err}");
 }
 
 /// An agent accepts one request at a time, so the second node is fenced only after the first fence is proven.
 #[test]
 fn cman_tool_kill_fences_nodes_one_by_one() {
-    const NODES: &[u8] = b"quorate 1 0\n0 /dev/sdb\n1 my-vm1\n2 my-vm2\n3 my-vm3\n";
-    const OWN: &[u8] = b"quorate 1 0\n0x00000001\n";
-    const MEMBER: &[u8] = b"quorate 1 0\nMember\n";
-    const DEAD: &[u8] = b"quorate 1 0\nDead\n";
+    /// Node 1 is the local one, and the others are members unless they are `out`.
+    fn nodes(out: &[u8]) -> &'static [u8] {
+        let node = |id: u8| {
+            let state = if out.contains(&id) { "offline" } else { "online" };
+            serde_json::json!({
+                "id": id, "name": format!("my-vm{id}"), "state": state, "local": id == 1, "member": !out.contains(&id),
+            })
+        };
+        let disk = serde_json::json!({ "id": 0, "name": "/dev/sdb", "state": "online" });
+        format!("quorate 1 0\n{}", serde_json::json!({ "nodes": [node(1), node(2), node(3), disk] })).leak().as_bytes()
+    }
+    let (all_in, two_out) = (nodes(&[]), nodes(&[2]));
     const BEGUN: &[u8] = b"quorate 1 0\nThe others put it out.\n";
-    const NOT_YET: &[u8] = b"quorate 1 1\nmy-vm2 is not fenced yet\n";
-    const DONE: &[u8] = b"quorate 1 0\nmy-vm2 is out.\n";
+    const FENCED: &[u8] = b"quorate 1 0\n{\"text\":\"my-vm2 is out.\",\"state\":\"done\"}";
     const REFUSED: &[u8] = b"quorate 1 1\nNothing was done: votes\n";
-    const CHECKED: &str = "cman_tool nodes -F id,name; clustat -I";
+    const CHECKED: &str = "nodes json";
     let kill = |what: &str, nodes: &[&str], answers: &[&'static [u8]]| {
         let (name, server) = serve_all(&format!("kill-{what}"), answers.to_vec());
         let nodes = nodes.iter().flat_map(|node| ["-n", node]);
@@ -456,20 +465,21 @@ fn cman_tool_kill_fences_nodes_one_by_one() {
         (answer, asked.join("; "))
     };
     // Nodes are given by name or by number, and each is fenced once.
-    let all = [NODES, OWN, MEMBER, BEGUN, NOT_YET, DONE, MEMBER, BEGUN];
-    let state = |node: &str| format!("cman_tool nodes -n {node} -F state");
-    let (two, three) = (state("my-vm2"), state("my-vm3"));
+    let all = [all_in, all_in, BEGUN, WAITING, FENCED, two_out, BEGUN];
     let ((code, out, err), asked) = kill("two", &["my-vm2", "2", "3"], &all);
-    assert_eq!(asked, format!("{CHECKED}; {two}; fence my-vm2; fenced my-vm2; fenced my-vm2; {three}; fence my-vm3"));
+    assert_eq!(
+        asked,
+        format!("{CHECKED}; {CHECKED}; fence my-vm2; fenced my-vm2; fenced my-vm2; {CHECKED}; fence my-vm3")
+    );
     assert_eq!((code, out.as_str()), (Some(0), "my-vm2 is out.\nThe others put it out.\n"), "{err}");
     assert_eq!(err, "cman_tool: fencing my-vm2\nThe others put it out.\ncman_tool: fencing my-vm3\n");
     // After a failure the remaining nodes are left alone, and the message names them.
-    let ((code, _, err), asked) = kill("refused", &["my-vm2", "my-vm3"], &[NODES, OWN, MEMBER, REFUSED]);
-    assert_eq!((code, asked), (Some(1), format!("{CHECKED}; {two}; fence my-vm2")), "{err}");
+    let ((code, _, err), asked) = kill("refused", &["my-vm2", "my-vm3"], &[all_in, all_in, REFUSED]);
+    assert_eq!((code, asked), (Some(1), format!("{CHECKED}; {CHECKED}; fence my-vm2")), "{err}");
     assert!(err.ends_with("cman_tool: Nothing was done: votes\ncman_tool: nothing was done to my-vm3\n"), "{err}");
     // The same command again skips the nodes that are already fenced.
-    let ((code, _, err), asked) = kill("again", &["my-vm2", "my-vm3"], &[NODES, OWN, DEAD, MEMBER, BEGUN]);
-    assert_eq!((code, asked), (Some(0), format!("{CHECKED}; {two}; {three}; fence my-vm3")), "{err}");
+    let ((code, _, err), asked) = kill("again", &["my-vm2", "my-vm3"], &[two_out, two_out, two_out, BEGUN]);
+    assert_eq!((code, asked), (Some(0), format!("{CHECKED}; {CHECKED}; {CHECKED}; fence my-vm3")), "{err}");
     assert!(err.starts_with("cman_tool: my-vm2 is already fenced\n"), "{err}");
     // If one of the names is wrong, no node is fenced.
     for (what, wrong, why) in [
@@ -478,7 +488,7 @@ fn cman_tool_kill_fences_nodes_one_by_one() {
         ("zero", "0", "there is no node `0`."),
         ("own", "my-vm1", "my-vm1 is this node, and a node does not fence itself; use `cman_tool leave`"),
     ] {
-        let ((code, out, err), asked) = kill(what, &["my-vm2", wrong], &[NODES, OWN]);
+        let ((code, out, err), asked) = kill(what, &["my-vm2", wrong], &[all_in]);
         assert_eq!((code, asked.as_str(), out.as_str()), (Some(1), CHECKED, ""), "{what}");
         assert_eq!(err, format!("cman_tool: nothing was done: {why}\n"));
     }
@@ -492,12 +502,32 @@ fn a_node_whose_agent_vanished_has_not_left() {
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(3), ""), "{err}");
     assert!(err.contains("it exited before confirming that this node left; see `fences` on another node"), "{err}");
-    let answers: [&'static [u8]; 3] =
-        [b"quorate 1 0\nThis node is about to leave.\n", b"quorate 1 1\nasks\n", b"quorate 1 0\n"];
+    let answers: [&'static [u8]; 3] = [b"quorate 1 0\nThis node is about to leave.\n", WAITING, LEFT];
     let (name, server) = serve_all("leaves", answers.to_vec());
     let (code, out, err) = quorate(&["leave", "--yes", "--socket", &name]);
     assert_eq!(server.join().unwrap(), "leave\nleaving\nleaving\n");
     assert_eq!((code, out.as_str()), (Some(0), "This node has left the cluster.\n"), "{err}");
+}
+
+/// A later agent may have more members and states than this command knows.
+#[test]
+fn an_unknown_member_is_ignored_and_an_unknown_state_is_no_success() {
+    for (state, code) in [("done", 0), ("postponed", 1)] {
+        let reply = format!("quorate 1 0\n{{\"text\":\"\",\"state\":\"{state}\",\"new\":[1]}}");
+        let (name, server) = serve_all(state, vec![b"quorate 1 0\nAccepted.\n", reply.leak().as_bytes()]);
+        assert_eq!(quorate(&["fence", "2", "--yes", "--socket", &name]).0, Some(code), "{state}");
+        server.join().unwrap();
+    }
+}
+
+#[test]
+fn help_has_a_line_for_each_command() {
+    let (_, help, _) = quorate(&["--help"]);
+    crate::text::golden("help.txt", &help);
+    for command in <quorate::cli::command::Command as argh::SubCommands>::COMMANDS {
+        let is_listed = help.contains(&format!("\n  {} ", command.name));
+        assert_eq!(is_listed, !quorate::cli::INTERNAL.contains(&command.name), "{}", command.name);
+    }
 }
 
 #[test]

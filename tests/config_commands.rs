@@ -367,12 +367,12 @@ fn surplus_services_are_reported_in_one_line() {
     assert_eq!((cluster.nodes.len(), cluster.data.len(), cluster.mounts.len()), (3, 1, 1));
     assert_eq!(cluster.services.iter().count(), 16);
     assert!(told.contains("service name=\"s16\" (line 99, and 1984 more), because a cluster has at most 16"), "{told}");
-    // The command has a heap of a fixed size.
+    // This needs more memory than the agent has.
     let folder = Folder::new("config-surplus");
     let shared = "<fs name='f' device='/dev/a/b' mountpoint='/m' fstype='ext4' fsid='1' self_fence='1'/>".repeat(999);
     let conf = format!("<cluster>{}</cluster>", all.replace("<resources>", &format!("<resources>{shared}")));
     let (code, _, err) = quorate(&["import", &write(&folder, "conf", &conf, 0o600)]);
-    assert!(code == Some(0) && unwrapped(&err).contains("only 64 of a kind"), "{err}");
+    assert!(code == Some(0) && unwrapped(&err).contains("at most 16 services"), "{err}");
 }
 
 /// A service that lacks a resource, or that rgmanager did not start, must not start here.

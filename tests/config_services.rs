@@ -187,10 +187,10 @@ fn likely_mistakes_get_a_warning() {
 
 #[test]
 fn the_preview_names_every_start_stop_and_move() {
-    let json = r#"{"services":[{"name":"a","owner":"my-vm1"},{"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
+    let json = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false},{"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
     let told = |second: &str, json: &str| {
         let with = |second: &str| cluster(&(service("a", 1, "") + second));
-        preview(&with(&service("b", 2, "")), &with(second), json).join(" ")
+        preview(&with(&service("b", 2, "")), &with(second), &serde_json::from_str(json).unwrap()).join(" ")
     };
     let frozen = json.replace("false", "true");
     let moved = json.replace("null", "\"my-vm1\"");

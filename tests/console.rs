@@ -1,6 +1,8 @@
 //! Commands at a console: output, paging, `watch`, confirmations and refusals. The golden files show the screen after
 //! each step.
 
+use quorate::api::State;
+use quorate::api::reply::Activation;
 use quorate::base::{ConfigStamp, NodeSet};
 use quorate::config::Cluster;
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS};
@@ -21,7 +23,7 @@ fn config_status_equals_the_answer_of_the_socket() {
         status.nodes.iter_mut().take(staged).for_each(|row| row.staged = next);
         with(&status, &cluster(), |snapshot| {
             let mut session = Session::new(snapshot);
-            session.step(&format!("{what}; conf, Tab, st, Tab, Enter"), b"conf\tst\t\r");
+            session.step(&format!("{what}; config, Tab, st, Tab, Enter"), b"config\tst\t\r");
             assert_eq!(session.asked, [const { Query::ConfigStatus(Form::Text) }]);
             let mut answer = String::new();
             answer::answer("config status", snapshot, &mut answer).unwrap();
@@ -77,18 +79,14 @@ fn config_show_hides_secrets() {
 #[test]
 fn config_status_fails_for_another_configuration() {
     with(&active(), &cluster(), |snapshot| {
-        for (asked, head) in [
-            ("config status 1 5a5a0001", "quorate 1 0"),
-            ("config status 2 12345678", "quorate 1 1"),
-            ("config status 1 5a5a0002", "quorate 1 5"),
-            ("config status 0 5a5a0001", "quorate 1 5"),
-            ("config status 1", "quorate 1 2"),
-            ("config status json", "quorate 1 0"),
-            ("config status x y", "quorate 1 2"),
+        for (asked, state, replaced) in [
+            ("1 5a5a0001", State::Done, false),
+            ("2 12345678", State::Waiting, false),
+            ("1 5a5a0002", State::Failed, true),
+            ("0 5a5a0001", State::Failed, true),
         ] {
-            let mut answer = String::new();
-            answer::answer(asked, snapshot, &mut answer).unwrap();
-            assert_eq!(answer.lines().next(), Some(head), "{asked}");
+            let reply = crate::scene::reply::<Activation>(&format!("config status {asked}"), snapshot);
+            assert_eq!((reply.state, reply.value.unwrap().replaced), (state, replaced), "{asked}");
         }
     });
 }

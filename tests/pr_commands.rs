@@ -32,18 +32,31 @@ impl Scratch {
         let mut words = words.split(' ');
         let what = words.next().unwrap();
         let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["pr", what, self.0.to_str().unwrap(), "--socket", agent])
+            .args(["pr", what, self.0.to_str().unwrap()])
+            .args(
+                ["--socket", agent]
+                    .into_iter()
+                    .filter(|_| !["keys", "initiators", "reservation", "capabilities"].contains(&what)),
+            )
             .args(words)
             .output()
             .unwrap();
-        (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
+        let errors = String::from_utf8(stderr).unwrap();
+        let note = format!("{}: emulated reservations, which bind no real machine\n", self.0.display());
+        assert!(errors.starts_with(&note) || !status.success(), "{errors}");
+        (status.code(), String::from_utf8(stdout).unwrap(), errors.replace(&note, ""))
     }
 
     /// Runs a command while the agent owns no disk.
     fn pr(&self, words: &str) -> (Option<i32>, String, String) {
-        let (name, _) = agent(self.0.file_name().unwrap().to_str().unwrap(), "quorate 1 0\n".into());
+        let (name, _) = agent(self.0.file_name().unwrap().to_str().unwrap(), owns(&[]));
         self.pr_beside(&name, words)
     }
+}
+
+/// The answer of an agent with these data disks.
+fn owns(disks: &[&str]) -> String {
+    format!("quorate 1 0\n{}\0", serde_json::json!({ "state": "done", "text": "", "value": disks }))
 }
 
 /// Starts a server that gives every client the same answer. Returns its socket and the requests.
@@ -139,7 +152,7 @@ fn a_disk_reserved_by_a_cluster_is_not_changed() {
 fn a_disk_of_the_local_agent_is_not_changed() {
     let disk = Scratch::new("owned");
     let other = Scratch::new("other");
-    let (name, asked) = agent("owner", format!("quorate 1 0\n/no/such/disk\n{}\n", disk.0.display()));
+    let (name, asked) = agent("owner", owns(&["/no/such/disk", disk.0.to_str().unwrap()]));
     let (code, out, err) = disk.pr_beside(&name, "register --key 1");
     assert_eq!((code, out.as_str()), (Some(1), ""), "{err}");
     assert!(unwrapped(&err).contains("the local agent owns this disk"), "{err}");
@@ -149,9 +162,12 @@ fn a_disk_of_the_local_agent_is_not_changed() {
     let forced = format!("forced register {}\n", disk.0.display());
     assert_eq!(*asked.lock().unwrap(), ["data\n", "data\n", "data\n", &forced]);
     // If the agent does not understand the question, no disk may be changed.
-    let (name, _) = agent("other-version", "quorate 1 2\nthe agent does not know this request\n".into());
+    let (name, _) = agent("other-version", "quorate 1 2\nthe agent does not know this request\n\0".into());
     let (code, _, err) = disk.pr_beside(&name, "register --key 1");
     assert!(code == Some(2) && unwrapped(&err).contains("--force skips this check"), "{err}");
+    // Nor if its list is cut off.
+    let (name, _) = agent("cut-off", owns(&[]).replace('\0', ""));
+    assert_eq!(disk.pr_beside(&name, "register --key 1").0, Some(7));
     assert_eq!(disk.pr_beside("nobody-listens-here", "register --key 1").0, Some(3));
 }
 

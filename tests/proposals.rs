@@ -49,7 +49,7 @@ fn exists(file: &str, text: &str) -> bool {
     let words =
         text.split_whitespace().map(|word| if word.contains('{') { "1" } else { word.split('|').next().unwrap() });
     let words: Vec<&str> = words.collect();
-    let of_agent = (file.starts_with("src/ui/") || file.starts_with("src/agent/")) && file != "src/ui/exit.rs";
+    let of_agent = (file.starts_with("src/ui/") || file.starts_with("src/agent/"));
     match words[..] {
         // The message repeats what was typed.
         [] | ["1", ..] | ["quorate"] | ["quorate", "1", ..] | ["quorate", "pr", "1"] => true,

@@ -115,7 +115,7 @@ fn sbd(folder: &Folder) -> Disk {
 fn pretty(json: &str) -> String {
     assert_eq!(json.matches('\n').count(), 1, "one line");
     let value: serde_json::Value = serde_json::from_str(json).unwrap_or_else(|error| panic!("{error}: {json}"));
-    format!("{}\n", serde_json::to_string_pretty(&value).unwrap())
+    format!("{}\n", crate::text::sorted_json(&value))
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn format_exits_with_documented_codes() {
     let path = disk.0.to_str().unwrap();
     let words = ["--config", "configs/five-node.toml"];
     let format = |more: &[&str]| quorate(&[&["format", "--device", path], &words[..], more].concat());
-    assert_eq!(format(&[]).0, Some(1), "there is no terminal to prompt on");
+    assert_eq!(format(&[]).0, Some(2), "there is no terminal to prompt on");
     assert_eq!(format(&["--yes"]).0, Some(0));
     let (code, _, err) = format(&["--yes"]);
     assert!(code == Some(6) && err.contains("holds a quorum disk of quorate"), "{err}");
@@ -296,7 +296,10 @@ fn mkqdisk_formats_the_disk_of_the_configuration() {
     assert!(code == Some(1) && err.starts_with("mkqdisk: /nonexistent/config does not exist"), "{err}");
     for no in ["n\n", ""] {
         let (code, out, err) = make(config, no);
-        assert!(code == Some(1) && out.is_empty() && err.contains("Continue? [y/N] mkqdisk: "), "{err}");
+        assert!(
+            code == Some(1) && out.ends_with("Continue? [y/N]") && err.ends_with("mkqdisk: nothing was written"),
+            "{err}"
+        );
         assert!(fs::read(&disk.0).unwrap().iter().all(|byte| *byte == 0), "nothing was written");
     }
     let (code, out, err) = make(config, "y\n");

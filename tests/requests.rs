@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
-use quorate::api::{Exit, socket};
+use quorate::api::Exit;
 use quorate::cluster::Settings;
 use quorate::config::check::EXAMPLE_KEY;
 use quorate::config::{Cluster, Watchdog};
@@ -35,7 +35,7 @@ fn accepted_requests_are_recorded_and_refused_ones_are_not() {
         assert_eq!(lab.quorate(1, words).0, Some(1), "{words:?}");
     }
     // An emulated agent has no machine to reset.
-    let (exit, text) = socket::fetch(Some(&lab.socket(1)), "reboot now").unwrap();
+    let (exit, text) = quorate::api::Client::new(Some(&lab.socket(1))).command("reboot now").unwrap();
     assert!(exit == Exit::No && text.starts_with("Nothing was done: this agent is emulated"), "{text}");
     assert_eq!(lab.requests(1), [""; 0]);
     let (code, _, why) = lab.quorate(1, &["fence", "my-vm2", "--yes"]);
@@ -54,11 +54,13 @@ fn accepted_requests_are_recorded_and_refused_ones_are_not() {
 fn a_node_leaves_before_it_is_switched_off() {
     let lab = Lab::new("poweroff", 2, |_| ());
     let mut agents = lab.start_all();
-    crate::process::wait_for("node 2 may leave", || match socket::fetch(Some(&lab.socket(2)), "may leave").unwrap() {
-        (Exit::Ok, _) => Ok(()),
-        (_, why) => Err(why),
+    crate::process::wait_for("node 2 may leave", || {
+        match quorate::api::Client::new(Some(&lab.socket(2))).command("may leave").unwrap() {
+            (Exit::Ok, _) => Ok(()),
+            (_, why) => Err(why),
+        }
     });
-    assert_eq!(socket::fetch(Some(&lab.socket(2)), "poweroff").unwrap().0, Exit::Ok);
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(2))).command("poweroff").unwrap().0, Exit::Ok);
     agents[0].wait_line("my-vm2 (node 2) has left the cluster.");
     assert!(agents[1].child.wait().unwrap().success());
 }
@@ -87,10 +89,10 @@ fn applied_configurations_are_recorded() {
     // A request on a console names a file: first the name is recorded, then the configuration that was read from it.
     let third = next(&second);
     let order = format!("config apply {}", lab.write_config("third", &third));
-    assert_eq!(socket::fetch(Some(&lab.socket(1)), &order).unwrap().0, Exit::Ok);
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&order).unwrap().0, Exit::Ok);
     agents[0].wait_line(&applied(&third));
     let none = format!("config apply {}", lab.folder.join("none").display());
-    assert_eq!(socket::fetch(Some(&lab.socket(1)), &none).unwrap().0, Exit::Ok);
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&none).unwrap().0, Exit::Ok);
     agents[0].wait_line("refused: No such file");
     let told = |order: &str| format!("An operator requested `{order}`.");
     assert_eq!(lab.requests(1), [applied(&second), told(&order), applied(&third), told(&none)]);
@@ -120,7 +122,7 @@ fn a_requested_reset_is_recorded_before_it_happens() {
     ask.write_all(b"reboot now\n").unwrap();
     let mut text = String::new();
     ask.read_to_string(&mut text).unwrap();
-    assert_eq!(text, "quorate 1 0\nResetting this machine.\n");
+    assert_eq!(text, "quorate 1 0\nResetting this machine.\n\0");
     agent.wait_line("An operator requested `reboot now`.");
     assert_eq!(agent.child.wait().unwrap().code(), Some(Exit::SelfFence.code().into()));
 }

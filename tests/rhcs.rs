@@ -256,7 +256,7 @@ fn config_status_as_json() {
     assert_eq!((head, object.matches('\n').count()), ("quorate 1 1", 1));
     let value: serde_json::Value = serde_json::from_str(object).unwrap();
     assert_eq!((&value["schema"], &value["kind"]), (&1.into(), &"config-status".into()));
-    golden("config-status.json", &format!("{}\n", serde_json::to_string_pretty(&value).unwrap()));
+    golden("config-status.json", &format!("{}\n", crate::text::sorted_json(&value)));
 }
 
 #[test]

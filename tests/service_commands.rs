@@ -56,7 +56,9 @@ impl Operator {
     fn types(&self, line: &str, code: i32, part: &str) -> &Operator {
         let mut words: Vec<&str> = line.split(' ').collect();
         let socket = self.0.socket(1);
-        words.splice(1..1, ["--socket", &socket]);
+        // The tools of RHCS take it first.
+        let at = if quorate::cli::rhcs::TOOLS.contains(&words[0]) { 1 } else { words.len() };
+        words.splice(at..at, ["--socket", &socket]);
         let output = self.0.command().args(words).output().unwrap();
         let text = unwrapped(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
         let as_expected = output.status.code() == Some(code) && text.contains(part);

@@ -3,6 +3,8 @@
 use std::fmt::Write;
 
 use quorate::agent::journal::Journal;
+use quorate::api::Reply;
+use quorate::api::State::{self as Progress, Done, Failed, Waiting};
 use quorate::api::{Exit, socket};
 use quorate::base::directives::{Amendment, Directive, ServiceRequest, Verb};
 use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
@@ -19,7 +21,6 @@ use quorate::config::{Cluster, Node, hook, schema};
 use quorate::ui::level::kind_of;
 use quorate::ui::query::Query;
 use quorate::ui::request::ServiceName;
-use quorate::ui::services::progress::{DONE, FAILED, UNDER_WAY};
 use quorate::ui::words::WithNames;
 use quorate::ui::{AgentFacts, Happening, ServiceFacts, Snapshot, answer};
 use quorate::wire::ServicesReport;
@@ -218,7 +219,7 @@ fn every_situation_is_explained() {
         (
             "no quorum",
             |w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.quorate = false),
-            &["may service stop web", "verdict service stop web", "clustat -s web"],
+            &["may service stop web", "verdict service stop web", "service-state web"],
         ),
     ];
     let mut text = String::new();
@@ -228,6 +229,13 @@ fn every_situation_is_explained() {
         writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
         text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
         for line in ["services"].iter().chain(*lines) {
+            if !matches!(quorate::ui::query::SocketQuery::parse(line), quorate::ui::query::SocketQuery::Typed(_)) {
+                let reply: Reply<serde_json::Value> = world.look(|snapshot| scene::reply(line, snapshot));
+                let value = reply.value.map(|value| format!(", {value}")).unwrap_or_default();
+                let out = &mut quorate::ui::wrap::Wrap::new(&mut text, 4);
+                writeln!(out, "> {line} ({}{value})\n{}", reply.state.word(), reply.text.trim_end()).unwrap();
+                continue;
+            }
             let (exit, answer) = world.ask(line);
             write!(text, "> {line} (exit code {})\n{answer}", exit.code()).unwrap();
         }
@@ -260,49 +268,50 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         world.agreed(Verb::Drain, Some(1))
     }
     let (stop, start, go) = ("service stop web", "service start web", "service move web");
-    let cases: &[(&str, Edit, Exit)] = &[
-        (stop, stopped, DONE),
-        (stop, |w| w.and(|w| w.pending = Some(request(Verb::Stop, None))), UNDER_WAY),
-        (stop, |w| stopped(w).and(|w| w.status.stage = Stage::Committed), UNDER_WAY),
-        (stop, |w| stopped(w).and(|w| w.reports[4].as_mut().unwrap().view.sequence -= 1), UNDER_WAY),
-        (stop, |w| stopped(w).is(1, State::Stopping), UNDER_WAY),
-        (stop, |w| stopped(w).is(4, State::Unknown), UNDER_WAY),
-        (stop, |w| stopped(w).stuck(OnStuck::Reset), UNDER_WAY),
-        (stop, |w| stopped(w).stuck(OnStuck::Ask), FAILED),
-        (stop, |w| stopped(w).agreed(Verb::Start, None), FAILED),
-        (stop, |w| stopped(w).and(|w| w.status.quorate = false), UNDER_WAY),
+    let cases: &[(&str, Edit, Progress)] = &[
+        (stop, stopped, Done),
+        (stop, |w| w.and(|w| w.pending = Some(request(Verb::Stop, None))), Waiting),
+        (stop, |w| stopped(w).and(|w| w.status.stage = Stage::Committed), Waiting),
+        (stop, |w| stopped(w).and(|w| w.reports[4].as_mut().unwrap().view.sequence -= 1), Waiting),
+        (stop, |w| stopped(w).is(1, State::Stopping), Waiting),
+        (stop, |w| stopped(w).is(4, State::Unknown), Waiting),
+        (stop, |w| stopped(w).stuck(OnStuck::Reset), Waiting),
+        (stop, |w| stopped(w).stuck(OnStuck::Ask), Failed),
+        (stop, |w| stopped(w).agreed(Verb::Start, None), Failed),
+        (stop, |w| stopped(w).and(|w| w.status.quorate = false), Waiting),
         (
             stop,
             |w| {
                 w.is(1, State::Stopped)
                     .and(|w| (w.status.quorate, w.report(1).obstacle) = (false, Some(Obstacle::StoppedHere)))
             },
-            DONE,
+            Done,
         ),
-        ("service restart web", |w| w, FAILED),
-        ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), FAILED),
-        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED), UNDER_WAY),
-        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), FAILED),
-        (start, |w| w.owner_evicted().agreed(Verb::Start, None), FAILED),
-        (go, |w| moving(w).is(1, State::Running), UNDER_WAY),
-        (go, |w| moving(w).is(2, State::Running), DONE),
-        (go, |w| moving(w).unable(2, MISSING).is(2, State::Unknown), UNDER_WAY),
-        (go, |w| moving(w).unable(2, MISSING), UNDER_WAY),
-        (go, |w| moving(w).unable(2, MISSING).is(1, State::Running), FAILED),
-        (go, |w| moving(w).is(3, State::Running).and(|w| w.report(2).give_ups = 1), FAILED),
-        ("service freeze web", |w| w.agreed(Verb::Freeze, None), DONE),
-        ("service freeze web", |w| w.agreed(Verb::Freeze, None).and(|w| w.report(1).busy = true), UNDER_WAY),
-        ("drain", draining, UNDER_WAY),
-        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Starting), UNDER_WAY),
-        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), DONE),
-        ("drain", |w| draining(w).stuck(OnStuck::ResetOnce), FAILED),
-        ("drain", |w| draining(w).agreed(Verb::Freeze, None), FAILED),
+        ("service restart web", |w| w, Failed),
+        ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), Failed),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED), Waiting),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), Failed),
+        (start, |w| w.owner_evicted().agreed(Verb::Start, None), Failed),
+        (go, |w| moving(w).is(1, State::Running), Waiting),
+        (go, |w| moving(w).is(2, State::Running), Done),
+        (go, |w| moving(w).unable(2, MISSING).is(2, State::Unknown), Waiting),
+        (go, |w| moving(w).unable(2, MISSING), Waiting),
+        (go, |w| moving(w).unable(2, MISSING).is(1, State::Running), Failed),
+        (go, |w| moving(w).is(3, State::Running).and(|w| w.report(2).give_ups = 1), Failed),
+        ("service freeze web", |w| w.agreed(Verb::Freeze, None), Done),
+        ("service freeze web", |w| w.agreed(Verb::Freeze, None).and(|w| w.report(1).busy = true), Waiting),
+        ("drain", draining, Waiting),
+        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Starting), Waiting),
+        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), Done),
+        ("drain", |w| draining(w).stuck(OnStuck::ResetOnce), Failed),
+        ("drain", |w| draining(w).agreed(Verb::Freeze, None), Failed),
     ];
     for (index, (line, edit, want)) in cases.iter().enumerate() {
         let (mut world, Query::Do(typed)) = (World::new(), Query::parse(line)) else { panic!("{line}") };
         world.traces.record(0, Happening::Requested(typed));
-        let (exit, text) = edit(&mut world).ask(&format!("progress {line}"));
-        assert_eq!(exit, *want, "case {index}, {line}: {text}");
+        let Reply { state, text, .. }: Reply =
+            edit(&mut world).look(|snapshot| scene::reply(&format!("progress {line}"), snapshot));
+        assert_eq!(state, *want, "case {index}, {line}: {text}");
     }
 }
 

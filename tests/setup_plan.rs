@@ -1,7 +1,7 @@
 //! The decisions of `quorate setup`, from made-up surveys. tests/tables/setup.txt explains the notation.
 
 use argh::FromArgs;
-use quorate::cli::setup::{Action, Goal, Origin, Plan, SetupCommand, Step, Survey, decide, script};
+use quorate::cli::setup::{Goal, Origin, Plan, SetupCommand, Step, Survey, decide, script};
 use quorate::cluster::Settings;
 use quorate::config::blob;
 use sha2::{Digest, Sha256};
@@ -71,7 +71,7 @@ impl World {
                 *answer.pointer_mut("/active/digest").unwrap() = digest.into();
                 let answer = serde_json::json!({ "cluster": answer["cluster"], "active": answer["active"] });
                 self.change(&format!("* +agent {answer}"));
-                self.change_all("* +member; * +gate-was-open; * +busy sdb /storage; * +mounted /storage gfs2");
+                self.change_all("* +gate {\"gate_open\":\"1/1.1\"}; * +gate-was-open; * +busy sdb /storage; * +mounted /storage gfs2");
                 self.change("* +journals /storage 3");
             }
             ("edit", edit) => {
@@ -149,7 +149,7 @@ fn files_and_commands_are_as_recorded() {
 fn no_state_and_no_option_formats_a_disk_that_any_machine_objects_to() {
     let formats = |changes: &str, arguments: &str| {
         let plan = World::new(changes).decide(arguments).1;
-        !plan.is_refused() && plan.steps.iter().any(|step| step.action == Action::Format)
+        !plan.is_refused() && plan.steps.iter().any(Step::formats)
     };
     for (state, volume) in
         [("", "sdb 8"), ("saved", "sdb 8"), ("split", "sdb-part2 7"), ("saved; split", "sdb-part2 7")]

@@ -123,8 +123,10 @@ fn status_gate_wait_and_mount_agree() {
     ] {
         with(&status, &cluster(), |snapshot| {
             assert!(ask("status", snapshot).1.contains(&format!("\nStorage: {storage}")), "{storage}");
-            for line in ["gate", "wait active", "may mount"] {
-                assert_eq!(ask(line, snapshot).0, storage == "may be used", "{line}: {storage}");
+            assert_eq!(ask("gate", snapshot).0, storage == "may be used", "{storage}");
+            for query in ["wait active", "may mount"] {
+                let is_done = crate::scene::reply::<()>(query, snapshot).state == quorate::api::State::Done;
+                assert_eq!(is_done, storage == "may be used", "{query}: {storage}");
             }
         });
     }

@@ -3,7 +3,7 @@
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 
-use quorate::api::{Exit, socket};
+use quorate::api::Exit;
 use rustix::termios::tcgetattr;
 
 use crate::lab::Lab;
@@ -51,7 +51,7 @@ fn the_console_shows_events_and_restores_the_terminal() {
     line.wait("Opened the gate");
     let none = lab.folder.join("none").display().to_string();
     let order = format!("config apply {none}");
-    assert_eq!(socket::fetch(Some(&lab.socket(1)), &order).unwrap().0, Exit::Ok);
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&order).unwrap().0, Exit::Ok);
     line.wait("An operator requested `config apply");
     line.type_in("q");
     line.wait("my-vm1> ");

@@ -11,8 +11,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::api::Exit;
 use crate::api::socket;
+use crate::api::{Client, Exit};
 use crate::drv::{lock_file, process, root};
 use crate::ui::options::AgentCommand;
 use crate::ui::query::{Goal, SocketQuery};
@@ -84,7 +84,7 @@ fn lock(name: &str) -> Option<Stdio> {
 
 /// Probes for an agent on this socket. `None` if there is none.
 fn ask(name: &str) -> Option<Exit> {
-    match socket::fetch(Some(name), SocketQuery::Reached(Goal::Member)) {
+    match Client::new(Some(name)).command(SocketQuery::Reached(Goal::Member)) {
         Ok(_) => Some(Exit::Ok),
         Err((Exit::NoAgent, _)) => None,
         Err((exit, why)) => {

@@ -36,6 +36,9 @@ const ACCEPT_PAUSE_MS: u64 = 100;
 /// Length of the kernel's connection queue.
 const BACKLOG: i32 = 128;
 
+/// Writes the answer to a line. It fails if the answer does not fit.
+pub type Ask<'a> = dyn FnMut(&str, &mut dyn fmt::Write) -> fmt::Result + 'a;
+
 /// Buffer for an answer.
 type Answer = heapless::Vec<u8, { socket::ANSWER_BYTES_MAX }>;
 
@@ -85,7 +88,7 @@ impl Server {
     }
 
     /// Serves the clients as far as possible without blocking. The number of new clients per call is limited.
-    pub fn serve(&mut self, now_ms: u64, answer: &mut dyn FnMut(&str, &mut dyn fmt::Write)) {
+    pub fn serve(&mut self, now_ms: u64, answer: &mut Ask<'_>) {
         if let Some(client) = &mut self.receiving {
             if !client.is_over(now_ms, &mut self.answer, answer) {
                 return;
@@ -168,23 +171,26 @@ impl Server {
 
 impl Client {
     /// Serves the client. True if it is finished, for whatever reason.
-    fn is_over(&mut self, now_ms: u64, answer: &mut Answer, ask: &mut dyn FnMut(&str, &mut dyn fmt::Write)) -> bool {
+    fn is_over(&mut self, now_ms: u64, answer: &mut Answer, ask: &mut Ask<'_>) -> bool {
         let over = now_ms >= self.until_ms || self.advance(answer, ask);
         // The socket normally accepts the whole answer at once. If not, a read-only client is dropped instead of waited for.
         over || (self.access == Access::Read && self.sent.is_some())
     }
 
-    fn advance(&mut self, answer: &mut Answer, ask: &mut dyn FnMut(&str, &mut dyn fmt::Write)) -> bool {
+    fn advance(&mut self, answer: &mut Answer, ask: &mut Ask<'_>) -> bool {
         if self.sent.is_none() {
             match self.read_line() {
                 Line::Whole(length) => {
                     answer.clear();
-                    match core::str::from_utf8(&self.request[..length]) {
-                        Ok(line) if self.access == Access::Read && SocketQuery::parse(line.trim()).changes() => {
-                            _ = answer::refuse_change(&mut Out(answer));
-                        }
-                        Ok(line) => ask(line.trim(), &mut Out(answer)),
-                        Err(_) => drop(answer.extend_from_slice(b"the request is not valid UTF-8\n")),
+                    // A line that is not UTF-8 is refused like any other unknown request.
+                    let line = core::str::from_utf8(&self.request[..length]).unwrap_or_default().trim();
+                    let written = match self.access == Access::Read && SocketQuery::parse(line).changes() {
+                        true => answer::refuse_change(&mut Out(answer)),
+                        false => ask(line, &mut Out(answer)),
+                    };
+                    // Without the trailer the client knows that the answer is cut off.
+                    if written.is_ok() {
+                        let _ = answer.push(socket::TRAILER);
                     }
                     self.sent = Some(0);
                 }
@@ -295,7 +301,7 @@ mod tests {
     fn a_line_is_answered_at_once_and_silent_clients_make_room() {
         let path = path("line");
         let mut server = Server::bind(&path, None).unwrap();
-        let mut answer = |request: &str, out: &mut dyn fmt::Write| writeln!(out, "you said {request}").unwrap();
+        let mut answer = |request: &str, out: &mut dyn fmt::Write| writeln!(out, "you said {request}");
         let mut silent: Vec<_> = (0..2 * IDLE_MAX).map(|_| UnixStream::connect(&path).unwrap()).collect();
         let mut client = UnixStream::connect(&path).unwrap();
         client.write_all(b"status\n").unwrap();
@@ -307,15 +313,32 @@ mod tests {
             client.read_to_string(&mut text).unwrap();
             text
         };
-        assert_eq!(read(&mut client), "you said status\n");
+        assert_eq!(read(&mut client), "you said status\n\0");
         assert_eq!(read(&mut silent[0]), "", "the oldest was dropped");
         let mut last = silent.pop().unwrap();
         last.write_all(b"nodes\n").unwrap();
         server.serve(0, &mut answer);
-        assert_eq!(read(&mut last), "you said nodes\n");
+        assert_eq!(read(&mut last), "you said nodes\n\0");
         assert_eq!(server.deadline_ms(), Some(CLIENT_MS_MAX));
         server.serve(CLIENT_MS_MAX, &mut answer);
         assert_eq!(server.deadline_ms(), None, "all others are cut off in time");
+        remove(&path);
+    }
+
+    #[test]
+    fn a_client_notices_an_answer_that_did_not_fit() {
+        let path = path("long");
+        let mut server = Server::bind(&path, None).unwrap();
+        std::thread::scope(|scope| {
+            let client = scope.spawn(|| crate::api::Client::new(path.to_str()).command("status"));
+            while !client.is_finished() {
+                server.serve(0, &mut |_, out| {
+                    socket::head(crate::api::Exit::Ok, out)?;
+                    out.write_str(&"x".repeat(socket::ANSWER_BYTES_MAX))
+                });
+            }
+            assert!(client.join().unwrap().is_err_and(|(_, why)| why.contains("did not finish its answer")));
+        });
         remove(&path);
     }
 
@@ -345,7 +368,10 @@ mod tests {
         crowd.iter().for_each(|mut client| client.write_all(b"status\n").unwrap());
         let mut served = 0;
         let mut serve = || {
-            server.serve(0, &mut |_, _| served += 1);
+            server.serve(0, &mut |_, _| {
+                served += 1;
+                Ok(())
+            });
             served
         };
         assert_eq!(serve(), CLIENTS_PER_TURN);
@@ -362,9 +388,9 @@ mod tests {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         theirs.write_all(b"x").unwrap();
         server.listener = std::os::fd::OwnedFd::from(ours).into();
-        server.serve(0, &mut |_, _| {});
+        server.serve(0, &mut |_, _| Ok(()));
         assert_eq!((server.descriptors().count(), server.deadline_ms()), (0, Some(ACCEPT_PAUSE_MS)));
-        server.serve(ACCEPT_PAUSE_MS, &mut |_, _| {});
+        server.serve(ACCEPT_PAUSE_MS, &mut |_, _| Ok(()));
         assert_eq!(server.deadline_ms(), Some(2 * ACCEPT_PAUSE_MS), "it was tried again");
         remove(&path);
     }

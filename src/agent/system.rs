@@ -1,13 +1,13 @@
 //! Tracks whether the operating system can run services.
 
-use std::fmt::{self, Write};
+use std::fmt::Write;
 use std::path::Path;
 
-use crate::api::Exit;
-use crate::api::socket::head;
+use crate::api::State;
 use crate::cluster::event::System;
 use crate::drv::{process, root};
 use crate::resource::unit;
+use crate::ui::reply::{Outcome, outcome};
 
 /// Time that `system down` gives the cluster to record the stops, in addition to the time for the stops themselves.
 const RECORD_MS: u64 = 10_000;
@@ -52,20 +52,14 @@ impl Host {
         }
     }
 
-    /// Carries out and answers `system up`.
-    pub fn up(&mut self, out: &mut dyn Write) -> fmt::Result {
-        *self = Host::Up;
-        head(Exit::Ok, out)
-    }
-
-    /// Carries out and answers `system down`, which the client repeats while the answer is `No`.
-    pub fn down(&mut self, now_ms: u64, stopped: bool, stop_ms: u64, out: &mut dyn Write) -> fmt::Result {
+    /// Carries out `system down`, which the client repeats while it is `Waiting`.
+    pub fn down(&mut self, now_ms: u64, stopped: bool, stop_ms: u64, out: &mut dyn Write) -> Outcome {
         let since_ms = if let Host::Down(since_ms) = *self { since_ms } else { now_ms };
         *self = Host::Down(since_ms);
         if stopped {
-            return head(Exit::Ok, out);
+            return Ok(State::Done);
         }
-        head(if now_ms - since_ms < stop_ms + RECORD_MS { Exit::No } else { Exit::Timeout }, out)?;
-        out.write_str("a service has not stopped; see `quorate services`\n")
+        let state = if now_ms - since_ms < stop_ms + RECORD_MS { State::Waiting } else { State::Failed };
+        outcome(state, "a service has not stopped; see `quorate services`", out)
     }
 }

@@ -1,5 +1,8 @@
 //! Exit codes: one table for the whole binary.
 
+/// The exit code for the process, and the reason as a sentence.
+pub type Failure = (Exit, String);
+
 /// The exit code of a command or an agent. docs/configuration.md has the same table, and tests/cli.rs compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]

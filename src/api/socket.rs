@@ -4,22 +4,23 @@
 //! | sender | sends |
 //! |---|---|
 //! | client | one line, like `status json\n` |
-//! | agent | `quorate 1 <exit code>\n`, the answer, end of stream |
+//! | agent | `quorate 1 <exit code>\n`, the answer, a NUL byte, end of stream |
+//!
+//! The answer to a console's command is its output; any other is a `Reply`. Without the NUL it is incomplete.
 //!
 //! The agent answers at once and never waits for a client. The client waits for an agent until its deadline.
 
-use core::fmt::{self, Display, Write};
+use core::fmt::{self, Write};
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use heapless::Vec;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, sockopt};
 
-use super::exit::Exit;
+use super::exit::{Exit, Failure};
 
 /// Default name of the socket, and the first word of every answer.
 pub const NAME: &str = "quorate";
@@ -34,6 +35,9 @@ pub const ANSWER_BYTES_MAX: usize = 112 * 1024;
 pub const DEADLINE: Duration = Duration::from_secs(2);
 /// The agent hangs up on a client that stalls between connecting and sending. It has not seen the request then.
 const SEND_ATTEMPTS: u8 = 3;
+
+/// The last byte of a complete answer. No text contains it.
+pub const TRAILER: u8 = 0;
 
 /// Writes the first line of an answer.
 pub fn head(exit: Exit, out: &mut dyn Write) -> fmt::Result {
@@ -51,48 +55,21 @@ pub fn path(given: &str) -> PathBuf {
 }
 
 /// The names in [`DIRECTORY`] of all running agents.
-pub fn names() -> std::vec::Vec<std::string::String> {
-    let Ok(entries) = fs::read_dir(DIRECTORY) else { return std::vec::Vec::new() };
+pub fn names() -> Vec<String> {
+    let Ok(entries) = fs::read_dir(DIRECTORY) else { return Vec::new() };
     let sockets = entries.flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()));
     // The socket of an agent that was killed is still there and refuses connections.
     let listening = sockets.filter(|entry| match try_connect(&entry.path(), SocketFlags::NONBLOCK) {
         Ok(_) | Err(Errno::AGAIN | Errno::ACCESS) => true,
         Err(_) => false,
     });
-    let mut names: std::vec::Vec<_> = listening.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+    let mut names: Vec<_> = listening.filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.sort_unstable();
     names
 }
 
-/// The exit code for the process, and the reason.
-pub type Failure = (Exit, std::string::String);
-
-/// Asks the agent, and returns the exit code and the text of its answer.
-pub fn fetch(socket: Option<&str>, request: impl Display) -> Result<(Exit, std::string::String), Failure> {
-    fetch_within(socket, request, DEADLINE)
-}
-
-/// Like `fetch`, with another deadline for the answer.
-pub fn fetch_within(
-    socket: Option<&str>,
-    request: impl Display,
-    deadline: Duration,
-) -> Result<(Exit, std::string::String), Failure> {
-    let mut bytes = std::vec::Vec::new();
-    let exit = exchange(socket, &request.to_string(), deadline, &mut |_, text| {
-        bytes.extend_from_slice(text);
-        true
-    })?;
-    Ok((exit, std::string::String::from_utf8_lossy(&bytes).into_owned()))
-}
-
-/// Asks the agent, and passes each piece of the answer to `take` until that returns false. Returns the exit code.
-pub fn exchange(
-    socket: Option<&str>,
-    request: &str,
-    deadline: Duration,
-    take: &mut dyn FnMut(Exit, &[u8]) -> bool,
-) -> Result<Exit, Failure> {
+/// Sends one line, and returns the exit code and the body of the answer.
+pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) -> Result<(Exit, String), Failure> {
     if request.len() >= REQUEST_BYTES_MAX {
         let most = REQUEST_BYTES_MAX - 1;
         return Err((Exit::Usage, format!("the request is too long: an agent takes at most {most} bytes")));
@@ -131,39 +108,35 @@ pub fn exchange(
         }
     };
     let until = Instant::now() + deadline;
-    let mut head = Vec::<u8, 32>::new();
-    let mut exit = None;
-    let mut buffer = [0; 4096];
+    let (mut answer, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
         let left = until.saturating_duration_since(Instant::now());
         if left.is_zero() {
             return Err(failed(Errno::AGAIN));
         }
         sockopt::set_socket_timeout(&stream, sockopt::Timeout::Recv, Some(left)).map_err(failed)?;
-        let count = match rustix::net::recv(&stream, &mut buffer, RecvFlags::empty()) {
-            Ok((_, 0)) => break,
-            Ok((_, count)) => count,
-            Err(Errno::INTR) => continue,
+        match rustix::net::recv(&stream, &mut buffer, RecvFlags::empty()) {
+            Ok((_, 0)) => return decode(&answer, &path),
+            Ok((_, count)) => answer.extend_from_slice(&buffer[..count]),
+            Err(Errno::INTR) => {}
             Err(error) => return Err(failed(error)),
-        };
-        let mut text = &buffer[..count];
-        while exit.is_none()
-            && let Some((&byte, rest)) = text.split_first()
-        {
-            text = rest;
-            if byte == b'\n' {
-                exit = Some(read_head(&head).ok_or_else(|| not_ours(&path))?);
-            } else {
-                head.push(byte).map_err(|_| not_ours(&path))?;
-            }
-        }
-        if exit.is_some_and(|exit| !take(exit, text)) {
-            break;
         }
     }
-    exit.ok_or_else(|| {
-        (Exit::NoAgent, format!("the agent at {} closed the connection before it answered", path.display()))
-    })
+}
+
+fn decode(answer: &[u8], path: &Path) -> Result<(Exit, String), Failure> {
+    let at = path.display();
+    if answer.is_empty() {
+        return Err((Exit::NoAgent, format!("the agent at {at} closed the connection before it answered")));
+    }
+    let text = String::from_utf8_lossy(answer);
+    let (exit, body) =
+        text.split_once('\n').and_then(|(head, body)| Some((read_head(head)?, body))).ok_or_else(|| not_ours(path))?;
+    match body.strip_suffix(char::from(TRAILER)) {
+        Some(body) => Ok((exit, body.into())),
+        // Not `NoAgent`: a caller would conclude that nothing uses the disks.
+        None => Err((Exit::Timeout, format!("the agent at {at} did not finish its answer; try again"))),
+    }
 }
 
 fn try_connect(path: &Path, flags: SocketFlags) -> Result<OwnedFd, Errno> {
@@ -207,9 +180,8 @@ fn not_ours(path: &Path) -> Failure {
 }
 
 /// `quorate 1 <exit code>`
-fn read_head(head: &[u8]) -> Option<Exit> {
-    let code = core::str::from_utf8(head).ok()?.strip_prefix("quorate 1 ")?;
-    Exit::from_code(code.parse().ok()?)
+fn read_head(head: &str) -> Option<Exit> {
+    Exit::from_code(head.strip_prefix("quorate 1 ")?.parse().ok()?)
 }
 
 #[cfg(test)]
@@ -227,10 +199,10 @@ mod tests {
 
     #[test]
     fn the_first_line_carries_the_exit_code() {
-        let mut text = std::string::String::new();
+        let mut text = String::new();
         head(Exit::Permission, &mut text).unwrap();
-        assert_eq!(read_head(text.lines().next().unwrap().as_bytes()), Some(Exit::Permission));
-        assert_eq!(read_head(b"quorate 2 0"), None);
-        assert_eq!(read_head(b"quorate 1 99"), None);
+        assert_eq!(read_head(text.lines().next().unwrap()), Some(Exit::Permission));
+        assert_eq!(read_head("quorate 2 0"), None);
+        assert_eq!(read_head("quorate 1 99"), None);
     }
 }

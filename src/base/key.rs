@@ -31,6 +31,12 @@ impl Key {
         parts.iter().fold(self.mac.clone(), |mac, part| mac.chain_update(part))
     }
 
+    /// Identifies the key without revealing it.
+    pub fn id(&self) -> u32 {
+        let tag = self.tag(&[b"quorate: which key"]);
+        u32::from_le_bytes([tag[0], tag[1], tag[2], tag[3]])
+    }
+
     /// HMAC-SHA-256 over the concatenated parts.
     pub fn tag(&self, parts: &[&[u8]]) -> [u8; TAG_BYTES] {
         self.over(parts).finalize().into_bytes().into()

@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use crate::api::Exit;
-use crate::api::socket::{DEADLINE, Failure, exchange};
+use super::term::finish;
+use crate::api::{Client, Exit};
 
 /// Asks the agent and prints its answer, on standard error if the request failed. Returns the exit code. `quiet` prints nothing.
 pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
@@ -12,22 +12,14 @@ pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
 
 /// Like `ask`, but prefixes errors with `tool`.
 pub(super) fn ask_as(tool: &str, socket: Option<&str>, request: &str, quiet: bool) -> Exit {
-    match ask_for(socket, request, quiet) {
-        Ok(exit) => exit,
-        Err((exit, why)) => {
-            eprintln!("{tool}: {why}");
-            exit
-        }
-    }
-}
-
-fn ask_for(socket: Option<&str>, request: &str, quiet: bool) -> Result<Exit, Failure> {
-    exchange(socket, request, DEADLINE, &mut |exit, text| {
+    let printed = Client::new(socket).command(request).map(|(exit, text)| {
         // A closed pipe ends the output, and is not an error.
-        match exit {
-            _ if quiet => true,
-            Exit::Ok | Exit::No => std::io::stdout().write_all(text).is_ok(),
-            _ => std::io::stderr().write_all(text).is_ok(),
-        }
-    })
+        let _ = match exit {
+            _ if quiet => Ok(()),
+            Exit::Ok | Exit::No => std::io::stdout().write_all(text.as_bytes()),
+            _ => std::io::stderr().write_all(text.as_bytes()),
+        };
+        exit
+    });
+    finish(tool, printed)
 }

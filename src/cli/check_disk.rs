@@ -9,10 +9,10 @@ mod trials;
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::config::complain;
 use super::remote::{Dialogue, Machine, quote};
+use super::term::print_error;
 use crate::api::Exit;
-use crate::api::socket::Failure;
+use crate::api::Failure;
 use crate::drv::wwid;
 use initiator::{SILENCE_S, how_to_clear};
 pub use report::Report;
@@ -56,7 +56,7 @@ impl CheckDiskCommand {
                 if report.usable() { Exit::Ok } else { Exit::No }
             }
             Err((exit, why)) => {
-                complain(format_args!("quorate check-disk: {}: {why}", self.device));
+                print_error(format_args!("quorate check-disk: {}: {why}", self.device));
                 exit
             }
         }

@@ -6,8 +6,9 @@ use argh::{ArgsInfo, FromArgs};
 
 use super::check_disk::initiator;
 use super::pr;
-use crate::api::Exit;
-use crate::api::socket;
+use super::term::finish;
+use crate::api::report::{Nodes, Services};
+use crate::api::{Client, Exit, Failure};
 use crate::drv::mount::{self, Report, Wanted};
 use crate::drv::{clock, process, program};
 use crate::resource;
@@ -23,7 +24,7 @@ pub struct ChildCommand {
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
     /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
     /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has registrations;
-    /// or `initiator`, which gets its commands from `check-disk`
+    /// `names` nodes or services, for the shells' completion; or `initiator`, which gets its commands from `check-disk`
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }
@@ -49,7 +50,8 @@ impl ChildCommand {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
             }
-            ["on-data-disks", device] => return on_data_disks(device),
+            ["on-data-disks", device] => return finish("quorate", on_data_disks(device)),
+            ["names", kind] => return finish("quorate", names(kind)),
             ["has-no-keys", device] => return pr::has_no_keys(device.as_ref()),
             ["initiator", ref arguments @ ..] => return initiator::serve(arguments),
             ["resource"] if resource::serve() => return Exit::Ok,
@@ -61,15 +63,18 @@ impl ChildCommand {
 }
 
 /// Does fencing cover this device?
-fn on_data_disks(device: &str) -> Exit {
-    match socket::fetch(None, SocketQuery::DataDisks) {
-        Ok((Exit::Ok, names)) if resource::is_on_data_disks(device.as_ref(), &Vec::from_iter(names.lines())) => {
-            Exit::Ok
-        }
-        Ok(_) => Exit::No,
-        Err((exit, why)) => {
-            eprintln!("{why}");
-            exit
-        }
+fn on_data_disks(device: &str) -> Result<Exit, Failure> {
+    let names: Vec<String> = Client::new(None).query(SocketQuery::DataDisks)?.into_value()?;
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    Ok(if resource::is_on_data_disks(device.as_ref(), &names) { Exit::Ok } else { Exit::No })
+}
+
+fn names(kind: &str) -> Result<Exit, Failure> {
+    let agent = Client::new(None);
+    match kind {
+        "nodes" => agent.report::<Nodes>()?.machines().for_each(|node| println!("{}", node.name)),
+        "services" => agent.report::<Services>()?.services.iter().for_each(|service| println!("{}", service.name)),
+        _ => return Ok(Exit::Usage),
     }
+    Ok(Exit::Ok)
 }

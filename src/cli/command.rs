@@ -21,9 +21,7 @@ use super::system::SystemCommand;
 use super::wait::WaitCommand;
 use crate::ui::options::{AgentCommand, WriterCommand};
 
-/// Membership, quorum disk and SCSI-3 fencing for a few VMs on shared disks. Exit codes: 0 done (status: quorate), 1 not
-/// quorate or not done, 2 bad command line, 3 no agent, 4 not allowed, 5 bad configuration, 6 device, 7 timeout, 8 agent
-/// cannot start, 85 gate was open in this boot, 86 self-fence.
+/// Membership, quorum disk and SCSI-3 fencing for a few VMs on shared disks.
 #[derive(FromArgs, ArgsInfo, Debug)]
 pub struct Arguments {
     /// what to do

@@ -7,9 +7,10 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
-use super::membership::end;
+use super::term::finish;
 use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use crate::api::reply::Events;
+use crate::api::{Client, Failure};
 use crate::ui::console::WATCH_MS;
 use crate::ui::query::{Query, SocketQuery};
 
@@ -38,7 +39,7 @@ impl EventsCommand {
     /// Asks the agent and prints its answer.
     pub fn run(&self) -> Exit {
         if self.follow {
-            return end("quorate events", self.follow());
+            return finish("quorate events", self.follow());
         }
         ask(self.socket.as_deref(), if self.json { "events json" } else { "events" }, self.quiet)
     }
@@ -49,10 +50,9 @@ impl EventsCommand {
         }
         let mut next = 0;
         loop {
-            let text = fetch(self.socket.as_deref(), &SocketQuery::EventsSince(next).to_string())?;
-            let (number, events) = text.split_once('\n').unwrap_or_default();
-            next = number.parse().unwrap_or(next);
-            if stdout().write_all(events.as_bytes()).is_err() {
+            let events = Client::new(self.socket.as_deref()).query::<Events>(SocketQuery::EventsSince(next))?;
+            next = events.value.map_or(next, |events| events.next);
+            if stdout().write_all(events.text.as_bytes()).is_err() {
                 return Ok(Exit::Ok);
             }
             sleep(FOLLOW_EVERY);
@@ -75,7 +75,7 @@ pub struct WatchCommand {
 impl WatchCommand {
     /// Repeats the command until the output is closed or the agent is gone.
     pub fn run(&self) -> Exit {
-        end("quorate watch", self.repeat())
+        finish("quorate watch", self.repeat())
     }
 
     fn repeat(&self) -> Result<Exit, Failure> {
@@ -96,7 +96,7 @@ impl WatchCommand {
 
 /// The answer of the agent, unless it refuses the query.
 fn fetch(socket: Option<&str>, line: &str) -> Result<String, Failure> {
-    match socket::fetch(socket, line)? {
+    match Client::new(socket).command(line)? {
         (Exit::Ok | Exit::No, text) => Ok(text),
         (exit, why) => Err((exit, why.trim_end().into())),
     }

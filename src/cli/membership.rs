@@ -1,20 +1,15 @@
 //! `quorate fence`, `leave`, `ack` and `admit`: requests that are confirmed on the terminal, sent to the agent, and waited for.
 
-use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use super::term::{self, Wait, finish, print_text};
+use crate::api::reply::Left;
+use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::request::{NodeName, Request, pause_s};
-use crate::ui::wrap::COLUMNS;
 
-/// Interval between polls of the progress.
-const EVERY: Duration = Duration::from_millis(200);
-/// Interval between progress lines.
-const TELL: Duration = Duration::from_secs(5);
 /// Default time to wait for a fence, in seconds.
 pub(super) const FENCED_WITHIN_S: u64 = 40;
 
@@ -29,6 +24,9 @@ pub struct FenceCommand {
     /// do not ask
     #[argh(switch, short = 'y')]
     pub yes: bool,
+    /// only show the consequences
+    #[argh(switch)]
+    pub dry_run: bool,
     /// seconds to wait (default 40)
     #[argh(option, default = "FENCED_WITHIN_S")]
     pub timeout: u64,
@@ -103,6 +101,9 @@ pub struct LeaveCommand {
     /// do not ask
     #[argh(switch, short = 'y')]
     pub yes: bool,
+    /// only show the consequences
+    #[argh(switch)]
+    pub dry_run: bool,
     /// leave even if the others lose quorum, or cannot be asked
     #[argh(switch)]
     pub now: bool,
@@ -117,49 +118,47 @@ pub struct LeaveCommand {
 impl AckCommand {
     /// Sends the request.
     pub fn run(&self) -> Exit {
-        let sent = name(&self.node).and_then(|name| send(self.socket.as_deref(), Request::Ack(name), self.yes));
-        end("quorate ack", sent.map(|()| Exit::Ok))
+        let agent = Client::new(self.socket.as_deref());
+        finish("quorate ack", name(&self.node).and_then(|name| send(agent, Request::Ack(name), self.yes)))
     }
 }
 
 impl AdmitCommand {
     /// Sends the request.
     pub fn run(&self) -> Exit {
-        let sent = name(&self.node).and_then(|name| send(self.socket.as_deref(), Request::Admit(name), self.yes));
-        end("quorate admit", sent.map(|()| Exit::Ok))
+        let agent = Client::new(self.socket.as_deref());
+        finish("quorate admit", name(&self.node).and_then(|name| send(agent, Request::Admit(name), self.yes)))
     }
 }
 
 impl DismissCommand {
     /// Sends the request.
     pub fn run(&self) -> Exit {
-        end("quorate dismiss", send(self.socket.as_deref(), Request::Dismiss, true).map(|()| Exit::Ok))
+        finish("quorate dismiss", send(Client::new(self.socket.as_deref()), Request::Dismiss, true))
     }
 }
 
 impl ExpectPauseCommand {
-    /// Sends the announcement, and waits until every member has it.
-    pub fn run(&self) -> Exit {
-        let socket = self.socket.as_deref();
-        let sent = send(socket, Request::ExpectPause(self.time), true);
-        end(Self::TOOL, sent.and_then(|()| if self.time == 0 { Ok(Exit::Ok) } else { Self::wait(socket) }))
-    }
-
     const TOOL: &str = "quorate expect-pause";
     /// Two heartbeats suffice unless a member is silent.
     const TIMEOUT_S: u64 = 10;
 
+    /// Sends the announcement, and waits until every member has it.
+    pub fn run(&self) -> Exit {
+        finish(Self::TOOL, self.announce(Client::new(self.socket.as_deref())))
+    }
+
     /// Every heartbeat repeats the announcement, so an answer to a later one shows that it has arrived.
-    fn wait(socket: Option<&str>) -> Result<Exit, Failure> {
-        // The agent replies before it sends the announcement. Any second query waits until it is sent.
-        socket::fetch(socket, SocketQuery::Answered(0))?;
-        let (patience, announced) = (Patience::new(Self::TOOL, Self::TIMEOUT_S), Instant::now());
-        loop {
-            match socket::fetch(socket, SocketQuery::Answered(announced.elapsed().as_millis() as u64))? {
-                (Exit::Ok, _) => return Ok(Exit::Ok),
-                (_, text) => patience.go_on(text.trim_end())?,
-            }
+    fn announce(&self, agent: Client<'_>) -> Result<Exit, Failure> {
+        send(agent, Request::ExpectPause(self.time), true)?;
+        if self.time > 0 {
+            // The agent replies before it sends the announcement. Any second query waits until it is sent.
+            agent.command(SocketQuery::Answered(0))?;
+            let announced = Instant::now();
+            let query = || SocketQuery::Answered(announced.elapsed().as_millis() as u64);
+            let _: Reply = Wait::new(Self::TOOL, Self::TIMEOUT_S).until_done(agent, query)?;
         }
+        Ok(Exit::Ok)
     }
 }
 
@@ -170,30 +169,22 @@ impl FenceCommand {
     }
 
     /// Like `run`, but prefixes messages with `tool`.
-    pub(super) fn run_as(&self, tool: &'static str) -> Exit {
-        let socket = self.socket.as_deref();
-        let fenced = name(&self.node).and_then(|node| {
-            send(socket, Request::Fence(node), self.yes)?;
-            self.wait(node, socket, tool)
-        });
-        end(tool, fenced)
+    pub(super) fn run_as(&self, tool: &str) -> Exit {
+        finish(tool, self.fence(Client::new(self.socket.as_deref()), tool))
     }
 
-    fn wait(&self, node: NodeName, socket: Option<&str>, tool: &'static str) -> Result<Exit, Failure> {
-        let (patience, requested) = (Patience::new(tool, self.timeout), Instant::now());
-        loop {
-            // Allow for the request itself having taken the full socket timeout.
-            let since_ms = requested.elapsed().as_millis() + socket::DEADLINE.as_millis();
-            match socket::fetch(socket, SocketQuery::Fenced(node, since_ms as u64)) {
-                Ok((Exit::Ok, text)) => {
-                    print!("{text}");
-                    return Ok(Exit::Ok);
-                }
-                // The agent may be briefly starved of CPU.
-                Ok((_, text)) | Err((Exit::Timeout, text)) => patience.go_on(text.trim_end())?,
-                Err(failure) => return Err(failure),
-            }
+    fn fence(&self, agent: Client<'_>, tool: &str) -> Result<Exit, Failure> {
+        let node = name(&self.node)?;
+        if self.dry_run {
+            return show_consequences(agent, Request::Fence(node));
         }
+        send(agent, Request::Fence(node), self.yes)?;
+        let requested = Instant::now();
+        // The request itself may have taken the whole deadline of the socket.
+        let query = || SocketQuery::Fenced(node, (requested.elapsed() + socket::DEADLINE).as_millis() as u64);
+        let reply: Reply = Wait::new(tool, self.timeout).until_done(agent, query)?;
+        print_text(reply.text);
+        Ok(Exit::Ok)
     }
 }
 
@@ -204,39 +195,31 @@ impl LeaveCommand {
     }
 
     /// Like `run`, but prefixes messages with `tool`.
-    pub(super) fn run_as(&self, tool: &'static str) -> Exit {
-        let socket = self.socket.as_deref();
-        let request = if self.now { Request::LeaveNow } else { Request::Leave };
-        end(tool, send(socket, request, self.yes).and_then(|()| self.wait(socket, tool)))
+    pub(super) fn run_as(&self, tool: &str) -> Exit {
+        finish(tool, self.leave(Client::new(self.socket.as_deref()), tool))
     }
 
-    fn wait(&self, socket: Option<&str>, tool: &'static str) -> Result<Exit, Failure> {
-        // The agent limits every step, and only it knows how long the services may take.
-        let patience = Patience::new(tool, self.timeout.unwrap_or(u64::MAX));
-        loop {
-            match socket::fetch(socket, SocketQuery::Left) {
-                Ok((Exit::Ok, exiting)) => {
-                    // The agent holds its ports until it exits. The node has left even if this wait times out.
-                    let runs = || {
-                        matches!(socket::fetch(socket, SocketQuery::Left), Ok((Exit::Ok, _)) | Err((Exit::Timeout, _)))
-                    };
-                    while !exiting.is_empty() && patience.go_on(exiting.trim_end()).is_ok() && runs() {}
-                    println!("This node has left the cluster.");
-                    return Ok(Exit::Ok);
-                }
-                // After a successful leave the agent lingers to report it, so this exit is unexpected.
-                Err((Exit::NoAgent, why)) => {
-                    let way_out = "it exited before confirming that this node left; see `fences` on another node";
-                    return Err((Exit::NoAgent, format!("{why}; {way_out}")));
-                }
-                // The agent aborted the leave.
-                Ok((Exit::Usage, text)) => return Err((Exit::No, text.trim_end().to_owned())),
-                Ok((_, text)) => patience.go_on(text.trim_end())?,
-                // An agent that is about to exit does not answer.
-                Err((Exit::Timeout, why)) => patience.go_on(&why)?,
-                Err(failure) => return Err(failure),
-            }
+    fn leave(&self, agent: Client<'_>, tool: &str) -> Result<Exit, Failure> {
+        let request = if self.now { Request::LeaveNow } else { Request::Leave };
+        if self.dry_run {
+            return show_consequences(agent, request);
         }
+        send(agent, request, self.yes)?;
+        // The agent limits every step, and only it knows how long the services may take.
+        let mut wait = Wait::new(tool, self.timeout.unwrap_or(u64::MAX));
+        let left: Reply<Left> = wait.until_done(agent, || SocketQuery::Left).map_err(|(exit, why)| match exit {
+            // After a successful leave the agent lingers to report it, so this exit is unexpected.
+            Exit::NoAgent => {
+                (exit, format!("{why}; it exited before confirming that this node left; see `fences` on another node"))
+            }
+            _ => (exit, why),
+        })?;
+        if left.into_value()?.exits {
+            // The agent holds its ports until it exits. The node has left even if this wait times out.
+            while wait.pause("the agent is exiting").is_ok() && agent.poll::<Left>(SocketQuery::Left).is_ok() {}
+        }
+        println!("This node has left the cluster.");
+        Ok(Exit::Ok)
     }
 }
 
@@ -245,81 +228,30 @@ fn name(word: &str) -> Result<NodeName, Failure> {
     NodeName::of(word).ok_or_else(|| (Exit::Usage, why()))
 }
 
-pub(super) fn end(tool: &str, result: Result<Exit, Failure>) -> Exit {
-    result.unwrap_or_else(|(exit, why)| {
-        // The agent has wrapped a long refusal already, which leaves no room for a prefix.
-        match why.starts_with("Nothing was done") && tool.len() + 2 + why.len() > COLUMNS {
-            true => eprintln!("{why}"),
-            false => eprintln!("{tool}: {why}"),
-        }
-        exit
-    })
+/// Sends the request, after the operator has confirmed it unless that `is_confirmed` already.
+fn send(agent: Client<'_>, request: Request, is_confirmed: bool) -> Result<Exit, Failure> {
+    if !is_confirmed {
+        show_consequences(agent, request)?;
+        term::confirm()?;
+    }
+    eprint!("{}", submit(agent, request)?);
+    Ok(Exit::Ok)
 }
 
-/// Asks the operator to confirm the request, unless `sure`, and sends it. Does not prompt for a request that the agent would
-/// refuse.
-fn send(socket: Option<&str>, request: Request, sure: bool) -> Result<(), Failure> {
-    if !sure {
-        confirm(socket, request)?;
-    }
-    eprintln!("{}", submit(socket, request)?.trim_end());
-    Ok(())
-}
-
-/// Shows the consequences of the request, and fails unless the operator confirms it.
-pub(super) fn confirm(socket: Option<&str>, request: Request) -> Result<(), Failure> {
-    let (exit, text) = socket::fetch(socket, Query::May(request))?;
-    if exit != Exit::Ok {
-        return Err((exit, text.trim_end().to_owned()));
-    }
-    print!("{text}");
-    if !std::io::stdin().is_terminal() {
-        return Err((Exit::Usage, "no terminal to confirm on; use --yes".into()));
-    }
-    print!("Type `yes` to continue: ");
-    let _ = std::io::stdout().flush();
-    let mut line = String::new();
-    let read = std::io::stdin().read_line(&mut line);
-    if read.is_err() || line.trim() != "yes" {
-        return Err((Exit::No, "nothing was done".into()));
-    }
-    Ok(())
+/// Prints what the request would do. Fails if the agent would refuse it.
+pub(super) fn show_consequences(agent: Client<'_>, request: Request) -> Result<Exit, Failure> {
+    print!("{}", accepted(agent.command(Query::May(request))?)?);
+    Ok(Exit::Ok)
 }
 
 /// Sends the request, and returns the answer if it is accepted.
-pub(super) fn submit(socket: Option<&str>, request: Request) -> Result<String, Failure> {
-    let (exit, text) = socket::fetch(socket, request).map_err(|(exit, why)| match exit {
+pub(super) fn submit(agent: Client<'_>, request: Request) -> Result<String, Failure> {
+    accepted(agent.command(request).map_err(|(exit, why)| match exit {
         Exit::Timeout => (exit, format!("{why} It may still carry out the request: check before you retry.")),
         _ => (exit, why),
-    })?;
-    if exit != Exit::Ok {
-        return Err((exit, text.trim_end().to_owned()));
-    }
-    Ok(text)
+    })?)
 }
 
-/// A bounded wait that periodically reports what it waits for.
-pub(super) struct Patience {
-    tool: &'static str,
-    until: Option<Instant>,
-    told: std::cell::Cell<Instant>,
-}
-
-impl Patience {
-    pub(super) fn new(tool: &'static str, timeout_s: u64) -> Patience {
-        let now = Instant::now();
-        Patience { tool, until: now.checked_add(Duration::from_secs(timeout_s)), told: now.into() }
-    }
-
-    pub(super) fn go_on(&self, text: &str) -> Result<(), Failure> {
-        if self.until.is_some_and(|until| Instant::now() >= until) {
-            return Err((Exit::Timeout, format!("timed out: {text}")));
-        }
-        if self.told.get().elapsed() >= TELL {
-            self.told.set(Instant::now());
-            eprintln!("{}: {text}", self.tool);
-        }
-        std::thread::sleep(EVERY);
-        Ok(())
-    }
+fn accepted((exit, text): (Exit, String)) -> Result<String, Failure> {
+    if exit == Exit::Ok { Ok(text) } else { Err((exit, text.trim_end().into())) }
 }

@@ -20,6 +20,7 @@ pub mod child;
 pub mod command;
 pub mod config;
 pub mod follow;
+pub mod help;
 pub mod membership;
 pub mod mount;
 pub mod pr;
@@ -31,13 +32,14 @@ pub mod setup;
 pub mod shell;
 pub mod show;
 pub mod system;
+mod term;
 pub mod wait;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use argh::FromArgs;
+use argh::{ArgsInfo, FromArgs};
 
 use crate::api::Exit;
 use crate::base::nearest::nearest;
@@ -80,6 +82,11 @@ fn commands() -> impl Iterator<Item = &'static str> {
     <Command as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
 }
 
+fn subcommands(group: &str) -> Vec<&'static str> {
+    let found = Arguments::get_subcommands().into_iter().filter(|command| command.name == group);
+    found.flat_map(|group| group.command.commands).map(|command| command.name).collect()
+}
+
 /// Parses the command line and runs the command. `agent` and `workload` run the agent and its test writer.
 pub fn main(
     agent: impl FnOnce(AgentCommand) -> ExitCode,
@@ -104,8 +111,12 @@ pub fn main(
         eprint!("{OVERVIEW}");
         return Exit::Usage.into();
     }
+    if matches!(words[..], ["help" | "--help" | "-h"]) {
+        print!("{}", help::text());
+        return Exit::Ok.into();
+    }
     if let Some(unknown) = unknown_command(&words) {
-        config::complain(format_args!("quorate: {unknown}"));
+        term::print_error(format_args!("quorate: {unknown}"));
         return Exit::Usage.into();
     }
     let command = match parse(&words) {
@@ -239,9 +250,7 @@ pub fn unknown_command(words: &[&str]) -> Option<String> {
             Some(format!("Use `systemctl {word}`: the node leaves the cluster first."))
         }
         ["qdisk", "json", ..] => None,
-        ["qdisk", word, ..] => unknown(word, "qdisk ", &qdisk::words().collect::<Vec<_>>()),
-        ["config", word, ..] => unknown(word, "config ", &config::WORDS),
-        ["pr", word, ..] => unknown(word, "pr ", &pr::WORDS),
+        [group, word, ..] if !subcommands(group).is_empty() => unknown(word, &format!("{group} "), &subcommands(group)),
         [word, ..] => unknown(word, "", &commands().collect::<Vec<_>>()),
         [] => None,
     }

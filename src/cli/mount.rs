@@ -3,13 +3,12 @@
 //! Exit codes (`api::Exit`): 1 not done; 2 bad options; 3 no agent; 4 not root; 6 bad device or contents; 7 the gate, the
 //! device or the kernel took longer than `--timeout`.
 
-use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::Exit;
-use crate::api::socket;
+use super::term::{finish, print_error};
+use crate::api::{Client, Exit, Failure, Reply, State, reply};
 use crate::config::defaults;
 use crate::config::mount::{is_for_one_node, uses_dlm};
 use crate::drv::mount::helper::{Heard, Helper, Task};
@@ -17,7 +16,6 @@ use crate::drv::mount::{self, Fault, Report, Wanted};
 use crate::ui::query::SocketQuery;
 use crate::ui::words::Age;
 use crate::ui::words::mounts::Trouble;
-use crate::ui::wrap::Wrap;
 
 /// Interval between polls of the gate.
 const GATE_POLL: Duration = Duration::from_millis(500);
@@ -75,10 +73,10 @@ struct Spec {
 impl MountCommand {
     /// Waits, and mounts.
     pub fn run(&self) -> Exit {
-        end("mount", self.mount())
+        finish("quorate mount", self.mount().map(|()| Exit::Ok))
     }
 
-    fn mount(&self) -> Result<(), socket::Failure> {
+    fn mount(&self) -> Result<(), Failure> {
         let until = deadline(self.timeout);
         let spec = self.spec()?;
         let kind = self.kind.as_deref().or(spec.kind.as_deref()).unwrap_or(defaults::FILE_SYSTEM);
@@ -95,7 +93,7 @@ impl MountCommand {
         }
         self.wait_for_gate(until)?;
         if mount::mounted(directory).is_ok_and(|there| there.as_deref() == Some(kind)) {
-            say(format_args!("{directory} is already mounted"));
+            println!("{directory} is already mounted");
             return Ok(());
         }
         let looks = format!("waiting for the device {device}");
@@ -108,12 +106,12 @@ impl MountCommand {
                     return Err((exit_of(fault), format!("{device} on {directory}: {trouble}")));
                 }
             };
-        say(format_args!("{directory} is mounted; the kernel took {}", Age(took_ms.into())));
+        println!("{directory} is mounted; the kernel took {}", Age(took_ms.into()));
         Ok(())
     }
 
     /// The file system from the command line, or from the agent's configuration.
-    fn spec(&self) -> Result<Spec, socket::Failure> {
+    fn spec(&self) -> Result<Spec, Failure> {
         if let Some(spec) = parse(&self.what) {
             return Ok(spec);
         }
@@ -121,33 +119,27 @@ impl MountCommand {
             Some(directory) => directory,
             None => return Err((Exit::Usage, format!("`{}` is neither DEVICE:DIRECTORY nor a directory", self.what))),
         };
-        let (exit, text) = socket::fetch(self.socket.as_deref(), SocketQuery::Mount(directory))?;
-        if exit != Exit::Ok {
-            return Err((exit, text.trim_end().to_owned()));
-        }
-        let mut lines = text.lines().map(str::to_owned);
-        let mut line = || lines.next().unwrap_or_default();
-        let (device, kind, options) = (line(), line(), line());
+        let reply::Mount { device, kind, options } =
+            Client::new(self.socket.as_deref()).query(SocketQuery::Mount(directory))?.into_value()?;
         Ok(Spec { device, directory: directory.to_owned(), kind: Some(kind), options })
     }
 
     /// Waits until the gate is open and the view active, and reports what the agent is waiting for.
-    fn wait_for_gate(&self, until: Option<Instant>) -> Result<(), socket::Failure> {
+    fn wait_for_gate(&self, until: Option<Instant>) -> Result<(), Failure> {
         let mut told: Option<(String, Instant)> = None;
         loop {
-            let text = match socket::fetch(self.socket.as_deref(), SocketQuery::MayMount) {
-                Ok((Exit::Ok, _)) => return Ok(()),
-                // The agent may be briefly starved of CPU.
-                Ok((Exit::No, text)) | Err((Exit::Timeout, text)) => text,
-                Ok((other, text)) => return Err((other, text.trim_end().to_owned())),
-                Err(failure) => return Err(failure),
-            };
+            let Reply { state, text, .. }: Reply = Client::new(self.socket.as_deref()).poll(SocketQuery::MayMount)?;
+            match state {
+                State::Done => return Ok(()),
+                State::Waiting => {}
+                State::Failed => return Err((Exit::No, text)),
+            }
             let now = Instant::now();
             if until.is_some_and(|until| now >= until) {
                 return Err((Exit::Timeout, format!("gave up. {}", text.trim_end())));
             }
             if told.as_ref().is_none_or(|(before, at)| *before != text || now >= *at + TELL) {
-                complain("mount", &text.trim_end());
+                print_error(format_args!("quorate mount: {text}"));
                 told = Some((text, now));
             }
             std::thread::sleep(GATE_POLL);
@@ -158,10 +150,10 @@ impl MountCommand {
 impl UmountCommand {
     /// Unmounts.
     pub fn run(&self) -> Exit {
-        end("umount", self.unmount())
+        finish("quorate umount", self.unmount().map(|()| Exit::Ok))
     }
 
-    fn unmount(&self) -> Result<(), socket::Failure> {
+    fn unmount(&self) -> Result<(), Failure> {
         let Some(directory) = directory(&self.directory) else {
             return Err((Exit::Usage, format!("`{}` is not the absolute path of a directory", self.directory)));
         };
@@ -182,7 +174,7 @@ impl UmountCommand {
                 return Err((if exit == Exit::Permission { exit } else { Exit::No }, why));
             }
         };
-        say(format_args!("{directory} is unmounted; the kernel took {}", Age(took_ms.into())));
+        println!("{directory} is unmounted; the kernel took {}", Age(took_ms.into()));
         Ok(())
     }
 }
@@ -225,7 +217,7 @@ fn follow(
     task: Task<'_>,
     until: Option<Instant>,
     waits: [&str; 2],
-) -> Result<Result<u32, Fault>, socket::Failure> {
+) -> Result<Result<u32, Fault>, Failure> {
     let mut helper = match Helper::start(task, None) {
         Ok(helper) => helper,
         Err(fault) => return Ok(Err(fault)),
@@ -250,13 +242,13 @@ fn follow(
         }
         if now >= tell {
             tell = now + TELL;
-            complain(command, &what);
+            print_error(format_args!("quorate {command}: {what}"));
         }
     }
 }
 
 /// The exit code and the message for a fault.
-fn refused(fault: Fault, kind: &str, what: std::fmt::Arguments<'_>) -> socket::Failure {
+fn refused(fault: Fault, kind: &str, what: std::fmt::Arguments<'_>) -> Failure {
     match exit_of(fault) {
         Exit::Permission => (Exit::Permission, format!("{what}: not allowed; this needs root and CAP_SYS_ADMIN")),
         exit => (exit, format!("{what}: {}", Trouble { fault, kind, cluster: CLUSTER })),
@@ -271,31 +263,6 @@ fn exit_of(fault: Fault) -> Exit {
         Fault::Kernel(_) | Fault::Ambiguous | Fault::Local => Exit::Device,
         Fault::Directory(_) | Fault::Occupied | Fault::Start(_) | Fault::Lost => Exit::No,
     }
-}
-
-/// Reports an error.
-fn end(command: &str, result: Result<(), socket::Failure>) -> Exit {
-    match result {
-        Ok(()) => Exit::Ok,
-        Err((exit, why)) => {
-            complain(command, &why);
-            exit
-        }
-    }
-}
-
-/// Prints the result. A closed pipe is not an error.
-fn say(what: impl Display) {
-    println!("{what}");
-}
-
-/// Writes a message to standard error.
-fn complain(command: &str, what: &dyn Display) {
-    use core::fmt::Write as _;
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = writeln!(Wrap::new(&mut text, 4), "quorate {command}: {what}");
-    eprint!("{text}");
 }
 
 #[cfg(test)]

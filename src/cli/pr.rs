@@ -7,12 +7,12 @@
 use std::fmt::{self, Write as _};
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use super::term::print_error;
+use crate::api::{Client, Exit, Failure, socket};
 use crate::base::PrKey;
 use crate::drv::boot::{DeviceName, resolve_device};
 use crate::drv::emu::EmuDisk;
@@ -26,21 +26,6 @@ use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply, Registrant, TYPE_WERO, is_type};
 use crate::ui::query::SocketQuery;
 use crate::ui::render::reservation_type;
-use crate::ui::wrap::Wrap;
-
-/// The commands of `quorate pr`.
-pub const WORDS: [&str; 10] = [
-    "keys",
-    "initiators",
-    "reservation",
-    "capabilities",
-    "register",
-    "unregister",
-    "reserve",
-    "release",
-    "preempt",
-    "clear",
-];
 
 /// Timeout of a command in the kernel's driver.
 const TIMEOUT_MS: u32 = 10_000;
@@ -49,8 +34,8 @@ const ATTENTIONS_MAX: usize = 4;
 /// The I_T nexus of this command on an emulated disk.
 const NEXUS: u32 = 0xff_ffff;
 
-/// Show and change the persistent reservations of a disk: keys, initiators, reservation, capabilities; register, unregister, reserve, release,
-/// preempt, clear. Changes are refused for a disk that an agent on this machine owns, or that a cluster has reserved.
+/// Show and change the persistent reservations of a disk. Changes are refused for a disk that an agent on this machine
+/// owns, or that a cluster has reserved.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -61,37 +46,137 @@ const NEXUS: u32 = 0xff_ffff;
     error_code(7, "an agent that may own the disk does not answer")
 )]
 pub struct PrCommandLine {
-    /// keys, initiators (who registered them), reservation, capabilities, register, unregister, reserve, release, preempt or clear
-    #[argh(positional)]
-    pub what: String,
-    /// the disk, by path, wwid:ID or lun:N; or a file used by `agent --emulate`
-    #[argh(positional)]
-    pub device: String,
-    /// our key: the new one for register, otherwise the registered one; decimal or 0x...
-    #[argh(option, from_str_fn(parse_key))]
-    pub key: Option<PrKey>,
-    /// preempt: the key whose registrations are removed
-    #[argh(option, from_str_fn(parse_key))]
-    pub victim: Option<PrKey>,
-    /// reserve, release, preempt: type of the reservation, as in SPC-4 (default 5: write exclusive, registrants only)
-    #[argh(option, long = "type", default = "TYPE_WERO")]
-    pub kind: u8,
-    /// preempt: abort the victim's commands as well
-    #[argh(switch)]
-    pub abort: bool,
-    /// register: persist through power loss
-    #[argh(switch)]
-    pub aptpl: bool,
-    /// sg (SCSI commands) or ioctl (linux/pr.h); default: the commands of SCSI or NVMe, ioctl for dm-multipath and others
-    #[argh(option, from_str_fn(parse_backend))]
-    pub backend: Option<Backend>,
-    /// the only agent to ask whether it owns the disk (default: all that run here)
-    #[argh(option)]
-    pub socket: Option<String>,
-    /// change the disk even if an agent owns it or a cluster has reserved it
-    #[argh(switch)]
-    pub force: bool,
+    #[argh(subcommand)]
+    action: Subcommand,
 }
+
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand)]
+enum Subcommand {
+    Keys(Keys),
+    Initiators(Initiators),
+    Reservation(Reservation),
+    Capabilities(Capabilities),
+    Register(Register),
+    Unregister(Unregister),
+    Reserve(Reserve),
+    Release(Release),
+    Preempt(Preempt),
+    Clear(Clear),
+}
+
+/// One command to one disk.
+struct Job {
+    word: &'static str,
+    request: Request,
+    device: String,
+    backend: Option<Backend>,
+    /// The options of a command that changes the disk.
+    change: Option<Change>,
+}
+
+struct Change {
+    key: PrKey,
+    socket: Option<String>,
+    force: bool,
+}
+
+/// Defines a subcommand: one that `reads`, or one that `changes` and has a `key` among its fields.
+macro_rules! subcommand {
+    (reads $command:ident, $name:tt, $help:tt, $request:expr) => {
+        subcommand!($command, $name, $help, {}, |_it| $request.into(), None);
+    };
+    (changes $command:ident, $name:tt, $help:tt, { $($field:tt)* }, |$it:ident| $request:expr) => {
+        subcommand!($command, $name, $help, {
+            $($field)*
+            /// the only agent to ask whether it owns the disk (default: all that run here)
+            #[argh(option)]
+            socket: Option<String>,
+            /// change the disk even if an agent owns it or a cluster has reserved it
+            #[argh(switch)]
+            force: bool,
+        }, |$it| $request, Some(Change { key: $it.key, socket: $it.socket, force: $it.force }));
+    };
+    ($command:ident, $name:tt, $help:tt, { $($field:tt)* }, |$it:ident| $request:expr, $change:expr) => {
+        #[doc = $help]
+        #[derive(FromArgs, ArgsInfo, Debug)]
+        #[argh(subcommand, name = $name)]
+        struct $command {
+            /// the disk, by path, wwid:ID or lun:N; or a file used by `agent --emulate`
+            #[argh(positional)]
+            device: String,
+            $($field)*
+            /// sg (SCSI commands) or ioctl (linux/pr.h); default: SCSI or NVMe commands, or ioctl for dm-multipath
+            #[argh(option, from_str_fn(parse_backend))]
+            backend: Option<Backend>,
+        }
+
+        impl From<$command> for Job {
+            fn from($it: $command) -> Job {
+                Job { word: $name, request: $request, device: $it.device, backend: $it.backend, change: $change }
+            }
+        }
+    };
+}
+
+subcommand!(reads Keys, "keys", "Show the registered keys.", PrCommand::ReadKeys);
+subcommand!(reads Initiators, "initiators", "Show who registered each key.", PrCommand::ReadFullStatus);
+subcommand!(reads Reservation, "reservation", "Show the reservation.", PrCommand::ReadReservation);
+subcommand!(reads Capabilities, "capabilities", "Show what the disk supports.", PrCommand::ReportCapabilities);
+
+subcommand!(changes Register, "register", "Register a key for this machine.", {
+    /// the new key, decimal or 0x...
+    #[argh(option, from_str_fn(parse_key))]
+    key: PrKey,
+    /// persist through power loss
+    #[argh(switch)]
+    aptpl: bool,
+}, |it| PrCommand::Register { key: it.key, aptpl: it.aptpl }.into());
+
+subcommand!(changes Unregister, "unregister", "Remove this machine's key.", {
+    /// our registered key, decimal or 0x...
+    #[argh(option, from_str_fn(parse_key))]
+    key: PrKey,
+}, |it| Request::Register { existing: it.key, new: PrKey(0), aptpl: false });
+
+subcommand!(changes Reserve, "reserve", "Create the reservation.", {
+    /// our registered key, decimal or 0x...
+    #[argh(option, from_str_fn(parse_key))]
+    key: PrKey,
+    /// type of the reservation, as in SPC-4 (default 5: write exclusive, registrants only)
+    #[argh(option, long = "type", default = "TYPE_WERO", from_str_fn(parse_type))]
+    kind: u8,
+}, |it| Request::Reserve { key: it.key, kind: it.kind });
+
+subcommand!(changes Release, "release", "Give the reservation up.", {
+    /// our registered key, decimal or 0x...
+    #[argh(option, from_str_fn(parse_key))]
+    key: PrKey,
+    /// type of the reservation, as in SPC-4 (default 5: write exclusive, registrants only)
+    #[argh(option, long = "type", default = "TYPE_WERO", from_str_fn(parse_type))]
+    kind: u8,
+}, |it| Request::Release { key: it.key, kind: it.kind });
+
+subcommand!(changes Preempt, "preempt", "Remove another machine's key.", {
+    /// our registered key, decimal or 0x...
+    #[argh(option, from_str_fn(parse_key))]
+    key: PrKey,
+    /// the key whose registrations are removed
+    #[argh(option, from_str_fn(parse_key))]
+    victim: PrKey,
+    /// type of the reservation, as in SPC-4 (default 5: write exclusive, registrants only)
+    #[argh(option, long = "type", default = "TYPE_WERO", from_str_fn(parse_type))]
+    kind: u8,
+    /// abort the victim's commands as well
+    #[argh(switch)]
+    abort: bool,
+}, |it| Request::Preempt { own: it.key, victim: it.victim, kind: it.kind, abort: it.abort });
+
+subcommand!(changes Clear, "clear", "Remove all keys and the reservation.", {
+    /// our registered key, decimal or 0x...
+    #[argh(option, from_str_fn(parse_key))]
+    key: PrKey,
+}, |it| Request::Clear { key: it.key });
 
 /// The kernel's interface for reservations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,6 +193,10 @@ fn parse_backend(text: &str) -> Result<Backend, String> {
         "ioctl" => Ok(Backend::Ioctl),
         _ => Err(format!("`{text}` is neither `sg` nor `ioctl`")),
     }
+}
+
+fn parse_type(text: &str) -> Result<u8, String> {
+    text.parse().ok().filter(|kind| is_type(*kind)).ok_or("valid reservation types are 1, 3, 5, 6, 7 and 8".into())
 }
 
 fn parse_key(text: &str) -> Result<PrKey, String> {
@@ -197,23 +286,34 @@ impl Disk {
 impl PrCommandLine {
     /// Runs the command on the standard streams.
     pub fn run(self) -> Exit {
-        match self.act() {
+        let job: Job = match self.action {
+            Subcommand::Keys(command) => command.into(),
+            Subcommand::Initiators(command) => command.into(),
+            Subcommand::Reservation(command) => command.into(),
+            Subcommand::Capabilities(command) => command.into(),
+            Subcommand::Register(command) => command.into(),
+            Subcommand::Unregister(command) => command.into(),
+            Subcommand::Reserve(command) => command.into(),
+            Subcommand::Release(command) => command.into(),
+            Subcommand::Preempt(command) => command.into(),
+            Subcommand::Clear(command) => command.into(),
+        };
+        match job.run() {
             Ok(text) => {
                 print!("{text}");
                 Exit::Ok
             }
             Err((exit, why)) => {
-                let mut text = String::new();
-                // Writing to a String cannot fail.
-                let _ = writeln!(Wrap::new(&mut text, 4), "quorate pr {}: {}: {why}", self.what, self.device);
-                eprint!("{text}");
+                print_error(format_args!("quorate pr {}: {}: {why}", job.word, job.device));
                 exit
             }
         }
     }
+}
 
-    fn act(&self) -> Result<String, Failure> {
-        let request = self.request()?;
+impl Job {
+    fn run(&self) -> Result<String, Failure> {
+        let (request, key) = (self.request, self.change.as_ref().map(|change| change.key));
         let path = match resolve_device(&self.device) {
             Ok(Some(path)) => path,
             Ok(None) => return Err((Exit::Device, DeviceName::of(&self.device).missing().into())),
@@ -222,10 +322,9 @@ impl PrCommandLine {
         if path.is_file() && !path.with_added_extension("pr").is_file() {
             return Err((Exit::Device, "this is a file, and no disk of `agent --emulate`; name a block device".into()));
         }
-        let disk = Disk::open(&path, self.backend, self.key).map_err(|error| failure(error.into()))?;
-        let changes = !matches!(request, Request::Pr(command) if !matches!(command, PrCommand::Register { .. }));
-        if changes {
-            self.look_around(&path, &disk)?;
+        let disk = Disk::open(&path, self.backend, key).map_err(|error| failure(error.into()))?;
+        if let Some(change) = &self.change {
+            self.look_around(change, &path, &disk)?;
         }
         if matches!(disk, Disk::Emulated(_)) {
             eprintln!("{}: emulated reservations, which bind no real machine", self.device);
@@ -237,64 +336,40 @@ impl PrCommandLine {
         }
         // Writing to a String cannot fail.
         let _ = match disk.ask(request).map_err(failure)? {
-            PrReply::Good => writeln!(out, "{}: {} done", self.device, self.what),
+            PrReply::Good => writeln!(out, "{}: {} done", self.device, self.word),
             reply => read(&reply, &mut out),
         };
         Ok(out)
     }
 
-    fn request(&self) -> Result<Request, Failure> {
-        let usage = |why: &str| (Exit::Usage, why.to_owned());
-        let own = || self.key.ok_or_else(|| usage("--key is missing"));
-        let kind = self.kind;
-        if !is_type(kind) {
-            return Err(usage("valid reservation types are 1, 3, 5, 6, 7 and 8"));
-        }
-        Ok(match self.what.as_str() {
-            "keys" => PrCommand::ReadKeys.into(),
-            "initiators" => PrCommand::ReadFullStatus.into(),
-            "reservation" => PrCommand::ReadReservation.into(),
-            "capabilities" => PrCommand::ReportCapabilities.into(),
-            "register" => PrCommand::Register { key: own()?, aptpl: self.aptpl }.into(),
-            "unregister" => Request::Register { existing: own()?, new: PrKey(0), aptpl: false },
-            "reserve" => Request::Reserve { key: own()?, kind },
-            "release" => Request::Release { key: own()?, kind },
-            "clear" => Request::Clear { key: own()? },
-            "preempt" => {
-                let victim = self.victim.ok_or_else(|| usage("--victim is missing: the key to preempt"))?;
-                Request::Preempt { own: own()?, victim, kind, abort: self.abort }
-            }
-            _ => return Err(usage(&format!("it is not one of {}", WORDS.join(", ")))),
-        })
-    }
-
     /// Refuses a disk that a cluster uses.
-    fn look_around(&self, path: &Path, disk: &Disk) -> Result<(), Failure> {
-        let agents: Vec<String> = match &self.socket {
+    fn look_around(&self, change: &Change, path: &Path, disk: &Disk) -> Result<(), Failure> {
+        let agents: Vec<String> = match &change.socket {
             Some(name) => vec![name.clone()],
             None => socket::names(),
         };
         for agent in agents {
             match owned(&agent, path) {
                 Ok(false) => {}
-                Ok(true) if self.force => {
+                Ok(true) if change.force => {
                     // This is only for the agent's log, so errors are ignored.
-                    let _ = socket::fetch(Some(&agent), SocketQuery::Forced(&format!("{} {}", self.what, self.device)));
+                    let _ = Client::new(Some(&agent))
+                        .command(SocketQuery::Forced(&format!("{} {}", self.word, self.device)));
                 }
                 Ok(true) => {
                     let why = "the local agent owns this disk, and this change would reset this machine or others; \
                                --force does it anyway";
                     return Err((Exit::No, why.into()));
                 }
-                Err(_) if self.force => {}
+                Err(_) if change.force => {}
                 // The agent has since exited.
-                Err((Exit::NoAgent, _)) if self.socket.is_none() => {}
+                Err((Exit::NoAgent, _)) if change.socket.is_none() => {}
                 Err((exit, why)) => {
                     return Err((exit, format!("{why}; it may own this disk. --force skips this check")));
                 }
             }
         }
-        if self.force {
+        if change.force {
             return Ok(());
         }
         let reserved = match disk.ask(PrCommand::ReadReservation.into()) {
@@ -350,14 +425,8 @@ fn failure(refused: Refused) -> Failure {
 
 /// Whether the agent uses this disk, under any name.
 pub(super) fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
-    let (exit, text) = socket::fetch(Some(agent), SocketQuery::DataDisks)?;
-    match exit {
-        Exit::Ok => Ok(text
-            .lines()
-            .filter_map(|name| resolve_device(name).ok().flatten())
-            .any(|other: PathBuf| scan::same_unit(&other, path))),
-        exit => Err((exit, text.trim_end().into())),
-    }
+    let names: Vec<String> = Client::new(Some(agent)).query(SocketQuery::DataDisks)?.into_value()?;
+    Ok(names.iter().filter_map(|name| resolve_device(name).ok().flatten()).any(|other| scan::same_unit(&other, path)))
 }
 
 /// The owner encoded in a key: cluster and node in the low half, like the keys of fence_scsi, and the incarnation in the high half.

@@ -12,8 +12,8 @@ mod reader;
 mod show;
 mod survey;
 
-use std::fmt::{Display, Write as _};
-use std::io::{self, BufRead, IsTerminal};
+use std::fmt::Display;
+use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,9 +22,9 @@ use rustix::fs::{FileType, stat};
 
 use self::options::patience;
 use super::show::QdiskStatusCommand;
-use crate::api::Exit;
+use super::term::{self, print_error, print_text};
+use crate::api::{Exit, Failure};
 use crate::drv::scan;
-use crate::ui::wrap::Wrap;
 
 pub use area::Area;
 pub use find::{FindError, expand, find, parse_uuid};
@@ -62,7 +62,7 @@ impl QdiskCommand {
     /// Runs the command on the standard streams.
     pub fn run(self) -> Exit {
         match self.what {
-            What::Format(command) => command.run_as(FORMAT, ask),
+            What::Format(command) => command.run_as(FORMAT, term::confirm),
             What::List(command) => command.run(),
             What::Show(command) => command.run_as(SHOW),
             What::ReadArea(command) => command.run(),
@@ -88,19 +88,26 @@ impl FormatCommand {
         refuse_taken_label(wanted, &listing.found)
     }
 
-    pub(super) fn run_as(self, tool: &str, ask: impl Fn(&str) -> bool) -> Exit {
-        let yes = self.yes;
+    pub(super) fn run_as(self, tool: &str, confirm: fn() -> Result<(), Failure>) -> Exit {
+        let declined = std::cell::Cell::new(None);
+        let ask = |question: &str| {
+            print_text(question);
+            confirm().map_err(|failure| declined.set(Some(failure))).is_ok()
+        };
         let done = Wanted::from_command(&self).and_then(|wanted| {
             self.look_around(&wanted, tool)?;
-            format(&wanted, |question| yes || ask(question))
+            format(&wanted, |question| self.yes || ask(question))
         });
+        if let Some(failure) = declined.take() {
+            return term::finish(tool, Err(failure));
+        }
         match done {
             Ok(formatted) => {
-                print(wrapped(formatted));
+                print_text(formatted);
                 Exit::Ok
             }
             Err(error) => {
-                complain(tool, &error);
+                report(tool, &error);
                 error.exit()
             }
         }
@@ -126,7 +133,7 @@ impl ListCommand {
         let answers = read_within(&devices, Extent::Head, patience);
         let listing = list(devices.into_iter().zip(answers));
         print(if self.json { render_json(&listing) } else { render(&listing.found) });
-        same_label(&listing.found).iter().for_each(|two| complain(LIST, two));
+        same_label(&listing.found).iter().for_each(|two| report(LIST, two));
         // If no device was named, all disks were scanned, and most are not quorum disks.
         if named {
             tell(LIST, &listing.others);
@@ -200,74 +207,31 @@ pub(super) fn look(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> 
     Ok(listing.found)
 }
 
-/// The subcommands of `qdisk`.
-pub(super) fn words() -> impl Iterator<Item = &'static str> {
-    <What as argh::SubCommands>::COMMANDS.iter().map(|command| command.name)
-}
-
 fn print(text: String) {
     print!("{text}");
 }
 
-/// Word-wraps the text and appends a newline.
-fn wrapped(what: impl Display) -> String {
-    let mut text = String::new();
-    // Writing to a String cannot fail.
-    let _ = writeln!(Wrap::new(&mut text, 4), "{what}");
-    text
-}
-
 /// Reports an error.
-fn complain(tool: &str, what: &dyn Display) {
-    eprint!("{}", wrapped(format_args!("{tool}: {what}")));
+fn report(tool: &str, what: &dyn Display) {
+    print_error(format_args!("{tool}: {what}"));
 }
 
 fn failed(tool: &str, error: &FindError) -> Exit {
-    complain(tool, error);
+    report(tool, error);
     error.exit()
 }
 
 fn none(tool: &str) -> Exit {
-    complain(tool, &"no quorum disk found; `quorate qdisk format` creates one");
+    report(tool, &"no quorum disk found; `quorate qdisk format` creates one");
     Exit::No
 }
 
 fn tell(tool: &str, others: &[(PathBuf, ReadError)]) {
-    others.iter().for_each(|(path, why)| complain(tool, &format_args!("{}: {why}", path.display())));
+    others.iter().for_each(|(path, why)| report(tool, &format_args!("{}: {why}", path.display())));
 }
 
 /// Reports only the disks that did not answer, since one of them may be the quorum disk.
 fn tell_silent(tool: &str, others: &[(PathBuf, ReadError)]) {
     let silent = others.iter().filter(|(_, error)| matches!(error, ReadError::Timeout(_)));
-    silent.for_each(|(path, why)| complain(tool, &format_args!("{}: {why}", path.display())));
-}
-
-/// Asks on the terminal. Scripts must use `--yes`.
-fn ask(question: &str) -> bool {
-    put(question);
-    if !io::stdin().is_terminal() {
-        eprintln!("no terminal to confirm on; use --yes");
-        return false;
-    }
-    is_yes()
-}
-
-/// Asks on standard input, which may be a pipe: scripts used `echo y | mkqdisk`.
-pub(super) fn ask_anybody(question: &str) -> bool {
-    put(question);
-    let yes = is_yes();
-    if !io::stdin().is_terminal() {
-        // Piped input is not echoed, so end the prompt line here.
-        eprint!("\n");
-    }
-    yes
-}
-
-fn put(question: &str) {
-    eprint!("{}Continue? [y/N] ", wrapped(question));
-}
-
-fn is_yes() -> bool {
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).is_ok() && matches!(answer.trim(), "y" | "Y" | "yes")
+    silent.for_each(|(path, why)| report(tool, &format_args!("{}: {why}", path.display())));
 }

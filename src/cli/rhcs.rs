@@ -12,10 +12,8 @@ use std::time::Duration;
 
 use self::options::{Options, code, refuse};
 use super::ask;
-use crate::api::Exit;
-use crate::api::socket;
-use crate::ui::query::{Goal, RhcsQuery, SocketQuery};
-use crate::ui::services::rgmanager::DOWN;
+use crate::api::{Client, Exit, Reply, State, reply};
+use crate::ui::query::{CLUSTAT, Goal, Query, RhcsQuery, SocketQuery, clustat_interval};
 
 pub use cman_tool::WORDS as CMAN_WORDS;
 
@@ -95,69 +93,50 @@ usage: clustat <options>
     -s <service>       Display status of <service> and exit
 ";
 
-/// `clustat -s` exits with the number of the state if the service is down.
-fn service_status(socket: Option<&str>, request: &str) -> ExitCode {
-    match socket::fetch(socket, request) {
-        Ok((exit @ (Exit::Ok | Exit::No), table)) => {
-            print!("{table}");
-            let state = table.lines().last().and_then(|line| line.split_ascii_whitespace().nth(2));
-            DOWN.into_iter().find(|(_, word)| state == Some(word)).map_or(code(exit), |(number, _)| number.into())
-        }
-        Ok((_, why)) | Err((_, why)) => refuse("clustat", why.trim_end()),
-    }
-}
-
 fn clustat(socket: Option<&str>, words: &[&str]) -> ExitCode {
-    let options = match Options::of("fIls:m:i:xvQh", words) {
-        Ok(options) => options,
-        Err(why) => return refuse("clustat", why),
-    };
-    let request = match (options.value('m'), options.has('x')) {
-        _ if options.has('h') => {
+    match Options::of(CLUSTAT, words) {
+        Ok(options) if options.has('h') => {
             print!("{CLUSTAT_USAGE}");
             return ExitCode::SUCCESS;
         }
-        _ if options.has('v') => {
-            println!("clustat version {}", env!("CARGO_PKG_VERSION"));
-            return ExitCode::SUCCESS;
-        }
-        _ if options.has('Q') => {
-            return match socket::fetch(socket, SocketQuery::Reached(Goal::Quorate)) {
-                Ok((exit, _)) => code(exit),
-                // `-Q` must not print anything.
-                Err(_) => ExitCode::FAILURE,
-            };
-        }
-        (_, true) if options.has('s') => {
-            return refuse("clustat", "-s and -x cannot be used together; -x shows every service");
-        }
-        _ if options.has('s') => format!("clustat -s {}", options.value('s').unwrap_or_default()),
-        _ if options.has('I') => "clustat -I".to_string(),
-        (Some(_), true) => return refuse("clustat", "-m and -x cannot be used together; -x shows every member"),
-        (Some(member), false) => format!("clustat -m {member}"),
-        (None, true) if options.has('i') => return refuse("clustat", "Options '-i' and '-x' are mutually exclusive"),
-        (None, true) => "clustat -x".to_string(),
-        (None, false) => "clustat".to_string(),
-    };
-    if options.has('s') && !options.has('i') {
-        return service_status(socket, &request);
-    }
-    let every = match options.seconds('i') {
-        Ok(every) => every,
+        Ok(_) => {}
         Err(why) => return refuse("clustat", why),
-    };
-    loop {
-        if options.has('i') {
-            // Clear the screen. A closed pipe ends the loop.
-            let mut out = std::io::stdout();
-            if out.write_all(b"\x1b[H\x1b[2J").and_then(|()| out.flush()).is_err() {
-                return ExitCode::SUCCESS;
-            }
-        }
-        let exit = ask::ask_as("clustat", socket, &request, false);
-        if !options.has('i') || !matches!(exit, Exit::Ok | Exit::No) {
-            return code(exit);
-        }
-        std::thread::sleep(Duration::from_secs(every.unwrap_or(1)));
     }
+    let Query::Rhcs(query) = Query::parse(&format!("clustat {}", words.join(" "))) else {
+        return refuse("clustat", "-i takes seconds, and -x goes with none of -i, -m and -s; -h lists the options");
+    };
+    let agent = Client::new(socket);
+    match (query, clustat_interval(words.iter().copied())) {
+        (RhcsQuery::ClustatVersion, _) => {
+            println!("clustat version {}", env!("CARGO_PKG_VERSION"));
+            ExitCode::SUCCESS
+        }
+        // `-Q` must not print anything.
+        (RhcsQuery::ClustatQuorate, _) => match agent.query(SocketQuery::Reached(Goal::Quorate)) {
+            Ok::<Reply, _>(Reply { state: State::Done, .. }) => ExitCode::SUCCESS,
+            _ => ExitCode::FAILURE,
+        },
+        // `-s` exits with the number of the state if the service is down.
+        (RhcsQuery::ClustatService(name), None) => match agent.query::<reply::Rhcs>(SocketQuery::ServiceState(name)) {
+            Ok(state) => {
+                print!("{}", state.text);
+                state.value.map_or(ExitCode::FAILURE, |state| state.code.into())
+            }
+            Err((_, why)) => refuse("clustat", why),
+        },
+        (query, None) => code(ask::ask_as("clustat", socket, &query.to_string(), false)),
+        (query, Some(every_s)) => repeat(socket, &query.to_string(), Duration::from_secs(every_s.into())),
+    }
+}
+
+fn repeat(socket: Option<&str>, request: &str, every: Duration) -> ExitCode {
+    let mut out = std::io::stdout();
+    // Clear the screen. A closed pipe ends the loop.
+    while out.write_all(b"\x1b[H\x1b[2J").and_then(|()| out.flush()).is_ok() {
+        if !matches!(ask::ask_as("clustat", socket, request, false), Exit::Ok | Exit::No) {
+            return ExitCode::FAILURE;
+        }
+        std::thread::sleep(every);
+    }
+    ExitCode::SUCCESS
 }

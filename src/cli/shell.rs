@@ -6,7 +6,9 @@
 use argh::{ArgsInfo, FromArgs};
 
 use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use crate::api::reply::Events;
+use crate::api::report::{Nodes, Services};
+use crate::api::{Client, Failure};
 use crate::drv::clock::boottime_ms;
 use crate::drv::terminal::{Heard, Terminal, is_there};
 use crate::ui::console::Console;
@@ -15,8 +17,6 @@ use crate::ui::query::{Query, SocketQuery};
 
 /// Interval between polls for new events.
 const FOLLOW_MS: u64 = 1_000;
-/// Asks for the ids and names of the nodes. The quorum disk is number 0.
-const NAMES: &str = "cman_tool nodes -F id,name";
 
 /// Run the console shell on this terminal. Ctrl-D or `exit` quits.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
@@ -44,12 +44,10 @@ impl ConsoleCommand {
             return Err((Exit::Usage, "`console` needs a terminal; in a script use `quorate status --json`".into()));
         }
         let failed = |error| (Exit::No, format!("terminal error: {error}"));
-        let (exit, nodes) = socket::fetch(self.socket.as_deref(), Noun::Nodes.word())?;
-        if exit == Exit::Permission {
-            return Err((exit, nodes.trim_end().into()));
-        }
+        let nodes: Nodes = self.agent().report()?;
+        let name = nodes.machines().find(|node| node.local).map_or("quorate", |node| &node.name);
         let terminal = Terminal::open().map_err(failed)?;
-        let mut console = Console::of_terminal(own_name(&nodes), terminal.lines());
+        let mut console = Console::of_terminal(name, terminal.lines());
         console.greet(env!("CARGO_PKG_VERSION"));
         let mut follow = Follow { next: 0, look_ms: 0 };
         while !console.has_ended() {
@@ -92,36 +90,40 @@ impl ConsoleCommand {
 
     /// Answers a query of the console through the agent's socket.
     pub fn ask(&self, console: &mut Console, request: Query, follow: &mut Follow) {
-        let line = match &request {
+        match &request {
             Query::Show(Noun::Events, Form::Text) if console.follows() => {
                 *follow = Follow { next: 0, look_ms: 0 };
                 return console.reply(&request, "");
             }
-            Query::Names if console.wants_service() => SocketQuery::ServiceNames.to_string(),
-            Query::Names => NAMES.to_owned(),
-            query if query.shows() || matches!(query, Query::Do(_) | Query::May(_)) => query.to_string(),
-            _ => return console.reply(&request, ""),
-        };
-        match socket::fetch(self.socket.as_deref(), &line) {
             // On error, offer no completions. The command itself will report it.
-            Ok((Exit::No | Exit::Usage | Exit::Permission, _)) | Err(_) if request == Query::Names => {
-                console.reply(&request, "")
-            }
-            Ok((_, text)) if line == NAMES => console.reply(&request, &names(&text)),
-            Ok((exit, text)) => match request {
-                Query::May(request) if exit == Exit::Ok => console.confirm(request, &text),
-                request => console.reply(&request, &text),
-            },
-            Err((_, why)) => console.reply(&request, &format!("Not done: {why}\n")),
+            Query::Names => return console.reply(&request, &self.names(console.wants_service()).unwrap_or_default()),
+            query if query.shows() || matches!(query, Query::Do(_) | Query::May(_)) => {}
+            _ => return console.reply(&request, ""),
+        }
+        match (self.agent().command(&request), request) {
+            (Ok((Exit::Ok, text)), Query::May(request)) => console.confirm(request, &text),
+            (Ok((_, text)), request) => console.reply(&request, &text),
+            (Err((_, why)), request) => console.reply(&request, &format!("Not done: {why}\n")),
         }
     }
 
+    fn agent(&self) -> Client<'_> {
+        Client::new(self.socket.as_deref())
+    }
+
+    /// The names of the services or of the nodes, one in each line.
+    fn names(&self, of_services: bool) -> Result<String, Failure> {
+        Ok(match of_services {
+            true => self.agent().report::<Services>()?.services.iter().map(|one| format!("{}\n", one.name)).collect(),
+            false => self.agent().report::<Nodes>()?.machines().map(|node| format!("{}\n", node.name)).collect(),
+        })
+    }
+
     fn look_for_events(&self, console: &mut Console, follow: &mut Follow) {
-        match socket::fetch(self.socket.as_deref(), SocketQuery::EventsSince(follow.next)) {
-            Ok((_, text)) => {
-                let (next, events) = text.split_once('\n').unwrap_or((&text, ""));
-                follow.next = next.parse().unwrap_or(follow.next);
-                events.lines().for_each(|event| console.note(format_args!("{event}")));
+        match self.agent().query::<Events>(SocketQuery::EventsSince(follow.next)) {
+            Ok(events) => {
+                follow.next = events.value.map_or(follow.next, |events| events.next);
+                events.text.lines().for_each(|event| console.note(format_args!("{event}")));
             }
             Err((_, why)) => console.note(format_args!("No events: {why}")),
         }
@@ -136,33 +138,4 @@ pub struct Follow {
     next: u64,
     /// Time of the next poll.
     look_ms: u64,
-}
-
-/// Turns lines of ids and names into the names of the nodes.
-fn names(list: &str) -> String {
-    let name = |line: &str| line.split_once(' ').filter(|(id, _)| *id != "0").map(|(_, name)| format!("{name}\n"));
-    list.lines().filter_map(name).collect()
-}
-
-/// The node's name, from the list of nodes.
-fn own_name(nodes: &str) -> &str {
-    let own = nodes.lines().find(|line| line.ends_with(", Local"));
-    own.and_then(|line| line.split_ascii_whitespace().nth(1)).unwrap_or("quorate")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_prompt_contains_the_name_of_the_node() {
-        let nodes = " ID Name     Votes\n  1 my-vm1   1 Online\n  2 my-vm2   1 Online, Local\n";
-        assert_eq!(own_name(nodes), "my-vm2");
-        assert_eq!(own_name(""), "quorate");
-    }
-
-    #[test]
-    fn the_quorum_disk_is_not_completed_as_a_node() {
-        assert_eq!(names("0 /dev/sdb\n1 my-vm1\n2 my-vm2\n"), "my-vm1\nmy-vm2\n");
-    }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::Exit;
-use crate::api::socket;
+use super::term::finish;
+use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::ui::query::SocketQuery;
 
 /// Polling interval.
@@ -13,43 +13,63 @@ const EVERY: Duration = Duration::from_millis(100);
 /// Requests that may stay unanswered, because the agent may be briefly starved of CPU.
 const UNANSWERED_MAX: u32 = 10;
 
-/// Tell the agent that this machine can run services, or stop them for a shutdown (systemd runs this). Exit code 7: a
-/// service did not stop in time.
-#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+/// Tell the agent about the operating system (systemd runs this).
+#[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "system")]
 pub struct SystemCommand {
-    /// either `up` or `down`
-    #[argh(positional)]
-    pub state: String,
+    #[argh(subcommand)]
+    state: Subcommand,
+}
+
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand)]
+enum Subcommand {
+    Up(Up),
+    Down(Down),
+}
+
+/// This machine can run services now.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "up")]
+struct Up {
     /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
-    pub socket: Option<String>,
+    socket: Option<String>,
+}
+
+/// Stop the services for a shutdown. Exit code 7: one did not stop in time.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "down")]
+struct Down {
+    /// the agent's socket, if several run (default: the only one)
+    #[argh(option)]
+    socket: Option<String>,
 }
 
 impl SystemCommand {
     /// Tells the agent, and waits until that has taken effect.
     pub fn run(&self) -> Exit {
-        let query = match self.state.as_str() {
-            "up" => SocketQuery::SystemUp,
-            "down" => SocketQuery::SystemDown,
-            other => {
-                eprintln!("quorate system: `{other}` is neither `up` nor `down`");
-                return Exit::Usage;
-            }
+        let result = match &self.state {
+            Subcommand::Up(Up { socket }) => announce(Client::new(socket.as_deref()), &SocketQuery::SystemUp),
+            Subcommand::Down(Down { socket }) => announce(Client::new(socket.as_deref()), &SocketQuery::SystemDown),
         };
-        let mut unanswered = 0;
-        loop {
-            match socket::fetch(self.socket.as_deref(), query.clone()) {
-                Ok((Exit::Ok, _)) => return Exit::Ok,
-                Ok((Exit::No, _)) => std::thread::sleep(EVERY),
-                // The node has left the cluster.
-                Err((Exit::NoAgent, _)) if query == SocketQuery::SystemDown => return Exit::Ok,
-                Err((Exit::Timeout, _)) if unanswered < UNANSWERED_MAX => unanswered += 1,
-                Ok((exit, why)) | Err((exit, why)) => {
-                    eprintln!("quorate system: {}", why.trim_end());
-                    return exit;
-                }
-            }
+        finish("quorate system", result)
+    }
+}
+
+fn announce(agent: Client<'_>, query: &SocketQuery<'_>) -> Result<Exit, Failure> {
+    let mut unanswered = 0;
+    loop {
+        match agent.query(query) {
+            Ok::<Reply, _>(Reply { state, text, .. }) => match state {
+                State::Done => return Ok(Exit::Ok),
+                State::Waiting => std::thread::sleep(EVERY),
+                State::Failed => return Err((Exit::Timeout, text)),
+            },
+            // The node has left the cluster.
+            Err((Exit::NoAgent, _)) if *query == SocketQuery::SystemDown => return Ok(Exit::Ok),
+            Err((Exit::Timeout, _)) if unanswered < UNANSWERED_MAX => unanswered += 1,
+            Err(failure) => return Err(failure),
         }
     }
 }

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use crate::api::Exit;
-use crate::api::socket;
+use super::term::finish;
+use crate::api::{Client, Exit, Reply, State};
 use crate::ui::query::{Goal, SocketQuery};
 
 /// Polling interval.
@@ -64,13 +64,10 @@ fn wait_telling(
     let until = timeout_s.and_then(|seconds| Instant::now().checked_add(Duration::from_secs(seconds)));
     let mut told: Option<Instant> = None;
     loop {
-        let why = match socket::fetch(socket, SocketQuery::Reached(goal)) {
-            Ok((Exit::Ok, _)) => return Exit::Ok,
-            Ok((Exit::No, why)) | Err((Exit::NoAgent | Exit::Timeout, why)) => why,
-            Ok((exit, why)) | Err((exit, why)) => {
-                eprintln!("{tool}: {}", why.trim_end());
-                return exit;
-            }
+        let why = match Client::new(socket).poll(SocketQuery::Reached(goal)) {
+            Ok::<Reply, _>(Reply { state: State::Done, .. }) => return Exit::Ok,
+            Ok(Reply { text: why, .. }) | Err((Exit::NoAgent, why)) => why,
+            Err(failure) => return finish(tool, Err(failure)),
         };
         let left = until.map(|until| until.saturating_duration_since(Instant::now()));
         if left.is_some_and(|left| left.is_zero()) {

@@ -350,8 +350,7 @@ pub struct QdiskSettings {
 
 /// Check value of a key: 32 bits of an HMAC, which do not reveal the key.
 fn key_check(key: &[u8; 32]) -> u32 {
-    let tag = crate::base::Key::new(key).tag(&[b"quorate: which key"]);
-    u32::from_le_bytes([tag[0], tag[1], tag[2], tag[3]])
+    crate::base::Key::new(key).id()
 }
 
 impl Settings {

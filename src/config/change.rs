@@ -6,13 +6,18 @@ use super::{Cluster, Node, Timing};
 use crate::base::NodeId;
 
 /// The way out for a change that a running cluster cannot make.
-pub const REBOOT: &str = "build new images and boot all nodes from them";
+const REBOOT: &str = "build new images and boot all nodes from them";
 
 /// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload,
 /// hooks, `[console]` and MAC addresses take effect at a node's next boot and are no reason to refuse.
 ///
 /// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data disk.
 pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), CheckError> {
+    allowed_or(before, after, me, REBOOT)
+}
+
+/// Like [`allowed`]. `outage` is the way out for a change that needs all nodes stopped.
+pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Result<(), CheckError> {
     if after.version <= before.version {
         let (old, new) = (before.version, after.version);
         return refuse!("cluster.version"; "{new} is not above the running configuration's {old}"; "write a higher version");
@@ -29,7 +34,7 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
         ),
     ] {
         if !same {
-            return refuse!("{place}"; "a running cluster cannot change this"; "{REBOOT}");
+            return refuse!("{place}"; "a running cluster cannot change this"; "{outage}");
         }
     }
     if before.key != after.key && after.previous_key != Some(before.key) {
@@ -50,7 +55,7 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
                 return refuse!("qdisk.votes"; "the quorum disk was formatted with {old} votes, not {new}"; "write votes = {old} in [qdisk]");
             }
         }
-        _ => return refuse!("qdisk"; "a running cluster cannot change its quorum disk"; "{REBOOT}"),
+        _ => return refuse!("qdisk"; "a running cluster cannot change its quorum disk"; "{outage}"),
     }
     if after.node(me).is_none() {
         return refuse!("node"; "node {me}, which was asked to apply it, is not in it"; "apply it on another node, and shut node {me} down first");
@@ -64,7 +69,7 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
     if before.fencing.watchdog.is_some() {
         let voter = |node: &Node| (node.id, node.votes);
         if !before.nodes.iter().map(voter).eq(after.nodes.iter().map(voter)) || before.timing != after.timing {
-            return refuse!("fencing.method"; "with method = \"watchdog\" a running cluster cannot change nodes, votes or timing"; "{REBOOT}");
+            return refuse!("fencing.method"; "with method = \"watchdog\" a running cluster cannot change nodes, votes or timing"; "{outage}");
         }
     }
     timing(&before.timing, &after.timing)

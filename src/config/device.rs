@@ -55,18 +55,19 @@ fn is_numbered(name: &str) -> bool {
         || after(&["nvme", "dm-", "md"]).starts_with(|c: char| c.is_ascii_digit())
 }
 
-/// Why a well-formed name might resolve to the wrong disk, and after a semicolon the way out; `None` if there is no such concern.
-pub fn doubt(name: &str) -> Option<&'static str> {
+/// Why a well-formed name might resolve to the wrong disk, and the way out; `None` if there is no such concern.
+pub fn doubt(name: &str) -> Option<[&'static str; 2]> {
     if name.strip_prefix("/dev/").is_some_and(is_numbered) {
-        return Some(
-            "this name may belong to another disk after a reboot; write wwid:ID, with the ID in /sys/block/DISK/device/wwid (NVMe: /sys/block/DISK/wwid)",
-        );
+        return Some([
+            "this name may belong to another disk after a reboot",
+            "write wwid:ID, with the ID in /sys/block/DISK/device/wwid (NVMe: /sys/block/DISK/wwid)",
+        ]);
     }
     if ["naa.", "eui.", "uuid."].iter().any(|kind| name.starts_with(kind)) {
-        return Some("this looks like a WWID; write wwid: before it");
+        return Some(["this looks like a WWID", "write wwid: before it"]);
     }
     let is_file = !["/", "wwid:", "lun:", "label:"].iter().any(|kind| name.starts_with(kind));
-    is_file.then_some("this is not a path in /dev; only an agent with --emulate finds it, in its directory")
+    is_file.then_some(["this is not a path in /dev", "only an agent with --emulate finds it, in its directory"])
 }
 
 /// Splits off the partition number of `lun:0-part1`, `/dev/disk/by-id/NAME-part1` (and any other name that ends in `-partN`) and
@@ -135,7 +136,10 @@ mod tests {
     fn names_that_may_change_are_doubted() {
         for name in ["sda", "vdb1", "xvda", "nvme0n1p2", "dm-0", "md127"] {
             assert!(is_numbered(name) && check(&"data[1].device", name).is_err(), "{name}");
-            assert!(doubt(&std::format!("/dev/{name}")).is_some_and(|why| why.contains("after a reboot")), "{name}");
+            assert!(
+                doubt(&std::format!("/dev/{name}")).is_some_and(|[why, _]| why.contains("after a reboot")),
+                "{name}"
+            );
         }
         for name in ["lun:0", "label:q", "/dev/disk/by-id/wwn-0x6", "/dev/mapper/data", "/dev/vg/lv", "/dev/sdcard/a"] {
             assert!(check(&"data[1].device", name).is_ok() && doubt(name).is_none(), "{name}");

@@ -3,19 +3,23 @@
 use core::fmt::{self, Write};
 
 use super::facts::{Leaving, Snapshot};
-use super::query::{Goal, Query, SocketQuery};
+use super::json::Json;
+use super::query::{Goal, Query, RhcsQuery, SocketQuery};
 use super::refusal::{Consequences, Refusal, only_releases_services, refusal, replaces_slot};
 use super::render;
+use super::reply::{Outcome, outcome, plain, with_value};
 use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
 use super::usage::{self, Misuse};
 use super::words::{Now, When, WithNames};
 use super::wrap::Wrap;
 use crate::api::Exit;
+use crate::api::State::{Done, Failed, Waiting};
 use crate::api::socket::head;
 use crate::base::nearest::Meant;
-use crate::base::{ConfigStamp, NodeSet};
+use crate::base::{ConfigStamp, Key, NodeSet};
 use crate::cluster::status::NodeStatus;
+use crate::config::show;
 use crate::disk::NodeFlags;
 
 /// Writes the answer to a query, for both consoles and socket clients. Writes nothing for an invalid line: the caller reports the error.
@@ -39,38 +43,46 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
 pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match SocketQuery::parse(line) {
         SocketQuery::Typed(query) => typed(line, &query, snapshot, out),
-        SocketQuery::MayMount => may_mount(snapshot, out),
+        SocketQuery::MayMount => plain(out, |text| may_mount(snapshot, text)),
         SocketQuery::Mount(directory) => mount(directory, snapshot, out),
         SocketQuery::DataDisks => {
-            head(Exit::Ok, out)?;
             // Where disks are emulated, the configured names are not those of this machine's devices.
             let data = if snapshot.facts.emulated { &[] } else { &snapshot.facts.cluster.data[..] };
-            data.iter().try_for_each(|disk| writeln!(out, "{}", disk.device))
+            let names = |list: &mut Json<'_>| data.iter().try_for_each(|disk| list.text("", &disk.device));
+            with_value(out, |_| Ok(Done), |json| json.list("value", names))
         }
         SocketQuery::Forced(what) => {
             log::warn!("`quorate pr {what}` was forced although this agent uses the disk");
-            head(Exit::Ok, out)
+            plain(out, |_| Ok(Done))
         }
-        SocketQuery::Reached(goal) => reached(goal, snapshot, out),
-        SocketQuery::Fenced(node, ms) => fenced(&node, ms, snapshot, out),
-        SocketQuery::Answered(ms) => answered(ms, snapshot, out),
-        SocketQuery::Progress(command) => progress::answer(&command, snapshot, out),
-        SocketQuery::Settled(name) => progress::settled(name, snapshot, out),
+        SocketQuery::Reached(goal) => plain(out, |text| reached(goal, snapshot, text)),
+        SocketQuery::Fenced(node, ms) => plain(out, |text| fenced(&node, ms, snapshot, text)),
+        SocketQuery::Answered(ms) => plain(out, |text| answered(ms, snapshot, text)),
+        SocketQuery::Progress(command) => plain(out, |text| progress::answer(&command, snapshot, text)),
+        SocketQuery::Settled(name) => plain(out, |text| progress::settled(name, snapshot, text)),
         SocketQuery::Verdict(command) => {
             let (code, words) = rgmanager::verdict(&command, snapshot);
-            head(Exit::Ok, out)?;
-            writeln!(out, "{code} {words}")
+            as_rhcs(code, |text| text.write_str(words), out)
         }
-        SocketQuery::ServiceNames => {
-            head(Exit::Ok, out)?;
-            snapshot.facts.cluster.services.iter().try_for_each(|service| writeln!(out, "{}", service.name))
+        SocketQuery::ServiceState(name) => {
+            let code = rgmanager::status_code(&name, snapshot);
+            as_rhcs(code, |text| render::query(&Query::Rhcs(RhcsQuery::ClustatService(name)), snapshot, text), out)
         }
-        SocketQuery::Left => left(snapshot, out),
-        SocketQuery::EventsSince(number) => events_since(number, snapshot, out),
-        SocketQuery::IsActive(config) => active(config, snapshot, out),
-        // The agent's loop carries these out and answers with `done`.
+        SocketQuery::Left => with_value(
+            out,
+            |text| left(snapshot, text),
+            |json| json.object("value", |json| json.flag("exits", !snapshot.facts.is_init)),
+        ),
+        SocketQuery::EventsSince(number) => with_value(
+            out,
+            |text| events_since(number, snapshot, text),
+            |json| json.object("value", |json| json.number("next", snapshot.traces.next_number())),
+        ),
+        SocketQuery::IsActive(config) => activation(config, snapshot, out),
+        SocketQuery::ConfigRunning => running_config(snapshot, out),
+        // The agent's loop carries these out, and replies itself.
         SocketQuery::ConfigPut(..) | SocketQuery::ConfigApply | SocketQuery::SystemUp | SocketQuery::SystemDown => {
-            head(Exit::Usage, out)
+            plain(out, |_| Ok(Failed))
         }
     }
 }
@@ -113,45 +125,53 @@ fn typed(line: &str, query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write
     }
 }
 
-/// Answers a query that the agent has carried out itself.
-pub fn done(done: Result<(), &str>, out: &mut dyn Write) {
-    // An answer that does not fit is truncated.
-    let _ = match done {
-        Ok(()) => head(Exit::Ok, out),
-        Err(why) => head(Exit::Config, out).and_then(|()| writeln!(out, "{why}")),
-    };
-}
-
 /// Rejects a modifying request from a read-only client.
 pub fn refuse_change(out: &mut dyn Write) -> fmt::Result {
     head(Exit::Permission, out)?;
     out.write_str("only root and the agent's user may do that; [console] read_group may only read\n")
 }
 
-/// `Ok` if the configuration is active and this node's heuristics succeed. Otherwise `No` and what it is waiting for; `Config` if a
-/// later configuration has replaced it; `Device` if its heuristics fail.
-fn active(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let active = snapshot.status.config;
-    if active == asked {
-        return heuristics(snapshot, out);
-    }
-    head(if active.version >= asked.version { Exit::Config } else { Exit::No }, out)?;
-    render::config_status(snapshot, out)
+fn as_rhcs(code: u8, write: impl FnOnce(&mut dyn Write) -> fmt::Result, out: &mut dyn Write) -> fmt::Result {
+    with_value(out, |text| write(text).map(|()| Done), |json| json.object("value", |json| json.number("code", code)))
 }
 
-/// Reports whether the heuristics of the active configuration succeed. A mistake in them costs every node the quorum disk's votes.
-fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+fn running_config(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let (cluster, id) = (snapshot.facts.cluster, |key: &[u8; 32]| Key::new(key).id());
+    let ids = |json: &mut Json<'_>| {
+        json.number("key", id(&cluster.key))?;
+        json.maybe_number("previous_key", cluster.previous_key.as_ref().map(id))?;
+        json.maybe_number("signing_key", cluster.qdisk.as_ref().map(|qdisk| id(&qdisk.signing_key)))
+    };
+    with_value(out, |text| show::toml(cluster, text).map(|()| Done), |json| json.object("value", ids))
+}
+
+/// `Done` if the configuration is active and this node's heuristics succeed.
+fn activation(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let active = snapshot.status.config;
+    let replaced = active != asked && active.version >= asked.version;
+    let decide = |text: &mut dyn Write| match active == asked {
+        true => heuristics(snapshot, text),
+        false => render::config_status(snapshot, text).map(|()| if replaced { Failed } else { Waiting }),
+    };
+    let details = |json: &mut Json<'_>| {
+        json.flag("replaced", replaced)?;
+        json.list("missing", |list| {
+            render::missing_config(snapshot).iter().try_for_each(|id| list.number("", id.get()))
+        })
+    };
+    with_value(out, decide, |json| json.object("value", details))
+}
+
+/// A mistake in the heuristics of the active configuration costs every node the quorum disk's votes.
+fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let heuristics = snapshot.facts.heuristics;
     if !heuristics.is_settled() {
-        head(Exit::No, out)?;
-        return writeln!(out, "All members have it. Trying its heuristics.");
+        return outcome(Waiting, "All members have it. Trying its heuristics.", out);
     }
     let min = snapshot.facts.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
-    let enough = heuristics.score() >= min;
-    head(if enough { Exit::Ok } else { Exit::Device }, out)?;
     render::heuristic_failures(snapshot, out)?;
-    if enough {
-        return render::config_status(snapshot, out);
+    if heuristics.score() >= min {
+        return render::config_status(snapshot, out).map(|()| Done);
     }
     let low = |row: &&NodeStatus| row.member && !row.flags.contains(NodeFlags::SCORE_OK);
     let low = snapshot.status.nodes.iter().filter(low).map(|row| row.id).chain([snapshot.status.node]);
@@ -162,105 +182,86 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
         snapshot.status.config,
         WithNames(snapshot, low.collect::<NodeSet>()),
         render::may_fail_with(snapshot, 0)
-    )
+    )?;
+    Ok(Failed)
 }
 
-/// `Ok` if shared storage may be mounted, otherwise `No` and the reason.
-fn may_mount(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let Some(obstacle) = render::mount_obstacle(snapshot) else { return head(Exit::Ok, out) };
-    head(Exit::No, out)?;
-    writeln!(out, "{obstacle}")
+fn may_mount(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    render::mount_obstacle(snapshot).map_or(Ok(Done), |obstacle| outcome(Waiting, obstacle, out))
 }
 
-/// `Ok` if this node has reached the state, otherwise `No` and the reason why it waits.
-fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let status = snapshot.status;
     let reached = match goal {
         Goal::Member => snapshot.members().contains(status.node),
         Goal::Quorate => status.quorate,
         Goal::Active => snapshot.may_mount(),
     };
-    if reached {
-        return head(Exit::Ok, out);
-    }
-    head(Exit::No, out)?;
     match snapshot.facts.leaving {
-        Some(_) => writeln!(out, "this node is leaving the cluster"),
-        None => writeln!(out, "waiting for {}", WithNames(snapshot, status.waiting_for)),
+        _ if reached => Ok(Done),
+        Some(_) => outcome(Waiting, "this node is leaving the cluster", out),
+        None => outcome(Waiting, format_args!("waiting for {}", WithNames(snapshot, status.waiting_for)), out),
     }
 }
 
-/// `Ok` if the node was evicted within the last `ms` and is proven fenced, otherwise `No` and what the fence is waiting for.
-fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+/// `Done` if every other member was heard within the last `ms`.
+fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let mut peers = snapshot.status.nodes.iter().filter(|node| node.member && node.id != snapshot.status.node);
-    let Some(silent) = peers.find(|node| node.heard_ms_ago.is_none_or(|ago_ms| ago_ms > ms)) else {
-        return head(Exit::Ok, out);
-    };
-    head(Exit::No, out)?;
-    writeln!(out, "{} has not answered, so it might not tolerate the pause", WithNames(snapshot, silent.id))
+    let Some(silent) = peers.find(|node| node.heard_ms_ago.is_none_or(|ago_ms| ago_ms > ms)) else { return Ok(Done) };
+    write!(out, "{} has not answered, so it might not tolerate the pause", WithNames(snapshot, silent.id))?;
+    Ok(Waiting)
 }
 
-fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+/// `Done` if the node was evicted within the last `ms` and is proven fenced.
+fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let Some(id) = snapshot.find(node) else {
-        head(Exit::Usage, out)?;
-        return writeln!(out, "the configuration has no node `{}`", node.as_str());
+        return outcome(Failed, format_args!("the configuration has no node `{}`", node.as_str()), out);
     };
     let since_ms = snapshot.facts.now_ms.saturating_sub(ms);
     let mut departures = snapshot.facts.departures.iter();
     let last = departures.rfind(|departure| departure.node == id && departure.since_ms >= since_ms);
     let node = WithNames(snapshot, id);
-    match last.and_then(|last| Some(last.activated_ms?.saturating_sub(last.since_ms))) {
-        Some(ms) => {
-            head(Exit::Ok, out)?;
-            writeln!(out, "{node} is fenced: after {ms} ms it was proven that it cannot write to the data disks.")
-        }
-        None => {
-            head(Exit::No, out)?;
-            writeln!(out, "{node} is not fenced yet; waiting for {}", WithNames(snapshot, snapshot.status.waiting_for))
-        }
-    }
+    let Some(ms) = last.and_then(|last| Some(last.activated_ms?.saturating_sub(last.since_ms))) else {
+        write!(out, "{node} is not fenced yet; waiting for {}", WithNames(snapshot, snapshot.status.waiting_for))?;
+        return Ok(Waiting);
+    };
+    write!(out, "{node} is fenced: after {ms} ms it was proven that it cannot write to the data disks.")?;
+    Ok(Done)
 }
 
-/// `Ok` if this node has left, `No` and the progress while it is leaving, `Usage` if it is not.
-fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+/// `Failed` if this node is not leaving, because it has given up.
+fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     match snapshot.facts.leaving {
-        Some(Leaving::Gone) if snapshot.facts.is_init => head(Exit::Ok, out),
-        // Any text tells the client to wait for the exit.
-        Some(Leaving::Gone) => head(Exit::Ok, out).and_then(|()| out.write_str("the agent is exiting\n")),
-        Some(leaving) => {
-            head(Exit::No, out)?;
-            writeln!(out, "{leaving}")
-        }
-        None => {
-            head(Exit::Usage, out)?;
-            out.write_str("this node stays in the cluster: the workload did not stop in time; see `events`\n")
-        }
+        Some(Leaving::Gone) => Ok(Done),
+        Some(leaving) => outcome(Waiting, leaving, out),
+        None => outcome(Failed, "this node stays in the cluster: the workload did not stop in time; see `events`", out),
     }
 }
 
-/// Writes the next event number, then one event per line.
-fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    head(Exit::Ok, out)?;
-    writeln!(out, "{}", snapshot.traces.next_number())?;
+fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     for entry in snapshot.traces.since(number) {
         writeln!(out, "{} {}", When(snapshot, entry.at_ms), render::sentence(snapshot, entry))?;
     }
     if number == 0 && snapshot.traces.next_number() > 0 {
         writeln!(out, "Time now: {}", Now(snapshot))?;
     }
-    Ok(())
+    Ok(Done)
 }
 
-/// Device, type and options, each on a line.
 fn mount(directory: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+    let mut refuse = |why: fmt::Arguments<'_>| plain(out, |text| outcome(Failed, why, text));
     let Some(mount) = snapshot.facts.cluster.mounts.iter().find(|mount| mount.directory == directory) else {
-        head(Exit::No, out)?;
-        return writeln!(out, "the configuration has no mount for {directory}; name the device: DEVICE:{directory}");
+        return refuse(format_args!(
+            "the configuration has no mount for {directory}; name the device: DEVICE:{directory}"
+        ));
     };
     if snapshot.facts.emulated {
-        head(Exit::No, out)?;
-        return writeln!(out, "the configuration's devices are emulated; name a real one: DEVICE:{directory}");
+        return refuse(format_args!("the configuration's devices are emulated; name a real one: DEVICE:{directory}"));
     }
-    head(Exit::Ok, out)?;
-    writeln!(out, "{}\n{}\n{}", mount.device, mount.kind, mount.options)
+    let details = |json: &mut Json<'_>| {
+        json.text("device", &mount.device)?;
+        json.text("kind", &mount.kind)?;
+        json.text("options", &mount.options)
+    };
+    with_value(out, |_| Ok(Done), |json| json.object("value", details))
 }

@@ -50,10 +50,19 @@ impl<'a> Json<'a> {
 
     /// `"key":"text"`
     pub fn text(&mut self, key: &str, text: impl Display) -> fmt::Result {
+        self.text_from(key, |out| write!(out, "{text}"))
+    }
+
+    /// `"key":"text"`, with the text that `write` writes. Returns its result.
+    pub fn text_from<T>(
+        &mut self,
+        key: &str,
+        write: impl FnOnce(&mut dyn Write) -> Result<T, fmt::Error>,
+    ) -> Result<T, fmt::Error> {
         self.start(key)?;
         self.out.write_char('"')?;
-        write!(Escape(self.out), "{text}")?;
-        self.out.write_char('"')
+        let result = write(&mut Escape(self.out))?;
+        self.out.write_char('"').map(|()| result)
     }
 
     /// `"key":"text"` or `"key":null`
@@ -108,6 +117,7 @@ impl Write for Escape<'_> {
             match c {
                 '"' => self.0.write_str("\\\"")?,
                 '\\' => self.0.write_str("\\\\")?,
+                '\n' => self.0.write_str("\\n")?,
                 c if c.is_control() => write!(self.0, "\\u{:04x}", c as u32)?,
                 c => self.0.write_char(c)?,
             }

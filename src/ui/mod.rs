@@ -17,6 +17,7 @@ pub mod query;
 pub mod refusal;
 pub mod remark;
 pub mod render;
+pub mod reply;
 pub mod request;
 pub mod services;
 pub mod usage;

@@ -7,4 +7,4 @@ mod typed;
 
 pub use rhcs::{Field, NodeOptions, RhcsQuery, TypedName};
 pub use socket::{Goal, SocketQuery};
-pub use typed::{CLUSVCADM, Query, clustat_interval};
+pub use typed::{CLUSTAT, CLUSVCADM, CMAN_TOOL, Query, clustat_interval};

@@ -94,21 +94,6 @@ def secrets(lab, page):
 
 
 @check
-def toml(lab, page):
-    "file: edits keep comments, quotes and lists of several lines"
-    before = "# a\n[[s]] # b\nn = 'x#]'  # c\nl = [\n  \"1\", # d\n]\n[[s.r]]\nk = 1\n\n# e\n[[s]]\nn = 1_0\n"
-    after = "# a\n[[s]] # b\nn = \"x#]1\\\"\"  # c\nl = [\n  \"1\", # d\n]\n\n[[s.r]]\nk = 10\n\n# e\n[[s]]\nn = 1_0\n"
-    edited = page.script("""return import(new URL("toml.js", location)).then(({ Toml }) => {
-        const file = new Toml(arguments[0]), [first, second] = file.all("s");
-        first.set("n", first.get("n") + first.get("l")[0] + '"');
-        file.remove(file.children(first)[0]);
-        file.add("[[s.r]]", first).set("k", second.get("n"));
-        return `${file}`;
-    })""", before)
-    assert edited == after, edited
-
-
-@check
 def heuristics(lab, page):
     "heuristics: a mistake is shown as text; add, edit, remove"
     page.click("Add heuristic")

@@ -364,3 +364,10 @@ pub fn with_plocks<T>(
     };
     run(&Snapshot { status, facts: &facts, traces })
 }
+
+/// The typed reply to a query that only programs send.
+pub fn reply<T: serde::de::DeserializeOwned>(query: &str, snapshot: &Snapshot<'_>) -> quorate::api::Reply<T> {
+    let mut answer = String::new();
+    quorate::ui::answer::answer(query, snapshot, &mut answer).unwrap();
+    serde_json::from_str(answer.strip_prefix("quorate 1 0\n").expect(&answer)).unwrap()
+}

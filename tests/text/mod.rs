@@ -22,3 +22,10 @@ pub fn fits(text: &str) {
 pub fn unwrapped(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
+
+/// JSON with one member in each line, in alphabetical order.
+pub fn sorted_json(value: &serde_json::Value) -> String {
+    let mut value = value.clone();
+    value.sort_all_objects();
+    serde_json::to_string_pretty(&value).unwrap()
+}

@@ -132,8 +132,8 @@ impl Stage {
         let changed = self.write("another-key", &changed)?;
         let incarnations = self.incarnations(6)?;
         // As typed on a console: the agent itself reads the file.
-        let said = self.socket(5).say(&format!("config apply {}", changed.display()))?.unwrap_or_default();
-        ensure!(said.contains("Reading the file"), "node 5 replied {said:?}");
+        let answer = self.socket(5).command(&format!("config apply {}", changed.display()))?;
+        ensure!(matches!(answer, Some((quorate::api::Exit::Ok, _))), "node 5 replied {answer:?}");
         self.in_use("six nodes with a different key", 3)?;
         ensure!(self.incarnations(6)? == incarnations, "a node was restarted");
         self.agents[2].kill()?;

@@ -89,7 +89,7 @@ fn hammer(socket: &Socket, over: &AtomicBool) -> Result<u64> {
         if over.load(Ordering::Relaxed) {
             break;
         }
-        socket.say(question)?.context("an agent has exited")?;
+        socket.command(question)?.context("an agent has exited")?;
         answers += 1;
     }
     Ok(answers)
@@ -103,6 +103,10 @@ struct Told {
     memory: Memory,
     turns: Option<Durations>,
     lateness: Option<Durations>,
+}
+
+impl quorate::api::report::Report for Told {
+    const COMMAND: &'static str = "status";
 }
 
 #[derive(Clone, Debug, Deserialize, PartialEq)]
@@ -156,7 +160,7 @@ struct Row {
 
 /// Queries each node in turn for this time.
 fn watched(sockets: &[Socket], time: Duration) -> Result<Vec<Row>> {
-    let told = |socket: &Socket| socket.ask::<Told>("status")?.context("an agent has exited");
+    let told = |socket: &Socket| socket.ask::<Told>()?.context("an agent has exited");
     let before = sockets.iter().map(told).collect::<Result<Vec<_>>>()?;
     let mut answers_us = vec![Vec::new(); sockets.len()];
     let until = Instant::now() + time;

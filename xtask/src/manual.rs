@@ -7,12 +7,13 @@ mod mdoc;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use argh::{ArgsInfo, CommandInfoWithArgs, FlagInfo, FlagInfoKind, FromArgs, Optionality};
 use fs_err as fs;
 use quorate::api::Exit;
 use quorate::cli::INTERNAL;
 use quorate::cli::command::Arguments;
+use quorate::cli::help::CHAPTERS;
 use quorate::cli::rhcs;
 
 use crate::paths;
@@ -106,71 +107,6 @@ impl Commands {
     }
 }
 
-/// The first sentence, without its full stop.
-fn summary(description: &str) -> String {
-    description.split(". ").next().unwrap_or_default().trim_end_matches('.').to_owned()
-}
-
-/// The commands grouped by purpose; each is in exactly one chapter.
-const CHAPTERS: [(&str, &str, &[&str]); 7] = [
-    (
-        "Status",
-        "These commands query the local agent. With `--json` they print one JSON object, described in docs/status-json.md.",
-        &[
-            "status",
-            "nodes",
-            "services",
-            "view",
-            "votes",
-            "qdisk status",
-            "gate",
-            "keys",
-            "reservation",
-            "heuristics",
-            "lockspaces",
-            "plocks",
-            "events",
-            "fences",
-            "watch",
-            "stats",
-            "metrics",
-            "version",
-        ],
-    ),
-    (
-        "Administration",
-        "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use `--yes`.",
-        &["console", "fence", "ack", "admit", "dismiss", "expect-pause", "leave", "mount", "umount", "wait"],
-    ),
-    (
-        "Services",
-        "These commands work on any member, and return when the change is complete. Those that may interrupt clients \
-         ask for confirmation.",
-        &["service", "drain", "undrain", "system"],
-    ),
-    (
-        "Configurations",
-        "Set up a cluster; check, compile and apply configuration files. quorate.toml(5) describes the keys.",
-        &["setup", "config"],
-    ),
-    (
-        "Disks",
-        "These commands access the disks directly and need no agent.",
-        &["check-disk", "qdisk format", "qdisk list", "qdisk show", "pr"],
-    ),
-    (
-        "The agent",
-        "Each node runs one agent. In a quorate initramfs it runs as PID 1 and takes no options.",
-        &["agent"],
-    ),
-    (
-        "RHCS compatibility",
-        "The RHCS tools, with their original options, output and exit codes. Invoked through a link with one of these \
-         names, the binary acts as that tool. If several agents are running, `--socket NAME` must come first.",
-        &rhcs::TOOLS,
-    ),
-];
-
 /// quorate(8)
 fn command_page(commands: &Commands) -> Result<String> {
     let purpose = "membership, quorum and SCSI-3 fencing for a cluster on shared disks";
@@ -194,18 +130,17 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("COMMANDS");
     let leaves = commands.leaves();
     let mut told = 0;
-    for (title, what, paths) in CHAPTERS {
-        page.part(title);
-        page.paragraph(what);
+    for chapter in &CHAPTERS {
+        page.part(chapter.title);
+        page.paragraph(chapter.introduction);
         page.list();
         let mut first = None;
-        for path in paths {
-            let found = leaves.iter().find(|(known, _)| known == path);
-            let (_, command) = found.with_context(|| format!("there is no command `{path}`"))?;
+        let below = |word| leaves.iter().filter(move |(path, _)| path.split(' ').next() == Some(word));
+        for (path, command) in chapter.commands.iter().copied().flat_map(below) {
             let same =
                 first.filter(|first: &&CommandInfoWithArgs| first.flags == command.flags).map(|first| first.name);
             describe(&mut page, path, command, same.filter(|_| flags(command).count() > 1));
-            first = first.or(Some(command));
+            first = first.or(Some(*command));
             told += 1;
         }
         page.end_list();
@@ -492,8 +427,7 @@ mod tests {
         fs::write(&script, file("quorate.bash")).unwrap();
         fs::write(folder.path().join("my.toml"), "").unwrap();
         // No agent is running, so stub the lists of services and nodes.
-        let ask = "quorate() { [[ $1 == services ]] && printf 'Service\\nweb  running\\n\\nweb: frozen\\n'; \
-                   [[ \"$*\" == 'cman_tool nodes -F id,name' ]] && printf '0 disk\\n1 n1\\n12 n2\\n'; }";
+        let ask = "quorate() { [[ $3 == services ]] && echo web; [[ $3 == nodes ]] && printf 'n1\\nn2\\n'; }";
         let quoted: Vec<String> = line.iter().map(|word| format!("'{word}'")).collect();
         let words = quoted.join(" ");
         let run = format!(
@@ -523,7 +457,7 @@ mod tests {
             (&["status", "--j"], "--json".into()),
             (&["fence", ""], "n1 n2".into()),
             (&["fence", "n2", ""], "".into()),
-            (&["fence", "--"], "--help --yes --timeout --socket".into()),
+            (&["fence", "--"], "--help --yes --dry-run --timeout --socket".into()),
             (&["service", "m"], "move".into()),
             (&["service", "move", ""], "web".into()),
             (&["service", "move", "web", ""], "n1 n2".into()),

@@ -6,7 +6,9 @@ use super::{Agent, GATE_LINE_MS};
 use crate::agent::leaving::Leaving;
 use crate::agent::peers::Peers;
 use crate::agent::refusal::because;
+use crate::agent::system::Host;
 use crate::agent::{lines, lockspace_facts, memory};
+use crate::api::State;
 use crate::drv::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
@@ -17,7 +19,7 @@ use crate::ui::render::sentence;
 use crate::ui::request::Request;
 use crate::ui::services::requests;
 use crate::ui::words::gate_line;
-use crate::ui::{AgentFacts, Counter, Memory, ServiceFacts, Snapshot, answer};
+use crate::ui::{AgentFacts, Counter, Memory, ServiceFacts, Snapshot, answer, reply};
 use crate::wire::Refusal;
 
 impl Agent {
@@ -142,23 +144,29 @@ impl Agent {
                         };
                         settings.map(|settings| applied = Some(settings))
                     }
-                    SocketQuery::SystemUp => return host.up(out).unwrap_or_default(),
+                    SocketQuery::SystemUp => {
+                        *host = Host::Up;
+                        Ok(())
+                    }
                     SocketQuery::SystemDown => {
-                        return host
-                            .down(now_ms, node.services_are_stopped(), resources.stop_ms(), out)
-                            .unwrap_or_default();
+                        let (stopped, stop_ms) = (node.services_are_stopped(), resources.stop_ms());
+                        return reply::plain(out, |text| host.down(now_ms, stopped, stop_ms, text));
                     }
                     query => {
-                        return with_snapshot(&mut |snapshot| {
+                        let mut written = Ok(());
+                        with_snapshot(&mut |snapshot| {
                             if let SocketQuery::Typed(query) = &query {
                                 accept(query, snapshot);
                             }
-                            // An answer that does not fit is truncated, which the client detects.
-                            _ = answer::answer(line, snapshot, out);
+                            written = answer::answer(line, snapshot, out);
                         });
+                        return written;
                     }
                 };
-                answer::done(done.as_ref().map(|_| ()).map_err(|why| why.as_str()), out);
+                reply::plain(out, |text| match done {
+                    Ok(()) => Ok(State::Done),
+                    Err(why) => reply::outcome(State::Failed, why, text),
+                })
             });
         }
         consoles.put_lines();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 
 use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use crate::api::{Failure, socket};
 use crate::base::CRC32C;
 use crate::cli::pr::owned;
 use crate::disk::header;

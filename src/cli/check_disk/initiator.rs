@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure, locate};
 use crate::api::Exit;
-use crate::api::socket::Failure;
+use crate::api::Failure;
 use crate::base::PrKey;
 use crate::drv::block::{AlignedBuf, BlockError};
 use crate::drv::sys;

@@ -1,7 +1,13 @@
 //! The differences between two configurations, key by key.
 
+use std::fmt::{self, Write};
+
+use crate::cli::term::print_text;
+use crate::config::change::take_over;
 use crate::config::show::{Table, lines};
 use crate::config::{Cluster, show};
+use crate::ui::json::Json;
+use crate::ui::render::SCHEMA;
 
 /// The tables with their keys and values.
 type Flat = Vec<(String, Vec<(&'static str, String)>)>;
@@ -85,4 +91,54 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
 fn whole(table: &str, what: &str, keys: &[(&'static str, String)]) -> String {
     let keys: Vec<String> = keys.iter().map(|(key, value)| format!("{key} = {value}")).collect();
     format!("{table}: {what}: {}", keys.join(", "))
+}
+
+/// The message if two configurations differ and the version did not increase.
+pub(super) fn version_stands(before: &Cluster, after: &Cluster, differ: bool) -> Option<String> {
+    let (old, new) = (before.version, after.version);
+    (differ && new <= old).then(|| {
+        format!(
+            "cluster.version: it is {new} after {old}, but a changed configuration needs a higher version; use {}",
+            old.saturating_add(1)
+        )
+    })
+}
+
+/// The differences from a running configuration, by when they take effect.
+pub(super) struct Changes {
+    now: Vec<String>,
+    next_boot: Vec<String>,
+}
+
+impl Changes {
+    pub fn between(running: &Cluster, next: &Cluster) -> Changes {
+        let mut soon = running.clone();
+        take_over(&mut soon, next);
+        Changes { now: differences(running, &soon), next_boot: differences(&soon, next) }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.now.is_empty() && self.next_boot.is_empty()
+    }
+
+    pub fn print(&self) {
+        if self.is_empty() {
+            print_text("No differences from the running configuration.");
+        }
+        let headings = ["Differs from the running configuration:", "Takes effect at each node's next boot:"];
+        for (heading, lines) in headings.iter().zip([&self.now, &self.next_boot]).filter(|(_, lines)| !lines.is_empty())
+        {
+            print_text(heading);
+            lines.iter().for_each(print_text);
+        }
+    }
+
+    pub fn json(&self, out: &mut dyn Write) -> fmt::Result {
+        Json::document(out, |json| {
+            json.number("schema", SCHEMA)?;
+            json.text("kind", "config-diff")?;
+            json.list("now", |list| self.now.iter().try_for_each(|line| list.text("", line)))?;
+            json.list("next_boot", |list| self.next_boot.iter().try_for_each(|line| list.text("", line)))
+        })
+    }
 }

@@ -14,8 +14,7 @@ pub(super) fn all(cluster: &Cluster, warn: &mut Warn<'_>) {
     identities(cluster, warn);
     subnets(cluster, warn);
     each_device(cluster, &mut |place, name| {
-        if let Some(doubt) = device::doubt(name) {
-            let (reason, way_out) = doubt.split_once("; ").unwrap_or((doubt, ""));
+        if let Some([reason, way_out]) = device::doubt(name) {
             warn(refuse!("{place}"; "{reason}"; "{way_out}"));
         } else if needs_udev(name) && !Path::new(name).exists() {
             warn(

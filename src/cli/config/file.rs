@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::doubts;
 use crate::api::Exit;
-use crate::api::socket::Failure;
+use crate::api::Failure;
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::config::Cluster;
 use crate::config::blob::{self, BlobError};
@@ -28,8 +28,8 @@ pub struct Loaded {
     pub cluster: Box<Cluster>,
     /// Whether other users can access the file.
     pub open: bool,
-    /// Valid settings that are probably not meant, one in each line.
-    pub warnings: String,
+    /// Valid settings that are probably not meant.
+    pub warnings: Vec<TextError>,
 }
 
 /// Why a file is not a configuration.
@@ -68,7 +68,7 @@ pub(super) fn load_with(path: &Path, needs_secret: bool) -> Result<Loaded, Failu
     let (bytes, mode) = read(path).map_err(FileError::Read).map_err(failed)?;
     let Review { cluster, warnings } = review(&bytes, needs_secret).map_err(failed)?;
     match cluster {
-        Ok(cluster) => Ok(Loaded { cluster, open: open_to_others(mode), warnings: listing(path, &[], &warnings) }),
+        Ok(cluster) => Ok(Loaded { cluster, open: open_to_others(mode), warnings }),
         Err(mistakes) => {
             let lines = listing(path, &mistakes, &warnings);
             if mistakes.len() + warnings.len() == 1 {
@@ -104,7 +104,7 @@ fn review(bytes: &[u8], needs_secret: bool) -> Result<Review, FileError> {
 }
 
 /// Lists mistakes and warnings in file order, each after FILE:LINE:COLUMN, which editors can open.
-fn listing(path: &Path, mistakes: &[TextError], warnings: &[TextError]) -> String {
+pub(super) fn listing(path: &Path, mistakes: &[TextError], warnings: &[TextError]) -> String {
     let (mut places, mut lines) = (Vec::new(), Vec::new());
     for (label, list) in [("", mistakes), ("warning: ", warnings)] {
         for TextError { at, what } in list {

@@ -9,7 +9,7 @@ use std::io::BufRead;
 use std::net::IpAddr;
 
 use crate::api::Exit;
-use crate::api::socket::Failure;
+use crate::api::Failure;
 use crate::base::limits::SERVICES_MAX;
 use crate::config::schema::text;
 use crate::config::show::Text;

@@ -2,9 +2,10 @@
 
 use std::io::{IsTerminal, Read};
 
-use super::{ConfigCommand, print};
+use argh::{ArgsInfo, FromArgs};
+
 use crate::api::Exit;
-use crate::api::socket::Failure;
+use crate::api::Failure;
 use crate::config::console::SALT_BYTES;
 use crate::drv::clock;
 use crate::drv::terminal::{Heard, Terminal};
@@ -14,14 +15,18 @@ use crate::ui::password::{NEW_ITERATIONS, Secret, fit, hash};
 /// Timeout of each wait for a keypress.
 const WAIT_MS: u64 = 60_000;
 
-impl ConfigCommand {
-    pub(super) fn password(&self) -> Result<Exit, Failure> {
-        let [] = self.files(&[])?;
+/// Hash a password for the consoles, and print its line of the configuration.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "password")]
+pub(super) struct Password {}
+
+impl Password {
+    pub(super) fn run(&self) -> Result<Exit, Failure> {
         let secret = if std::io::stdin().is_terminal() { typed_twice()? } else { piped()? };
         let typed = fit(&secret).map_err(|why| (Exit::No, format!("{why}; no hash was created")))?;
         let mut salt = [0; SALT_BYTES];
         salt.chunks_mut(8).for_each(|part| part.copy_from_slice(&clock::random_u64().to_ne_bytes()));
-        print(&format!("password = \"{}\"\n", hash(typed, salt, NEW_ITERATIONS)));
+        println!("password = \"{}\"", hash(typed, salt, NEW_ITERATIONS));
         Ok(Exit::Ok)
     }
 }

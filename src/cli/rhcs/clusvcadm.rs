@@ -5,7 +5,8 @@ use std::process::ExitCode;
 
 use super::options::{Options, refuse};
 use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use crate::api::report::Services;
+use crate::api::{Client, Failure, reply};
 use crate::base::directives::Verb;
 use crate::cli::service::carry_out;
 use crate::ui::query::{CLUSVCADM, Query, SocketQuery};
@@ -46,7 +47,7 @@ pub fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
     };
     match Query::parse(&format!("{TOOL} {}", words.join(" "))) {
         Query::Do(Request::Service(command)) => {
-            request(socket, command, &say).map_or_else(|(_, why)| refuse(TOOL, why), ExitCode::from)
+            request(Client::new(socket), command, &say).map_or_else(|(_, why)| refuse(TOOL, why), ExitCode::from)
         }
         Query::Declined(why) => refuse(TOOL, why),
         _ => refuse(TOOL, "name one operation and one service; -m goes with -e and -r; -h lists the options"),
@@ -54,29 +55,29 @@ pub fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
 }
 
 /// Carries the command out, and returns the exit code.
-fn request(socket: Option<&str>, command: ServiceCommand, say: &dyn Fn(String)) -> Result<u8, Failure> {
-    let (exit, verdict) = socket::fetch(socket, SocketQuery::Verdict(command))?;
-    let parsed = verdict.split_once(' ').and_then(|(code, words)| Some((code.parse::<u8>().ok()?, words)));
-    let (code, words) = parsed.ok_or_else(|| (exit, verdict.trim_end().to_owned()))?;
-    let service = format!("service:{}", command.service.as_ref().map_or("", |name| name.as_str()));
+fn request(agent: Client<'_>, command: ServiceCommand, say: &dyn Fn(String)) -> Result<u8, Failure> {
+    let verdict = agent.query::<reply::Rhcs>(SocketQuery::Verdict(command))?;
+    let (words, code) = (format!("{}\n", verdict.text), verdict.into_value()?.code);
+    let name = command.service.as_ref().map_or("", |name| name.as_str());
+    let service = format!("service:{name}");
     say(announcement(&command, &service));
     if code != SUCCESS.0 {
-        say(words.to_owned());
-        if let Ok((Exit::No, why)) = socket::fetch(socket, Query::May(Request::Service(command))) {
+        say(words);
+        if let Ok((Exit::No, why)) = agent.command(Query::May(Request::Service(command))) {
             eprint!("{why}");
         }
         return Ok(code);
     }
     // RHCS waited without a limit.
-    if let Err((_, why)) = carry_out(TOOL, command, socket, u64::MAX) {
+    if let Err((_, why)) = carry_out(TOOL, command, agent, u64::MAX) {
         say(format!("{}\n", FAILURE.1));
         eprintln!("{TOOL}: {why}");
         return Ok(FAILURE.0);
     }
     say(format!("{}\n", SUCCESS.1));
     if matches!(command.verb, Verb::Start | Verb::Move)
-        && let Ok((Exit::Ok, table)) = socket::fetch(socket, format_args!("clustat -s {service}"))
-        && let Some(owner) = table.lines().last().and_then(|line| line.split_ascii_whitespace().nth(1))
+        && let Ok(services) = agent.report::<Services>()
+        && let Some(owner) = services.named(name).and_then(|service| service.owner.as_ref())
     {
         say(format!("{service} is now running on {owner}\n"));
     }

@@ -5,16 +5,14 @@ use std::process::ExitCode;
 use super::super::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
 use super::super::{ask, wait};
 use super::options::{Options, code, refuse, waited};
-use crate::api::Exit;
-use crate::api::socket;
+use crate::api::report::{Node, NodeState, Nodes};
+use crate::api::{Client, Exit};
 use crate::base::nearest::{Meant, nearest};
-use crate::ui::query::Goal;
+use crate::ui::query::{CMAN_TOOL, Goal};
 
 const TOOL: &str = "cman_tool";
 /// The commands of `cman_tool`.
 pub const WORDS: [&str; 9] = ["status", "nodes", "version", "expected", "votes", "wait", "kill", "leave", "services"];
-/// All options. Each command accepts those of the others and ignores them, as in RHCS.
-const LETTERS: &str = "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazhXD::Sd::r::";
 
 pub(super) const USAGE: &str = "\
 Usage:
@@ -48,7 +46,7 @@ const CONFIGURED: &str = "votes are part of the configuration, so that all nodes
                           `quorate config apply FILE` (docs/configuration.md)";
 
 pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
-    let options = match Options::of(LETTERS, words) {
+    let options = match Options::of(CMAN_TOOL, words) {
         Ok(options) => options,
         Err(why) => return refuse(TOOL, why),
     };
@@ -117,15 +115,15 @@ fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     if before.is_empty() {
         return ask(socket, &format!("fence {last}"));
     }
-    let nodes = match victims(socket, &nodes) {
+    let nodes = match victims(Client::new(socket), &nodes) {
         Ok(nodes) => nodes,
         Err(why) => return refuse(TOOL, format_args!("nothing was done: {why}")),
     };
     let mut nodes = nodes.into_iter();
     while let Some(node) = nodes.next() {
         // Some may be fenced already if the command is repeated after an error.
-        let state = socket::fetch(socket, format!("cman_tool nodes -n {node} -F state"));
-        if matches!(&state, Ok((Exit::Ok, state)) if state.trim() == "Dead") {
+        let is_out = |one: &Node| one.name == node && one.state == NodeState::Offline && !one.member && !one.victim;
+        if Client::new(socket).report::<Nodes>().is_ok_and(|all| all.machines().any(is_out)) {
             eprintln!("{TOOL}: {node} is already fenced");
             continue;
         }
@@ -134,7 +132,7 @@ fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
             return ask(socket, &format!("fence {node}"));
         }
         let socket = socket.map(str::to_owned);
-        let fence = FenceCommand { node, yes: true, timeout: FENCED_WITHIN_S, socket };
+        let fence = FenceCommand { node, yes: true, dry_run: false, timeout: FENCED_WITHIN_S, socket };
         let exit = fence.run_as(TOOL);
         if exit != Exit::Ok {
             eprintln!("{TOOL}: nothing was done to {}", nodes.collect::<Vec<_>>().join(", "));
@@ -145,32 +143,23 @@ fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
 }
 
 /// Resolves the arguments to unique node names. Fails if any is not configured or is the local node.
-fn victims(socket: Option<&str>, named: &[&str]) -> Result<Vec<String>, String> {
-    let answer = |request: &str| match socket::fetch(socket, request) {
-        Ok((Exit::Ok, text)) => Ok(text),
-        Ok((_, why)) | Err((_, why)) => Err(why.trim_end().to_owned()),
-    };
-    let (nodes, own) = (answer("cman_tool nodes -F id,name")?, answer("clustat -I")?);
-    let own = own.trim().strip_prefix("0x").and_then(|id| u8::from_str_radix(id, 16).ok());
-    let rows = nodes.lines().filter_map(|line| line.split_once(' '));
-    let rows = rows.filter_map(|(id, name)| Some((id.parse::<u8>().ok()?, name)));
-    // Number 0 is the quorum disk.
-    let rows: Vec<_> = rows.filter(|(id, _)| *id != 0).collect();
+fn victims(agent: Client<'_>, named: &[&str]) -> Result<Vec<String>, String> {
+    let nodes: Nodes = agent.report().map_err(|(_, why)| why)?;
     let mut victims = Vec::new();
     for word in named {
         // Match names first, as the agent does: names may be numbers.
-        let by_name = rows.iter().find(|(_, name)| name == word);
-        let Some((id, name)) = by_name.or_else(|| rows.iter().find(|(id, _)| word.parse() == Ok(*id))) else {
-            return Err(format!(
-                "there is no node `{word}`{}",
-                Meant(nearest(word, rows.iter().map(|(_, name)| *name)))
-            ));
+        let by_name = nodes.machines().find(|node| node.name == *word);
+        let Some(Node { name, local, .. }) =
+            by_name.or_else(|| nodes.machines().find(|node| word.parse() == Ok(node.id)))
+        else {
+            let names = nodes.machines().map(|node| node.name.as_str());
+            return Err(format!("there is no node `{word}`{}", Meant(nearest(word, names))));
         };
-        if Some(*id) == own {
+        if *local {
             return Err(format!("{name} is this node, and a node does not fence itself; use `cman_tool leave`"));
         }
-        if !victims.iter().any(|victim| victim == name) {
-            victims.push((*name).to_owned());
+        if !victims.contains(name) {
+            victims.push(name.clone());
         }
     }
     Ok(victims)
@@ -195,7 +184,10 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     if !options.has('w') {
         return ask(socket, if now { "leave now" } else { "leave" });
     }
-    waited(LeaveCommand { yes: true, now, timeout: timeout_s, socket: socket.map(str::to_owned) }.run_as(TOOL))
+    waited(
+        LeaveCommand { yes: true, dry_run: false, now, timeout: timeout_s, socket: socket.map(str::to_owned) }
+            .run_as(TOOL),
+    )
 }
 
 #[cfg(test)]
@@ -205,7 +197,7 @@ mod tests {
 
     #[test]
     fn commands_become_requests_of_the_agent() {
-        let options = Options::of(LETTERS, &["nodes", "-waf", "-Fid,name", "-n", "my-vm1"]).unwrap();
+        let options = Options::of(CMAN_TOOL, &["nodes", "-waf", "-Fid,name", "-n", "my-vm1"]).unwrap();
         assert_eq!(nodes_request(&options), "cman_tool nodes -a -f -F id,name -n my-vm1");
         let query = Query::parse(&nodes_request(&options));
         assert!(matches!(query, Query::Rhcs(RhcsQuery::CmanNodes(_))), "{query:?}");

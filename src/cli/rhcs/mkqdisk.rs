@@ -6,7 +6,8 @@ use std::process::ExitCode;
 
 use super::super::qdisk::{self, FormatCommand, Found, Kind, ShowCommand};
 use super::options::{Options, code, refuse};
-use crate::api::Exit;
+use crate::api::{Exit, Failure};
+use crate::cli::term::prompt;
 use crate::disk::Unit;
 use crate::ui::date::{Ctime, Date};
 
@@ -68,7 +69,7 @@ fn make(config: &Path, device: &str, label: &str) -> ExitCode {
         label: Some(label.into()),
         ..FormatCommand::default()
     };
-    code(format.run_as(TOOL, qdisk::ask_anybody))
+    code(format.run_as(TOOL, confirm))
 }
 
 fn list(label: Option<&str>) -> ExitCode {
@@ -110,4 +111,14 @@ fn one(disk: &Found, out: &mut String) -> fmt::Result {
         writeln!(out, "\tRecorded Sector Size: {bytes}")?;
     }
     writeln!(out)
+}
+
+/// Unlike quorate's own commands, this takes a `y` from a pipe: scripts used `echo y | mkqdisk`.
+fn confirm() -> Result<(), Failure> {
+    let answer = prompt("Continue? [y/N] ");
+    if !std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        // Piped input is not echoed, so end the prompt's line here.
+        print!("\n");
+    }
+    if matches!(answer.as_str(), "y" | "Y" | "yes") { Ok(()) } else { Err((Exit::No, "nothing was written".into())) }
 }

@@ -5,6 +5,7 @@ use super::propose::{Choices, resolve};
 use super::source::{SOURCE, Source};
 use super::step::Plan;
 use super::survey::{Survey, network};
+use crate::api::report::ConfigStatus;
 use crate::cluster::Settings;
 use crate::config::device::lun_of;
 use crate::config::{Cluster, Node};
@@ -90,8 +91,7 @@ pub(super) fn nodes(
                     "{name} has a new MAC address, {}. A machine that it replaces must stay off.",
                     address.mac
                 ));
-                let index = source.node_index(name);
-                source.set("[[node]]", index, "mac", &format!("\"{}\"", address.mac));
+                source.set_mac(name, address.mac);
             }
             Some(_) => plan.refuse(format!(
                 "{name} has the address {ip} of node {}. Give it another address, or, if it replaces that node, that \
@@ -124,7 +124,7 @@ fn add(machine: &Survey, cluster: &Cluster, source: &mut Source, plan: &mut Plan
     }
     // The default would grow with the nodes, but the disk keeps the votes that it was formatted with.
     if let Some(qdisk) = &cluster.qdisk {
-        source.set("[qdisk]", 0, "votes", &qdisk.votes.to_string());
+        source.set("qdisk", "votes", qdisk.votes.into());
         let is_enough = |cluster: &Cluster| u32::from(qdisk.votes) + u32::from(model.votes) >= cluster.quorum();
         if is_enough(cluster) && source.cluster().is_ok_and(|larger| !is_enough(&larger)) {
             plan.warn(format!(
@@ -142,9 +142,11 @@ pub(super) fn version(machines: &[Survey], source: &mut Source) {
     let stamp = Settings::from_cluster(&cluster).stamp();
     let conflicts = |machine: &Survey| {
         machine.installed().is_some_and(|installed| installed.version == cluster.version && installed != cluster)
-            || machine.running().is_some_and(|(_, version, digest)| version == stamp.version && digest != stamp.digest)
+            || machine.running().is_some_and(|ConfigStatus { active, .. }| {
+                active.version == stamp.version && active.digest != stamp.digest
+            })
     };
     if machines.iter().any(conflicts) {
-        source.set("[cluster]", 0, "version", &cluster.version.saturating_add(1).to_string());
+        source.set("cluster", "version", cluster.version.saturating_add(1));
     }
 }

@@ -171,7 +171,7 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             continue;
         }
         let stored = installed.as_ref().map(|theirs| (theirs.name.as_str(), theirs.version));
-        let claims = [running.map(|(theirs, version, _)| (theirs, version)), stored];
+        let claims = [running.as_ref().map(|running| (running.cluster.as_str(), running.active.version)), stored];
         let is_foreign = |theirs: &str| cluster.is_none_or(|cluster| cluster.name != theirs);
         if let Some((theirs, _)) = claims.iter().flatten().find(|(theirs, _)| is_foreign(theirs)) {
             plan.refuse(format!(

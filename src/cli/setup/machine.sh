@@ -50,7 +50,7 @@ if ! grep -qE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
 fi
 ! grep -qx active $watchdog/state || echo watchdog-open
 
-[ -z "$agent" ] || ! quorate gate --json | grep -q '"gate_open":[^n]' || echo member
+[ -z "$agent" ] || fact "gate $(quorate gate --json)"
 [ ! -e "/run/quorate/gate-$(echo "$boot" | tr -d -)" ] || echo gate-was-open
 fact "source $(sha256sum </etc/quorate/cluster.toml)"
 sed -n 's/^ *version *= *\([0-9]*\).*/source-version \1/p' /etc/quorate/cluster.toml

@@ -22,8 +22,9 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use super::config::{self, Loaded, differences, preview};
+use super::term::{confirm, print_error};
 use crate::api::Exit;
-use crate::api::socket::{self, Failure};
+use crate::api::{Client, Failure};
 use crate::drv::lock_file;
 use hosts::Hosts;
 use options::Start;
@@ -33,7 +34,7 @@ pub use options::SetupCommand;
 pub use plan::{Goal, Origin, decide};
 pub use report::script;
 pub use source::{SOURCE, Source};
-pub use step::{Action, Plan, Problem, Step};
+pub use step::{Action, Format, Plan, Problem, Step};
 pub use survey::Survey;
 
 const LOCK: &str = "/run/quorate-setup.lock";
@@ -45,7 +46,7 @@ impl SetupCommand {
         let (report, mut goal) = (Report { json: self.json }, Goal::default());
         let (exit, text) = self.set_up(&report, &mut goal).unwrap_or_else(|(exit, text)| {
             if !self.json {
-                config::complain(format_args!("quorate setup: {text}"));
+                print_error(format_args!("quorate setup: {text}"));
                 return (exit, String::new());
             }
             report.problem(&Problem { fatal: true, text });
@@ -127,7 +128,7 @@ impl SetupCommand {
     fn survey(&mut self, plan: &mut Plan) -> Result<(Origin, Hosts), Failure> {
         if self.output.is_none() && Path::new(SOURCE).exists() {
             let Loaded { cluster, warnings, .. } = config::load_and_warn(Path::new(SOURCE))?;
-            warnings.lines().for_each(|line| plan.warn(line.replacen("warning: ", "", 1)));
+            warnings.iter().for_each(|warning| plan.warn(format!("{SOURCE}: {warning}")));
             let source = Source(fs::read_to_string(SOURCE).map_err(|why| (Exit::Config, format!("{SOURCE}: {why}")))?);
             let mut hosts = Hosts::survey(&self.hosts, plan).map_err(|why| (Exit::No, why))?;
             hosts.add_nodes(&self.hosts, &cluster, &source, plan);
@@ -151,7 +152,7 @@ impl SetupCommand {
         match (own.installed(), &goal.cluster) {
             (Some(before), Some(after)) if before != *after => {
                 let mut lines = differences(&before, after);
-                if let Ok((Exit::Ok, services)) = socket::fetch(None, "services json") {
+                if let Ok(services) = Client::new(None).report() {
                     lines.extend(preview(&before, after, &services));
                 }
                 report.say(&format!("Changes:\n  {}", lines.join("\n  ")));
@@ -168,7 +169,7 @@ impl SetupCommand {
         if self.dry_run {
             return (Exit::Ok, format!("This was a dry run. {UNCHANGED}"));
         }
-        if self.asks() && ask("Type `yes` to do this", "") != "yes" {
+        if self.asks() && confirm().is_err() {
             return (Exit::No, UNCHANGED.into());
         }
         if let Err(text) = run::steps(steps, hosts, goal, report) {

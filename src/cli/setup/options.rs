@@ -51,7 +51,7 @@ pub struct SetupCommand {
     #[argh(switch)]
     pub dry_run: bool,
     /// accept all proposals, and do not ask
-    #[argh(switch)]
+    #[argh(switch, short = 'y')]
     pub yes: bool,
     /// one JSON object in each line instead of text
     #[argh(switch)]

@@ -10,7 +10,7 @@ use super::checks::{self, VERSION, has_other_key};
 use super::options::{SetupCommand, Start};
 use super::propose::{self, Ask, Choices};
 use super::source::{SOURCE, Source};
-use super::step::{Action, Plan};
+use super::step::{Action, Format, Plan};
 use super::storage::Storage;
 use super::survey::{Survey, names};
 use crate::cli::remote::quote;
@@ -123,24 +123,37 @@ impl Planner<'_> {
     /// that, so that no reboot starts an agent on unformatted disks.
     fn plan(&self, plan: &mut Plan) {
         let disk_steps = std::mem::take(&mut plan.steps);
-        let runs = |program: &str| disk_steps.iter().any(|step| step.commands[0].1.contains(program));
-        self.check_changes(runs("qdisk format"), plan);
+        let writes = |format| disk_steps.iter().any(|step| step.action == Action::Format(format));
+        self.check_changes(writes(Format::Qdisk), plan);
         self.install(plan);
-        self.install_tools(&runs, plan);
+        self.install_tools(&writes, plan);
         self.check_disk(plan);
-        plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendSource, &|own| self.save(own));
-        plan.steps.extend(disk_steps);
-        plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| self.allow(machine));
-        self.apply(plan);
-        plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
-            self.save(machine).filter(|_| !machine.host.is_empty())
+        self.routine(plan, |plan| {
+            plan.on_each(&self.machines[..1], &format!("Write {SOURCE}"), Action::SendSource, &|own| self.save(own));
         });
-        plan.on_each(self.machines, "Build the initramfs", Action::Run, &|machine| self.initramfs(machine));
+        plan.steps.extend(disk_steps);
+        self.routine(plan, |plan| {
+            plan.on_each(self.machines, "Allow the resources of services", Action::Run, &|machine| self.allow(machine));
+            self.apply(plan);
+            plan.on_each(self.machines, "Copy the configuration", Action::SendSource, &|machine| {
+                self.save(machine).filter(|_| !machine.host.is_empty())
+            });
+            plan.on_each(self.machines, "Build the initramfs", Action::Run, &|machine| self.initramfs(machine));
+        });
         self.prepare_mount(plan);
         match self.options.start {
             Start::Now => self.start(plan),
             Start::Reboot => self.reboot(plan),
             Start::Later => {}
+        }
+    }
+
+    /// Adds steps that are routine, unless one of their machines has no configuration yet.
+    fn routine(&self, plan: &mut Plan, add: impl FnOnce(&mut Plan)) {
+        let first = plan.steps.len();
+        add(plan);
+        for step in &mut plan.steps[first..] {
+            step.is_routine = step.commands.iter().all(|(at, _)| !self.machines[*at].config.is_empty());
         }
     }
 
@@ -186,12 +199,16 @@ impl Planner<'_> {
         plan.on_each(self.machines, "Install quorate", action, &|machine| needs(machine).then(|| command.clone()));
     }
 
-    /// `runs` tells whether a step for the disks runs a program.
-    fn install_tools(&self, runs: &dyn Fn(&str) -> bool, plan: &mut Plan) {
-        for (program, package) in [("sfdisk", "fdisk"), ("mkfs.ext4", "e2fsprogs"), ("mkfs.gfs2", "gfs2-utils")] {
-            let everywhere = package == "gfs2-utils" && self.storage.choices.gfs2.is_some();
+    /// `writes` tells whether a step formats a disk in that way.
+    fn install_tools(&self, writes: &dyn Fn(Format) -> bool, plan: &mut Plan) {
+        for (format, program, package) in [
+            (Format::Partitions, "sfdisk", "fdisk"),
+            (Format::Ext4, "mkfs.ext4", "e2fsprogs"),
+            (Format::Gfs2, "mkfs.gfs2", "gfs2-utils"),
+        ] {
+            let everywhere = format == Format::Gfs2 && self.storage.choices.gfs2.is_some();
             let needs = |machine: &Survey| {
-                machine.all("lacks").contains(&program) && (everywhere || (machine.host.is_empty() && runs(program)))
+                machine.all("lacks").contains(&program) && (everywhere || (machine.host.is_empty() && writes(format)))
             };
             if let Some(names) = names(self.machines, &|machine| needs(machine) && machine.has("lacks apt-get")) {
                 plan.refuse(format!("{program} is missing on {names}, and so is apt. Install it by hand."));
@@ -237,7 +254,7 @@ impl Planner<'_> {
     }
 
     fn runs_older(&self, machine: &Survey) -> bool {
-        machine.running().is_some_and(|(_, version, _)| version < self.cluster.version)
+        machine.running().is_some_and(|running| running.active.version < self.cluster.version)
     }
 
     fn apply(&self, plan: &mut Plan) {
@@ -248,8 +265,8 @@ impl Planner<'_> {
                         Then run `quorate setup --start reboot`";
             let next = Settings::from_cluster(self.cluster);
             let added = next.nodes.without(Settings::from_cluster(&before).nodes);
-            if let Err(why) = change::allowed(&before, self.cluster, self.cluster.nodes[0].id) {
-                plan.refuse(format!("{SOURCE}: {}.", why.to_string().replace(change::REBOOT, stop)));
+            if let Err(why) = change::allowed_or(&before, self.cluster, self.cluster.nodes[0].id, stop) {
+                plan.refuse(format!("{SOURCE}: {why}."));
             } else if expected(&next) - votes_of(&next, added) < quorum(&next) {
                 plan.refuse(format!(
                     "The cluster would have no quorum until the new nodes have joined. Add fewer at a time, or \

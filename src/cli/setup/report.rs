@@ -1,15 +1,14 @@
 //! The output of setup, as text or as the JSON lines of docs/status-json.md.
 
-use std::fmt::{self, Write as _};
-use std::io::Write as _;
+use std::fmt;
 
 use super::propose::{self, Choices};
 use super::source::Source;
 use super::step::{Action, Problem, Step};
 use super::survey::{Survey, names};
+use crate::cli::term::{print_text, prompt};
 use crate::config::device::same_lun;
 use crate::ui::json::Json;
-use crate::ui::wrap::Wrap;
 
 /// Prints to standard output.
 pub(super) struct Report {
@@ -18,21 +17,15 @@ pub(super) struct Report {
 
 /// Asks on the terminal. An empty answer accepts the proposal.
 pub(super) fn ask(question: &str, proposal: &str) -> String {
-    print!("{question}{}: ", if proposal.is_empty() { String::new() } else { format!(" [{proposal}]") });
-    let mut line = String::new();
-    // After an error the proposal stands, which never confirms anything.
-    let _ = std::io::stdout().flush().and_then(|()| std::io::stdin().read_line(&mut line));
-    if line.trim().is_empty() { proposal } else { line.trim() }.into()
+    let shown = if proposal.is_empty() { String::new() } else { format!(" [{proposal}]") };
+    Some(prompt(&format!("{question}{shown}: "))).filter(|answer| !answer.is_empty()).unwrap_or(proposal.into())
 }
 
 impl Report {
     /// Prints a paragraph, except in JSON.
     pub fn say(&self, text: &str) {
         if !self.json {
-            let mut lines = String::new();
-            // Writing to a String cannot fail.
-            let _ = writeln!(Wrap::new(&mut lines, 4), "{text}");
-            print!("{lines}");
+            print_text(text);
         }
     }
 
@@ -129,6 +122,7 @@ impl Report {
             self.object("plan", &step.text, &|json| {
                 json.number("step", number)?;
                 json.list("machines", |list| names.iter().try_for_each(|name| list.text("", *name)))?;
+                json.flag("routine", step.is_routine)?;
                 json.text("command", script.as_str())
             });
         }

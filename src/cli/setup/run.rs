@@ -18,12 +18,12 @@ const COMPLAINT_LINES: usize = 8;
 
 /// Runs the steps in order, up to the first that fails.
 pub(super) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Report) -> Result<(), String> {
-    let last_format = steps.iter().rposition(|step| step.action == Action::Format);
+    let last_format = steps.iter().rposition(Step::formats);
     for (at, step) in steps.iter().enumerate() {
         report.step(steps, at, "running");
         let mut done = match &step.action {
             Action::CheckDisk(disk) => test_disk(disk, hosts, goal, report),
-            Action::Format => expect_format(Some(step), hosts, goal).and_then(|()| commands(step, hosts, goal)),
+            Action::Format(_) => expect_format(Some(step), hosts, goal).and_then(|()| commands(step, hosts, goal)),
             Action::Reboot => {
                 commands(step, hosts, goal).and_then(|()| await_reboot(step.commands[0].0, hosts, report))
             }
@@ -41,7 +41,7 @@ pub(super) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Rep
 
 fn commands(step: &Step, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
     // Half a file system would look like unknown data to the next run, so formatting outlives this process.
-    let trap = if step.action == Action::Format { "trap '' HUP INT PIPE; " } else { "" };
+    let trap = if step.formats() { "trap '' HUP INT PIPE; " } else { "" };
     let outcomes = in_parallel(step.commands.len(), &|index| {
         let (at, command) = &step.commands[index];
         let script = format!("{trap}set -e; umask 022; exec >&2; export DEBIAN_FRONTEND=noninteractive\n{command}");
@@ -72,7 +72,7 @@ fn expect_format(expected: Option<&Step>, hosts: &Hosts, goal: &Goal) -> Result<
     Storage { machines: &machines, choices: &goal.choices, nodes: machines.len(), is_new: false }.plan(&mut plan);
     match plan.problems.pop() {
         Some(problem) => Err(problem.text),
-        None if plan.steps.iter().find(|step| step.action == Action::Format) == expected => Ok(()),
+        None if plan.steps.iter().find(|step| step.formats()) == expected => Ok(()),
         None => Err("The disks are not as the plan expects. Make sure that nobody else works on them.".into()),
     }
 }

@@ -1,8 +1,9 @@
-//! The text of the configuration, edited line by line so that an administrator's comments and order survive.
+//! The text of the configuration, edited so that an administrator's comments and order survive.
 //!
 //! Choices that are no business of the agent are kept in comments that begin with `# setup:`, called notes.
 
 use super::survey::{Address, Survey};
+use crate::cli::config::set_value;
 use crate::config::Cluster;
 use crate::config::schema::text;
 use crate::config::show::KEY_SET;
@@ -33,28 +34,13 @@ impl Source {
         self.put(old, below, &(start + value));
     }
 
-    /// Sets a key in the table with this header that comes `index`th, from 0. Without that table nothing changes.
-    pub(super) fn set(&mut self, header: &str, index: usize, key: &str, value: &str) {
-        let lines: Vec<&str> = self.0.lines().map(str::trim).collect();
-        let Some(first) = (0..lines.len()).filter(|at| lines[*at].starts_with(header)).nth(index) else { return };
-        let mut table = (first + 1..lines.len()).take_while(|at| !lines[*at].starts_with('['));
-        let old = table.find(|at| lines[*at].split('=').next().map(str::trim) == Some(key));
-        self.put(old, first + 1, &format!("{key} = {value}"));
+    /// Sets a key of a table. Without that table nothing changes.
+    pub(super) fn set(&mut self, table: &str, key: &str, number: u32) {
+        self.0 = set_value(&self.0, table, |_| true, key, number.into());
     }
 
-    /// The position of a node's table among those of all nodes.
-    pub(super) fn node_index(&self, name: &str) -> usize {
-        let is_name = |line: &str| line.starts_with("name") && line.split(['"', '\'']).nth(1) == Some(name);
-        let (mut tables, mut in_node) = (0, false);
-        for line in self.0.lines().map(str::trim) {
-            if line.starts_with('[') {
-                in_node = line.starts_with("[[node]]");
-                tables += usize::from(in_node);
-            } else if in_node && is_name(line) {
-                return tables - 1;
-            }
-        }
-        tables
+    pub(super) fn set_mac(&mut self, node: &str, mac: &str) {
+        self.0 = set_value(&self.0, "node", |table| table["name"] == node, "mac", mac.into());
     }
 
     fn put(&mut self, instead_of: Option<usize>, or_before: usize, line: &str) {

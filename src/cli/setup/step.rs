@@ -20,6 +20,8 @@ pub struct Step {
     pub commands: Vec<(usize, String)>,
     /// Additional work of the runner.
     pub action: Action,
+    /// It only passes a changed configuration on, to machines that are set up already.
+    pub is_routine: bool,
 }
 
 /// How a step is run.
@@ -34,9 +36,29 @@ pub enum Action {
     /// `check-disk` runs on this disk within this process, which has the connection.
     CheckDisk(String),
     /// The command overwrites a disk. It runs only if a new survey of all machines still calls for it.
-    Format,
+    Format(Format),
     /// The runner waits until the machine is back.
     Reboot,
+}
+
+/// What a step writes onto a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// A partition table.
+    Partitions,
+    /// A quorum disk.
+    Qdisk,
+    /// A GFS2.
+    Gfs2,
+    /// An ext4.
+    Ext4,
+}
+
+impl Step {
+    /// Whether it overwrites a disk.
+    pub fn formats(&self) -> bool {
+        matches!(self.action, Action::Format(_))
+    }
 }
 
 /// Problems and steps. No step runs if a problem is fatal.
@@ -71,7 +93,7 @@ impl Plan {
 
     /// Adds a step for one machine.
     pub(super) fn on(&mut self, machine: usize, text: &str, action: Action, command: String) {
-        self.steps.push(Step { text: text.into(), commands: vec![(machine, command)], action });
+        self.steps.push(Step { text: text.into(), commands: vec![(machine, command)], action, is_routine: false });
     }
 
     /// Adds a step for the machines that have a command, if any has.
@@ -84,7 +106,7 @@ impl Plan {
     ) {
         let commands: Vec<_> = (0..machines.len()).filter_map(|at| Some((at, command(&machines[at])?))).collect();
         if !commands.is_empty() {
-            self.steps.push(Step { text: text.into(), commands, action });
+            self.steps.push(Step { text: text.into(), commands, action, is_routine: false });
         }
     }
 }

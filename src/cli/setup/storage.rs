@@ -6,7 +6,7 @@
 
 use super::propose::Choices;
 use super::source::SOURCE;
-use super::step::{Action, Plan};
+use super::step::{Action, Format, Plan};
 use super::survey::{Survey, Volume, is_plain, names};
 use crate::cli::remote::quote;
 use crate::config::device::lun_of;
@@ -53,7 +53,12 @@ impl Storage<'_> {
             }
             let path = own.path(unit);
             let command = format!("udevadm settle\nprintf '{TABLE}' |\n  sfdisk --quiet --lock --wipe never {path}");
-            plan.on(0, &format!("Partition {path} into quorum disk and data"), Action::Format, command);
+            plan.on(
+                0,
+                &format!("Partition {path} into quorum disk and data"),
+                Action::Format(Format::Partitions),
+                command,
+            );
         }
         plan.on_each(self.machines, "Read the partition table", Action::Run, &|machine| {
             let outdated = machine.all("outdated").contains(&machine.disk(unit));
@@ -214,7 +219,12 @@ impl Storage<'_> {
         if self.is_new || (volume.kind, volume.label) != ("qdisk", &self.choices.name) {
             self.check_writable(device, volume, MIB)?;
             let text = format!("Format {} as the quorum disk", self.machines[0].path(device));
-            plan.on(0, &text, Action::Format, format!("quorate qdisk format --config {SOURCE} --adopt --yes"));
+            plan.on(
+                0,
+                &text,
+                Action::Format(Format::Qdisk),
+                format!("quorate qdisk format --config {SOURCE} --adopt --yes"),
+            );
         }
         Ok(())
     }
@@ -224,10 +234,15 @@ impl Storage<'_> {
         if self.choices.gfs2.is_some() && !volume.is_gfs2_of(&self.choices.name) {
             self.check_writable(device, volume, (journals * 10 + 16) * MIB)?;
             let command = format!("mkfs.gfs2 -O -K -p lock_dlm -t {} -j {journals} {path}", quote(&self.gfs2_label()));
-            plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format, command);
+            plan.on(0, &format!("Make a GFS2 on {path}"), Action::Format(Format::Gfs2), command);
         } else if self.choices.service.is_some() && !["ext3", "ext4", "xfs"].contains(&volume.kind) {
             self.check_writable(device, volume, 16 * MIB)?;
-            plan.on(0, &format!("Make an ext4 on {path}"), Action::Format, format!("mkfs.ext4 -q {path}"));
+            plan.on(
+                0,
+                &format!("Make an ext4 on {path}"),
+                Action::Format(Format::Ext4),
+                format!("mkfs.ext4 -q {path}"),
+            );
         }
         Ok(())
     }

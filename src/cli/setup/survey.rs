@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::api::report::{ConfigStatus, Gate};
 use crate::cli::remote::Machine;
 use crate::config::{Cluster, blob, device};
 use crate::drv::wwid;
@@ -54,6 +55,9 @@ impl Survey {
                 None => survey.facts.extend(line.chars().map(printable).chain(['\n'])),
             }
         }
+        if serde_json::from_str(survey.one("gate")).is_ok_and(|gate: Gate| gate.gate_open.is_some()) {
+            survey.facts += "member\n";
+        }
         survey
     }
 
@@ -85,15 +89,9 @@ impl Survey {
         blob::decode(&self.config).ok().map(Box::new)
     }
 
-    /// The cluster's name, and version and digest of the configuration, with which the agent runs.
-    pub(super) fn running(&self) -> Option<(&str, u32, u32)> {
-        fn value<'a>(json: &'a str, key: &str) -> Option<&'a str> {
-            json.split_once(key)?.1.split(['"', ',', '}']).next()
-        }
-        let status = self.one("agent");
-        let active = status.split_once("\"active\":")?.1;
-        let number = |key| value(active, key)?.parse().ok();
-        Some((value(status, "\"cluster\":\"")?, number("\"version\":")?, number("\"digest\":")?))
+    /// The configuration of the running agent, if one has answered.
+    pub(super) fn running(&self) -> Option<ConfigStatus> {
+        serde_json::from_str(self.one("agent")).ok()
     }
 
     pub(super) fn addresses(&self) -> Vec<Address<'_>> {

@@ -2,21 +2,21 @@
 
 use core::fmt::{self, Display, Formatter};
 
-use super::rhcs::RhcsQuery;
+use super::rhcs::{RhcsQuery, TypedName};
 use super::typed::Query;
 use crate::base::ConfigStamp;
 use crate::ui::request::{NodeName, ServiceCommand};
 
-/// One line from a client.
+/// One line from a client. All but `Typed` are answered with an `api::Reply`, whose value is named here if it has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SocketQuery<'a> {
     /// A query that can also be typed on a console.
     Typed(Query),
     /// May shared storage be mounted now?
     MayMount,
-    /// How does the configuration mount this directory?
+    /// How does the configuration mount this directory? A `reply::Mount`.
     Mount(&'a str),
-    /// The names of the data disks.
+    /// The data disks: a list of their configured names.
     DataDisks,
     /// A report: `quorate pr` changed a data disk although the agent uses it.
     Forced(&'a str),
@@ -26,19 +26,21 @@ pub enum SocketQuery<'a> {
     Fenced(NodeName, u64),
     /// Has every member answered a heartbeat that was sent at most this many milliseconds ago?
     Answered(u64),
-    /// Has this node left the cluster?
+    /// Has this node left the cluster? A `reply::Left`.
     Left,
     /// How far has this request about services come?
     Progress(ServiceCommand),
     /// Has the active configuration taken effect on this service?
     Settled(&'a str),
-    /// Would this request be accepted? The answer has the number and the words of `clusvcadm`.
+    /// Would this request be accepted? A `reply::Rhcs`, as from `clusvcadm`.
     Verdict(ServiceCommand),
-    /// The names of the services.
-    ServiceNames,
-    /// The events from this number on.
+    /// The state of a service: a `reply::Rhcs`, as from `clustat -s`.
+    ServiceState(TypedName),
+    /// The active configuration: a `reply::KeyIds`.
+    ConfigRunning,
+    /// The events from this number on: a `reply::Events`.
     EventsSince(u64),
-    /// Is this configuration active here, and do its heuristics succeed?
+    /// Is this configuration active here, and do its heuristics succeed? A `reply::Activation`.
     IsActive(ConfigStamp),
     /// A piece of a new configuration: its offset, and its bytes as hex digits.
     ConfigPut(usize, &'a str),
@@ -90,7 +92,7 @@ impl<'a> SocketQuery<'a> {
         Some(match line {
             "may mount" => SocketQuery::MayMount,
             "data" => SocketQuery::DataDisks,
-            "service-names" => SocketQuery::ServiceNames,
+            "config running" => SocketQuery::ConfigRunning,
             "leaving" => SocketQuery::Left,
             "system up" => SocketQuery::SystemUp,
             "system down" => SocketQuery::SystemDown,
@@ -105,6 +107,8 @@ impl<'a> SocketQuery<'a> {
                     SocketQuery::Progress(service_command(command)?)
                 } else if let Some(arguments) = line.strip_prefix("dlm_tool ") {
                     SocketQuery::Typed(Query::Rhcs(RhcsQuery::of_dlm_tool(arguments)?))
+                } else if let Some(name) = line.strip_prefix("service-state ") {
+                    SocketQuery::ServiceState(name.try_into().ok()?)
                 } else if let Some(name) = line.strip_prefix("settled ") {
                     SocketQuery::Settled(name)
                 } else if let Some(command) = line.strip_prefix("verdict ") {
@@ -142,8 +146,8 @@ impl<'a> SocketQuery<'a> {
             SocketQuery::SystemUp | SocketQuery::SystemDown => true,
             SocketQuery::Typed(_) | SocketQuery::MayMount | SocketQuery::Mount(_) | SocketQuery::DataDisks => false,
             SocketQuery::Reached(_) | SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left => false,
-            SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) => false,
-            SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceNames => false,
+            SocketQuery::EventsSince(_) | SocketQuery::IsActive(_) | SocketQuery::ConfigRunning => false,
+            SocketQuery::Progress(_) | SocketQuery::Settled(_) | SocketQuery::ServiceState(_) => false,
         }
     }
 }
@@ -168,7 +172,8 @@ impl Display for SocketQuery<'_> {
             SocketQuery::Progress(command) => write!(f, "progress {command}"),
             SocketQuery::Settled(name) => write!(f, "settled {name}"),
             SocketQuery::Verdict(command) => write!(f, "verdict {command}"),
-            SocketQuery::ServiceNames => f.write_str("service-names"),
+            SocketQuery::ServiceState(name) => write!(f, "service-state {name}"),
+            SocketQuery::ConfigRunning => f.write_str("config running"),
             SocketQuery::Left => f.write_str("leaving"),
             SocketQuery::EventsSince(number) => write!(f, "events since {number}"),
             SocketQuery::IsActive(config) => write!(f, "config status {} {:08x}", config.version, config.digest),
@@ -186,7 +191,7 @@ mod tests {
     use crate::ui::noun::{Form, Noun};
     use crate::ui::request::LINES;
 
-    const READ: [&str; 26] = [
+    const READ: [&str; 27] = [
         "status",
         "nodes json",
         "metrics",
@@ -207,7 +212,8 @@ mod tests {
         "events since 7",
         "progress service move web 2",
         "settled web",
-        "service-names",
+        "service-state web",
+        "config running",
         // A refused line changes nothing. Its answer has the reason.
         "",
         "fence",
@@ -233,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_query_is_sent_as_the_line_that_it_is_parsed_from() {
-        for line in READ[..20].iter().chain(&CHANGE).chain(&LINES).copied() {
+        for line in READ[..22].iter().chain(&CHANGE).chain(&LINES).copied() {
             assert_eq!(SocketQuery::parse(line).to_string(), line);
         }
         for line in [

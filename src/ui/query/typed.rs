@@ -124,10 +124,11 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
     })
 }
 
-/// The getopt(3) optstrings of the RHCS tools.
-const CLUSTAT: &str = "fIls:m:i:xvQ";
-const CMAN_TOOL: &str = "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazXD:Sdr";
-/// The optstring of `clusvcadm`.
+/// The getopt(3) optstring of `clustat`.
+pub const CLUSTAT: &str = "fIls:m:i:xvQh";
+/// That of `cman_tool`. Each of its commands accepts the options of the others and ignores them, as in RHCS.
+pub const CMAN_TOOL: &str = "m:n:v:e:2p:c:i:N:t:o:k:F:C:VAPwfqazhXD::Sd::r::";
+/// That of `clusvcadm`.
 pub const CLUSVCADM: &str = "e:d:s:r:R:Z:U:M:c:m:n:FlSuqvh";
 
 /// RHCS wrote `service:web`, and also accepted `web`.
@@ -177,6 +178,7 @@ fn clustat<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
                 seconds.parse::<u16>().ok()?;
                 repeated = true;
             }
+            Part::Option('h', _) => return None,
             // `-f` and `-l` chose between a fast and a long answer. Here there is only one.
             Part::Option(..) => {}
             Part::Word(_) | Part::Unknown(_) | Part::Lacks(_) => return None,
@@ -220,6 +222,7 @@ fn cman_tool<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
             Part::Option('F', columns) => nodes.fields = Some(fields(columns)?),
             Part::Option('e' | 'v', _) => set_votes = true,
             Part::Option('r', _) => reread = true,
+            Part::Option('h', _) => return None,
             // In RHCS, every subcommand accepted the options of all the others.
             Part::Option(..) => {}
             Part::Word(_) | Part::Unknown(_) | Part::Lacks(_) => return None,

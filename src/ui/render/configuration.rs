@@ -30,6 +30,11 @@ fn ready_and_missing(snapshot: &Snapshot<'_>, staged: ConfigStamp) -> (NodeSet, 
     (ready, missing)
 }
 
+/// The members that lack the configuration that this node has staged.
+pub fn missing(snapshot: &Snapshot<'_>) -> NodeSet {
+    staged(snapshot).map_or(NodeSet::EMPTY, |staged| ready_and_missing(snapshot, staged).1)
+}
+
 /// Writes the human-readable form.
 pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;

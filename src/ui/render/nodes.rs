@@ -10,24 +10,22 @@ use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Tolerance;
 use crate::disk::NodeFlags;
 
-/// The status of a node.
-fn words(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
-    let own = node.id == snapshot.status.node;
+/// The state of a node as `api::report::NodeState` names it, and in words.
+fn state(snapshot: &Snapshot<'_>, node: &NodeStatus) -> (&'static str, &'static str) {
     let mismatch = snapshot.mismatch(node.id);
-    match (node.member, snapshot.is_heard(node), own) {
+    let offline = match (node.member, snapshot.is_heard(node)) {
         _ if mismatch == Some(Mismatch::Key) => "Other key",
         _ if mismatch == Some(Mismatch::Version) => "Other version",
         _ if mismatch == Some(Mismatch::Cluster) => "Other cluster",
         _ if node.other_config.is_some() => "Other config",
-        (true, true, true) => "Online, Local",
-        (true, true, false) => "Online",
-        (_, false, _) if snapshot.is_on_qdisk(node) && !node.victim => "Alive on qdisk only",
-        (true, false, _) => "Offline, not evicted",
-        (false, _, _) if node.victim => "Offline, in fencing",
-        (false, true, true) => "Joining, Local",
-        (false, true, false) => "Joining",
-        (false, false, _) => "Offline",
-    }
+        (true, true) => return ("online", "Online"),
+        (_, false) if snapshot.is_on_qdisk(node) && !node.victim => "Alive on qdisk only",
+        (true, false) => "Offline, not evicted",
+        (false, _) if node.victim => "Offline, in fencing",
+        (false, true) => return ("joining", "Joining"),
+        (false, false) => "Offline",
+    };
+    ("offline", offline)
 }
 
 /// The disks that a member cannot reach, according to its heartbeats.
@@ -70,7 +68,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         }
         let drained = if snapshot.drained().contains(node.id) { ", drained" } else { "" };
         let silent = if snapshot.paused_ms(node).is_some() { ", silent" } else { "" };
-        writeln!(out, " {}{silent}{}{drained}", words(snapshot, node), lack(snapshot, node))?;
+        let local = if own { ", Local" } else { "" };
+        writeln!(out, " {}{local}{silent}{}{drained}", state(snapshot, node).1, lack(snapshot, node))?;
     }
     if let Some(qdisk) = &status.qdisk {
         write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, snapshot.qdisk_device(), qdisk.votes, "-", "-")?;
@@ -161,7 +160,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("id", node.id.get())?;
                 row.text("name", snapshot.name(node.id))?;
                 row.number("votes", node.votes)?;
-                row.text("status", words(snapshot, node))?;
+                let (state, words) = state(snapshot, node);
+                row.text("state", state)?;
+                row.text("status", words)?;
                 row.flag("local", node.id == status.node)?;
                 row.flag("member", node.member)?;
                 row.flag("alive", node.alive)?;
@@ -184,6 +185,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
             row.number("id", 0u32)?;
             row.text("name", snapshot.qdisk_device())?;
             row.number("votes", qdisk.votes)?;
+            row.text("state", if status.qdisk_votes.is_some() { "online" } else { "offline" })?;
             row.text("status", format_args!("{}, Quorum Disk", online(status.qdisk_votes.is_some())))?;
             row.flag("alive", qdisk.usable)?;
             row.maybe_number("slot_ms_ago", qdisk.good_ms_ago)

@@ -6,7 +6,7 @@ use core::fmt::{self, Display, Formatter, Write};
 use super::super::date::{Ctime, Date};
 use super::super::facts::Snapshot;
 use super::super::query::{Field, NodeOptions, RhcsQuery};
-use super::super::services::rgmanager::{self, DOWN, NO_QUORUM};
+use super::super::services::rgmanager::{self, NO_QUORUM};
 use super::super::services::row::{Row as Service, rows as services};
 use super::dlm_tool;
 use crate::base::NodeId;
@@ -30,10 +30,7 @@ pub(super) fn says_no(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
         RhcsQuery::CmanNodes(NodeOptions { only: Some(name), .. }) => {
             !rows(snapshot).any(|row| row.name == name.as_str())
         }
-        RhcsQuery::ClustatService(name) => {
-            !snapshot.status.quorate
-                || Service::named(snapshot, name).is_none_or(|row| DOWN.contains(&rgmanager::state(row.condition())))
-        }
+        RhcsQuery::ClustatService(name) => rgmanager::status_code(name, snapshot) != 0,
         RhcsQuery::ClustatQuorate => !snapshot.status.quorate,
         RhcsQuery::DlmPlocks(name) => dlm_tool::find(name, snapshot).is_none(),
         _ => false,

@@ -1,92 +1,81 @@
 //! How far an operator's request about services has come. The agent keeps nothing for a waiting client: the answer
 //! follows from the event log, the view and the reports.
 
-use core::fmt::{self, Write};
+use core::fmt::Write;
 
 use super::notes::{self, Fate, fate};
 use super::requests::resolve;
 use super::row::{Condition, Row, rows};
-use crate::api::Exit;
-use crate::api::socket::head;
+use crate::api::State as Progress;
+use crate::api::State::{Done, Failed, Waiting};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::service::{Obstacle, Order, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::ui::facts::{Happening, Snapshot};
+use crate::ui::reply::{Outcome, outcome};
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::words::WithNames;
 use crate::ui::words::services::some_nodes;
-use crate::ui::wrap::Wrap;
-
-/// The answer when the goal is reached.
-pub const DONE: Exit = Exit::Ok;
-/// The answer when waiting would not help.
-pub const FAILED: Exit = Exit::No;
-/// The answer until then.
-pub const UNDER_WAY: Exit = Exit::Timeout;
 
 const UNCONFIRMED: &str = "Waiting for all members to confirm; see `status`.";
 
 /// Answers a client that waits for this command.
-pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let out = &mut Wrap::new(out, 4);
-    let mut say = |exit, text: &str| head(exit, out).and_then(|()| writeln!(out, "{text}"));
+pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let mut say = |state, text: &str| outcome(state, text, out);
     let (status, services) = (snapshot.status, &snapshot.facts.services);
     let Some(asked) = resolve(command, snapshot) else {
-        return say(FAILED, "The configuration has no such service or node any more.");
+        return say(Failed, "The configuration has no such service or node any more.");
     };
     let row = rows(snapshot).find(|row| row.service.id() == asked.service);
     if let Some(row) = row.as_ref().filter(|row| is_local_stop(asked, row)) {
         return match row.report(status.node).state.holds() {
-            true => say(UNDER_WAY, "It is still stopping on this node."),
-            false => say(DONE, "It is stopped on this node. Without quorum it may still run on another."),
+            true => say(Waiting, "It is still stopping on this node."),
+            false => say(Done, "It is stopped on this node. Without quorum it may still run on another."),
         };
     }
     if snapshot.facts.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
-        return say(UNDER_WAY, "Waiting for the cluster to agree; see `status`.");
+        return say(Waiting, "Waiting for the cluster to agree; see `status`.");
     }
     let Some(request) = carried_out(command, asked, snapshot) else {
-        return say(FAILED, "The cluster has not agreed on the request in time, but still may; see `status`.");
+        return say(Failed, "The cluster has not agreed on the request in time, but still may; see `status`.");
     };
     if !all_know(snapshot) {
-        return say(UNDER_WAY, UNCONFIRMED);
+        return say(Waiting, UNCONFIRMED);
     }
     match row {
-        Some(row) => tell(of_service(request, &row), &row, out),
+        Some(row) => describe(of_service(request, &row), &row, out),
         None => of_node(request.verb == Verb::Drain, request.node.unwrap_or(status.node), snapshot, out),
     }
 }
 
 /// Answers a client that waits until a new configuration has taken effect on this service.
-pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let out = &mut Wrap::new(out, 4);
-    let mut say = |exit, text: &str| head(exit, out).and_then(|()| writeln!(out, "{text}"));
+pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
+    let mut say = |state, text: &str| outcome(state, text, out);
     let Some(row) = Row::named(snapshot, name) else {
-        return say(FAILED, "The configuration has no such service any more.");
+        return say(Failed, "The configuration has no such service any more.");
     };
     if !all_know(snapshot) {
-        return say(UNDER_WAY, UNCONFIRMED);
+        return say(Waiting, UNCONFIRMED);
     }
     if !row.outdated().is_empty() {
         let holds_old = |other: &Row<'_>| !other.outdated().intersection(other.holders()).is_empty();
         return match rows(snapshot).filter(holds_old).find(|other| other.has(Flags::FROZEN) || stays_stuck(other)) {
-            Some(blocker) => tell(FAILED, &blocker, out),
-            None => tell(UNDER_WAY, &row, out),
+            Some(blocker) => describe(Failed, &blocker, out),
+            None => describe(Waiting, &row, out),
         };
     }
     let makes_room =
         |other: Row<'_>| other.order() == Order::Stop && !other.holders().is_empty() && !stays_stuck(&other);
-    let exit = match of_start(&row, None) {
-        _ if !row.is_enabled() || row.has(Flags::FROZEN) => DONE,
+    let progress = match of_start(&row, None) {
+        _ if !row.is_enabled() || row.has(Flags::FROZEN) => Done,
         // The coordinator may still move it.
-        DONE if row.owner().map(Order::Run) != Some(row.order()) || !row.nodes_in(State::Unknown).is_empty() => {
-            UNDER_WAY
-        }
-        FAILED if rows(snapshot).any(makes_room) => UNDER_WAY,
-        exit => exit,
+        Done if row.owner().map(Order::Run) != Some(row.order()) || !row.nodes_in(State::Unknown).is_empty() => Waiting,
+        Failed if rows(snapshot).any(makes_room) => Waiting,
+        progress => progress,
     };
-    tell(exit, &row, out)
+    describe(progress, &row, out)
 }
 
 /// Rule V6: until every member has reported, one may still act on an older order.
@@ -124,18 +113,18 @@ fn carried_out(command: &ServiceCommand, asked: ServiceRequest, snapshot: &Snaps
     Some(asked)
 }
 
-fn of_service(request: ServiceRequest, row: &Row<'_>) -> Exit {
-    let done_if = |done| if done { DONE } else { UNDER_WAY };
+fn of_service(request: ServiceRequest, row: &Row<'_>) -> Progress {
+    let done_if = |done| if done { Done } else { Waiting };
     // A flag that contradicts the request was set by a later one.
     match request.verb {
-        verb if row.has(Flags::FROZEN) != (verb == Verb::Freeze) => FAILED,
+        verb if row.has(Flags::FROZEN) != (verb == Verb::Freeze) => Failed,
         Verb::Freeze => done_if(row.nodes_with(|report| report.busy).is_empty()),
-        Verb::Thaw => DONE,
-        Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => FAILED,
+        Verb::Thaw => Done,
+        Verb::Stop if !row.has(Flags::STOPPED) || stays_stuck(row) => Failed,
         Verb::Stop => done_if(row.nodes_with(|report| report.state != State::Stopped).is_empty()),
-        _ if request.node.zip(row.directive().moved_to).is_some_and(|(asked, now)| asked != now) => FAILED,
+        _ if request.node.zip(row.directive().moved_to).is_some_and(|(asked, now)| asked != now) => Failed,
         // If the named node fails, the operator needs to know where the service ends up.
-        _ if of_start(row, None) == UNDER_WAY => UNDER_WAY,
+        _ if of_start(row, None) == Waiting => Waiting,
         _ => of_start(row, request.node),
     }
 }
@@ -145,7 +134,7 @@ fn stays_stuck(row: &Row<'_>) -> bool {
 }
 
 /// The progress towards running on the target, or on any node.
-fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Exit {
+fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Progress {
     let is_target = |node: &NodeId| target.is_none_or(|target| target == *node);
     let may_run = |node| match row.obstacle(node) {
         _ if !row.tainted().is_subset(NodeSet::of(node)) => false,
@@ -155,44 +144,45 @@ fn of_start(row: &Row<'_>, target: Option<NodeId>) -> Exit {
         Some(_) => false,
     };
     if row.has(Flags::STOPPED | Flags::FROZEN) || row.awaited().is_some() || stays_stuck(row) {
-        FAILED
+        Failed
     } else if row.condition() == Condition::Running && row.owner().as_ref().is_some_and(is_target) {
-        DONE
+        Done
     } else if row.condition() == Condition::Stopping
         || row.nodes_with(|report| report.give_ups == 0).iter().filter(is_target).any(may_run)
     {
-        UNDER_WAY
+        Waiting
     } else {
-        FAILED
+        Failed
     }
 }
 
 /// A drain is done when the node holds nothing, and all services that can run elsewhere do.
-fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let name = snapshot.name(node);
     if snapshot.drained().contains(node) != drain {
-        head(FAILED, out)?;
-        return writeln!(out, "A later request about {name} has reversed this one; see `events`.");
+        return outcome(Failed, format_args!("A later request about {name} has reversed this one; see `events`."), out);
     }
-    let progress = |row: &Row<'_>| match row.report(node).state {
+    let progress_of = |row: &Row<'_>| match row.report(node).state {
         state if !(drain && state.holds()) => {
-            if of_start(row, None) == UNDER_WAY || (row.condition() == Condition::Starting && !row.has(Flags::FROZEN)) {
-                UNDER_WAY
+            if of_start(row, None) == Waiting || (row.condition() == Condition::Starting && !row.has(Flags::FROZEN)) {
+                Waiting
             } else {
-                DONE
+                Done
             }
         }
-        state if state == State::Found || row.has(Flags::FROZEN) || stays_stuck(row) => FAILED,
-        _ if row.tainted().contains(node) => FAILED,
-        _ => UNDER_WAY,
+        state if state == State::Found || row.has(Flags::FROZEN) || stays_stuck(row) => Failed,
+        _ if row.tainted().contains(node) => Failed,
+        _ => Waiting,
     };
-    for exit in [FAILED, UNDER_WAY] {
-        if let Some(row) = rows(snapshot).find(|row| progress(row) == exit) {
-            tell(exit, &row, out)?;
-            return if exit == FAILED { writeln!(out, "{name} stays drained until `undrain {name}`.") } else { Ok(()) };
+    for progress in [Failed, Waiting] {
+        if let Some(row) = rows(snapshot).find(|row| progress_of(row) == progress) {
+            describe(progress, &row, out)?;
+            if progress == Failed {
+                writeln!(out, "{name} stays drained until `undrain {name}`.")?;
+            }
+            return Ok(progress);
         }
     }
-    head(DONE, out)?;
     writeln!(out, "{name} {}.", if drain { "is drained, and runs no service" } else { "may run services again" })?;
     rows(snapshot).try_for_each(|row| match (row.condition(), row.owner()) {
         (Condition::Stopped, _) => Ok(()),
@@ -200,13 +190,13 @@ fn of_node(drain: bool, node: NodeId, snapshot: &Snapshot<'_>, out: &mut dyn Wri
             writeln!(out, "Service {} is running on {}.", row.name(), snapshot.name(owner))
         }
         _ => writeln!(out, "Service {} is NOT running; see `services`.", row.name()),
-    })
+    })?;
+    Ok(Done)
 }
 
 /// Answers with the service's condition, and after a failure with the reasons.
-fn tell(exit: Exit, row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
+fn describe(progress: Progress, row: &Row<'_>, out: &mut dyn Write) -> Outcome {
     let (name, snapshot) = (row.name(), row.snapshot);
-    head(exit, out)?;
     match row.condition() {
         Condition::Failed => write!(out, "Service {name} has failed")?,
         Condition::Conflict => write!(out, "Service {name} is in conflict")?,
@@ -216,18 +206,17 @@ fn tell(exit: Exit, row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
         write!(out, " on {}", some_nodes(snapshot, row.holders()))?;
     }
     writeln!(out, "{}.", if row.has(Flags::FROZEN) { ", frozen" } else { "" })?;
-    if exit == FAILED || (exit == UNDER_WAY && matches!(row.condition(), Condition::Waiting | Condition::Stuck)) {
+    if progress == Failed || (progress == Waiting && matches!(row.condition(), Condition::Waiting | Condition::Stuck)) {
         notes::write(row, out)?;
-    } else if exit == UNDER_WAY {
+    } else if progress == Waiting {
         notes::each(row, &mut |note| writeln!(out, "{name}: {note}"))?;
     }
     // A node whose pause has already ended has no obstacle that would tell of its failure.
     let recovered = row.nodes_with(|report| report.give_ups > 0 && report.obstacle.is_none()).without(row.holders());
-    match recovered.first().filter(|_| exit == FAILED).and_then(|node| Some((node, row.report(node).failure?))) {
-        Some((node, failure)) => {
-            let what = WithNames(snapshot, (row.service.id(), failure));
-            writeln!(out, "{name}: last failure on {}: {what}.", snapshot.name(node))
-        }
-        None => Ok(()),
+    let last = recovered.first().filter(|_| progress == Failed);
+    if let Some((node, failure)) = last.and_then(|node| Some((node, row.report(node).failure?))) {
+        let what = WithNames(snapshot, (row.service.id(), failure));
+        writeln!(out, "{name}: last failure on {}: {what}.", snapshot.name(node))?;
     }
+    Ok(progress)
 }

@@ -38,6 +38,15 @@ pub const fn state(condition: Condition) -> Code {
     }
 }
 
+/// The exit code of `clustat -s`.
+pub fn status_code(name: &str, snapshot: &Snapshot<'_>) -> u8 {
+    match Row::named(snapshot, name).map(|row| state(row.condition())) {
+        Some(state) if snapshot.status.quorate && DOWN.contains(&state) => state.0,
+        Some(_) if snapshot.status.quorate => 0,
+        _ => 1,
+    }
+}
+
 /// The result with which `clusvcadm` refuses the command, or `SUCCESS`.
 pub fn verdict(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Code {
     if command.service.and_then(|name| Row::named(snapshot, name.as_str())).is_none() {

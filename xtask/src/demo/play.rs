@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
-use quorate::api::socket;
+use quorate::api::reply::Events;
 use quorate::cli::shell::{ConsoleCommand, Follow};
 use quorate::drv::clock::boottime_ms;
 use quorate::ui::console::Console;
@@ -202,11 +202,9 @@ impl Play<'_> {
     fn note_events(&mut self) {
         let query = SocketQuery::EventsSince(self.next_event.unwrap_or(0));
         // An agent that is starting or has just ended does not answer.
-        let Ok((_, text)) = socket::fetch(Some(&self.cluster.agent(self.node).socket.0), query) else { return };
-        let mut lines = text.lines();
-        let Some(next) = lines.next().and_then(|number| number.parse().ok()) else { return };
-        if self.next_event.replace(next).is_some() {
-            lines.for_each(|event| self.console.note(format_args!("* {event}")));
+        let Ok(events) = self.cluster.agent(self.node).socket.client().query::<Events>(query) else { return };
+        if events.value.is_some_and(|events| self.next_event.replace(events.next).is_some()) {
+            events.text.lines().for_each(|event| self.console.note(format_args!("* {event}")));
         }
     }
 }

@@ -19,6 +19,10 @@ struct Fences {
     fences: Vec<Fence>,
 }
 
+impl quorate::api::report::Report for Fences {
+    const COMMAND: &'static str = "fences";
+}
+
 #[derive(Deserialize)]
 struct Fence {
     node: u8,
@@ -143,7 +147,7 @@ fn succeeds(output: &Output) -> Result<()> {
 
 fn last_fence(cluster: &mut Cluster, on: u8) -> Result<Fence> {
     cluster.wait_for("the fence to complete", |cluster| {
-        let answer = cluster.agent(on).socket.ask::<Fences>("fences")?;
+        let answer = cluster.agent(on).socket.ask::<Fences>()?;
         Ok(answer.and_then(|mut answer| answer.fences.pop()).filter(|fence| fence.took_ms.is_some()))
     })
 }

@@ -18,7 +18,7 @@ use super::agent::{Agent, SELF_FENCE};
 use super::disk::{self, DataDisk};
 use super::net::Net;
 use super::paths::Paths;
-use super::status::{NodeLine, Socket, Status, View};
+use super::status::{Node, Socket, Status, View};
 use crate::{process, wait};
 
 /// The id of the acceptance run's cluster.
@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     /// The nodes as this node sees them, including the quorum disk.
-    pub fn nodes(&self, id: u8) -> Result<Vec<NodeLine>> {
+    pub fn nodes(&self, id: u8) -> Result<Vec<Node>> {
         self.agents[usize::from(id) - 1].socket.nodes()?.with_context(|| format!("node {id} does not respond"))
     }
 

@@ -21,6 +21,10 @@ struct Keys {
     disks: Vec<Disk>,
 }
 
+impl quorate::api::report::Report for Keys {
+    const COMMAND: &'static str = "keys";
+}
+
 #[derive(Deserialize)]
 struct Disk {
     usable: bool,
@@ -92,7 +96,7 @@ fn keys(cluster: &Cluster, disk: usize) -> Result<Vec<u8>> {
 /// Waits until a node reports its second data disk as usable or not, and the first one as usable.
 fn second_is_usable(cluster: &mut Cluster, id: u8, wanted: bool) -> Result<()> {
     cluster.wait_for(&format!("node {id} to report usable = {wanted} for its second data disk"), |cluster| {
-        let report: Option<Keys> = cluster.agent(id).socket.ask("keys")?;
+        let report: Option<Keys> = cluster.agent(id).socket.ask()?;
         Ok(report.filter(|keys| keys.disks[0].usable && keys.disks[1].usable == wanted).map(drop))
     })
 }

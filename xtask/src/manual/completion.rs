@@ -3,15 +3,14 @@
 use std::fmt::Write as _;
 
 use argh::{CommandInfoWithArgs, FlagInfo, FlagInfoKind};
-use quorate::cli::{config, pr, rhcs};
-use quorate::ui::usage;
+use quorate::cli::help::summary;
+use quorate::cli::rhcs;
 
-use super::{Commands, summary};
+use super::Commands;
 
-/// Shell command that lists the names of the nodes, without node 0, which is the quorum disk. Prints nothing if no agent answers.
-const NODES: &str = r"quorate cman_tool nodes -F id,name 2>/dev/null | sed -n 's/^[1-9][0-9]* //p'";
-/// The same for the names of the services: the first column of their table.
-const SERVICES: &str = r"quorate services 2>/dev/null | sed -n '1d; /./!q; s/ .*//p'";
+/// Shell commands that list names, one in each line. They print nothing if no agent answers.
+const NODES: &str = "quorate child names nodes 2>/dev/null";
+const SERVICES: &str = "quorate child names services 2>/dev/null";
 
 /// The candidates for a word.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,16 +39,13 @@ fn of_option(flag: &FlagInfo<'_>) -> Option<Value> {
 /// The candidates for the first and the second word after a command, and for all further ones.
 fn of_arguments(path: &str, command: &CommandInfoWithArgs) -> [Value; 3] {
     let [first, more] = match path {
-        "service" => {
-            return [Value::Words(usage::of(path).map_or(&[], |usage| usage.next)), Value::Services, Value::Nodes];
-        }
-        "config" => [Value::Words(&config::WORDS), Value::Files],
-        "pr" => [Value::Words(&pr::WORDS), Value::Files],
         "dlm_tool" => [Value::Words(&["ls", "status", "plocks"]), Value::Unknown],
         "cman_tool" => [Value::Words(&rhcs::CMAN_WORDS), Value::Unknown],
         _ => match command.positionals.first().map(|positional| positional.name) {
             None | Some("hosts") => [Value::Unknown; 2],
             Some("node") => [Value::Nodes, Value::Unknown],
+            Some("service") if command.positionals.len() > 1 => [Value::Services, Value::Nodes],
+            Some("service") => [Value::Services, Value::Unknown],
             Some(_) => [Value::Files; 2],
         },
     };
@@ -184,7 +180,7 @@ pub fn zsh(commands: &Commands) -> String {
     }
     let described = |list: &[&CommandInfoWithArgs]| {
         let line = |command: &&CommandInfoWithArgs| {
-            format!("      '{}:{}'\n", command.name, zsh_text(&summary(command.description)))
+            format!("      '{}:{}'\n", command.name, zsh_text(summary(command.description)))
         };
         list.iter().map(line).collect::<String>()
     };
@@ -242,7 +238,7 @@ pub fn fish(commands: &Commands) -> String {
     let quote = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"));
     let mut text = String::from("# fish completion for quorate\ncomplete -c quorate -f\n");
     for command in commands.top() {
-        let what = quote(&summary(command.description));
+        let what = quote(summary(command.description));
         let _ = writeln!(text, "complete -c quorate -n __fish_use_subcommand -a {} -d {what}", command.name);
     }
     let groups = commands.groups();

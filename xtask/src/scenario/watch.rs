@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+pub use quorate::api::report::Status;
 use quorate::config::{Cluster, defaults};
-use serde::Deserialize;
 
 use super::{steps, writes};
 use crate::console;
@@ -22,33 +22,6 @@ const GLANCE_WITHIN: Duration = Duration::from_secs(3);
 pub struct Watch<'a> {
     pub lab: &'a Lab,
     pub cluster: Cluster,
-}
-
-/// The fields of the `status` report that the scenarios use.
-#[derive(Debug, Deserialize)]
-pub struct Status {
-    pub config_version: u32,
-    pub stage: String,
-    pub nodes: u32,
-    pub expected_votes: u32,
-    pub total_votes: u32,
-    pub quorum: u32,
-    pub quorate: bool,
-    pub score: u32,
-    pub qdisk_votes: Option<u32>,
-    pub view: Option<String>,
-    pub phase: Option<String>,
-    pub gate_open: Option<String>,
-    pub uptime_ms: u64,
-    pub memory: Memory,
-}
-
-/// `status.memory`.
-#[derive(Debug, Deserialize)]
-pub struct Memory {
-    pub arena: u64,
-    pub high_water: u64,
-    pub resident: Option<u64>,
 }
 
 /// The length of each console log at some moment.

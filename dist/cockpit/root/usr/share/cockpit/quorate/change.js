@@ -3,23 +3,23 @@
 import { EXIT, query } from "./command.js";
 import { Dialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { inspectDraft, save } from "./file.js";
+import { inspectDraft, parse, save } from "./file.js";
 import { carryOut, dryRun } from "./setup.js";
-import { Toml } from "./toml.js";
 import { hint, notice } from "./widgets.js";
 
-/** Asks with `body`. `edit` then changes the parsed `original`, or returns another one. */
+/** Asks with `body`. `edit` then changes a copy of the tables of the `original` file, or returns another file. */
 export function change(title, original, body, edit) {
     const dialog = new Dialog(title);
     dialog.ask(body, "Show differences", async back => {
-        const parsed = new Toml(original);
-        const file = edit(parsed) ?? parsed;
-        const [cluster] = file.all("cluster");
+        const copy = structuredClone(original);
+        const draft = await edit(copy.tables) ?? copy;
         const { active, staged } = await query("config", "status");
-        const version = cluster?.get("version") ?? 1;
-        cluster?.set("version", Math.max(version, staged?.version ?? active.version) + 1);
+        const { cluster = {} } = draft.tables ?? {};
+        const version = cluster.version ?? 1;
+        cluster.version = Math.max(version, staged?.version ?? active.version) + 1;
+        const file = await parse(draft.text, draft.tables);
 
-        const { code, text } = await inspectDraft(["apply", "--dry-run"], `${file}`);
+        const { code, text } = await inspectDraft(["apply", "--dry-run"], file.text);
         if (code !== EXIT.ok && code !== EXIT.no) throw new Error(text);
         const { label, about, finish } = code === EXIT.ok ? LIVE : AT_BOOT;
         dialog.ask([
@@ -27,14 +27,11 @@ export function change(title, original, body, edit) {
                 h("p", "Applying it takes back the changes that were made elsewhere.")),
             h("pre.output", text), about(),
         ], label, () => dialog.work(async log => {
-            await save(`${file}`, original);
+            await save(file.text, original.text);
             return finish(log);
         }), { back });
     });
 }
-
-/** Commands that set up a machine, to which the user has not agreed by looking at the differences. */
-const BEYOND_A_CHANGE = /dpkg |apt-get |gfs2_jadd |systemctl enable |\/etc\/fstab/;
 
 const LIVE = {
     label: "Apply",
@@ -44,7 +41,8 @@ const LIVE = {
         // An agent that somebody has stopped must not start as a side effect.
         const words = ["--start", "later"];
         const { all } = await dryRun(words);
-        if (all("plan").some(step => BEYOND_A_CHANGE.test(step.command))) {
+        // By looking at the differences the user has not agreed to anything else.
+        if (!all("plan").every(step => step.routine)) {
             return notice("warn", "Saved, but not active",
                 h("p", "Setup has more to do than this change. “Update all machines” shows its plan."));
         }

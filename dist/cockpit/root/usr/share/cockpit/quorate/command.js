@@ -1,6 +1,6 @@
 // Runs commands on the machine, always as argument vectors. Exit codes are those of docs/configuration.md.
 
-export const EXIT = { ok: 0, no: 1, usage: 2, noAgent: 3, permission: 4 };
+export const EXIT = { ok: 0, no: 1, noAgent: 3, permission: 4 };
 
 /** A command that only reads counts as hung after this time. The agent's own limit is shorter. */
 export const READ = { timeoutMs: 8000 };

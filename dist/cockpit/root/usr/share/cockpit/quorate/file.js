@@ -15,7 +15,17 @@ const reveal = text => text.replace(/\(secret (\d+)\)/g, (placeholder, number) =
 /** Only a definite "no" counts as missing. */
 export const exists = async path => (await run(["test", "-e", path], READ)).code !== EXIT.no;
 
-export const read = async () => hide(await must(run(["cat", SOURCE], READ)));
+const readText = async () => hide(await must(run(["cat", SOURCE], READ)));
+
+/** A file: its `text`, and its `tables` as plain objects. Given `tables`, the text is first changed to have those. */
+export const parse = async (text, tables) =>
+    JSON.parse(await must(quorate(["config", "edit", "--json"], { ...READ, input: JSON.stringify({ text, tables }) })));
+
+/** A file that is not TOML has no `tables`, and can only be edited as text. */
+export async function read() {
+    const text = await readText();
+    return parse(text).catch(() => ({ text }));
+}
 
 /** `cockpit.file` is of no use here: older releases create the file readable by everybody. */
 async function withDraft(text, use) {
@@ -32,16 +42,22 @@ async function withDraft(text, use) {
 }
 
 /** Runs `quorate config WORDS PATH`, and returns its exit code and everything that it printed. */
-export async function inspect(words, path = SOURCE) {
+async function inspect(words, path) {
     const { code, out, error } = await quorate(["config", ...words, path], { timeoutMs: 60000, onOutput() {} });
     return { code, text: hide(out || error).replaceAll(path, "cluster.toml").trimEnd() };
+}
+
+/** Runs `quorate config diff` on the file. Returns its exit code, and the differences or else the `error`. */
+export async function diff(...words) {
+    const { code, out, error } = await quorate(["config", "diff", "--json", ...words, SOURCE], READ);
+    return out ? { code, ...JSON.parse(hide(out)) } : { code, error: hide(error) };
 }
 
 export const inspectDraft = (words, text) => withDraft(text, path => inspect(words, path));
 
 /** Replaces the file atomically, unless it has changed since it was read as `original`. */
 export const save = (text, original) => withDraft(text, async path => {
-    if (await read() !== original) throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
+    if (await readText() !== original) throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
     await must(run(["sync", path]));
     await must(run(["mv", path, SOURCE]));
     await must(run(["sync", "/etc/quorate"]));

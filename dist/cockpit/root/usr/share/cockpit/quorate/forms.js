@@ -2,7 +2,7 @@
 
 import { change } from "./change.js";
 import { fill, h } from "./dom.js";
-import { Toml } from "./toml.js";
+import { parse } from "./file.js";
 import { button, field, hint, input, select, words } from "./widgets.js";
 
 /** Each type makes a control from a value, and reads the value from the control's text. */
@@ -51,67 +51,76 @@ export const RESOURCES = {
 
 /** The `element` with these fields, and `write`, which puts what the user has changed into a table. */
 function form(fields, table) {
-    const controls = fields.map(([key, , type]) => type.control(table?.get(key)));
+    const controls = fields.map(([key, , type]) => type.control(table?.[key]));
     const initial = controls.map(control => table && control.value);
     return {
         element: h("div.fields", fields.map(([, label, , help], at) => field(label, controls[at], help))),
         write: target => fields.forEach(([key, , type], at) => {
             const { value } = controls[at];
-            if (value !== initial[at]) target.set(key, value.trim() ? type.read(value.trim()) : undefined);
+            if (value !== initial[at]) target[key] = value.trim() ? type.read(value.trim()) : undefined;
         }),
     };
 }
 
-/** Adds the quorum disk's table, with a new key. */
-function addQdisk(file) {
-    const table = file.add("[qdisk]");
+/** The tables with this header, such as `qdisk.heuristic`. */
+export const all = (tables, name) => [name.split(".").reduce((table, key) => table?.[key], tables) ?? []].flat();
+
+/** Appends an empty table to the list with this key, and returns it. */
+function append(parent, key) {
+    (parent[key] ??= []).push({});
+    return parent[key].at(-1);
+}
+
+function addQdisk(tables) {
     const bytes = [...crypto.getRandomValues(new Uint8Array(32))];
-    table.set("signing_key", bytes.map(byte => byte.toString(16).padStart(2, "0")).join(""));
-    return table;
+    tables.qdisk = { signing_key: bytes.map(byte => byte.toString(16).padStart(2, "0")).join("") };
+    return tables.qdisk;
 }
 
-/** Edits a table, or adds one if `index` is undefined. */
-export function edit(title, text, name, index) {
-    const { element, write } = form(FIELDS[name], new Toml(text).all(name)[index]);
-    const add = file => name === "qdisk" ? addQdisk(file) : file.add(`[[${name}]]`, file.all("qdisk")[0]);
-    change(title, text, element, file => write(file.all(name)[index] ?? add(file)));
+/** Edits the quorum disk or a heuristic, or adds one if `index` is undefined. */
+export function edit(title, file, name, index) {
+    const { element, write } = form(FIELDS[name], all(file.tables, name)[index]);
+    const add = tables => name === "qdisk" ? addQdisk(tables) : append(tables.qdisk, "heuristic");
+    change(title, file, element, tables => write(all(tables, name)[index] ?? add(tables)));
 }
 
-export const remove = (title, text, name, index, consequence) =>
-    change(title, text, h("p", consequence), file => file.remove(file.all(name)[index]));
+export const remove = (title, file, name, index, consequence) => change(title, file, h("p", consequence), tables => {
+    if (name === "qdisk") delete tables.qdisk;
+    else (name === "service" ? tables.service : tables.qdisk.heuristic).splice(index, 1);
+});
 
 /** The default votes of a quorum disk follow those of the nodes, but it keeps the votes that it was formatted with. */
-const pinVotes = (file, qdisk) => qdisk && file.all("qdisk")[0]?.set("votes", qdisk.votes);
+function pinVotes(tables, qdisk) {
+    if (qdisk && tables.qdisk) tables.qdisk.votes = qdisk.votes;
+}
 
-export function editNode(name, text, index, { qdisk }) {
-    const { element, write } = form(FIELDS.node, new Toml(text).all("node")[index]);
-    change(`Edit ${name}`, text, element, file => {
-        pinVotes(file, qdisk);
-        write(file.all("node")[index]);
+export function editNode(name, file, index, { qdisk }) {
+    const { element, write } = form(FIELDS.node, file.tables.node[index]);
+    change(`Edit ${name}`, file, element, tables => {
+        pinVotes(tables, qdisk);
+        write(tables.node[index]);
     });
 }
 
-export function removeNode(name, text, index, { nodes, qdisk }) {
+export function removeNode(name, file, index, { nodes, qdisk }) {
     const votes = input("", { type: "number", min: 1, placeholder: "Unchanged" });
-    change(`Remove ${name}`, text, [
+    change(`Remove ${name}`, file, [
         h("p", `Let ${name} leave the cluster first. Keep it off afterwards, or purge quorate from it.`),
         qdisk && field("Votes of each remaining node", votes, `Together they need more than the quorum disk's ${qdisk.votes}.`),
-    ], file => {
+    ], tables => {
         if (nodes.some(node => node.name === name && node.member)) throw new Error(`${name} is still a member.`);
-        file.remove(file.all("node")[index]);
-        pinVotes(file, qdisk);
-        if (votes.value) file.all("node").forEach(node => node.set("votes", Number(votes.value)));
-        for (const service of file.all("service")) {
-            const others = service.get("nodes")?.filter(node => node !== name);
-            if (others?.length === 0) throw new Error(`Service ${service.get("name")} may only run on ${name}. Change it first.`);
-            service.set("nodes", others);
+        tables.node.splice(index, 1);
+        pinVotes(tables, qdisk);
+        if (votes.value) tables.node.forEach(node => node.votes = Number(votes.value));
+        for (const service of all(tables, "service")) {
+            service.nodes = service.nodes?.filter(node => node !== name);
+            if (service.nodes?.length === 0) throw new Error(`Service ${service.name} may only run on ${name}. Change it first.`);
         }
     });
 }
 
-export function editService(title, text, index) {
-    const parsed = new Toml(text);
-    const existing = parsed.all("service")[index];
+export function editService(title, file, index) {
+    const existing = all(file.tables, "service")[index];
     const service = form(FIELDS.service, existing);
     const list = h("div.body");
     const resources = [];
@@ -128,25 +137,23 @@ export function editService(title, text, index) {
         box.querySelector("input")?.focus();
     }
 
-    if (existing) parsed.children(existing).forEach(table => addResource(table.get("kind"), table));
-    change(title, text, [
+    all(existing, "resource").forEach(table => addResource(table.kind, table));
+    change(title, file, [
         service.element, h("div", h("h3", "Resources"), hint("They start in this order, and stop in reverse.")), list,
         h("div.tools", field("Kind of resource", newKind), button("Add resource", () => addResource(newKind.value))),
-    ], file => {
-        const parent = file.all("service")[index] ?? file.add("[[service]]");
-        const children = file.children(parent);
+    ], tables => {
+        const parent = all(tables, "service")[index] ?? append(tables, "service");
         service.write(parent);
-        resources.forEach(({ kind, write, box }, at) => {
-            const table = children[at] ?? file.add("[[service.resource]]", parent);
-            table.set("kind", kind);
-            if (list.contains(box)) write(table);
-            else file.remove(table);
+        parent.resource = resources.flatMap(({ kind, write, box }, at) => {
+            const table = parent.resource?.[at] ?? { kind };
+            write(table);
+            return list.contains(box) ? table : [];
         });
     });
 }
 
-export function editText(text) {
-    const editor = h("textarea", { rows: 22, spellcheck: "false" }, text);
+export function editText(file) {
+    const editor = h("textarea", { rows: 22, spellcheck: "false" }, file.text);
     const help = "Placeholders stand for the secrets. The version is raised for you.";
-    change("Edit the file", text, field("cluster.toml", editor, help), () => new Toml(editor.value));
+    change("Edit the file", file, field("cluster.toml", editor, help), () => parse(editor.value));
 }

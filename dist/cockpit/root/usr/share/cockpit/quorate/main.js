@@ -28,7 +28,7 @@ async function loadCluster() {
     const names = new Map(cluster.nodes.map(node => [node.id, node.name]));
     const nodes = cluster.nodes.filter(node => node.id).map(node => ({
         ...node,
-        online: node.status.startsWith("Online"),
+        online: node.state === "online",
         // The event log reports silences from the same length on.
         silent: node.member && !node.local && node.heard_ms_ago > cluster.status.silence_limit_ms / 2,
     }));
@@ -58,7 +58,7 @@ function failureNotice({ failure, source }) {
     if (failure.code === EXIT.noAgent) {
         return notice("bad", "No agent is running on this machine",
             h("p", "The other nodes may still be working. A node that has left joins again when it reboots."),
-            hint(failure.message), source?.text && button("Continue setup", repair));
+            hint(failure.message), source?.file && button("Continue setup", repair));
     }
     return notice("bad", "The state of the cluster is unknown", h("p", failure.message));
 }

@@ -51,16 +51,15 @@ export const alarms = ({ status }) => [
 ];
 
 function nodeState(node, cluster) {
-    const words = node.status.replace(", Local", "");
     if (node.online && node.silent) return state("warn", `Silent for ${duration(node.heard_ms_ago)}`);
-    if (!node.online) return state(words === "Joining" ? "warn" : "bad", words);
+    if (!node.online) return state(node.state === "joining" ? "warn" : "bad", node.status);
     const limits = [
         !node.flags.includes("data-ok") && "no data disk",
         cluster.qdisk && !node.flags.includes("qdisk-ok") && "no quorum disk",
         cluster.qdisk && !node.flags.includes("score-ok") && "score too low",
         cluster.services.drained.includes(node.id) && "drained",
     ].filter(Boolean);
-    return state(limits.length ? "warn" : "good", [words, ...limits].join(", "));
+    return state(limits.length ? "warn" : "good", [node.status, ...limits].join(", "));
 }
 
 function nodeActions(node, { services }) {

@@ -13,11 +13,11 @@ function confirm(dialog, label, words, consequences, danger) {
     }), { danger });
 }
 
-/** For commands that ask first. Without `--yes` and a terminal they only print the agent's view of the consequences. */
+/** For commands that ask first. The agent knows the consequences. */
 async function preview(dialog, label, words) {
     dialog.wait();
-    const { code, out, error } = await quorate(words);
-    if (code === EXIT.usage && out) confirm(dialog, label, words, out, true);
+    const { code, out, error } = await quorate([...words, "--dry-run"]);
+    if (code === EXIT.ok) confirm(dialog, label, words, out, true);
     else dialog.tell(notice("bad", "Not possible", h("p", error)));
 }
 

@@ -1,0 +1,66 @@
+//! Asks an agent, and decodes its answers.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+use super::exit::{Exit, Failure};
+use super::reply::{Reply, State};
+use super::report::Report;
+use super::socket::{DEADLINE, exchange};
+
+/// The way to one agent. Each request has a connection of its own.
+///
+/// All requests fail with `NoAgent`, `Permission` or `Timeout` if they get no complete answer.
+#[derive(Debug, Clone, Copy)]
+pub struct Client<'a> {
+    socket: Option<&'a str>,
+    deadline: Duration,
+}
+
+impl<'a> Client<'a> {
+    /// `socket` is the value of `--socket`. `None` stands for the only agent of this machine.
+    pub const fn new(socket: Option<&'a str>) -> Client<'a> {
+        Client { socket, deadline: DEADLINE }
+    }
+
+    /// The same with another deadline for each answer.
+    pub const fn within(self, deadline: Duration) -> Client<'a> {
+        Client { deadline, ..self }
+    }
+
+    /// Sends a line that could be typed on a console. Returns the exit code of that command, and its output.
+    pub fn command(self, line: impl Display) -> Result<(Exit, String), Failure> {
+        exchange(self.socket, &line.to_string(), self.deadline)
+    }
+
+    /// Sends one of the queries that only programs send.
+    pub fn query<T: DeserializeOwned>(self, query: impl Display) -> Result<Reply<T>, Failure> {
+        self.decode(query)
+    }
+
+    /// Like `query`, for one that is repeated. An agent that is starved of CPU counts as `Waiting`.
+    pub fn poll<T: DeserializeOwned>(self, query: impl Display) -> Result<Reply<T>, Failure> {
+        match self.query(query) {
+            Err((Exit::Timeout, text)) => Ok(Reply { state: State::Waiting, text, value: None }),
+            outcome => outcome,
+        }
+    }
+
+    /// The object that `quorate COMMAND --json` prints.
+    pub fn report<T: Report>(self) -> Result<T, Failure> {
+        self.decode(format_args!("{} json", T::COMMAND))
+    }
+
+    fn decode<T: DeserializeOwned>(self, line: impl Display) -> Result<T, Failure> {
+        match self.command(line)? {
+            // `status` has an object also without quorum.
+            (Exit::Ok | Exit::No, json) => serde_json::from_str(&json).map_err(|error| {
+                let hint = "if its version differs from that of this command, reboot the machine to run the new one";
+                (Exit::No, format!("cannot decode the agent's answer ({error}); {hint}"))
+            }),
+            (exit, why) => Err((exit, why.trim_end().into())),
+        }
+    }
+}

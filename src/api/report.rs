@@ -1,0 +1,168 @@
+//! The objects of `--json`, as far as this project's programs read them. docs/status-json.md describes each member.
+#![allow(missing_docs)]
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// The output of a command with `--json`.
+pub trait Report: DeserializeOwned {
+    /// That command, as it is typed on a console.
+    const COMMAND: &'static str;
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Status {
+    pub config_version: u32,
+    pub incarnation: u32,
+    pub stage: String,
+    pub quorate: bool,
+    pub nodes: u32,
+    pub expected_votes: u32,
+    pub total_votes: u32,
+    pub node_votes: u32,
+    pub quorum: u32,
+    pub qdisk_votes: Option<u32>,
+    pub score: u32,
+    pub view: Option<String>,
+    pub phase: Option<String>,
+    pub gate_open: Option<String>,
+    pub uptime_ms: u64,
+    pub cpu_ms: u64,
+    pub memory: Memory,
+}
+
+impl Report for Status {
+    const COMMAND: &'static str = "status";
+}
+
+/// Sizes in bytes.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub struct Memory {
+    pub arena: u64,
+    pub used: u64,
+    pub high_water: u64,
+    pub resident: Option<u64>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Gate {
+    pub gate_open: Option<String>,
+}
+
+impl Report for Gate {
+    const COMMAND: &'static str = "gate";
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Nodes {
+    pub nodes: Vec<Node>,
+}
+
+impl Report for Nodes {
+    const COMMAND: &'static str = "nodes";
+}
+
+impl Nodes {
+    /// All but the quorum disk, which is listed as node 0.
+    pub fn machines(&self) -> impl Iterator<Item = &Node> + Clone {
+        self.nodes.iter().filter(|node| node.id != 0)
+    }
+}
+
+/// The quorum disk has none of the flags.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Node {
+    pub id: u8,
+    pub name: String,
+    pub state: NodeState,
+    #[serde(default)]
+    pub local: bool,
+    #[serde(default)]
+    pub member: bool,
+    #[serde(default)]
+    pub victim: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    Online,
+    Joining,
+    /// Also any state that this version does not know.
+    #[serde(other)]
+    Offline,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct CommittedView {
+    pub view: Option<View>,
+}
+
+impl Report for CommittedView {
+    const COMMAND: &'static str = "view";
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct View {
+    pub id: String,
+    pub number: u64,
+    pub phase: String,
+    pub coordinator: Option<u8>,
+    pub members: Vec<Member>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Member {
+    pub id: u8,
+}
+
+impl View {
+    /// The ids of the members in ascending order.
+    pub fn ids(&self) -> Vec<u8> {
+        self.members.iter().map(|member| member.id).collect()
+    }
+
+    pub fn is_active(&self) -> bool {
+        self.phase == "active"
+    }
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Services {
+    pub services: Vec<Service>,
+}
+
+impl Report for Services {
+    const COMMAND: &'static str = "services";
+}
+
+impl Services {
+    pub fn named(&self, name: &str) -> Option<&Service> {
+        self.services.iter().find(|service| service.name == name)
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Service {
+    pub name: String,
+    pub owner: Option<String>,
+    pub enabled: bool,
+    pub frozen: bool,
+    pub moved_to: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct ConfigStatus {
+    pub cluster: String,
+    pub active: Stamp,
+}
+
+impl Report for ConfigStatus {
+    const COMMAND: &'static str = "config status";
+}
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub struct Stamp {
+    pub version: u32,
+    pub digest: u32,
+}

@@ -1,0 +1,34 @@
+//! Writes an `api::Reply`, without a heap.
+
+use core::fmt::{self, Display, Write};
+
+use super::json::Json;
+use crate::api::socket::head;
+use crate::api::{Exit, State};
+
+/// The state of a reply whose text has been written.
+pub type Outcome = Result<State, fmt::Error>;
+
+/// Writes a reply without a value. `decide` writes its text.
+pub fn plain(out: &mut dyn Write, decide: impl FnOnce(&mut dyn Write) -> Outcome) -> fmt::Result {
+    with_value(out, decide, |_| Ok(()))
+}
+
+/// Writes a reply. `value` adds the member of that name.
+pub fn with_value(
+    out: &mut dyn Write,
+    decide: impl FnOnce(&mut dyn Write) -> Outcome,
+    value: impl FnOnce(&mut Json<'_>) -> fmt::Result,
+) -> fmt::Result {
+    head(Exit::Ok, out)?;
+    Json::document(out, |json| {
+        let state = json.text_from("text", decide)?;
+        json.text("state", state.word())?;
+        value(json)
+    })
+}
+
+/// Writes the text, and returns the state.
+pub fn outcome(state: State, text: impl Display, out: &mut dyn Write) -> Outcome {
+    write!(out, "{text}").map(|()| state)
+}
