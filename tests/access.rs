@@ -100,13 +100,17 @@ fn the_read_group_may_read_and_change_nothing() {
             found.status.success() || (err.contains("several agents are running") && !err.contains(".lock")),
             "{err}"
         );
-        for words in
-            [&["fence", "1", "--yes"][..], &["ack", "1", "--yes"], &["leave", "--yes"], &["leave", "--now", "--yes"]]
-        {
+        for words in [
+            &["fence", "1", "--yes"][..],
+            &["confirm-off", "1", "--yes"],
+            &["leave", "--yes"],
+            &["leave", "--now", "--yes"],
+        ] {
             let (code, out, err) = lab.quorate(&whom, words);
             assert!(code == Some(4) && out.is_empty(), "{whom:?} {words:?}: {code:?} {out}");
             assert!(
-                err.contains("only root and the agent's user may do that; [console] read_group may only read"),
+                crate::text::unwrapped(&err)
+                    .contains("only root and the agent's user may do that; [console] read_group may only read"),
                 "{err}"
             );
         }
@@ -131,7 +135,8 @@ fn other_users_are_refused() {
         let (code, out, err) = lab.quorate(whom, words);
         assert!(code == Some(4) && out.is_empty(), "{whom:?} {words:?}: {code:?} {out} {err}");
         assert!(
-            err.contains("only root, the agent's user and [console] read_group may ask the agent at /run/"),
+            crate::text::unwrapped(&err)
+                .contains("only root, the agent's user and [console] read_group may ask the agent at /run/"),
             "{err}"
         );
     };

@@ -50,7 +50,7 @@ fn show(name: &str, status: &Status, cluster: &Cluster) {
             assert_eq!(json.matches('\n').count(), 1, "one line");
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
             assert_eq!((&value["schema"], &value["kind"]), (&1.into(), &noun.word().into()));
-            writeln!(objects, "{}", serde_json::to_string_pretty(&value).unwrap()).unwrap();
+            writeln!(objects, "{}", crate::text::sorted_json(&value)).unwrap();
         }
         golden(&format!("{name}.txt"), &texts);
         golden(&format!("{name}.json"), &objects);
@@ -190,7 +190,7 @@ fn every_result_of_a_heuristic_is_shown() {
         render(Noun::Heuristics, Form::Json, snapshot, &mut json).unwrap();
         let value: serde_json::Value = serde_json::from_str(&json).unwrap();
         golden("heuristics-events.txt", &text);
-        golden("heuristics.json", &format!("{}\n", serde_json::to_string_pretty(&value).unwrap()));
+        golden("heuristics.json", &format!("{}\n", crate::text::sorted_json(&value)));
     });
 }
 
@@ -342,7 +342,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
             let mut json = String::new();
             render(noun, Form::Json, snapshot, &mut json).unwrap();
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
-            writeln!(objects, "{}", serde_json::to_string_pretty(&value[part]).unwrap()).unwrap();
+            writeln!(objects, "{}", crate::text::sorted_json(&value[part])).unwrap();
         }
         golden("lockspaces-mounts.json", &objects);
     });
@@ -381,7 +381,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
             let mut json = String::new();
             render(Noun::Plocks, Form::Json, snapshot, &mut json).unwrap();
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
-            writeln!(objects, "{}", serde_json::to_string_pretty(&value).unwrap()).unwrap();
+            writeln!(objects, "{}", crate::text::sorted_json(&value)).unwrap();
         });
     };
     let lock = Plock { space: name.id(), inode: 66, owner: 7, pid: 4711, exclusive: true, start: 0, end: 99 };
@@ -697,8 +697,8 @@ fn invalid_requests_are_refused() {
         ("leave", None),
         ("leave", Some(votes)),
         ("leave", Some(RequestRefused::NotActive)),
-        ("ack my-vm3", None),
-        ("ack nobody", None),
+        ("confirm-off my-vm3", None),
+        ("confirm-off nobody", None),
     ];
     for (line, fence_refused) in cases {
         let (cluster, mut status) = (cluster(), active());
@@ -762,7 +762,9 @@ fn a_pending_request_or_departure_refuses_others() {
             answer
         };
         assert!(answer("fence my-vm3", false, None).starts_with("quorate 1 0\n"));
-        for line in ["fence my-vm3", "ack my-vm3", "leave", "leave now", "reboot", "config apply /run/new.config"] {
+        for line in
+            ["fence my-vm3", "confirm-off my-vm3", "leave", "leave now", "reboot", "config apply /run/new.config"]
+        {
             let said = answer(line, true, None);
             assert!(
                 said.starts_with("quorate 1 1\nNothing was done: another request was just accepted"),
@@ -832,7 +834,13 @@ fn a_lost_slot_is_named_with_the_remedy() {
             status.qdisk.map(|qdisk| QdiskStatus { usable: id != 1, good_ms_ago, lost: set(&[id]), ..qdisk });
         (status.nodes[2].alive, status.nodes[node(id).index()].ack_refused) = (false, None);
         (status.gate_open, status.quorate) = (None, false);
-        for line in ["status", "qdisk", &format!("may ack {id}"), &format!("ack {id}")] {
+        for line in [
+            "status",
+            "qdisk",
+            &format!("confirm-off {id}"),
+            &format!("may replace-slot {id}"),
+            &format!("replace-slot {id}"),
+        ] {
             writeln!(all, "> {line}").unwrap();
             with(&status, &cluster(), |snapshot| answer::answer(line, snapshot, &mut all).unwrap());
         }

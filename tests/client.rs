@@ -10,6 +10,7 @@ use quorate::config::schema::text;
 use quorate::ui::answer;
 
 use crate::scene::{active, with};
+use crate::text::unwrapped;
 
 fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
     quorate_in(".", words)
@@ -183,8 +184,8 @@ fn a_missing_agent_is_reported() {
     let (code, out, err) = quorate(&["nodes", "--socket", "nobody-listens-here"]);
     assert_eq!((code, out.as_str()), (Some(3), ""));
     assert_eq!(
-        err,
-        "quorate: no agent is listening at /run/quorate/nobody-listens-here; start it with `quorate agent`\n"
+        unwrapped(&err),
+        "quorate: no agent is listening at /run/quorate/nobody-listens-here; start it with `quorate agent`"
     );
     let (name, server) = serve("strange", b"HTTP/1.1 400 Bad Request\n");
     assert_eq!(quorate(&["keys", "--socket", &name]).0, Some(3));
@@ -199,9 +200,10 @@ fn a_missing_agent_is_reported() {
 fn a_stopped_agent_blocks_no_command() {
     let (name, listener) = listen("stopped");
     rustix::net::listen(&listener, 0).unwrap();
-    let told = format!("quorate: the agent at {name} did not answer within 2 s; is it stopped?\n");
+    let told = format!("quorate: the agent at {name} did not answer within 2 s; is it stopped?");
     for queue in ["has a place", "is full"] {
-        assert_eq!(quorate(&["status", "--socket", &name]), (Some(7), String::new(), told.clone()), "{queue}");
+        let (code, out, err) = quorate(&["status", "--socket", &name]);
+        assert_eq!((code, out, unwrapped(&err)), (Some(7), String::new(), told.clone()), "{queue}");
     }
     std::fs::remove_file(name).unwrap();
 }
@@ -242,7 +244,7 @@ fn every_command_knows_the_usual_options_for_help_and_version() {
 fn nobody_is_asked_about_a_request_that_would_be_refused() {
     for (words, asked) in [
         (&["fence", "my-vm9"][..], "may fence my-vm9\n"),
-        (&["ack", "my-vm9"], "may ack my-vm9\n"),
+        (&["confirm-off", "my-vm9"], "may confirm-off my-vm9\n"),
         (&["leave", "--now"], "may leave now\n"),
     ] {
         let (name, server) = serve(&format!("may-{}", words[0]), b"quorate 1 1\nNothing was done: no such node\n");
@@ -501,7 +503,10 @@ fn a_node_whose_agent_vanished_has_not_left() {
     let (code, out, err) = quorate(&["leave", "--yes", "--socket", &name]);
     server.join().unwrap();
     assert_eq!((code, out.as_str()), (Some(3), ""), "{err}");
-    assert!(err.contains("it exited before confirming that this node left; see `fences` on another node"), "{err}");
+    assert!(
+        unwrapped(&err).contains("it exited before confirming that this node left; see `fences` on another node"),
+        "{err}"
+    );
     let answers: [&'static [u8]; 3] = [b"quorate 1 0\nThis node is about to leave.\n", WAITING, LEFT];
     let (name, server) = serve_all("leaves", answers.to_vec());
     let (code, out, err) = quorate(&["leave", "--yes", "--socket", &name]);

@@ -68,7 +68,7 @@ fn tab_completes_words_and_node_names() {
         session.step("4, Tab", b"4\t");
         session.step("Ctrl-U, clustat -m and a blank, Tab, 2, Tab", b"\x15clustat -m \t2\t");
         session.step("Enter", b"\r");
-        session.step("ack nobody, Tab", b"ack nobody\t");
+        session.step("admit nobody, Tab", b"admit nobody\t");
         session.step("Ctrl-U, fence, no blank, Tab: there is fences as well", b"\x15fence\t\t");
         session.golden("console-completion.txt");
     });
@@ -102,10 +102,10 @@ fn tab_completes_the_name_of_a_new_node() {
 #[test]
 fn tab_completes_names_that_arrive_as_text() {
     let mut console = Console::of_terminal("my-vm1", 24);
-    assert_eq!(console.feed(b"ack \t").1, Some(Query::Names));
+    assert_eq!(console.feed(b"admit \t").1, Some(Query::Names));
     console.reply(&Query::Names, "");
-    assert!(console.pending().ends_with(b"> ack "));
+    assert!(console.pending().ends_with(b"> admit "));
     assert_eq!(console.feed(b"n\t").1, Some(Query::Names));
     console.reply(&Query::Names, "n1\n");
-    assert!(console.pending().ends_with(b"> ack n1 "));
+    assert!(console.pending().ends_with(b"> admit n1 "));
 }

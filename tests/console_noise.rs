@@ -23,7 +23,7 @@ fn random_commands_change_nothing_and_are_answered() {
         "3",
         "reboot",
         "fence",
-        "ack",
+        "confirm-off",
         "leave",
         "now",
         "my-vm3",

@@ -31,7 +31,7 @@ fn next(cluster: &Cluster) -> Cluster {
 fn accepted_requests_are_recorded_and_refused_ones_are_not() {
     let lab = Lab::new("requests", 2, |_| ());
     let mut agents = lab.start_all();
-    for words in [&["fence", "1", "--yes"][..], &["fence", "9", "--yes"], &["ack", "2", "--yes"]] {
+    for words in [&["fence", "1", "--yes"][..], &["fence", "9", "--yes"], &["confirm-off", "2", "--yes"]] {
         assert_eq!(lab.quorate(1, words).0, Some(1), "{words:?}");
     }
     // An emulated agent has no machine to reset.
@@ -130,27 +130,27 @@ fn a_requested_reset_is_recorded_before_it_happens() {
 /// No node can learn whether the watchdog of a machine without power has fired. The others would wait for the lease,
 /// which is longer than the deadline of this test.
 #[test]
-fn ack_ends_the_wait_for_a_watchdog() {
+fn confirm_off_ends_the_wait_for_a_watchdog() {
     let lab = Lab::new("vouched", 2, |cluster| {
         cluster.fencing.watchdog = Some(Watchdog { timeout_s: 300, margin_ms: 7_000 });
         cluster.timing.fence_timeout_ms = 400_000;
     });
     let mut agents = lab.start_all();
-    let ack = || lab.quorate(1, &["ack", "my-vm2", "--yes"]);
-    let (code, _, why) = ack();
+    let confirm = || lab.quorate(1, &["confirm-off", "my-vm2", "--yes"]);
+    let (code, _, why) = confirm();
     assert!(
         code == Some(1) && why.contains("the cluster is not waiting for confirmation about that node"),
         "{code:?} {why}"
     );
     drop(agents.pop());
     agents[0].wait_line("is on the quorum disk");
-    let (code, _, told) = ack();
+    let (code, _, told) = confirm();
     assert_eq!((code, told.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
-    agents[0].wait_line("An operator requested `ack my-vm2`.");
+    agents[0].wait_line("An operator requested `confirm-off my-vm2`.");
     agents[0].wait_line("an operator confirmed that");
     agents[0].wait_line("is active: ");
     assert_eq!(lab.quorate(1, &["status", "-q"]).0, Some(0));
-    assert_eq!(lab.requests(1), ["An operator requested `ack my-vm2`."]);
+    assert_eq!(lab.requests(1), ["An operator requested `confirm-off my-vm2`."]);
 }
 
 /// The file contains the cluster key, with which any machine could pose as a node.

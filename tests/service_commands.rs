@@ -107,7 +107,7 @@ fn an_operator_uses_every_command() {
     failures(&operator);
 
     // Node 3 cannot stop it and is reset. With `outside`, the service then waits for an operator.
-    operator.types("service restart web --force -y", 1, "confirm it with `ack my-vm3`");
+    operator.types("service restart web --force -y", 1, "confirm it with `take-over my-vm3`");
     assert_eq!(agents[2].wait_end(), Some(86));
     assert!(
         agents[2].log.lines().any(|line| line.trim_end_matches('.').ends_with("service web cannot be stopped")),
@@ -116,8 +116,8 @@ fn an_operator_uses_every_command() {
     );
     operator.sets("my-vm3.runs", false);
     operator.types("services", 0, "web waiting -").finds_it_on(&[]);
-    operator.types("ack my-vm3 -y", 0, "Accepted");
-    operator.waits_for("web runs after the ack", |json| json["services"][0]["state"] == "running");
+    operator.types("take-over my-vm3 -y", 0, "Accepted");
+    operator.waits_for("web runs after the take-over", |json| json["services"][0]["state"] == "running");
     operator.finds_it_on(&[1]);
 
     agents[1].child.kill().unwrap();

@@ -165,7 +165,7 @@ fn every_situation_is_explained() {
                 "service stop wbe",
                 "service move web 9",
                 "service move web 4",
-                "ack 2",
+                "take-over 2",
             ],
         ),
         (
@@ -215,7 +215,11 @@ fn every_situation_is_explained() {
             },
             &[],
         ),
-        ("the owner was evicted", World::owner_evicted, &["may ack 2", "ack 2"]),
+        (
+            "the owner was evicted",
+            World::owner_evicted,
+            &["may take-over 2", "take-over 2", "confirm-off 2", "replace-slot 2"],
+        ),
         (
             "no quorum",
             |w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.quorate = false),

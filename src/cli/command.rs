@@ -6,7 +6,10 @@ use super::check_disk::CheckDiskCommand;
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
 use super::follow::{EventsCommand, WatchCommand};
-use super::membership::{AckCommand, AdmitCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand};
+use super::membership::{
+    AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand,
+    ReplaceSlotCommand, TakeOverCommand,
+};
 use super::mount::{MountCommand, UmountCommand};
 use super::pr::PrCommandLine;
 use super::qdisk::QdiskCommand;
@@ -61,7 +64,9 @@ pub enum Command {
     Drain(DrainCommand),
     Undrain(UndrainCommand),
     Fence(FenceCommand),
-    Ack(AckCommand),
+    ConfirmOff(ConfirmOffCommand),
+    ReplaceSlot(ReplaceSlotCommand),
+    TakeOver(TakeOverCommand),
     Admit(AdmitCommand),
     Dismiss(DismissCommand),
     ExpectPause(ExpectPauseCommand),

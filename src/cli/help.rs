@@ -46,7 +46,20 @@ pub const CHAPTERS: [Chapter; 7] = [
         title: "Administration",
         introduction: "Commands that change the cluster ask for confirmation: type `yes` in full. In scripts, use \
                        `--yes`.",
-        commands: &["console", "fence", "ack", "admit", "dismiss", "expect-pause", "leave", "mount", "umount", "wait"],
+        commands: &[
+            "console",
+            "fence",
+            "confirm-off",
+            "replace-slot",
+            "take-over",
+            "admit",
+            "dismiss",
+            "expect-pause",
+            "leave",
+            "mount",
+            "umount",
+            "wait",
+        ],
     },
     Chapter {
         title: "Services",
@@ -101,7 +114,7 @@ pub(super) fn text() -> String {
         }
     }
     text + "
-`quorate COMMAND --help` shows the options of a command.
+Each command shows its options with --help.
 Exit codes: 0 done (status: quorate), 1 not quorate or not done, 2 bad command
 line, 3 no agent, 4 not allowed, 5 bad configuration, 6 device, 7 timeout.
 "

@@ -1,4 +1,5 @@
-//! `quorate fence`, `leave`, `ack` and `admit`: requests that are confirmed on the terminal, sent to the agent, and waited for.
+//! `quorate fence`, `leave` and the other requests about nodes,
+//! which are confirmed on the terminal, sent to the agent, and waited for.
 
 use std::time::Instant;
 
@@ -35,37 +36,62 @@ pub struct FenceCommand {
     pub socket: Option<String>,
 }
 
-/// DANGER: confirm that the machine of a node that is being fenced is off, when no disk can prove it. If it is not off, both
-/// sides write and the file system is destroyed. Also replaces a node's damaged slot on the quorum disk, when `status`
-/// asks for that, and releases the services that wait for that node. Exit code 1: refused.
-#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
-#[argh(subcommand, name = "ack")]
-pub struct AckCommand {
-    /// the node, by name or id
-    #[argh(positional)]
-    pub node: String,
-    /// do not ask
-    #[argh(switch, short = 'y')]
-    pub yes: bool,
-    /// the agent's socket, if several run (default: the only one)
-    #[argh(option)]
-    pub socket: Option<String>,
+/// Defines a command that names a node, asks first, and waits for nothing.
+macro_rules! about_node {
+    ($command:ident, $name:tt, $request:path, $help:tt) => {
+        #[doc = $help]
+        #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
+        #[argh(subcommand, name = $name)]
+        pub struct $command {
+            /// the node, by name or id
+            #[argh(positional)]
+            pub node: String,
+            /// do not ask
+            #[argh(switch, short = 'y')]
+            pub yes: bool,
+            /// the agent's socket, if several run (default: the only one)
+            #[argh(option)]
+            pub socket: Option<String>,
+        }
+
+        impl $command {
+            /// Sends the request.
+            pub fn run(&self) -> Exit {
+                let agent = Client::new(self.socket.as_deref());
+                let sent = name(&self.node).and_then(|name| send(agent, $request(name), self.yes));
+                finish(concat!("quorate ", $name), sent)
+            }
+        }
+    };
 }
 
-/// Immediately admit a node that is kept out because it failed repeatedly. Exit code 1: refused.
-#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
-#[argh(subcommand, name = "admit")]
-pub struct AdmitCommand {
-    /// the node, by name or id
-    #[argh(positional)]
-    pub node: String,
-    /// do not ask
-    #[argh(switch, short = 'y')]
-    pub yes: bool,
-    /// the agent's socket, if several run (default: the only one)
-    #[argh(option)]
-    pub socket: Option<String>,
-}
+about_node!(
+    ConfirmOffCommand,
+    "confirm-off",
+    Request::ConfirmOff,
+    "DANGER: state that a node which cannot be fenced is off. If it is not, both sides write and the file system is \
+     destroyed. Services stop waiting for it too. Exit code 1: refused."
+);
+about_node!(
+    ReplaceSlotCommand,
+    "replace-slot",
+    Request::ReplaceSlot,
+    "DANGER: give up a node's damaged slot on the quorum disk. Do this only when `status` asks for it and all missing \
+     nodes are off; otherwise two clusters may form. Exit code 1: refused."
+);
+about_node!(
+    TakeOverCommand,
+    "take-over",
+    Request::TakeOver,
+    "DANGER: run the services that wait for a node elsewhere. If its machine is not off, they do their work twice. \
+     Exit code 1: refused."
+);
+about_node!(
+    AdmitCommand,
+    "admit",
+    Request::Admit,
+    "Admit a node at once that is kept out after repeated failures. Exit code 1: refused."
+);
 
 /// End this node's alarms about past faults, which `status` shows until then. Alarms about a present fault stay.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
@@ -113,22 +139,6 @@ pub struct LeaveCommand {
     /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
-}
-
-impl AckCommand {
-    /// Sends the request.
-    pub fn run(&self) -> Exit {
-        let agent = Client::new(self.socket.as_deref());
-        finish("quorate ack", name(&self.node).and_then(|name| send(agent, Request::Ack(name), self.yes)))
-    }
-}
-
-impl AdmitCommand {
-    /// Sends the request.
-    pub fn run(&self) -> Exit {
-        let agent = Client::new(self.socket.as_deref());
-        finish("quorate admit", name(&self.node).and_then(|name| send(agent, Request::Admit(name), self.yes)))
-    }
 }
 
 impl DismissCommand {

@@ -75,7 +75,7 @@ fn dlm_tool(socket: Option<&str>, words: &[&str]) -> ExitCode {
         }
         None => refuse(
             "dlm_tool",
-            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate lockspaces`, and `quorate ack` for fence_ack",
+            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate lockspaces`, and `quorate confirm-off` for fence_ack",
         ),
     }
 }

@@ -142,7 +142,7 @@ table! {
         failback: bool = false;
         /// Names of services that never run on the same node as this one. It is enough that one of the two names the other.
         apart_from: ServiceSet = ServiceSet::EMPTY => "none";
-        /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After an eviction it waits until the old owner has rebooted, or for `quorate ack`.
+        /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After an eviction it waits until the old owner has rebooted, or for `quorate take-over`.
         outside: bool = false;
         /// Restarts on the same node within `restart_window_ms` before the service moves to another.
         restarts: u16 = 2, 0..=100;

@@ -5,7 +5,7 @@ use core::fmt::{self, Write};
 use super::facts::{Leaving, Snapshot};
 use super::json::Json;
 use super::query::{Goal, Query, RhcsQuery, SocketQuery};
-use super::refusal::{Consequences, Refusal, only_releases_services, refusal, replaces_slot};
+use super::refusal::{Consequences, Refusal, refusal};
 use super::render;
 use super::reply::{Outcome, outcome, plain, with_value};
 use super::request::{NodeName, Request};
@@ -33,8 +33,6 @@ pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt:
         }
         (Some(refusal), _) => writeln!(out, "Nothing was done: {refusal}"),
         _ if matches!(query, Query::May(_)) => writeln!(out, "{}", Consequences(*request, snapshot)),
-        _ if replaces_slot(request, snapshot) => writeln!(out, "Replacing the slot; `status` shows the result."),
-        _ if only_releases_services(request, snapshot) => writeln!(out, "Accepted. `services` shows the result."),
         _ => writeln!(out, "{}", request.accepted()),
     }
 }

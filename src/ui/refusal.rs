@@ -33,13 +33,24 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
             Some(_) if snapshot.facts.leaving.is_some() => Some(Refusal::Core(RequestRefused::Leaving)),
             Some(id) => core(id).map(Refusal::Core),
         },
-        Request::Ack(name) => match snapshot.find(&name) {
+        Request::ConfirmOff(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
-            Some(_) if only_releases_services(&request, snapshot) => None,
+            // The core would take the confirmation for the slot.
+            Some(id) if snapshot.lost_slots().contains(id) => Some(Refusal::SlotIsLost),
+            Some(id) if only_services_wait(id, snapshot) => Some(Refusal::OnlyServicesWait),
             Some(id) => row(id)?.ack_refused.map(|why| match why {
                 RequestRefused::NotCoordinator(Some(other)) => Refusal::AskAt(snapshot.short_name(other)),
                 why => Refusal::Core(why),
             }),
+        },
+        Request::ReplaceSlot(name) => match snapshot.find(&name) {
+            None => Some(Refusal::NoNode),
+            Some(id) if snapshot.lost_slots().contains(id) => row(id)?.ack_refused.map(Refusal::Core),
+            Some(_) => Some(Refusal::SlotIsNotLost),
+        },
+        Request::TakeOver(name) => match snapshot.find(&name) {
+            None => Some(Refusal::NoNode),
+            Some(id) => (!only_services_wait(id, snapshot)).then_some(Refusal::NoServiceWaits),
         },
         Request::Admit(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
@@ -74,17 +85,9 @@ fn is_alone(snapshot: &Snapshot<'_>) -> bool {
     snapshot.facts.cluster.nodes.len() == 1 || snapshot.members() == NodeSet::of(snapshot.status.node)
 }
 
-/// Whether the request is an `ack` for a lost slot of the quorum disk, and not for a victim.
-pub fn replaces_slot(request: &Request, snapshot: &Snapshot<'_>) -> bool {
-    matches!(request, Request::Ack(name) if snapshot.find(name).is_some_and(|id| snapshot.lost_slots().contains(id)))
-}
-
-/// Whether the request is an `ack` for which only services wait. If the view waits too, the coordinator takes both.
-pub fn only_releases_services(request: &Request, snapshot: &Snapshot<'_>) -> bool {
-    let is_awaited = |node| (snapshot.facts.services.may_request)(requests::ack(node)).is_ok();
-    matches!(request, Request::Ack(name) if snapshot.find(name).is_some_and(is_awaited))
-        && snapshot.status.stage == Stage::Active
-        && !replaces_slot(request, snapshot)
+/// Whether services wait for this node's machine, and the view does not. If it does, `confirm-off` ends both waits.
+fn only_services_wait(node: NodeId, snapshot: &Snapshot<'_>) -> bool {
+    snapshot.status.stage == Stage::Active && (snapshot.facts.services.may_request)(requests::take_over(node)).is_ok()
 }
 
 /// The consequences of a request, shown before the operator confirms it.
@@ -98,7 +101,7 @@ impl Display for Consequences<'_> {
         let alone = is_alone(snapshot);
         match &request {
             Request::Fence(name) => fence_question(node(name), f),
-            Request::Ack(name) if replaces_slot(&request, snapshot) => write!(
+            Request::ReplaceSlot(name) => write!(
                 f,
                 "DANGER: the damaged slot of {} on the quorum disk is replaced by an empty one. If a node that this \
                  one does not hear is still running, two clusters may form and destroy the file system. Make sure \
@@ -106,13 +109,13 @@ impl Display for Consequences<'_> {
                 node(name)
             ),
             Request::Service(command) => requests::consequences(command, snapshot, f),
-            Request::Ack(name) if only_releases_services(&request, snapshot) => write!(
+            Request::TakeOver(name) => write!(
                 f,
                 "DANGER: if {} is still running, its services do their work twice. Make sure that it is off before \
                  you type yes.",
                 node(name)
             ),
-            Request::Ack(name) => write!(
+            Request::ConfirmOff(name) => write!(
                 f,
                 "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still running, both sides write \
                  and the file system is destroyed. Make sure that it is off before you type yes.",
@@ -154,7 +157,7 @@ impl Display for Consequences<'_> {
             Request::Leave | Request::LeaveNow | Request::Reboot | Request::Poweroff => {
                 requests::evacuation(snapshot.status.node, "will be stopped and STAY DOWN: it is frozen", snapshot, f)
             }
-            Request::Ack(name) => rows(snapshot)
+            Request::ConfirmOff(name) | Request::TakeOver(name) => rows(snapshot)
                 .filter(|row| row.awaited() == Some(node(name).1))
                 .try_for_each(|row| write!(f, "\nService {} stops waiting for that node.", row.name())),
             _ => Ok(()),
@@ -206,6 +209,14 @@ pub enum Refusal {
     WatchdogFences,
     /// The configuration has no such node.
     NoNode,
+    /// `confirm-off` for a node whose slot on the quorum disk is damaged.
+    SlotIsLost,
+    /// `confirm-off` for a node that is proven fenced, but that services wait for.
+    OnlyServicesWait,
+    /// `replace-slot` for a slot that needs no operator.
+    SlotIsNotLost,
+    /// `take-over` for a node that no service waits for, or that is not fenced yet.
+    NoServiceWaits,
     /// The core's reason.
     Core(RequestRefused),
     /// The core's reason why this node cannot leave.
@@ -236,6 +247,10 @@ impl Display for Refusal {
             ),
             // No name is suggested: the nearest one may be that of a healthy node.
             Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
+            Refusal::SlotIsLost => f.write_str("that node's slot on the quorum disk is damaged; see `replace-slot` first."),
+            Refusal::OnlyServicesWait => f.write_str("that node is fenced, and only its services wait for it; see `take-over`."),
+            Refusal::SlotIsNotLost => f.write_str("that node's slot is intact, or the cluster repairs it by itself; see `qdisk`."),
+            Refusal::NoServiceWaits => f.write_str("no service waits for that node, or it is not fenced yet; see `services` and `status`."),
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster ends when this one leaves. `leave now` leaves anyway.",
             ),

@@ -46,7 +46,7 @@ pub const fn verb_word(verb: Verb) -> &'static str {
         Verb::Thaw => "thaw",
         Verb::Drain => "drain",
         Verb::Undrain => "undrain",
-        Verb::Ack => "ack",
+        Verb::Ack => "take-over",
         Verb::Reset => "reset",
         Verb::Conflict => "conflict",
         Verb::ResetAfterFault => "reset-after-fault",
@@ -119,7 +119,11 @@ pub enum Request {
     /// Evict this member.
     Fence(NodeName),
     /// The operator confirms that this victim's machine is powered off.
-    Ack(NodeName),
+    ConfirmOff(NodeName),
+    /// Replace this node's damaged slot on the quorum disk by an empty one.
+    ReplaceSlot(NodeName),
+    /// Let other nodes run the services that wait for this node's machine.
+    TakeOver(NodeName),
     /// Let this node join at once although it failed repeatedly.
     Admit(NodeName),
     /// End the alarms of this node that stay until an operator has seen them.
@@ -157,7 +161,9 @@ impl Request {
         }
         match (first, rest.next(), rest.next()) {
             ("fence", Some(node), None) => NodeName::of(node).map(Request::Fence),
-            ("ack", Some(node), None) => NodeName::of(node).map(Request::Ack),
+            ("confirm-off", Some(node), None) => NodeName::of(node).map(Request::ConfirmOff),
+            ("replace-slot", Some(node), None) => NodeName::of(node).map(Request::ReplaceSlot),
+            ("take-over", Some(node), None) => NodeName::of(node).map(Request::TakeOver),
             ("admit", Some(node), None) => NodeName::of(node).map(Request::Admit),
             ("dismiss", None, None) => Some(Request::Dismiss),
             ("expect-pause", Some(time), None) => pause_s(time).map(Request::ExpectPause),
@@ -175,14 +181,15 @@ impl Request {
     pub const fn accepted(self) -> &'static str {
         match self {
             Request::Fence(_) => "The other members are evicting that node; `fences` shows when it is fenced.",
-            Request::Ack(_) => "Accepted. `fences` shows when fencing is complete.",
+            Request::ConfirmOff(_) => "Accepted. `fences` shows when fencing is complete.",
+            Request::ReplaceSlot(_) => "Replacing the slot; `status` shows the result.",
             Request::Admit(_) => "The coordinator admits that node; `nodes` shows when it is a member.",
             Request::Dismiss => "Dismissed on this node. `status` shows the alarms that remain.",
             Request::ExpectPause(0) => "The announcement has ended.",
             Request::ExpectPause(_) => "Announced to the other nodes; `status` shows the time that is left.",
             Request::Leave | Request::LeaveNow => "This node is leaving; `status` shows the progress.",
             Request::Apply(_) => "Reading the file. The result is shown on the consoles and by `config status`.",
-            Request::Service(_) => "Accepted. `services` shows the result.",
+            Request::Service(_) | Request::TakeOver(_) => "Accepted. `services` shows the result.",
             Request::Reboot | Request::Poweroff => "Shutting down; `status` shows the progress.",
             Request::Reset => "Resetting this machine.",
         }
@@ -194,7 +201,9 @@ impl Display for Request {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Request::Fence(name) => write!(f, "fence {}", name.as_str()),
-            Request::Ack(name) => write!(f, "ack {}", name.as_str()),
+            Request::ConfirmOff(name) => write!(f, "confirm-off {}", name.as_str()),
+            Request::ReplaceSlot(name) => write!(f, "replace-slot {}", name.as_str()),
+            Request::TakeOver(name) => write!(f, "take-over {}", name.as_str()),
             Request::Admit(name) => write!(f, "admit {}", name.as_str()),
             Request::Dismiss => f.write_str("dismiss"),
             Request::ExpectPause(seconds) => write!(f, "expect-pause {seconds}s"),
@@ -211,9 +220,11 @@ impl Display for Request {
 
 /// A line for each request, for tests.
 #[cfg(test)]
-pub(super) const LINES: [&str; 16] = [
+pub(super) const LINES: [&str; 18] = [
     "fence my-vm3",
-    "ack 3",
+    "confirm-off 3",
+    "replace-slot 3",
+    "take-over 3",
     "admit 3",
     "dismiss",
     "expect-pause 30s",

@@ -56,7 +56,7 @@ const fn noun(noun: Noun) -> Usage {
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
-pub static WORDS: [Usage; 36] = [
+pub static WORDS: [Usage; 38] = [
     noun(Noun::Status),
     noun(Noun::Nodes),
     noun(Noun::Services),
@@ -118,7 +118,9 @@ pub static WORDS: [Usage; 36] = [
         &["-e", "-d", "-r", "-R", "-Z", "-U"],
     ),
     row(Kind::Change, "fence", NODE, "evict and fence a member: `fence NODE`; asks first", &[]),
-    row(Kind::Change, "ack", NODE, "DANGER: confirm that a node being fenced is off: `ack NODE`", &[]),
+    row(Kind::Change, "confirm-off", NODE, "DANGER: state that a node which cannot be fenced is off", &[]),
+    row(Kind::Change, "replace-slot", NODE, "DANGER: give up a node's damaged slot on the quorum disk", &[]),
+    row(Kind::Change, "take-over", NODE, "DANGER: run the services that wait for a node elsewhere", &[]),
     row(Kind::Change, "admit", NODE, "admit a node that failed repeatedly: `admit NODE`", &[]),
     row(Kind::Change, "dismiss", "", "end this node's alarms about past faults", &[]),
     row(Kind::Change, "expect-pause", "TIME, up to 10m", "do not evict this node for a pause: `expect-pause 30s`", &[]),

@@ -166,7 +166,7 @@ impl Display for LostSlots<'_> {
         write!(
             f,
             "the slot of {} is damaged. Start the missing nodes, or make sure that they are off and run \
-             `quorate ack {}` on this node",
+             `quorate replace-slot {}` on this node",
             WithNames(self.0, lost),
             lost.first().map_or("", |node| self.0.name(node))
         )
@@ -344,7 +344,7 @@ impl Display for WithNames<'_, Waiting> {
                 write!(f, "the end of the last writes of {} on an NVMe disk. ", WithNames(snapshot, nodes))?;
                 f.write_str(if snapshot.status.nodes.iter().any(|node| node.ack_refused.is_none()) {
                     "If this lasts longer than a minute, restart that machine, or switch it off and confirm that \
-                     here with `ack NODE`"
+                     here with `confirm-off NODE`"
                 } else {
                     "If this lasts for minutes, the target hangs: see its log"
                 })

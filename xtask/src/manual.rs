@@ -163,7 +163,7 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("CONSOLE");
     page.paragraph(
         "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
-         \"Status\" and \"Services\", `fence`, `ack`, `leave`, `reboot`, `poweroff`, `config show`, `config status`, \
+         \"Status\" and \"Services\", `fence`, `confirm-off`, `leave`, `reboot`, `poweroff`, `config show`, `config status`, \
          `clustat`, `clusvcadm` and `cman_tool`. \
          Line editing works as in bash. Tab completes keywords and names; `help` lists everything.",
     );

@@ -95,11 +95,15 @@ impl Agent {
         self.talk(now_ms);
         self.request_pending = false;
         match request {
-            // The view may wait for that node, or services, or both. The core ignores the event that does not apply.
-            Request::Ack(_) => node.into_iter().for_each(|node| {
+            // Services may wait for that machine as well. The core ignores the second event if none does.
+            Request::ConfirmOff(_) => node.into_iter().for_each(|node| {
                 self.step(Event::ConfirmOff(node));
-                self.step(Event::ServiceRequest(requests::ack(node)));
+                self.step(Event::ServiceRequest(requests::take_over(node)));
             }),
+            Request::ReplaceSlot(_) => node.into_iter().for_each(|node| self.step(Event::ConfirmOff(node))),
+            Request::TakeOver(_) => {
+                node.into_iter().for_each(|node| self.step(Event::ServiceRequest(requests::take_over(node))));
+            }
             Request::Service(ServiceCommand { verb, service, force, .. }) => {
                 let service = service.map_or(ServiceId::NONE, |name| ServiceId::of(name.as_str()));
                 self.step(Event::ServiceRequest(ServiceRequest { verb, service, node, force }));

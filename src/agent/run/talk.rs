@@ -113,7 +113,11 @@ impl Agent {
                 && refusal(request, snapshot).is_none()
             {
                 let node = match request {
-                    Request::Fence(name) | Request::Ack(name) | Request::Admit(name) => snapshot.find(&name),
+                    Request::Fence(name)
+                    | Request::ConfirmOff(name)
+                    | Request::ReplaceSlot(name)
+                    | Request::TakeOver(name)
+                    | Request::Admit(name) => snapshot.find(&name),
                     Request::Service(command) => requests::resolve(&command, snapshot).and_then(|request| request.node),
                     Request::Leave
                     | Request::LeaveNow

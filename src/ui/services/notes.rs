@@ -94,7 +94,7 @@ fn waiting(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     if let Some(node) = row.awaited() {
         tell(format_args!(
             "waiting for {0}, which was evicted and may still be running it (`outside`). It starts when {0} rejoins. \
-             If that machine is off, confirm it with `ack {0}`.",
+             If that machine is off, confirm it with `take-over {0}`.",
             snapshot.name(node)
         ))
     } else if row.has(Flags::FROZEN) || !row.tainted().is_empty() {

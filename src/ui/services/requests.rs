@@ -34,8 +34,8 @@ pub fn check(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Result<Servic
     (snapshot.facts.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
 }
 
-/// The request that `ack` makes for the services that wait for this node.
-pub const fn ack(node: NodeId) -> ServiceRequest {
+/// The request that releases the services that wait for this node.
+pub const fn take_over(node: NodeId) -> ServiceRequest {
     ServiceRequest { verb: Verb::Ack, service: ServiceId::NONE, node: Some(node), force: false }
 }
 
