@@ -2,18 +2,21 @@
 //!
 //! This process never opens the disk. It starts an `initiator` on each machine and sends them the `trials`.
 
+mod answer;
 mod device;
 pub mod initiator;
 mod report;
 mod trials;
 
 use argh::{ArgsInfo, FromArgs};
+use smol::block_on;
 
 use super::remote::{Dialogue, Machine, quote};
 use super::term::print_error;
 use crate::api::Exit;
 use crate::api::Failure;
 use crate::drv::wwid;
+use answer::Answer;
 use initiator::{SILENCE_S, how_to_clear};
 pub use report::Report;
 
@@ -72,7 +75,7 @@ pub fn check(device: &str, with: &Machine, has_data_ok: bool) -> Result<Report, 
     let start = |machine: &Machine, program: &str, nexus: u8| {
         // With `exit` the shell stays in between, so a dropped dialogue does not kill the process that cleans up.
         let script = format!("{} child initiator {} {run} {nexus} {contents}; exit", quote(program), quote(&name));
-        machine.start(&script).map_err(|why| (Exit::No, why))
+        block_on(machine.start(&script)).map_err(|why| (Exit::No, why))
     };
     let own = std::env::current_exe().unwrap_or_else(|_| "quorate".into());
     let mut sides = [start(&Machine::local(), &own.to_string_lossy(), 1)?, start(with, "quorate", 2)?];
@@ -80,12 +83,14 @@ pub fn check(device: &str, with: &Machine, has_data_ok: bool) -> Result<Report, 
     let ready = await_ready(&mut sides[0], hosts[0]).and_then(|()| await_ready(&mut sides[1], hosts[1]));
     let report = ready.clone().and_then(|()| examine(&name, &mut sides, hosts).map_err(|why| (Exit::No, why)));
     // One after the other, so that the second finds the disk at rest.
-    let ends = sides.map(|side| side.finish(SILENCE_S).and_then(|output| output.checked()));
+    let ends = sides.map(|side| block_on(side.finish(SILENCE_S)).ok());
     match ends {
-        [Err(left), Err(_)] if ready.is_ok() => {
+        [own, _] if ready.is_ok() && ends.iter().flatten().all(|end| end.code != 0) => {
             let result = report.map_or_else(|(_, why)| why, |report| report.verdict());
-            let advice =
-                if left.contains(" may ") { left } else { format!("Keys may remain. {}.", how_to_clear(&name)) };
+            let advice = match own.filter(|own| own.code == i32::from(Exit::Device)) {
+                Some(own) => own.errors.trim().into(),
+                None => format!("Keys may remain. {}.", how_to_clear(&name)),
+            };
             Err((Exit::Device, format!("{result} Cleaning up FAILED on both machines. {advice}")))
         }
         _ if ready.is_ok() => report.map_err(|(exit, why)| (exit, format!("{why} The check has undone its changes."))),
@@ -108,29 +113,32 @@ fn common_name(device: &str) -> Result<String, Failure> {
 /// Waits until a machine has claimed the disk and found it unused.
 fn await_ready(side: &mut Dialogue, host: &str) -> Result<(), Failure> {
     loop {
-        let line = side.receive(SILENCE_S).map_err(|why| {
+        let line = block_on(side.receive(SILENCE_S)).map_err(|why| {
             (
                 Exit::No,
                 format!("the check did not start on {host} ({why}). Is this version of quorate installed there?"),
             )
         })?;
-        if line == "ready" {
-            return Ok(());
-        }
-        // Other lines come from login scripts.
-        if let Some((code, why)) = line.split_once(' ')
-            && let Some(exit) = code.parse().ok().and_then(Exit::from_code).filter(|exit| *exit != Exit::Ok)
-        {
-            return Err((exit, format!("on {host}, {why}.")));
+        match serde_json::from_str(&line) {
+            Ok(Answer::Ready) => return Ok(()),
+            Ok(Answer::Refused(code, why)) => {
+                return Err((Exit::from_code(code).unwrap_or(Exit::No), format!("on {host}, {why}.")));
+            }
+            // Other lines come from login scripts.
+            _ => {}
         }
     }
 }
 
 fn examine(name: &str, sides: &mut [Dialogue; 2], hosts: [&str; 2]) -> Result<Report, String> {
     let mut ask = |at: usize, request: &str| {
-        let answer = sides[at].send(request, SILENCE_S).and_then(|()| sides[at].receive(SILENCE_S));
+        let answer = block_on(async {
+            sides[at].send(request, SILENCE_S).await?;
+            serde_json::from_str::<Answer>(&sides[at].receive(SILENCE_S).await?).map_err(|error| error.to_string())
+        });
         answer.map_err(|why| format!("the check broke off on {} ({why}).", hosts[at]))
     };
-    let (model, machines) = (ask(0, "model")?, [ask(0, "machine")?, ask(1, "machine")?]);
+    let (model, machines) =
+        (ask(0, "model")?.to_string(), [ask(0, "machine")?.to_string(), ask(1, "machine")?.to_string()]);
     Ok(Report { device: name.into(), model, machines, found: trials::run(&mut ask)? })
 }

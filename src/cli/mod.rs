@@ -32,6 +32,7 @@ pub mod setup;
 pub mod shell;
 pub mod show;
 pub mod system;
+mod tasks;
 mod term;
 pub mod wait;
 

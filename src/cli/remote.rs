@@ -3,14 +3,17 @@
 //! All commands for a machine share one connection, so ssh asks for a password once. Every user of a machine can read
 //! command lines: secrets belong on standard input.
 
-use std::io::{ErrorKind, IsTerminal, Read, Write};
-use std::os::fd::AsFd;
+use std::io::IsTerminal;
 use std::os::unix::fs::DirBuilderExt;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use smol::block_on;
+use smol::future::{FutureExt, pending, poll_once, yield_now};
+use smol::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use smol::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
+
+use super::tasks::within;
 
 /// Ends a command that prints without end. Of standard error only the end is kept.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -83,8 +86,8 @@ impl Machine {
         let created = std::fs::DirBuilder::new().mode(0o700).create(&directory);
         created.map_err(|error| format!("Cannot create {directory}: {error}."))?;
         let mut machine = Machine { link: Some(Link { host: host.into(), directory }), sudo: Sudo::NotNeeded };
-        if !machine.log_in()? {
-            machine.become_root()?;
+        if !block_on(machine.log_in())? {
+            block_on(machine.become_root())?;
         }
         Ok(machine)
     }
@@ -95,23 +98,25 @@ impl Machine {
     }
 
     /// Opens the shared connection, also after a reboot. Returns whether the user is root.
-    pub fn log_in(&self) -> Result<bool, String> {
+    pub async fn log_in(&self) -> Result<bool, String> {
         let Some(link) = &self.link else { return Ok(true) };
         let batch = if std::io::stdin().is_terminal() { "-oBatchMode=no" } else { "-oBatchMode=yes" };
-        let user = Dialogue::spawn(link.ssh(&[batch, "-oControlMaster=auto", "-oControlPersist=900"]).arg("id -u"))
-            .and_then(|dialogue| dialogue.finish(LOGIN_TIMEOUT_S)?.checked());
+        let mut ssh = link.ssh(&[batch, "-oControlMaster=auto", "-oControlPersist=900"]);
+        let missing = |why| format!("Cannot log in to {} ({why}). Run `apt install openssh-client` here.", link.host);
+        let dialogue = Dialogue::spawn("ssh", ssh.arg("id -u")).map_err(missing)?;
+        let user = dialogue.finish(LOGIN_TIMEOUT_S).await.and_then(Output::checked);
         user.map(|user| user.lines().last() == Some("0")).map_err(|why| login_failure(&link.host, &why))
     }
 
-    fn become_root(&mut self) -> Result<(), String> {
+    async fn become_root(&mut self) -> Result<(), String> {
         self.sudo = Sudo::WithoutPassword;
-        let mut tried = self.run("true", 60);
+        let mut tried = self.run("true", 60).await;
         for _ in 0..3 {
             if tried.as_ref().is_err_and(|why| why.contains("password"))
                 && let Some(password) = ask_password(self.name())
             {
                 self.sudo = Sudo::Password(password);
-                tried = self.run("true", 60);
+                tried = self.run("true", 60).await;
             }
         }
         tried.map(drop).map_err(|why| {
@@ -125,26 +130,21 @@ impl Machine {
     }
 
     /// Runs `script` with sh. Returns its standard output, or its complaint if it fails.
-    pub fn run(&self, script: &str, timeout_s: u64) -> Result<String, String> {
-        self.start(script)?.finish(timeout_s)?.checked()
+    pub async fn run(&self, script: &str, timeout_s: u64) -> Result<String, String> {
+        self.run_with(script, &[], timeout_s).await
     }
 
     /// Like `run`, with `input` on standard input.
-    pub fn run_with(&self, script: &str, input: &mut dyn Read, timeout_s: u64) -> Result<String, String> {
-        let mut dialogue = self.start(script)?;
-        let mut chunk = [0; 4096];
-        loop {
-            let count = input.read(&mut chunk).map_err(|error| error.to_string())?;
-            if count == 0 || !dialogue.write(&chunk[..count], timeout_s)? {
-                return dialogue.finish(timeout_s)?.checked();
-            }
-        }
+    pub async fn run_with(&self, script: &str, input: &[u8], timeout_s: u64) -> Result<String, String> {
+        let mut dialogue = self.start(script).await?;
+        dialogue.write(input, timeout_s).await?;
+        dialogue.finish(timeout_s).await?.checked()
     }
 
     /// Starts `script` with sh, in the C locale.
-    pub fn start(&self, script: &str) -> Result<Dialogue, String> {
+    pub async fn start(&self, script: &str) -> Result<Dialogue, String> {
         let script = format!("export LC_ALL=C PATH=\"$PATH:/usr/sbin:/sbin\"; {script}");
-        let Some(link) = &self.link else { return Dialogue::spawn(Command::new("sh").args(["-c", &script])) };
+        let Some(link) = &self.link else { return Dialogue::spawn("sh", Command::new("sh").args(["-c", &script])) };
         // With -k sudo ignores cached credentials, so it always consumes the password and the script never sees it.
         let sudo = match self.sudo {
             Sudo::NotNeeded => "",
@@ -152,9 +152,9 @@ impl Machine {
             Sudo::Password(_) => "env LC_ALL=C sudo -k -S -p '' ",
         };
         let mut ssh = link.ssh(&["-oBatchMode=yes", "-oControlMaster=no"]);
-        let mut dialogue = Dialogue::spawn(ssh.arg(format!("{sudo}sh -c {}", quote(&script))))?;
+        let mut dialogue = Dialogue::spawn("ssh", ssh.arg(format!("{sudo}sh -c {}", quote(&script))))?;
         if let Sudo::Password(password) = &self.sudo {
-            dialogue.send(password, 60)?;
+            dialogue.send(password, 60).await?;
         }
         Ok(dialogue)
     }
@@ -172,7 +172,7 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         // If this fails, the connection closes when ControlPersist expires.
-        let _ = Dialogue::spawn(&mut self.ssh(&["-Oexit"])).and_then(|dialogue| dialogue.finish(10));
+        let _ = Dialogue::spawn("ssh", &mut self.ssh(&["-Oexit"])).and_then(|dialogue| block_on(dialogue.finish(10)));
         let _ = std::fs::remove_file(format!("{}/socket", self.directory));
         let _ = std::fs::remove_dir(&self.directory);
     }
@@ -182,6 +182,7 @@ fn last_line(text: &str) -> &str {
     text.lines().last().unwrap_or_default().trim().trim_end_matches('.')
 }
 
+/// ssh has one exit code for all failures, so the hint is chosen by its message.
 fn login_failure(host: &str, why: &str) -> String {
     let is_root = !host.contains('@') || host.starts_with("root@");
     let way_out = if why.contains("Permission denied") && !is_root {
@@ -195,8 +196,6 @@ fn login_failure(host: &str, why: &str) -> String {
         format!("Its host key is unknown or has changed. Run `ssh {host}` as root once, and check the key.")
     } else if why.contains("Connection refused") {
         "Run `apt install openssh-server` there.".into()
-    } else if why.starts_with("cannot start") {
-        "Run `apt install openssh-client` here.".into()
     } else {
         "Check its name or address, and that it is running.".into()
     };
@@ -218,126 +217,119 @@ fn ask_password(host: &str) -> Option<String> {
     read.ok().map(|_| line.trim_end_matches('\n').into())
 }
 
-/// A running command. Dropping it kills the local process; a remote command then sees the end of its input.
+/// A running command. Dropping it kills the local process, without waiting for it; a remote command then sees the end
+/// of its input.
 pub struct Dialogue {
     child: Child,
+    output: Collector,
+}
+
+/// Reads both outputs of a command, so that it never blocks on a full pipe.
+struct Collector {
+    stdout: Option<ChildStdout>,
+    stderr: Option<ChildStderr>,
     text: Vec<u8>,
     errors: Vec<u8>,
 }
 
 impl Dialogue {
-    fn spawn(command: &mut Command) -> Result<Dialogue, String> {
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let child = child.map_err(|error| format!("cannot start {}: {error}", command.get_program().display()))?;
-        let dialogue = Dialogue { child, text: Vec::new(), errors: Vec::new() };
-        for pipe in dialogue.pipes(true) {
-            rustix::io::ioctl_fionbio(pipe, true).map_err(|error| error.to_string())?;
-        }
-        Ok(dialogue)
+    fn spawn(program: &str, command: &mut Command) -> Result<Dialogue, String> {
+        let child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn();
+        let mut child = child.map_err(|error| format!("cannot start {program}: {error}"))?;
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        Ok(Dialogue { child, output: Collector { stdout, stderr, text: Vec::new(), errors: Vec::new() } })
     }
 
     /// Sends one line. If the command has ended, the next `receive` or `finish` says why.
-    pub fn send(&mut self, line: &str, timeout_s: u64) -> Result<(), String> {
-        self.write(format!("{line}\n").as_bytes(), timeout_s).map(drop)
+    pub async fn send(&mut self, line: &str, timeout_s: u64) -> Result<(), String> {
+        self.write(format!("{line}\n").as_bytes(), timeout_s).await
+    }
+
+    async fn write(&mut self, bytes: &[u8], timeout_s: u64) -> Result<(), String> {
+        let Some(input) = &mut self.child.stdin else { return Ok(()) };
+        // A command that no longer reads has its say in its exit code.
+        answer_within(timeout_s, self.output.during(input.write_all(bytes))).await.map(drop)
     }
 
     /// The next line of standard output. If the command ends first, the error is its complaint.
-    pub fn receive(&mut self, timeout_s: u64) -> Result<String, String> {
-        let start = Instant::now();
+    pub async fn receive(&mut self, timeout_s: u64) -> Result<String, String> {
+        answer_within(timeout_s, self.output.line()).await
+    }
+
+    /// Closes standard input and waits for the command to end.
+    pub async fn finish(mut self, timeout_s: u64) -> Result<Output, String> {
+        self.child.stdin = None;
+        // A daemon that the command started may keep the pipes open, so their end is not the criterion.
+        let status = answer_within(timeout_s, async {
+            let status = self.output.during(self.child.status()).await?;
+            while let Some(read) = poll_once(self.output.read()).await {
+                read?;
+                yield_now().await;
+            }
+            status.map_err(|error| error.to_string())
+        });
+        let code = status.await?.code().unwrap_or(255);
+        let [text, errors] =
+            [&self.output.text, &self.output.errors].map(|bytes| String::from_utf8_lossy(bytes).into());
+        Ok(Output { code, text, errors })
+    }
+}
+
+impl Collector {
+    /// Waits for more output, or for the end of a pipe.
+    async fn read(&mut self) -> Result<(), String> {
+        read(&mut self.stdout, &mut self.text).or(read(&mut self.stderr, &mut self.errors)).await;
+        self.errors.drain(..self.errors.len().saturating_sub(ERRORS_BYTES_MAX));
+        if self.text.len() > OUTPUT_BYTES_MAX {
+            return Err(format!("more than {OUTPUT_BYTES_MAX} bytes of output"));
+        }
+        Ok(())
+    }
+
+    /// Collects output until `work` is done.
+    async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, String> {
+        let collect = async {
+            loop {
+                self.read().await?;
+                // Output without a pause must not keep the work and the deadline from being polled.
+                yield_now().await;
+            }
+        };
+        async { Ok(work.await) }.or(collect).await
+    }
+
+    async fn line(&mut self) -> Result<String, String> {
         loop {
             if let Some(end) = self.text.iter().position(|byte| *byte == b'\n') {
                 let line = String::from_utf8_lossy(&self.text[..end]).into_owned();
                 self.text.drain(..=end);
                 return Ok(line);
             }
-            if self.pipes(false).is_empty() {
+            if self.stdout.is_none() && self.stderr.is_none() {
                 let errors = String::from_utf8_lossy(&self.errors);
                 return Err(
                     if errors.is_empty() { "the command ended without an answer" } else { errors.trim() }.into()
                 );
             }
-            self.wait(false, start, timeout_s)?;
+            self.read().await?;
+            yield_now().await;
         }
-    }
-
-    /// Closes standard input and waits for the command to end.
-    pub fn finish(mut self, timeout_s: u64) -> Result<Output, String> {
-        self.child.stdin = None;
-        let start = Instant::now();
-        // A daemon that the command started may keep the pipes open, so their end is not the criterion.
-        let status = loop {
-            match self.child.try_wait().map_err(|error| error.to_string())? {
-                Some(status) => break status,
-                None => self.wait(false, start, timeout_s)?,
-            }
-        };
-        while self.collect()? {}
-        let [text, errors] = [&self.text, &self.errors].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        Ok(Output { code: status.code().unwrap_or(255), text, errors })
-    }
-
-    /// Returns false if the command no longer reads.
-    fn write(&mut self, mut bytes: &[u8], timeout_s: u64) -> Result<bool, String> {
-        let start = Instant::now();
-        while !bytes.is_empty() {
-            match self.child.stdin.as_mut().map(|pipe| pipe.write(bytes)) {
-                Some(Ok(count)) => bytes = &bytes[count..],
-                Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => self.wait(true, start, timeout_s)?,
-                _ => return Ok(false),
-            }
-        }
-        Ok(true)
-    }
-
-    fn pipes(&self, with_input: bool) -> Vec<PollFd<'_>> {
-        let pipes = [
-            (self.child.stdin.as_ref().filter(|_| with_input).map(AsFd::as_fd), PollFlags::OUT),
-            (self.child.stdout.as_ref().map(AsFd::as_fd), PollFlags::IN),
-            (self.child.stderr.as_ref().map(AsFd::as_fd), PollFlags::IN),
-        ];
-        pipes.into_iter().filter_map(|(pipe, flags)| Some(PollFd::from_borrowed_fd(pipe?, flags))).collect()
-    }
-
-    /// Waits a moment for a pipe to become ready, and collects output.
-    fn wait(&mut self, for_input: bool, start: Instant, timeout_s: u64) -> Result<(), String> {
-        if start.elapsed() >= Duration::from_secs(timeout_s) {
-            return Err(format!("no answer within {timeout_s} s"));
-        }
-        // An interrupted poll only shortens the wait.
-        let _ = poll(&mut self.pipes(for_input), Some(&Timespec { tv_sec: 0, tv_nsec: 20_000_000 }));
-        self.collect().map(drop)
-    }
-
-    /// Returns whether there was new output.
-    fn collect(&mut self) -> Result<bool, String> {
-        let count = read(&mut self.child.stdout, &mut self.text) + read(&mut self.child.stderr, &mut self.errors);
-        self.errors.drain(..self.errors.len().saturating_sub(ERRORS_BYTES_MAX));
-        if self.text.len() > OUTPUT_BYTES_MAX {
-            return Err(format!("more than {OUTPUT_BYTES_MAX} bytes of output"));
-        }
-        Ok(count > 0)
     }
 }
 
-/// Appends one chunk from `pipe` and returns its size. Closes the pipe at its end.
-fn read(pipe: &mut Option<impl Read>, into: &mut Vec<u8>) -> usize {
+/// Appends one chunk from `pipe`, or closes it at its end. For a closed one this never returns.
+async fn read(pipe: &mut Option<impl AsyncRead + Unpin>, into: &mut Vec<u8>) {
+    let Some(open) = pipe else { return pending().await };
     let mut chunk = [0; 4096];
-    match pipe.as_mut().map(|pipe| pipe.read(&mut chunk)) {
-        Some(Ok(count @ 1..)) => {
-            into.extend_from_slice(&chunk[..count]);
-            return count;
-        }
-        Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => {}
+    match open.read(&mut chunk).await {
+        Ok(count @ 1..) => into.extend_from_slice(&chunk[..count]),
         _ => *pipe = None,
     }
-    0
 }
 
-impl Drop for Dialogue {
-    fn drop(&mut self) {
-        // No blocking wait: a process that hangs on a dead disk outlives SIGKILL.
-        let _ = self.child.kill().and_then(|()| self.child.try_wait());
-    }
+async fn answer_within<T>(timeout_s: u64, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    within(Duration::from_secs(timeout_s), work).await.unwrap_or_else(|| Err(format!("no answer within {timeout_s} s")))
 }
 
 #[cfg(test)]
@@ -347,7 +339,7 @@ mod tests {
     #[test]
     fn any_word_survives_quoting() {
         for word in ["", "a b", "it's", "$(id) `id` \\ \" * ~ ; #", "two\nlines"] {
-            assert_eq!(Machine::local().run(&format!("printf %s {}", quote(word)), 60).unwrap(), word);
+            assert_eq!(block_on(Machine::local().run(&format!("printf %s {}", quote(word)), 60)).unwrap(), word);
         }
         assert!(Machine::connect("-oProxyCommand").is_err_and(|why| why.contains("is not a machine")));
     }
@@ -360,17 +352,21 @@ mod tests {
 
     #[test]
     fn a_dialogue_ends_with_the_complaint_of_the_command() {
-        let mut dialogue = Machine::local().start("read word; echo $word$word; echo broken >&2").unwrap();
-        dialogue.send("ab", 60).unwrap();
-        assert_eq!([dialogue.receive(60), dialogue.receive(60)], [Ok("abab".into()), Err("broken".into())]);
+        block_on(async {
+            let mut dialogue = Machine::local().start("read word; echo $word$word; echo broken >&2").await.unwrap();
+            dialogue.send("ab", 60).await.unwrap();
+            let answers = [dialogue.receive(60).await, dialogue.receive(60).await];
+            assert_eq!(answers, [Ok("abab".into()), Err("broken".into())]);
+        });
     }
 
     #[test]
     fn input_is_streamed_and_output_and_time_are_bounded() {
-        let machine = Machine::local();
-        let mut input = std::io::repeat(b'x').take(3_000_000);
-        assert_eq!(machine.run_with("head -c 200000 /dev/zero >&2; wc -c", &mut input, 60).unwrap(), "3000000\n");
-        assert!(machine.run("exec yes", 60).unwrap_err().contains("bytes of output"));
-        assert_eq!(machine.run("exec sleep 600", 0).unwrap_err(), "no answer within 0 s");
+        let run = |script, input: &[u8], timeout_s| block_on(Machine::local().run_with(script, input, timeout_s));
+        assert_eq!(run("head -c 200000 /dev/zero >&2; wc -c", &vec![b'x'; 3_000_000], 60).unwrap(), "3000000\n");
+        assert!(run("exec yes", &[], 60).unwrap_err().contains("bytes of output"));
+        for endless in ["exec sleep 600", "exec yes >&2"] {
+            assert_eq!(run(endless, &[], 0).unwrap_err(), "no answer within 0 s");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The process that works on the disk, one on each machine. It answers each line of its input with one line.
+//! The process that works on the disk, one on each machine. It answers each line of its input with an `Answer`.
 //!
 //! It ignores Ctrl-C and hangups, and cleans up when its input ends or falls silent. Each of the two removes the keys
 //! and marks of both, so the disk is restored as long as one of them survives.
@@ -8,6 +8,7 @@ use std::io;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
+use super::answer::Answer;
 use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure, locate};
 use crate::api::Exit;
 use crate::api::Failure;
@@ -36,7 +37,7 @@ struct Initiator {
     has_reservations: bool,
 }
 
-/// Runs `quorate child initiator`. The first line of output is `ready`, or an exit code and the reason to refuse.
+/// Runs `quorate child initiator`. It ends with `Exit::Device` if it could not clean up, and says what is left.
 pub fn serve(words: &[&str]) -> Exit {
     let [name, run, nexus, contents] = *words else { return Exit::Usage };
     let (Ok(run), Ok(nexus), Ok(_blocked)) = (run.parse(), nexus.parse(), sys::end_signals()) else {
@@ -45,13 +46,13 @@ pub fn serve(words: &[&str]) -> Exit {
     let initiator = match Initiator::open(name, run, nexus, contents == "any") {
         Ok(initiator) => initiator,
         Err((exit, why)) => {
-            println!("{} {why}", exit.code());
+            send(&Answer::Refused(exit.code(), why));
             return exit;
         }
     };
-    println!("ready");
+    send(&Answer::Ready);
     while let Some(line) = next_line() {
-        println!("{}", initiator.answer(&line).unwrap_or_else(|| "unknown request".into()));
+        send(&initiator.answer(&line).unwrap_or_else(|| Answer::Failed("unknown request".into())));
     }
     let (keys, block) = (initiator.remove_keys(), initiator.restore());
     if keys != Ok(true) {
@@ -61,6 +62,10 @@ pub fn serve(words: &[&str]) -> Exit {
         eprintln!("The 8 bytes at offset {BLOCK_AT} may not be {:02x?} again: {error}.", &initiator.original[..8]);
     }
     if keys == Ok(true) && block.is_ok() { Exit::Ok } else { Exit::Device }
+}
+
+fn send(answer: &Answer) {
+    println!("{}", serde_json::to_string(answer).unwrap_or_default());
 }
 
 /// The commands that remove all keys and the reservation.
@@ -122,21 +127,21 @@ impl Initiator {
         NAMES.into_iter().find(|name| self.key(name) == Some(key))
     }
 
-    fn answer(&self, line: &str) -> Option<String> {
+    fn answer(&self, line: &str) -> Option<Answer> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let key = |at: usize| self.key(words.get(at)?);
         let aptpl = words.last() == Some(&"aptpl");
-        let io = |result: Result<&str, BlockError>| match result {
-            Ok(text) => text.into(),
-            Err(error) if error.errno() == Some(Errno::BADE) => PrError::ReservationConflict.to_string(),
-            Err(error) => error.to_string(),
+        let io = |result: Result<Answer, BlockError>| match result {
+            Ok(answer) => answer,
+            Err(error) if error.errno() == Some(Errno::BADE) => Answer::Conflict,
+            Err(error) => Answer::Failed(error.to_string()),
         };
         let command = match *words.first()? {
-            "model" => return Some(self.device.model()),
-            "machine" => return Some(self.device.machine()),
-            "read" => return Some(io(self.read())),
-            "write" => return Some(io(self.device.write(&self.marked(key(1)?)).map(|()| "good"))),
-            "restore" => return Some(io(self.restore().map(|()| "good"))),
+            "model" => return Some(Answer::Text(self.device.model())),
+            "machine" => return Some(Answer::Text(self.device.machine())),
+            "read" => return Some(io(self.read().map(|mark| Answer::Text(mark.into())))),
+            "write" => return Some(io(self.device.write(&self.marked(key(1)?)).map(|()| Answer::Good))),
+            "restore" => return Some(io(self.restore().map(|()| Answer::Good))),
             "read-keys" => PrCommand::ReadKeys,
             "read-reservation" => PrCommand::ReadReservation,
             "read-full-status" => PrCommand::ReadFullStatus,
@@ -149,23 +154,24 @@ impl Initiator {
             "preempt-abort" => PrCommand::PreemptAbort { own: key(1)?, victim: key(2)? },
             _ => return None,
         };
-        Some(self.device.send(command.into()).map_or_else(|error| error.to_string(), |reply| self.describe(&reply)))
+        Some(self.device.send(command.into()).map_or_else(Answer::from, |reply| self.describe(&reply)))
     }
 
-    /// A reply without the parts that may differ between sound targets: generation, order and port names.
-    fn describe(&self, reply: &PrReply) -> String {
+    fn describe(&self, reply: &PrReply) -> Answer {
         let name = |key: PrKey| self.name(key).map_or_else(|| key.to_string(), String::from);
         match reply {
-            PrReply::Keys { keys, .. } if !keys.is_empty() => {
+            PrReply::Keys { keys, .. } => {
                 let mut names: Vec<String> = keys.iter().map(|key| name(*key)).collect();
                 names.sort();
-                names.join(" ")
+                // Only a faulty target lists the key 0.
+                Answer::Keys { names, has_foreign: keys.iter().any(|key| key.0 != 0 && self.name(*key).is_none()) }
             }
-            PrReply::Reservation { held: Some(held), .. } => format!("{} type {}", name(held.key), held.kind),
-            PrReply::Keys { .. } | PrReply::Reservation { .. } => "none".into(),
-            PrReply::Registrants(all) if all.iter().any(|one| one.port != all[0].port) => "distinct ports".into(),
-            PrReply::Registrants(_) => "one port".into(),
-            PrReply::Good | PrReply::Identity { .. } | PrReply::Capabilities(_) => reply.to_string(),
+            PrReply::Reservation { held, .. } => Answer::Reservation(held.map(|held| (name(held.key), held.kind))),
+            PrReply::Registrants(all) => Answer::DistinctPorts(all.iter().any(|one| one.port != all[0].port)),
+            PrReply::Capabilities(found) => {
+                Answer::Persistence { is_capable: found.ptpl_capable, is_active: found.ptpl_active }
+            }
+            PrReply::Good | PrReply::Identity { .. } => Answer::Good,
         }
     }
 

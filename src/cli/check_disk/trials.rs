@@ -1,10 +1,10 @@
 //! The trials: everything that docs/PROTOCOL.md needs of a disk, as requests to machines A and B with the answers
 //! that a sound target gives. Each trial starts from the state that the previous one leaves.
 
-use crate::scsi::PrError;
+use super::answer::Answer;
 
 /// Sends a request to machine 0 or 1 and returns its answer. An error ends the check without a verdict.
-pub type Ask<'a> = dyn FnMut(usize, &str) -> Result<String, String> + 'a;
+pub type Ask<'a> = dyn FnMut(usize, &str) -> Result<Answer, String> + 'a;
 
 /// A property that fencing cannot do without.
 pub struct Trial {
@@ -125,17 +125,17 @@ pub fn run(ask: &mut Ask<'_>) -> Result<Findings, String> {
     for trial in &TRIALS {
         if trial.id == "register" {
             // An agent asks the same before it registers, see `scsi::abort_probe`.
-            found.abort = ["reservation conflict", "good"].contains(&probe(ask, "preempt-abort A A")?.as_str());
-            found.persist = probe(ask, "report-capabilities")?.contains("ptpl_capable");
+            found.abort = matches!(probe(ask, "preempt-abort A A")?, Answer::Conflict | Answer::Good);
+            found.persist = matches!(probe(ask, "report-capabilities")?, Answer::Persistence { is_capable: true, .. });
         }
         for step in trial.steps.split(", ") {
             let (request, wanted) = step[2..].split_once(": ").unwrap_or((&step[2..], "good"));
             let (request, answer) = found.send(ask, usize::from(step.starts_with('B')), request)?;
-            // Only foreign keys are shown as numbers. They are no fault of the target.
-            if request == "read-keys" && answer.split(' ').any(|key| key.starts_with("0x") && key != "0x0") {
+            // Foreign keys are no fault of the target.
+            if matches!(answer, Answer::Keys { has_foreign: true, .. }) {
                 return Err(format!("a third machine has begun to use the disk (keys: {answer})."));
             }
-            if wanted != "*" && answer != wanted {
+            if wanted != "*" && answer.to_string() != wanted {
                 found.fault =
                     Some(format!("machine {}, {request}: expected \"{wanted}\", got \"{answer}\"", &step[..1]));
                 return Ok(found);
@@ -143,16 +143,16 @@ pub fn run(ask: &mut Ask<'_>) -> Result<Findings, String> {
         }
         found.passed += 1;
     }
-    found.persist &= probe(ask, "report-capabilities")?.contains("ptpl_active");
-    found.full_status = probe(ask, "read-full-status")? == "distinct ports";
+    found.persist &= matches!(probe(ask, "report-capabilities")?, Answer::Persistence { is_active: true, .. });
+    found.full_status = probe(ask, "read-full-status")? == Answer::DistinctPorts(true);
     Ok(found)
 }
 
 /// Some hosts reject an unknown command like a failed path. Like an agent, this believes the third such answer.
-fn probe(ask: &mut Ask<'_>, request: &str) -> Result<String, String> {
+fn probe(ask: &mut Ask<'_>, request: &str) -> Result<Answer, String> {
     for _ in 0..2 {
         let answer = ask(0, request)?;
-        if answer != PrError::Transport.to_string() {
+        if answer != Answer::PathFailed {
             return Ok(answer);
         }
     }
@@ -161,7 +161,7 @@ fn probe(ask: &mut Ask<'_>, request: &str) -> Result<String, String> {
 
 impl Findings {
     /// Sends a request in the strongest form that the target has. Returns that form and the answer.
-    fn send(&mut self, ask: &mut Ask<'_>, machine: usize, request: &str) -> Result<(String, String), String> {
+    fn send(&mut self, ask: &mut Ask<'_>, machine: usize, request: &str) -> Result<(String, Answer), String> {
         let sent = match request.split_once(' ') {
             Some(("preempt", keys)) if self.abort => format!("preempt-abort {keys}"),
             Some(("register" | "confirm" | "unregister", _)) if self.persist => format!("{request} aptpl"),
@@ -169,7 +169,7 @@ impl Findings {
         };
         let answer = ask(machine, &sent)?;
         // A target that checks the key before the service action passes the probe without having the command.
-        if sent.starts_with("preempt-abort") && answer.starts_with("illegal request 24") {
+        if sent.starts_with("preempt-abort") && matches!(answer, Answer::InvalidField(_)) {
             self.abort = false;
             return self.send(ask, machine, request);
         }

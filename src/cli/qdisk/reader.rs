@@ -2,16 +2,18 @@
 //! process, which is abandoned on timeout.
 
 use std::fmt;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
-use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use smol::Timer;
+use smol::future::{FutureExt, pending};
+use smol::lock::Semaphore;
+use smol::process::{Command, Stdio};
 
 use super::area::{Area, HEAD_BYTES};
 use crate::api::Exit;
-use crate::disk::config_area::COPIES_OF_ALL;
-use crate::disk::layout::{RECORD_BYTES, UNITS};
+use crate::cli::tasks;
 use crate::drv::block::{Access, BlockError, BlockFile};
 
 /// A wait that takes longer is reported.
@@ -94,11 +96,7 @@ pub fn serve(path: &Path, extent: Extent, out: &mut dyn Write) -> io::Result<()>
 
 /// Reads several disks, each in a separate process. The answers are in the order of the paths.
 pub fn read_within(paths: &[PathBuf], extent: Extent, patience: Duration) -> Vec<Result<Area, ReadError>> {
-    let mut answers = Vec::new();
-    for batch in paths.chunks(READERS_MAX) {
-        answers.extend(read_batch(batch, patience, &|path| reader(path, extent)));
-    }
-    answers
+    read_all(paths, patience, &|path| reader(path, extent))
 }
 
 /// Reads one disk.
@@ -117,78 +115,38 @@ fn reader(path: &Path, extent: Extent) -> Command {
     command
 }
 
-fn read_batch(
-    paths: &[PathBuf],
-    patience: Duration,
-    command: &dyn Fn(&Path) -> Command,
-) -> Vec<Result<Area, ReadError>> {
-    let begun = Instant::now();
-    let (answered, answers) = channel();
-    let mut children = Vec::new();
-    let mut results = vec![None; paths.len()];
-    for (index, path) in paths.iter().enumerate() {
-        match start(path, command) {
-            Ok((child, stdout)) => {
-                children.push((index, child));
-                let answered = answered.clone();
-                // The receiver may have given up by then.
-                std::thread::spawn(move || drop(answered.send((index, receive(stdout)))));
-            }
-            Err(error) => {
-                results[index] = Some(Err(ReadError::Failed(format!("cannot start a process to read it: {error}"))))
-            }
-        }
-    }
-    let mut told = patience <= TELL_AFTER;
-    while results.iter().any(Option::is_none) {
-        let until = if told { patience } else { TELL_AFTER };
-        match answers.recv_timeout(until.saturating_sub(begun.elapsed())) {
-            Ok((index, answer)) => results[index] = Some(answer),
-            Err(RecvTimeoutError::Timeout) if !told => {
-                told = true;
-                let silent = paths.iter().zip(&results).filter(|(_, result)| result.is_none());
-                silent.for_each(|(path, _)| eprintln!("waiting for {} ...", path.display()));
-            }
-            Err(_) => break,
-        }
-    }
-    for (index, mut child) in children {
-        if results[index].is_some() {
-            // The process has closed its output and is about to end.
-            let _ = child.wait();
-        } else {
-            // The child cannot exit until its read returns, which may be never, so do not wait for it.
-            let _ = child.kill();
-        }
-    }
-    results.into_iter().map(|result| result.unwrap_or(Err(ReadError::Timeout(patience)))).collect()
+fn read_all(paths: &[PathBuf], timeout: Duration, reader: &dyn Fn(&Path) -> Command) -> Vec<Result<Area, ReadError>> {
+    let readers = Semaphore::new(READERS_MAX);
+    tasks::all(paths.iter().map(async |path| {
+        let _turn = readers.acquire().await;
+        let report = async {
+            Timer::after(TELL_AFTER).await;
+            eprintln!("waiting for {} ...", path.display());
+            pending().await
+        };
+        // The child cannot exit until its read returns, which may be never. Dropping it does not wait.
+        let output = reader(path).stdin(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true).output();
+        let output = tasks::within(timeout, output.or(report)).await.ok_or(ReadError::Timeout(timeout))?;
+        decode(
+            &output.map_err(|error| ReadError::Failed(format!("cannot start a process to read it: {error}")))?.stdout,
+        )
+    }))
 }
 
-fn start(path: &Path, command: &dyn Fn(&Path) -> Command) -> io::Result<(Child, ChildStdout)> {
-    let mut child = command(path).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let stdout = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    Ok((child, stdout))
-}
-
-fn receive(stdout: ChildStdout) -> Result<Area, ReadError> {
+/// Reads what `serve` has written.
+fn decode(output: &[u8]) -> Result<Area, ReadError> {
     let broken = || ReadError::Failed("the reader process exited early".into());
-    let mut stdout = BufReader::new(stdout);
-    let mut line = String::new();
-    stdout.read_line(&mut line).map_err(|_| broken())?;
+    let (line, bytes) = output.split_at(1 + output.iter().position(|byte| *byte == b'\n').ok_or_else(broken)?);
+    let line = String::from_utf8_lossy(line);
     let mut words = line.split_whitespace();
     if words.next() != Some(GREETING) {
-        return Err(if line.is_empty() { broken() } else { ReadError::Failed(line.trim_end().into()) });
+        return Err(ReadError::Failed(line.trim_end().into()));
     }
     let mut number = || words.next().and_then(|word| word.parse::<u64>().ok()).ok_or_else(broken);
     let (sector_bytes, disk_bytes, length) = (number()? as u32, number()?, number()? as usize);
-    if length > (UNITS + COPIES_OF_ALL) * RECORD_BYTES {
-        return Err(broken());
-    }
-    let mut bytes = |length| {
-        let mut bytes = vec![0; length];
-        stdout.read_exact(&mut bytes).map(|()| bytes).map_err(|_| broken())
-    };
-    Ok(Area { sector_bytes, disk_bytes, head: bytes(HEAD_BYTES)?, records: bytes(length)? })
+    let parts = bytes.split_at_checked(HEAD_BYTES).filter(|(_, records)| records.len() == length);
+    let (head, records) = parts.ok_or_else(broken)?;
+    Ok(Area { sector_bytes, disk_bytes, head: head.into(), records: records.into() })
 }
 
 #[cfg(test)]
@@ -201,7 +159,7 @@ mod tests {
     #[test]
     fn a_hanging_disk_does_not_delay_the_others() {
         let paths = ["never".into(), "refused".into(), "short".into(), "fine".into()];
-        let answers = read_batch(&paths, PATIENCE, &|path| {
+        let answers = read_all(&paths, PATIENCE, &|path| {
             let script = match path.to_str() {
                 Some("never") => "exec sleep 1000",
                 Some("refused") => "echo cannot open: no",

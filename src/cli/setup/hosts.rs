@@ -1,14 +1,14 @@
 //! Logs in to the machines and surveys them.
 
+use smol::block_on;
+
 use super::amend::node_of;
 use super::source::Source;
 use super::step::Plan;
 use super::survey::{self, Survey};
 use crate::cli::remote::{Machine, quote};
+use crate::cli::tasks;
 use crate::config::{Cluster, Node};
-
-/// Bounds the memory for the output of commands.
-const PARALLEL_MAX: usize = 8;
 
 /// The machines that answered, this one first.
 pub(super) struct Hosts {
@@ -16,30 +16,11 @@ pub(super) struct Hosts {
     pub surveys: Vec<Survey>,
 }
 
-/// The output of a command, or its complaint.
-type Outcome = Result<String, String>;
-
-/// Runs `job` for each number below `count`, several at a time.
-pub(super) fn in_parallel(count: usize, job: &(dyn Fn(usize) -> Outcome + Sync)) -> Vec<Outcome> {
-    let mut outcomes = Vec::new();
-    while outcomes.len() < count {
-        let batch = outcomes.len()..count.min(outcomes.len() + PARALLEL_MAX);
-        std::thread::scope(|scope| {
-            let threads: Vec<_> =
-                batch.map(|at| std::thread::Builder::new().spawn_scoped(scope, move || job(at))).collect();
-            for thread in threads {
-                let outcome = thread.ok().and_then(|thread| thread.join().ok());
-                outcomes.push(outcome.unwrap_or(Err("cannot run a thread".into())));
-            }
-        });
-    }
-    outcomes
-}
-
 impl Hosts {
     /// Surveys this machine and the given ones.
     pub fn survey(given: &[String], plan: &mut Plan) -> Result<Hosts, String> {
-        let facts = survey::everything(&Machine::local()).map_err(|why| cannot_survey("this machine", &why))?;
+        let facts =
+            block_on(survey::everything(&Machine::local())).map_err(|why| cannot_survey("this machine", &why))?;
         let own = Survey::parse("", &facts);
         let is_own = |host: &str| {
             let host = host.rsplit('@').next().unwrap_or(host);
@@ -73,7 +54,7 @@ impl Hosts {
 
     /// The `[USER@]HOST` of a node.
     fn login(&self, node: &Node, source: &Source) -> String {
-        let resolves = || self.links[0].run(&format!("getent hosts {}", quote(&node.name)), 30).is_ok();
+        let resolves = || block_on(self.links[0].run(&format!("getent hosts {}", quote(&node.name)), 30)).is_ok();
         let host = source.note(&format!("ssh {}", node.name)).or_else(|| resolves().then_some(&node.name));
         host.map_or(node.addresses[0].ip.to_string(), String::from)
     }
@@ -84,7 +65,7 @@ impl Hosts {
         let Some(before) = self.surveys[0].installed().filter(|_| is_stopped) else { return };
         for node in before.nodes.iter().filter(|node| cluster.node(node.id).is_none()) {
             // An agent that does not answer may still be running. Only these exit codes say that there is none.
-            let has_no_agent = |link: Machine| link.run("quorate stats; [ $? = 3 -o $? = 127 ]", 30).is_ok();
+            let has_no_agent = |link: Machine| block_on(link.run("quorate stats; [ $? = 3 -o $? = 127 ]", 30)).is_ok();
             if Machine::connect(&self.login(node, source)).is_ok_and(|link| !has_no_agent(link)) {
                 plan.refuse(format!(
                     "{} is no longer in the file, but its agent runs, and the smaller cluster would fence it. See \
@@ -108,7 +89,7 @@ impl Hosts {
                 continue;
             }
             let name = machine.name();
-            match link.run(&script, 30) {
+            match block_on(link.run(&script, 30)) {
                 Ok(found) if !found.contains("occupied") => {}
                 Ok(_) => plan.refuse(format!(
                     "{directory} is not empty on {name}, and the mount would hide its files. Move them, or choose \
@@ -131,7 +112,7 @@ impl Hosts {
                 Err(why) => failures.push(why),
             }
         }
-        let outcomes = in_parallel(links.len(), &|at| survey::everything(&links[at]));
+        let outcomes = tasks::all(links.iter().map(survey::everything));
         for (link, outcome) in links.into_iter().zip(outcomes) {
             let facts = outcome.map_err(|why| cannot_survey(link.name(), &why));
             failures.extend(facts.and_then(|facts| self.push(link, &facts)).err());
@@ -159,9 +140,7 @@ impl Hosts {
     /// Surveys agents and disks again.
     pub fn disks_now(&self) -> Result<Vec<Survey>, String> {
         let mut surveys = Vec::new();
-        for (old, outcome) in
-            self.surveys.iter().zip(in_parallel(self.links.len(), &|at| survey::disks(&self.links[at])))
-        {
+        for (old, outcome) in self.surveys.iter().zip(tasks::all(self.links.iter().map(survey::disks))) {
             surveys.push(Survey::parse(&old.host, &outcome.map_err(|why| cannot_survey(old.name(), &why))?));
         }
         Ok(surveys)

@@ -27,13 +27,13 @@ struct Prober<'a> {
 /// Adds a problem for each port that a machine cannot be reached on.
 pub(super) fn ports(hosts: &Hosts, goal: &Goal, plan: &mut Plan) {
     if hosts.surveys.iter().any(|machine| !machine.has("agent"))
-        && let Err(why) = probe(hosts, goal, plan)
+        && let Err(why) = smol::block_on(probe(hosts, goal, plan))
     {
         plan.warn(format!("The firewalls were not tested ({why}). `quorate nodes` will show which nodes are heard."));
     }
 }
 
-fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String> {
+async fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String> {
     let cluster = goal.source.cluster().ok();
     let own = cluster.as_ref().and_then(|cluster| node_of(cluster, &hosts.surveys[0]));
     let udp_port = own.map_or(PORT, |node| node.addresses[0].port);
@@ -48,23 +48,23 @@ fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String> {
         probers.push(Prober {
             machine,
             ip: ip.to_string(),
-            dialogue: hosts.links[at].start(&script)?,
+            dialogue: hosts.links[at].start(&script).await?,
             taken: String::new(),
         });
     }
     for prober in &mut probers {
         while !prober.taken.ends_with("ready") {
-            prober.taken = prober.dialogue.receive(TIMEOUT_S)?;
+            prober.taken = prober.dialogue.receive(TIMEOUT_S).await?;
         }
     }
     let listens = |prober: &Prober<'_>| !prober.machine.has("agent") && prober.taken == "ready";
     for at in 0..probers.len() {
         let others = probers.iter().filter(|other| other.ip != probers[at].ip && listens(other));
         let line = others.map(|other| other.ip.as_str()).collect::<Vec<_>>().join(" ");
-        probers[at].dialogue.send(&line, TIMEOUT_S)?;
+        probers[at].dialogue.send(&line, TIMEOUT_S).await?;
     }
     for at in 0..probers.len() {
-        let heard = if listens(&probers[at]) { Some(probers[at].dialogue.receive(TIMEOUT_S)?) } else { None };
+        let heard = if listens(&probers[at]) { Some(probers[at].dialogue.receive(TIMEOUT_S).await?) } else { None };
         let (Prober { ip, taken, .. }, name) = (&probers[at], probers[at].machine.name());
         for (protocol, port, purpose, fatal) in
             [("UDP", udp_port, "heartbeats", true), ("TCP", DLM_PORT, "the locks of GFS2", goal.choices.gfs2.is_some())]
@@ -88,5 +88,8 @@ fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String> {
             }
         }
     }
-    probers.into_iter().try_for_each(|prober| prober.dialogue.finish(TIMEOUT_S).map(drop))
+    for prober in probers {
+        prober.dialogue.finish(TIMEOUT_S).await?;
+    }
+    Ok(())
 }

@@ -1,15 +1,14 @@
 //! Carries out the steps of a plan.
 
-use std::fs::File;
 use std::time::{Duration, Instant};
 
-use super::hosts::{Hosts, in_parallel};
+use super::hosts::Hosts;
 use super::plan::Goal;
 use super::report::Report;
 use super::source::SOURCE;
 use super::step::{Action, Plan, Problem, Step};
 use super::storage::Storage;
-use crate::cli::check_disk;
+use crate::cli::{check_disk, tasks};
 
 const STEP_TIMEOUT_S: u64 = 1800;
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(900);
@@ -42,19 +41,15 @@ pub(super) fn steps(steps: &[Step], hosts: &Hosts, goal: &mut Goal, report: &Rep
 fn commands(step: &Step, hosts: &Hosts, goal: &Goal) -> Result<(), String> {
     // Half a file system would look like unknown data to the next run, so formatting outlives this process.
     let trap = if step.formats() { "trap '' HUP INT PIPE; " } else { "" };
-    let outcomes = in_parallel(step.commands.len(), &|index| {
-        let (at, command) = &step.commands[index];
+    let input = match &step.action {
+        Action::Send(path) => std::fs::read(path).map_err(|error| format!("{path}: {error}"))?,
+        Action::SendSource => goal.source.0.clone().into_bytes(),
+        _ => Vec::new(),
+    };
+    let outcomes = tasks::all(step.commands.iter().map(async |(at, command)| {
         let script = format!("{trap}set -e; umask 022; exec >&2; export DEBIAN_FRONTEND=noninteractive\n{command}");
-        let link = &hosts.links[*at];
-        match &step.action {
-            Action::Send(path) => {
-                let mut file = File::open(path).map_err(|error| format!("{path}: {error}"))?;
-                link.run_with(&script, &mut file, STEP_TIMEOUT_S)
-            }
-            Action::SendSource => link.run_with(&script, &mut goal.source.0.as_bytes(), STEP_TIMEOUT_S),
-            _ => link.run(&script, STEP_TIMEOUT_S),
-        }
-    });
+        hosts.links[*at].run_with(&script, &input, STEP_TIMEOUT_S).await
+    }));
     let mut failures = Vec::new();
     for ((at, _), outcome) in step.commands.iter().zip(outcomes) {
         let Err(why) = outcome else { continue };
@@ -115,7 +110,7 @@ fn await_reboot(at: usize, hosts: &Hosts, report: &Report) -> Result<(), String>
     report.say(&format!("    waiting for {}", machine.name()));
     let script = "quorate stats >/dev/null && cat /proc/sys/kernel/random/boot_id";
     loop {
-        let why = match link.log_in().and_then(|_| link.run(script, 60)) {
+        let why = match smol::block_on(link.log_in()).and_then(|_| smol::block_on(link.run(script, 60))) {
             Ok(boot) if !boot.contains(machine.one("boot")) => return Ok(()),
             Ok(_) => "It has not gone down.".into(),
             Err(why) => why,

@@ -198,16 +198,16 @@ pub(super) fn names(machines: &[Survey], condition: &dyn Fn(&Survey) -> bool) ->
 }
 
 /// Prints the facts about a machine's agent and disks.
-pub(super) fn disks(machine: &Machine) -> Result<String, String> {
-    machine.run(&[DISKS, "true"].concat(), TIMEOUT_S)
+pub(super) async fn disks(machine: &Machine) -> Result<String, String> {
+    machine.run(&[DISKS, "true"].concat(), TIMEOUT_S).await
 }
 
 /// Prints all facts about a machine. `clock` is the least number of seconds by which it is ahead of this one.
-pub(super) fn everything(machine: &Machine) -> Result<String, String> {
+pub(super) async fn everything(machine: &Machine) -> Result<String, String> {
     let now_s = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
-    let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S)?, now_s());
+    let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S).await?, now_s());
     let time_s: i64 = time.lines().last().and_then(|line| line.parse().ok()).ok_or("it does not tell its time")?;
     let ahead_s = time_s - time_s.max(before_s).min(after_s);
-    let facts = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S)?;
+    let facts = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S).await?;
     Ok(format!("clock {ahead_s}\n{facts}"))
 }
