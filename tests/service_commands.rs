@@ -1,7 +1,10 @@
 //! Every command about services, on three real agents with emulated disks and a script as the resource.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixListener;
 
+use quorate::api::Client;
 use quorate::config::hook::Kinds;
 use quorate::config::{Cluster, Hook, schema};
 use serde_json::Value;
@@ -38,8 +41,8 @@ const HOOK: &str = "/bin/sh\0-c\0echo $QUORATE_EVENT $QUORATE_SERVICE $QUORATE_N
 struct Operator(Lab);
 
 impl Operator {
-    fn new() -> Operator {
-        let mut lab = Lab::new("service-commands", 3, |cluster| cluster.qdisk = None);
+    fn new(name: &str) -> Operator {
+        let mut lab = Lab::new(name, 3, |cluster| cluster.qdisk = None);
         tolerate_stalls(&mut lab.cluster);
         let [web, hook] = [WEB, HOOK].map(|text| text.replace("FOLDER", lab.folder.to_str().unwrap()));
         let text = fs::read_to_string("configs/five-node.toml").unwrap() + &web;
@@ -96,7 +99,7 @@ impl Operator {
 
 #[test]
 fn an_operator_uses_every_command() {
-    let operator = Operator::new();
+    let operator = Operator::new("service-commands");
     let mut agents = operator.0.start_all();
     operator.waits_for("web runs, and all nodes could run it", |json| {
         json["services"][0]["state"] == "running" && json["services"][0]["obstacles"][0].is_null()
@@ -183,4 +186,80 @@ fn failures(operator: &Operator) {
     operator.sets("my-vm3.no-stop", true);
     operator.types("service stop web -y", 1, "my-vm3 keeps trying, and is not reset").finds_it_on(&[3]);
     operator.waits_for_hook("alarm web my-vm3");
+}
+
+/// Replaces every word of a text that is meant for people.
+fn reword(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii_alphanumeric() { 'x' } else { c }).collect()
+}
+
+fn reword_members(json: &mut Value, is_prose: bool) {
+    const PROSE: [&str; 7] = ["text", "status", "notes", "summary", "reason", "shut_because", "why"];
+    match json {
+        Value::String(text) if is_prose => *text = reword(text),
+        Value::Array(list) => list.iter_mut().for_each(|item| reword_members(item, is_prose)),
+        Value::Object(all) => all.iter_mut().for_each(|(key, item)| reword_members(item, PROSE.contains(&&**key))),
+        _ => {}
+    }
+}
+
+/// Relays between commands and the agent of node 1, and rewords all its sentences and tables. Returns its socket.
+fn start_rewording(lab: &Lab) -> String {
+    let (agent, own) = (lab.socket(1), lab.socket(9));
+    let listener = UnixListener::bind(&own).unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let mut line = String::new();
+            BufReader::new(&stream).read_line(&mut line).unwrap();
+            let Ok((exit, body)) = Client::new(Some(&agent)).command(line.trim()) else { continue };
+            let body = match serde_json::from_str(&body) {
+                // Its text is TOML.
+                _ if line == "config running\n" => body,
+                Ok(mut json) => (reword_members(&mut json, false), json.to_string()).1,
+                Err(_) => reword(&body),
+            };
+            let _ = write!(stream, "quorate 1 {}\n{body}\0", exit.code());
+        }
+    });
+    own
+}
+
+#[test]
+fn no_command_depends_on_the_words_of_the_agent() {
+    let operator = Operator::new("reworded");
+    let (lab, mut agents) = (&operator.0, operator.0.start_all());
+    let socket = start_rewording(lab);
+    let run = |line: &str, code: i32, part: &str| {
+        let mut words: Vec<&str> = line.split(' ').collect();
+        let at = if quorate::cli::rhcs::TOOLS.contains(&words[0]) { 1 } else { words.len() };
+        words.splice(at..at, ["--socket", &socket]);
+        let output = lab.command().args(words).output().unwrap();
+        let text = unwrapped(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+        assert!(output.status.code() == Some(code) && text.contains(part), "{line}: {}: {text}", output.status);
+    };
+    operator.waits_for("web runs, and all nodes could run it", |json| {
+        json["services"][0]["state"] == "running" && json["services"][0]["obstacles"][0].is_null()
+    });
+    run("status", 0, "xxxxxxx: xxx");
+    for line in ["wait --active", "clustat -Q", "clustat -s web", "expect-pause 1s", "expect-pause 0", "system up"] {
+        run(line, 0, "");
+    }
+    run("service move web my-vm2 -y", 0, "");
+    operator.finds_it_on(&[2]);
+    run("service move web nobody -y", 1, "");
+    run("mount /storage", 1, "");
+    run("clusvcadm -r web -m my-vm1", 0, "service:web is now running on my-vm1");
+    run("clusvcadm -e nothing", 252, "");
+    run("service stop web -y", 0, "");
+    run("clustat -s web", 119, "");
+    let next = Cluster { version: 2, key: [9; 32], previous_key: Some(lab.cluster.key), ..lab.cluster.clone() };
+    let next = lab.write_config("next", &next);
+    run(&format!("config apply {next} -y"), 0, "cluster.key: (set) -> a new one");
+    run(&format!("config diff --running {next}"), 0, "No differences");
+    run("cman_tool kill -n my-vm3 -n my-vm1", 1, "my-vm1 is this node");
+    run("fence my-vm3 --dry-run", 0, "");
+    run("fence my-vm3 -y", 0, "");
+    assert_eq!(agents[2].wait_end(), Some(86));
+    run("leave -y", 1, "");
+    run("leave -y --now", 0, "This node has left the cluster.");
 }
