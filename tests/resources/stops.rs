@@ -265,6 +265,33 @@ fn an_empty_cgroup_proves_nothing_about_a_daemon_that_was_restarted_by_hand() {
     });
 }
 
+/// Only a gap that is longer than the interval of the checks leaves time for a restart by hand.
+#[test]
+fn an_empty_cgroup_is_still_a_proof_after_a_long_interval_between_checks() {
+    isolated(|| {
+        let mut daemon = Daemon::new("web");
+        daemon.rig.task.check_ms = 60_000;
+        daemon.start();
+        daemon.crash();
+        let contained_ms = Some(boottime_ms().saturating_sub(40_000));
+        daemon.rig.memory.set(Memory { contained_ms, ..daemon.rig.memory.get() });
+        daemon.break_script();
+        daemon.rig.expect(Check, Failed(Exit(2)));
+        daemon.rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn a_stop_does_not_forget_that_the_script_keeps_its_daemon_in_the_cgroup() {
+    isolated(|| {
+        let daemon = Daemon::new("web");
+        daemon.start();
+        daemon.rig.expect(Stop, Done);
+        let Memory { active, contained_ms, .. } = daemon.rig.memory.get();
+        assert!(!active && contained_ms.is_some());
+    });
+}
+
 #[test]
 fn a_crash_is_a_crash_even_if_the_status_is_slow_to_see_it() {
     isolated(|| {
