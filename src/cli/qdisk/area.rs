@@ -1,5 +1,5 @@
 //! The contents of a quorum disk of any kind: its head and its records. The bytes between the records are left out, so that a disk with
-//! large sectors takes no more memory than one with small ones.
+//! large sectors is decoded like one with small ones.
 
 use crate::base::{ClusterId, ConfigStamp, NodeId, NodeSet};
 use crate::disk::config_area::{self, COPIES_OF_ALL};

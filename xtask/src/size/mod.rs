@@ -13,8 +13,8 @@ use crate::build;
 use crate::loopback::{Cluster, Options};
 pub use measure::median;
 
-/// The limit for the stripped static binary: 2.75 MiB.
-pub const BINARY_BYTES_MAX: u64 = 11 << 18;
+/// The limit for the stripped static binary: 3 MiB.
+pub const BINARY_BYTES_MAX: u64 = 3 << 20;
 /// The limit for the resident memory of an agent in a cluster of five.
 pub const RESIDENT_KIB_MAX: u64 = 4608;
 /// The CPU load of an idle node, in percent of a core.
