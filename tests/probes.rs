@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use quorate::agent::probes::Probes;
 use quorate::config::{Heuristic, Probe, Qdisk};
-use quorate::drv::neighbours::Claim;
-use quorate::drv::{boot, ping::ping, probe, program};
+use quorate::drv::net::neighbours::Claim;
+use quorate::drv::net::ping::ping;
+use quorate::drv::os::{boot, program};
+use quorate::drv::probe;
 use quorate::heuristics::{Line, Outcome, State};
 use rustix::io::Errno;
 
@@ -230,7 +232,7 @@ fn reaping_orphans_does_not_steal_an_exit_status() {
     let theirs = stop.clone();
     let reaper = std::thread::spawn(move || {
         while !theirs.load(std::sync::atomic::Ordering::SeqCst) {
-            let _ = quorate::drv::program::reap_one(|_| false);
+            let _ = quorate::drv::os::program::reap_one(|_| false);
         }
     });
     let outcomes: Vec<Outcome> = (0..50).map(|_| run(3, "exit 5", LONG).0).collect();
@@ -270,7 +272,7 @@ fn a_hanging_heuristic_delays_no_other() {
     while states(&probes) != [State::Down, State::Up, State::Up] || probes.tracker().rows()[0].streak < 5 {
         assert!(begun.elapsed() < LONG, "{:?} after {notes:?}", states(&probes));
         probes.turn(None, &mut |note| notes.push(note));
-        let wait_ms = probes.tracker().deadline_ms().saturating_sub(quorate::drv::clock::boottime_ms());
+        let wait_ms = probes.tracker().deadline_ms().saturating_sub(quorate::drv::os::clock::boottime_ms());
         timer.set_after(Duration::from_millis(wait_ms));
         smol::block_on(std::future::poll_fn(|cx| {
             let ready = smol::future::FutureExt::poll(&mut timer, cx).is_ready() | probes.poll(cx);

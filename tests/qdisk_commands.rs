@@ -14,8 +14,8 @@ use quorate::cli::qdisk::{FormatCommand, FormatError, Found, Wanted, format, ref
 use quorate::config::blob;
 use quorate::config::schema::text;
 use quorate::disk::{DiskError, Header, HeaderFault, Image, Signature, SlotRead, Unit};
-use quorate::drv::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
-use quorate::drv::qdisk::Qdisk;
+use quorate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
+use quorate::drv::disk::qdisk::Qdisk;
 
 const DISK_BYTES: usize = 2 << 20;
 

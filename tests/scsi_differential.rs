@@ -20,8 +20,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 
 use quorate::base::PrKey;
-use quorate::drv::block::AlignedBuf;
-use quorate::drv::nvme::NvmeDisk;
+use quorate::drv::disk::block::AlignedBuf;
+use quorate::drv::disk::nvme::NvmeDisk;
 use quorate::drv::sys::{Transfer, sg_io};
 use quorate::scsi::cdb::KEYS_BYTES_MAX;
 use quorate::scsi::target::{Access, Personality, Request};

@@ -12,7 +12,7 @@ use super::refusal::{Refusal, because};
 use super::worker::Worker;
 use crate::base::{ConfigStamp, Key};
 use crate::cluster::Node;
-use crate::drv::config_area::{AreaError, copy_memory};
+use crate::drv::disk::config_area::{AreaError, copy_memory};
 use crate::wire::keys::KEYS;
 
 /// Delay between the activation of a view and storing its configuration. There is no hurry, and a fence may be in progress.
@@ -238,7 +238,7 @@ mod tests {
     use crate::cluster::Settings;
     use crate::cluster::event::{Actions, Boot, Event};
     use crate::config::build::Loopback;
-    use crate::drv::block::BlockError;
+    use crate::drv::disk::block::BlockError;
     use crate::wire::Message;
 
     const CONFIG: ConfigStamp = ConfigStamp { version: 2, digest: 9 };

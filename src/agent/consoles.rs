@@ -9,8 +9,8 @@ use rustix::event::PollFd;
 use super::lines;
 use super::login::Logins;
 use crate::config::Login;
-use crate::drv::kmsg;
-use crate::drv::serial::Serial;
+use crate::drv::os::kmsg;
+use crate::drv::os::serial::Serial;
 use crate::ui::console::Console;
 use crate::ui::query::Query;
 

@@ -10,14 +10,14 @@ use super::disks::{Opener, Qdisk, Target};
 use crate::base::{ConfigStamp, Key, NodeId, NodeSet};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Expect, Image, Slot};
-use crate::drv::block::{BlockError, Doing};
-use crate::drv::boot::{DeviceName, resolve_device};
-use crate::drv::config_area::{self, AreaError};
-use crate::drv::emu::EmuDisk;
-use crate::drv::nvme::NvmeDisk;
-use crate::drv::scan;
-use crate::drv::sg::SgDisk;
-use crate::drv::{multipath, qdisk};
+use crate::drv::disk::block::{BlockError, Doing};
+use crate::drv::disk::config_area::{self, AreaError};
+use crate::drv::disk::emu::EmuDisk;
+use crate::drv::disk::nvme::NvmeDisk;
+use crate::drv::disk::scan;
+use crate::drv::disk::sg::SgDisk;
+use crate::drv::disk::{multipath, qdisk};
+use crate::drv::os::boot::{DeviceName, resolve_device};
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 
 impl Qdisk for qdisk::Qdisk {

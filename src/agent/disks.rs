@@ -10,7 +10,7 @@ use super::worker::Worker;
 use crate::base::NodeSet;
 use crate::cluster::event::Op;
 use crate::disk::{DiskError, Image, Slot};
-use crate::drv::clock;
+use crate::drv::os::clock;
 use crate::scsi::paths::PathCount;
 use crate::scsi::{PrCommand, PrError, PrOutcome};
 

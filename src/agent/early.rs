@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use crate::api::socket;
 use crate::api::{Client, Exit};
-use crate::drv::{lock_file, process, root};
+use crate::drv::os::{lock_file, process, root};
 use crate::ui::options::AgentCommand;
 use crate::ui::query::{Goal, SocketQuery};
 

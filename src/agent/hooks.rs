@@ -22,7 +22,7 @@ use crate::cluster::requests::{Departure, DepartureReason};
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::hook::{Kind, Kinds};
 use crate::config::{Cluster, Hook};
-use crate::drv::{clock, program};
+use crate::drv::os::{clock, program};
 use crate::heuristics::{Outcome, Output};
 use crate::ui::level::kind_of;
 use crate::ui::render::sentence;

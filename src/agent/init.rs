@@ -16,9 +16,11 @@ use super::{early, lines, memory, watchdog};
 use crate::api::{Exit, socket};
 use crate::base::NodeId;
 use crate::config::{Address, Cluster, blob};
-use crate::drv::boot::Interface;
-use crate::drv::neighbours::Claim;
-use crate::drv::{boot, clock, lock_file, probe, process, program, reset, rtnetlink};
+use crate::drv::net::neighbours::Claim;
+use crate::drv::net::rtnetlink;
+use crate::drv::os::boot::Interface;
+use crate::drv::os::{boot, clock, lock_file, process, program, reset};
+use crate::drv::probe;
 use crate::heuristics::Outcome;
 use crate::ui::options::{AgentCommand, SelfFenceWay};
 

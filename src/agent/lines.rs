@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use log::{Level, LevelFilter, Log, Metadata, Record};
 
-use crate::drv::clock;
+use crate::drv::os::clock;
 use crate::ui::date::WallClock;
 use crate::ui::level;
 

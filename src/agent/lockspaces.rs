@@ -21,10 +21,10 @@ use crate::base::{
 use crate::cluster::Event;
 use crate::config::Cluster;
 use crate::drv::dlm::files::{Files, System};
+use crate::drv::dlm::plock::{Info, Plocks};
+use crate::drv::dlm::uevent::{Uevent, Uevents};
 use crate::drv::dlm::{self, Dlm, OpenError, SEEN_MAX, Seen, Setup, Withdrawals};
-use crate::drv::plock::{Info, Plocks};
-use crate::drv::uevent::{Uevent, Uevents};
-use crate::drv::{clock, process};
+use crate::drv::os::{clock, process};
 use crate::ui::Happening;
 
 mod coverage;
@@ -424,8 +424,8 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+    use crate::drv::dlm::uevent;
     use crate::drv::file_error::FileError;
-    use crate::drv::uevent;
     use crate::ui::facts::DeviceNode;
 
     /// A kernel with lockspaces and a log.

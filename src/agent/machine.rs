@@ -13,7 +13,7 @@ use crate::cluster::event::SelfFence;
 use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Image, Slot};
-use crate::drv::{clock, reset};
+use crate::drv::os::{clock, reset};
 use crate::ui::words::ResetReason;
 
 /// At most one operation per disk is in flight. So a turn cannot refuse more operations than one step emits for all disks.

@@ -5,7 +5,7 @@
 
 use crate::api::Exit;
 use crate::drv::arena::{CHUNK_BYTES, Usage};
-use crate::drv::reset;
+use crate::drv::os::reset;
 use crate::drv::sys::Arena;
 
 /// Size of the arena: 2.5 MiB in chunks. Unused pages cost no memory. A node uses about 1.3 MiB, and 4 KiB more for each

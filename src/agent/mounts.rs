@@ -10,7 +10,7 @@ use crate::base::limits::{MOUNTS_MAX, NAME_BYTES_MAX};
 use crate::config::{Cluster, Mount};
 use crate::drv::mount::helper::{Heard, Helper, Task};
 use crate::drv::mount::{Fault, MountTable, Report, Wanted};
-use crate::drv::process;
+use crate::drv::os::process;
 use crate::ui::words::Age;
 use crate::ui::words::mounts::Trouble;
 use crate::ui::{MountFacts, MountState, MountWait};

@@ -9,8 +9,9 @@ use std::time::Duration;
 use super::worker::Worker;
 use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
-use crate::drv::multipath::{self, PathDevice, PathName};
-use crate::drv::{boot, clock, scan};
+use crate::drv::disk::multipath::{self, PathDevice, PathName};
+use crate::drv::disk::scan;
+use crate::drv::os::{boot, clock};
 use crate::scsi::paths::{Job, KeyState, NO_PATH, Output, POLL_MS, Path, PathCount, Paths, Place};
 use crate::scsi::{PrCommand, PrOutcome};
 

@@ -7,8 +7,8 @@ use crate::base::limits::{FRAME_BYTES_MAX, NETWORKS_MAX, NODES_MAX};
 use crate::base::{ClusterId, ConfigStamp, Incarnation, NodeId, NodeSet, Nonce};
 use crate::cluster::Settings;
 use crate::config::Cluster;
-use crate::drv::clock;
-use crate::drv::udp::Socket;
+use crate::drv::net::udp::Socket;
+use crate::drv::os::clock;
 use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Unheard, Verifier, seal, sender};
 
 /// The sockets of this node, and the state needed to sign and verify frames.

@@ -11,7 +11,9 @@ use super::worker::Worker;
 use crate::base::limits::HEURISTICS_MAX;
 use crate::cluster::event::Score;
 use crate::config::{Heuristic, Probe, Qdisk};
-use crate::drv::{clock, ping, probe, program};
+use crate::drv::net::ping;
+use crate::drv::os::{clock, program};
+use crate::drv::probe;
 use crate::heuristics::{Note, Outcome, Output, State, Tracker, Try};
 
 /// The shell for heuristics with `shell = true`.

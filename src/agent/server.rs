@@ -18,7 +18,7 @@ use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 use rustix::process::getuid;
 
 use crate::api::socket;
-use crate::drv::lock_file;
+use crate::drv::os::lock_file;
 use crate::ui::answer;
 use crate::ui::query::SocketQuery;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::api::State;
 use crate::cluster::event::System;
-use crate::drv::{process, root};
+use crate::drv::os::{process, root};
 use crate::resource::unit;
 use crate::ui::reply::{Outcome, outcome};
 

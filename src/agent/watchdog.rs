@@ -3,8 +3,8 @@
 use std::io;
 
 use crate::config::Cluster;
-use crate::drv::watchdog::Watchdog;
-use crate::drv::{clock, reset};
+use crate::drv::os::watchdog::Watchdog;
+use crate::drv::os::{clock, reset};
 
 /// Watchdog timeout in seconds, unless the other nodes tolerate longer stalls: see `long_timeout_s`.
 const WATCHDOG_S: u32 = 15;

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use crate::drv::process;
+use crate::drv::os::process;
 
 /// Stack size in bytes. Decoding needs little; a list of 256 keys needs a few 2 KiB copies.
 pub const WORKER_STACK_BYTES: usize = 128 * 1024;

@@ -11,7 +11,7 @@ use crate::base::limits::{COMMAND_BYTES_MAX, PATH_BYTES_MAX};
 use crate::base::{Incarnation, NodeId};
 use crate::config::heuristic::Words;
 use crate::config::{self, Cluster};
-use crate::drv::{process, program};
+use crate::drv::os::{process, program};
 use crate::ui::MountFacts;
 
 /// Delay before the program is restarted after it has ended.

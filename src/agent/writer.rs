@@ -13,9 +13,9 @@ use super::devices::emulated_path;
 use crate::base::Incarnation;
 use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
 use crate::disk::stamp::{self, Stamp};
-use crate::drv::emu::EmuDisk;
-use crate::drv::serial::Serial;
-use crate::drv::{boot, clock, process};
+use crate::drv::disk::emu::EmuDisk;
+use crate::drv::os::serial::Serial;
+use crate::drv::os::{boot, clock, process};
 use crate::ui::options::WriterCommand;
 
 /// Delay before a refused write is retried.

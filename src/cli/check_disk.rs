@@ -15,7 +15,7 @@ use super::remote::{Dialogue, Machine, quote};
 use super::term::print_error;
 use crate::api::Exit;
 use crate::api::Failure;
-use crate::drv::wwid;
+use crate::drv::disk::wwid;
 use answer::Answer;
 use initiator::{SILENCE_S, how_to_clear};
 pub use report::Report;

@@ -10,7 +10,7 @@ use super::term::finish;
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure};
 use crate::drv::mount::{self, Report, Wanted};
-use crate::drv::{clock, process, program};
+use crate::drv::os::{clock, process, program};
 use crate::resource;
 use crate::ui::query::SocketQuery;
 

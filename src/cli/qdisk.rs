@@ -24,7 +24,7 @@ use self::options::patience;
 use super::show::QdiskStatusCommand;
 use super::term::{self, print_error, print_text};
 use crate::api::{Exit, Failure};
-use crate::drv::scan;
+use crate::drv::disk::scan;
 
 pub use area::Area;
 pub use find::{FindError, expand, find, parse_uuid};

@@ -32,7 +32,7 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
     Ok(())
 }
 
-/// Accepts only the spelling that `drv::wwid` produces, because disks are compared by their names.
+/// Accepts only the spelling that `drv::disk::wwid` produces, because disks are compared by their names.
 fn check_wwid(place: &dyn Display, wwid: &str) -> Result<(), CheckError> {
     let (id, partition) = wwid.split_once("-part").unwrap_or((wwid, "1"));
     if let Some(naa) = id.strip_prefix('3').filter(|naa| [16, 32].contains(&naa.len()) && !naa.contains('.')) {

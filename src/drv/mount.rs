@@ -19,7 +19,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
-use super::boot::resolve_device;
+use super::os::boot::resolve_device;
 
 /// The kernel's table of mounts visible to this process.
 const LIST: &str = "/proc/self/mountinfo";

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 
-use super::block::{Access, AlignedBuf, BlockError, BlockFile};
+use super::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::heuristics::Outcome;
 
 /// Contains a directory for each interface of the network namespace in which it was mounted.

@@ -16,7 +16,7 @@ use rustix::stdio::{stdin, stdout};
 use super::task::{self, Memory, Report, TEXT_BYTES_MAX, Task};
 use crate::base::limits::{OUTPUT_LINES_MAX, REMARK_BYTES_MAX};
 use crate::base::service::{Fault, Operation, Outcome};
-use crate::drv::{clock, program};
+use crate::drv::os::{clock, program};
 
 /// Bytes kept from the end of a program's output.
 const OUTPUT_BYTES_MAX: usize = 8192;

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use super::context::Context;
 use super::task::DeviceId;
 use crate::base::service::Fault;
-use crate::drv::{boot, scan};
+use crate::drv::disk::scan;
+use crate::drv::os::boot;
 
 /// The block device with this name, if it exists. Links are resolved, because udev removes those of a failed disk.
 pub fn find(name: &str) -> Option<PathBuf> {

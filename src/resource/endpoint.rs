@@ -11,7 +11,7 @@ use rustix::stdio::stdin;
 use super::context::{Context, wait_readable};
 use super::task::{self, ToLessee};
 use crate::base::service::{Fault, Operation, Outcome};
-use crate::drv::{clock, process};
+use crate::drv::os::{clock, process};
 
 /// A resource through which clients find a service.
 pub trait Endpoint {

@@ -30,7 +30,8 @@ use rustix::stdio::stdin;
 
 use crate::base::service::{Operation, Outcome};
 use crate::config::service::Kind;
-use crate::drv::{process, sys};
+use crate::drv::os::process;
+use crate::drv::sys;
 use context::{Context, Resource};
 use task::Task;
 

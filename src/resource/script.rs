@@ -9,7 +9,7 @@ use super::context::{Context, Resource, WAIT_PERCENT};
 use super::mount;
 use super::task::Memory;
 use crate::base::service::{Fault, Outcome};
-use crate::drv::clock;
+use crate::drv::os::clock;
 
 /// The share of a stop's time that a daemon gets to end after a successful `stop`, before it is signalled.
 const PATIENCE_PERCENT: u64 = 50;

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use quorate::base::service::{Operation, Outcome};
 use quorate::config::service::Kind;
-use quorate::drv::clock::boottime_ms;
+use quorate::drv::os::clock::boottime_ms;
 use quorate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLessee};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};

@@ -7,7 +7,7 @@ use quorate::base::service::Fault::{Busy, Errno, Exit, Misconfigured, NotInstall
 use quorate::base::service::Operation::{Check, Probe, Start, Stop};
 use quorate::base::service::Outcome::{Done, Failed, Found};
 use quorate::config::service::Kind;
-use quorate::drv::clock::boottime_ms;
+use quorate::drv::os::clock::boottime_ms;
 use quorate::resource::task::Memory;
 
 use super::rig::{Background, Rig, count_processes, exists, isolated, own_cgroup, read, script, sh, text};

@@ -13,7 +13,7 @@ use quorate::config::build::LAB_TIMING;
 use quorate::config::check::{EXAMPLE_KEY, EXAMPLE_SIGNING_KEY};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, Demand, TIMING, Timing, Workload, blob, check, defaults};
-use quorate::drv::clock;
+use quorate::drv::os::clock;
 
 use crate::target::{Kind, nvmet};
 use crate::{board, paths};

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
-use quorate::drv::terminal::{self, Heard, Terminal};
+use quorate::drv::os::terminal::{self, Heard, Terminal};
 use rustix::fs::{Mode, OFlags};
 
 use crate::{agent, process};

@@ -11,9 +11,10 @@ use std::path::Path;
 
 use crate::base::{CRC32C, LockspaceName};
 use crate::config::Cluster;
+use crate::drv::disk::scan;
 use crate::drv::dlm::files::Files;
 use crate::drv::dlm::{self, SEEN_MAX, Seen, User};
-use crate::drv::{boot, scan};
+use crate::drv::os::boot;
 use crate::resource;
 use crate::ui::Happening;
 use crate::ui::facts::DeviceNode;

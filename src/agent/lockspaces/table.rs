@@ -29,7 +29,7 @@ pub enum Stage {
     In,
     /// The kernel is waiting to leave.
     Leaves {
-        /// Treat it as a node failure: see `drv::uevent::Uevent::Offline`.
+        /// Treat it as a node failure: see `drv::dlm::uevent::Uevent::Offline`.
         failed: bool,
     },
     /// The leave was completed or the join refused. The directory disappears when everything has been released.
@@ -47,7 +47,7 @@ pub enum Happened {
     Offline {
         /// The lockspace.
         name: LockspaceName,
-        /// The other nodes must treat it as if this node had failed: see `drv::uevent::Uevent::Offline`.
+        /// The other nodes must treat it as if this node had failed: see `drv::dlm::uevent::Uevent::Offline`.
         failed: bool,
     },
     /// The lockspace disappeared without a request to leave.

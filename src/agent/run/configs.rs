@@ -7,7 +7,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::Settings;
 use crate::cluster::event::Event;
 use crate::config::change;
-use crate::drv::clock;
+use crate::drv::os::clock;
 use crate::wire::Message;
 
 impl Agent {

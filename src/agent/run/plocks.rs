@@ -7,7 +7,7 @@ use crate::agent::lockspaces::Lockspaces;
 use crate::agent::lockspaces::table::ENTRIES_MAX;
 use crate::agent::machine::Machine;
 use crate::base::{Incarnation, NodeId, NodeSet, Plock, PlockRequest, PlockResult};
-use crate::drv::clock;
+use crate::drv::os::clock;
 use crate::wire::Message;
 
 impl Agent {

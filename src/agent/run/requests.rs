@@ -7,7 +7,7 @@ use crate::agent::machine::Machine;
 use crate::base::directives::ServiceRequest;
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::event::Event;
-use crate::drv::{process, reset};
+use crate::drv::os::{process, reset};
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::services::requests;
 

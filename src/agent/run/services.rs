@@ -4,7 +4,7 @@ use super::Agent;
 use crate::agent::leaving::Leaving;
 use crate::agent::system::Host;
 use crate::cluster::event::{Event, System};
-use crate::drv::clock;
+use crate::drv::os::clock;
 
 impl Agent {
     /// Passes the results of operations to the core.

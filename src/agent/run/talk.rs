@@ -9,7 +9,7 @@ use crate::agent::refusal::because;
 use crate::agent::system::Host;
 use crate::agent::{lines, lockspace_facts, memory};
 use crate::api::State;
-use crate::drv::process;
+use crate::drv::os::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
 use crate::ui::level::Level;

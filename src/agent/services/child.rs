@@ -14,7 +14,7 @@ use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, test_kill_p
 use crate::agent::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
-use crate::drv::{process, program};
+use crate::drv::os::{process, program};
 use crate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLessee};
 
 /// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.

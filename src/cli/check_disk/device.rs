@@ -13,10 +13,11 @@ use crate::cli::pr::owned;
 use crate::disk::header;
 use crate::disk::record::first_record;
 use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
-use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
-use crate::drv::boot::{DeviceName, resolve_device};
-use crate::drv::nvme::NvmeDisk;
-use crate::drv::{EmuDisk, SgDisk, scan, wwid};
+use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile, Doing};
+use crate::drv::disk::nvme::NvmeDisk;
+use crate::drv::disk::{scan, wwid};
+use crate::drv::os::boot::{DeviceName, resolve_device};
+use crate::drv::{EmuDisk, SgDisk};
 use crate::scsi::target::Request;
 use crate::scsi::{PrError, PrOutcome};
 

@@ -13,7 +13,7 @@ use super::device::{BLOCK_AT, BLOCK_BYTES, Device, failure, locate};
 use crate::api::Exit;
 use crate::api::Failure;
 use crate::base::PrKey;
-use crate::drv::block::{AlignedBuf, BlockError};
+use crate::drv::disk::block::{AlignedBuf, BlockError};
 use crate::drv::sys;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply};

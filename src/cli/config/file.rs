@@ -15,7 +15,7 @@ use crate::config::blob::{self, BlobError};
 use crate::config::check::secret_key;
 use crate::config::refusal::Report;
 use crate::config::schema::text::{self, FINDINGS_MAX, Review, TEXT_BYTES_MAX, TextError};
-use crate::drv::clock;
+use crate::drv::os::clock;
 use crate::ui::words::Count;
 
 /// Only the owner may read the file, since it contains the cluster key.

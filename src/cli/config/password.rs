@@ -7,8 +7,8 @@ use argh::{ArgsInfo, FromArgs};
 use crate::api::Exit;
 use crate::api::Failure;
 use crate::config::console::SALT_BYTES;
-use crate::drv::clock;
-use crate::drv::terminal::{Heard, Terminal};
+use crate::drv::os::clock;
+use crate::drv::os::terminal::{Heard, Terminal};
 use crate::ui::console::{Hidden, Typed};
 use crate::ui::password::{NEW_ITERATIONS, Secret, fit, hash};
 

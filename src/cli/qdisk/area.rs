@@ -6,7 +6,7 @@ use crate::disk::config_area::{self, COPIES_OF_ALL};
 use crate::disk::layout::{RECORD_BYTES, UNITS};
 use crate::disk::record::first_record;
 use crate::disk::{Unit, foreign, header, slot};
-use crate::drv::block::{AlignedBuf, BlockError, BlockFile};
+use crate::drv::disk::block::{AlignedBuf, BlockError, BlockFile};
 
 /// Number of leading bytes needed to identify a disk's format.
 pub const HEAD_BYTES: usize = 4096;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::reader::{Extent, ReadError, read_within};
 use super::survey::Kind;
 use crate::api::Exit;
-use crate::drv::boot::{DeviceName, resolve_device};
-use crate::drv::scan::{self, Carrier};
+use crate::drv::disk::scan::{self, Carrier};
+use crate::drv::os::boot::{DeviceName, resolve_device};
 
 /// Why a name did not resolve to exactly one disk.
 #[derive(Debug)]

@@ -18,8 +18,9 @@ use crate::disk::layout::RECORD_BYTES;
 use crate::disk::record::{self, first_record};
 use crate::disk::signature::{PROBE_BYTES, at_end, at_start};
 use crate::disk::{Header, Signature, SlotRead, Unit, header};
-use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile};
-use crate::drv::{boot, scan};
+use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
+use crate::drv::disk::scan;
+use crate::drv::os::boot;
 use crate::ui::words::Count;
 
 /// A running node writes once in each interval. A disk counts as unused after three intervals without a write.

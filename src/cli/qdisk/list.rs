@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use super::area::Area;
 use super::reader::ReadError;
 use super::survey::{Kind, utc, uuid};
-use crate::drv::scan::{self, Carrier, TwoDisks};
+use crate::drv::disk::scan::{self, Carrier, TwoDisks};
 use crate::ui::json::Json;
 use crate::ui::wrap::Wrap;
 

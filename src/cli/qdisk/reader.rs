@@ -14,7 +14,7 @@ use smol::process::{Command, Stdio};
 use super::area::{Area, HEAD_BYTES};
 use crate::api::Exit;
 use crate::cli::tasks;
-use crate::drv::block::{Access, BlockError, BlockFile};
+use crate::drv::disk::block::{Access, BlockError, BlockFile};
 
 /// A wait that takes longer is reported.
 const TELL_AFTER: Duration = Duration::from_secs(2);

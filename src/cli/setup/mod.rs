@@ -25,7 +25,7 @@ use super::config::{self, Loaded, differences, preview};
 use super::term::{confirm, print_error};
 use crate::api::Exit;
 use crate::api::{Client, Failure};
-use crate::drv::lock_file;
+use crate::drv::os::lock_file;
 use hosts::Hosts;
 use options::Start;
 use report::{Report, ask};

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::api::report::{ConfigStatus, Gate};
 use crate::cli::remote::Machine;
 use crate::config::{Cluster, blob, device};
-use crate::drv::wwid;
+use crate::drv::disk::wwid;
 use crate::ui::printable::printable;
 
 static DISKS: &str = include_str!("disks.sh");

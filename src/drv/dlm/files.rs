@@ -10,9 +10,9 @@ use rustix::fs::{FileType, Mode, OFlags, RawDir, open};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, mount};
 
-use super::super::kmsg::Kmsg;
-use super::super::misc::open_device;
+use super::misc::open_device;
 use crate::drv::file_error::{FileError, Path, path};
+use crate::drv::os::kmsg::Kmsg;
 
 /// Buffer for directory entries.
 const ENTRIES_BYTES: usize = 2048;

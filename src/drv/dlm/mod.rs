@@ -9,6 +9,9 @@
 pub mod comms;
 pub mod files;
 mod lockspace;
+pub mod misc;
+pub mod plock;
+pub mod uevent;
 mod user;
 mod withdraw;
 
@@ -74,7 +77,7 @@ impl From<FileError> for OpenError {
 impl fmt::Display for OpenError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            OpenError::NoModule => f.write_str(if super::process::is_init() {
+            OpenError::NoModule => f.write_str(if super::os::process::is_init() {
                 "this image has no DLM; to use GFS2, add `dlm` to its modules"
             } else {
                 "the kernel's DLM is not loaded; run `modprobe dlm` before the agent starts"

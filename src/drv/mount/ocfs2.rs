@@ -9,8 +9,9 @@ use rustix::fs::{major, minor};
 use rustix::mount::{FsOpenFlags, fsopen};
 
 use crate::base::LockspaceName;
-use crate::drv::block::{Access, AlignedBuf, BlockError, BlockFile};
-use crate::drv::{file_error, lock_file};
+use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
+use crate::drv::file_error;
+use crate::drv::os::lock_file;
 
 /// The cluster stack that uses the kernel's DLM, by its name in ocfs2-tools.
 pub const STACK: &str = "pcmk";

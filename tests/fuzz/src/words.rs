@@ -3,7 +3,7 @@
 use argh::FromArgs;
 use quorate::api::socket;
 use quorate::cli::command::{Arguments, Command};
-use quorate::drv::boot::cmdline_value;
+use quorate::drv::os::boot::cmdline_value;
 
 use crate::console::request;
 

@@ -4,7 +4,7 @@ use std::io::{Write, stdin, stdout};
 use std::os::fd::OwnedFd;
 
 use anyhow::Result;
-use quorate::drv::terminal::{self, Terminal};
+use quorate::drv::os::terminal::{self, Terminal};
 use quorate::ui::console::Console;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, read, retry_on_intr};

@@ -119,7 +119,7 @@ impl Relay {
     fn run(self) {
         // The same priority as the agents, above the workloads, because a real network does not slow down on a busy
         // machine. If that is not permitted, the agents have reported it.
-        let _ = quorate::drv::process::raise_priority();
+        let _ = quorate::drv::os::process::raise_priority();
         let mut datagram = [0; DATAGRAM_BYTES_MAX];
         while !self.stop.load(Ordering::Relaxed) {
             let (length, sender) = match self.socket.recv_from(&mut datagram) {

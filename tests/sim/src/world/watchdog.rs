@@ -2,7 +2,7 @@
 //!
 //! A watchdog has its own clock and resets the machine a fixed time after it was last fed, whatever agent, kernel and
 //! disks do. The core itself decides whether the agent may feed it. The agent feeds it at the end of a turn of its
-//! loop, as in src/agent/run.rs and src/drv/watchdog.rs.
+//! loop, as in src/agent/run/mod.rs and src/drv/os/watchdog.rs.
 
 use quorate::base::limits::WATCHDOG_FEEDS;
 use quorate::config::watchdog::renewal_ms;
@@ -22,7 +22,7 @@ pub(super) struct Wdt {
     fed_ms: u64,
 }
 
-/// `HEALTHY_TURN_MS_MAX` of src/agent/run.rs.
+/// `HEALTHY_TURN_MS_MAX` of src/agent/run/mod.rs.
 const HEALTHY_TURN_MS_MAX: u64 = 2_000;
 
 impl World {

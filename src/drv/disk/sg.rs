@@ -1,7 +1,7 @@
 //! Sends SCSI commands to a data disk with `SG_IO`. It works with disks (/dev/sdX), their partitions and sg nodes.
 //!
 //! On a dm-multipath device a command uses only one path. That is sufficient for reading and preempting but not for registering, so agents
-//! open each path (`drv::multipath`).
+//! open each path (`drv::disk::multipath`).
 //!
 //! The device is opened once, and read-only. A read-write open of a block device makes udev probe it on every close, which can keep it
 //! busy. A read-only open suffices: the kernel's command filter (`scsi_cmd_allowed`, before 5.15 `blk_verify_command`) allows any command
@@ -23,7 +23,7 @@ use std::path::Path;
 
 use rustix::fs::OFlags;
 
-use super::sys::{self, Transfer};
+use crate::drv::sys::{self, Transfer};
 use crate::scsi::cdb::{ANSWER_BYTES_MAX, Cdb, Data};
 use crate::scsi::target::Request;
 use crate::scsi::{PrCommand, PrError, PrOutcome, identity, outcome};

@@ -19,9 +19,9 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 
 use super::scan;
-use super::sys::{self, BlockPr};
 use crate::base::PrKey;
 use crate::base::limits::KEYS_MAX;
+use crate::drv::sys::{self, BlockPr};
 use crate::scsi::nvme::command::TYPES;
 use crate::scsi::target::Request;
 use crate::scsi::{Held, PrCommand, PrError, PrReply};
@@ -116,7 +116,7 @@ impl MadeOf {
 }
 
 impl PrDevice {
-    /// Opens the device for reading: see `drv::sg` for the reason. With CAP_SYS_ADMIN the ioctls work on a read-only
+    /// Opens the device for reading: see `drv::disk::sg` for the reason. With CAP_SYS_ADMIN the ioctls work on a read-only
     /// descriptor.
     pub fn open(path: &Path) -> io::Result<PrDevice> {
         let flags = (OFlags::NONBLOCK | OFlags::CLOEXEC).bits() as i32;

@@ -11,7 +11,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, ipproto};
 
-use super::clock;
+use crate::drv::os::clock;
 use crate::heuristics::Outcome;
 
 const ECHO_V4: u8 = 8;

@@ -8,8 +8,9 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use super::scan;
 use super::wwid::attribute;
-use super::{scan, sys};
+use crate::drv::sys;
 use crate::scsi::nvme::Namespace;
 use crate::scsi::nvme::command::Status;
 use crate::scsi::nvme::report::HostId;

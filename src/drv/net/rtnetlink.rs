@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketType};
 
-use super::boot::Interface;
+use crate::drv::os::boot::Interface;
 
 // linux/netlink.h, linux/rtnetlink.h, linux/if_addr.h, linux/if.h
 const NLM_F_REQUEST: u16 = 1;

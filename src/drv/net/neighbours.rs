@@ -9,8 +9,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
-use super::boot::Interface;
-use super::{ping, sys};
+use super::ping;
+use crate::drv::os::boot::Interface;
+use crate::drv::sys;
 
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;

@@ -13,8 +13,9 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process_group, pidfd_open};
 
-use super::{process, sys};
+use super::process;
 use crate::base::limits::{HEURISTICS_MAX, HOOKS_MAX};
+use crate::drv::sys;
 use crate::heuristics::{Outcome, Output, lines};
 
 /// Bytes of output that are kept.

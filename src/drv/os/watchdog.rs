@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{clock, sys};
+use super::clock;
 use crate::base::limits::WATCHDOG_FEEDS;
+use crate::drv::sys;
 
 /// An armed watchdog. Dropping it without `disarm` leaves it armed on purpose.
 pub struct Watchdog {

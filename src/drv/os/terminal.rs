@@ -10,7 +10,7 @@ use rustix::io::{Errno, read, write};
 use rustix::stdio::{stdin, stdout};
 use rustix::termios::{OptionalActions, Termios, isatty, tcgetattr, tcgetwinsize, tcsetattr};
 
-use super::sys;
+use crate::drv::sys;
 
 /// The settings to restore; `None` if the terminal is unchanged.
 static SAVED: Mutex<Option<Termios>> = Mutex::new(None);

@@ -7,9 +7,9 @@ use rustix::fs::OFlags;
 use rustix::io::Errno;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout};
 
-use super::file_error::FileError;
 use super::misc::open_device;
 use crate::base::{Plock, PlockRequest, PlockResult};
+use crate::drv::file_error::FileError;
 
 /// Kernel name of the device.
 const DEVICE: &str = "dlm_plock";

@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use rustix::fs::{CWD, FileType, Mode, OFlags, makedev, mknodat, open, stat, unlink};
 use rustix::io::Errno;
 
-use super::file_error::{FileError, path};
+use crate::drv::file_error::{FileError, path};
 
 /// The kernel's list of misc devices, one per line: minor number and name.
 const LIST: &str = "/proc/misc";

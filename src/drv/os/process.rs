@@ -16,7 +16,7 @@ use rustix::process::{
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout, stderr};
 use rustix::thread::{CapabilitySet, capabilities};
 
-use super::sys;
+use crate::drv::sys;
 
 /// Lowest real-time priority: above all ordinary processes, below the kernel threads that this process depends on.
 pub const ROUND_ROBIN_PRIORITY: i32 = 1;

@@ -8,7 +8,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::mount::{MountFlags, mount};
 use rustix::system::finit_module;
 
-use super::wwid;
+use crate::drv::disk::wwid;
 
 /// Directory with the kernel modules of an image, which are loaded in alphabetical order.
 pub const MODULES: &str = "/lib/quorate/modules";
@@ -130,9 +130,9 @@ pub enum DeviceName<'a> {
     Path(&'a str),
     /// `lun:N` or `lun:N-partM`: the SCSI disk with this logical unit number, or a partition of it.
     Lun(&'a str, Option<&'a str>),
-    /// `wwid:ID` or `wwid:ID-partM`: the name of the whole disk with its prefix, see `drv::wwid`, and the partition.
+    /// `wwid:ID` or `wwid:ID-partM`: the name of the whole disk with its prefix, see `drv::disk::wwid`, and the partition.
     Wwid(&'a str, Option<&'a str>),
-    /// `label:LABEL`: the quorum disk with this label, see `drv::scan`.
+    /// `label:LABEL`: the quorum disk with this label, see `drv::disk::scan`.
     Label(&'a str),
 }
 

@@ -83,13 +83,13 @@ fn find_in(disks: &Path, name: &str, partition: Option<&str>) -> io::Result<Opti
 }
 
 /// The `wwid:` name of these disks, if they all have it and one of them is in a multipath map.
-pub(super) fn of_paths(disks: &[PathBuf]) -> Option<String> {
+pub(in crate::drv) fn of_paths(disks: &[PathBuf]) -> Option<String> {
     let name = of_disk(disks.iter().find(|disk| holder(disk, "mpath-").is_some())?)?;
     disks.iter().all(|disk| of_disk(disk).as_ref() == Some(&name)).then_some(name)
 }
 
 /// The directory of a disk's partition.
-pub(super) fn partition_of(disk: &Path, number: &str) -> Option<PathBuf> {
+pub(in crate::drv) fn partition_of(disk: &Path, number: &str) -> Option<PathBuf> {
     entries(disk).find(|entry| attribute(entry, "partition").as_deref() == Some(number))
 }
 

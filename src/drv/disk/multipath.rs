@@ -13,10 +13,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::OFlags;
 
+use super::scan;
 use super::sg::SgDisk;
 use super::wwid::{attribute, entries};
-use super::{clock, scan};
 use crate::base::limits::PATHS_MAX;
+use crate::drv::os::clock;
 use crate::scsi::paths::{Job, NO_PATH};
 use crate::scsi::{PrCommand, PrError, PrOutcome, PrReply, identity};
 

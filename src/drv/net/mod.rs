@@ -1,0 +1,6 @@
+//! The network: datagrams, addresses, and announcements to neighbours.
+
+pub mod neighbours;
+pub mod ping;
+pub mod rtnetlink;
+pub mod udp;
