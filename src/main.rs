@@ -2,9 +2,12 @@
 
 use std::process::ExitCode;
 
-use quorate::agent::{init, memory, writer};
+use quorate::agent::host::memory;
+use quorate::agent::init;
+use quorate::agent::workload::writer;
 use quorate::api::Exit;
-use quorate::drv::{process, sys};
+use quorate::drv::os::process;
+use quorate::drv::sys;
 
 #[global_allocator]
 static ALLOCATOR: sys::Heap<{ memory::ARENA_CHUNKS }> = sys::Heap(&memory::HEAP);

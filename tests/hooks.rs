@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 use std::sync::Mutex;
 
-use quorate::agent::hooks::Hooks;
+use quorate::agent::operator::hooks::Hooks;
 use quorate::base::limits::HOOK_QUEUE_MAX;
 use quorate::base::trace::Entry;
 use quorate::cluster::trace::Trace;

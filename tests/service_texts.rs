@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorate::agent::journal::Journal;
+use quorate::agent::operator::journal::Journal;
 use quorate::api::Reply;
 use quorate::api::State::{self as Progress, Done, Failed, Waiting};
 use quorate::api::{Exit, socket};

@@ -9,10 +9,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::consoles::Consoles;
-use super::gate::{self, StaleBoot};
+use super::host::{early, memory, watchdog};
+use super::operator::consoles::Consoles;
+use super::operator::lines;
 use super::run::{Agent, Setup};
-use super::{early, lines, memory, watchdog};
+use super::workload::gate::{self, StaleBoot};
 use crate::api::{Exit, socket};
 use crate::base::NodeId;
 use crate::config::{Address, Cluster, blob};

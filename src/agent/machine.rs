@@ -2,11 +2,11 @@
 
 use heapless::Deque;
 
-use super::disks::{PrJob, PrThread, QdiskJob, QdiskThread, QdiskWork};
-use super::gate;
-use super::lockspaces::Lockspaces;
-use super::peers::Peers;
+use super::dlm::lockspaces::Lockspaces;
+use super::net::peers::Peers;
+use super::storage::disks::{PrJob, PrThread, QdiskJob, QdiskThread, QdiskWork};
 use super::workload::Workload;
+use super::workload::gate;
 use crate::base::limits::DATA_DISKS_MAX;
 use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
 use crate::cluster::event::SelfFence;
@@ -195,7 +195,7 @@ pub const STALE: DiskError = DiskError::Stale;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::disks;
+    use crate::agent::storage::disks;
     use crate::base::Nonce;
     use crate::config::Mount;
     use crate::config::build::Loopback;

@@ -19,37 +19,16 @@
 //! The loop, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
 //! quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
 
-mod config_area;
-mod config_file;
-pub mod consoles;
-pub mod devices;
-pub mod disks;
-pub mod early;
-pub mod gate;
-pub mod hooks;
+pub mod config;
+pub mod dlm;
+pub mod host;
 pub mod init;
-pub mod journal;
-pub mod leaving;
-pub mod lines;
-mod lockspace_facts;
-pub mod lockspaces;
-pub mod login;
 pub mod machine;
-pub mod memory;
-pub mod mismatches;
-pub mod mounts;
-mod multipath;
-pub mod peers;
+pub mod net;
+pub mod operator;
 pub mod probes;
-mod programs;
-mod reconfigure;
-mod refusal;
 pub mod run;
-pub mod server;
 pub mod services;
-mod sleep;
-mod system;
-mod watchdog;
+pub mod storage;
 pub mod worker;
 pub mod workload;
-pub mod writer;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::task::Context;
 use std::time::Duration;
 
-use super::devices::{emulated_path, path_of};
+use super::storage::devices::{emulated_path, path_of};
 use super::worker::Worker;
 use crate::base::limits::HEURISTICS_MAX;
 use crate::cluster::event::Score;

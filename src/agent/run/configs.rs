@@ -1,8 +1,8 @@
 //! Switches the agent to the active configuration, and exchanges configurations with peers.
 
 use super::Agent;
-use crate::agent::leaving::Leaving;
-use crate::agent::watchdog;
+use crate::agent::host::watchdog;
+use crate::agent::workload::leaving::Leaving;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::Settings;
 use crate::cluster::event::Event;

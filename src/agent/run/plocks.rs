@@ -1,11 +1,11 @@
 //! Passes POSIX lock requests and answers between the kernel, the peers and `cluster::plocks`.
 
 use super::Agent;
-use crate::agent::journal::Journal;
-use crate::agent::leaving::Leaving;
-use crate::agent::lockspaces::Lockspaces;
-use crate::agent::lockspaces::table::ENTRIES_MAX;
+use crate::agent::dlm::lockspaces::Lockspaces;
+use crate::agent::dlm::lockspaces::table::ENTRIES_MAX;
 use crate::agent::machine::Machine;
+use crate::agent::operator::journal::Journal;
+use crate::agent::workload::leaving::Leaving;
 use crate::base::{Incarnation, NodeId, NodeSet, Plock, PlockRequest, PlockResult};
 use crate::drv::os::clock;
 use crate::wire::Message;

@@ -1,9 +1,9 @@
 //! Executes operator requests and the steps of leaving the cluster.
 
 use super::Agent;
-use crate::agent::gate;
-use crate::agent::leaving::{End, Leaving, Next};
 use crate::agent::machine::Machine;
+use crate::agent::workload::gate;
+use crate::agent::workload::leaving::{End, Leaving, Next};
 use crate::base::directives::ServiceRequest;
 use crate::base::{NodeId, ServiceId};
 use crate::cluster::event::Event;

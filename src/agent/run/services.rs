@@ -1,8 +1,8 @@
 //! Connects the core's services with their resources and with the state of the operating system.
 
 use super::Agent;
-use crate::agent::leaving::Leaving;
-use crate::agent::system::Host;
+use crate::agent::host::system::Host;
+use crate::agent::workload::leaving::Leaving;
 use crate::cluster::event::{Event, System};
 use crate::drv::os::clock;
 

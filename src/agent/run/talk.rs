@@ -3,11 +3,13 @@
 use std::cell::Cell;
 
 use super::{Agent, GATE_LINE_MS};
-use crate::agent::leaving::Leaving;
-use crate::agent::peers::Peers;
-use crate::agent::refusal::because;
-use crate::agent::system::Host;
-use crate::agent::{lines, lockspace_facts, memory};
+use crate::agent::config::refusal::because;
+use crate::agent::dlm::lockspace_facts;
+use crate::agent::host::memory;
+use crate::agent::host::system::Host;
+use crate::agent::net::peers::Peers;
+use crate::agent::operator::lines;
+use crate::agent::workload::leaving::Leaving;
 use crate::api::State;
 use crate::drv::os::process;
 use crate::heuristics::Tracker;

@@ -11,7 +11,7 @@ use rustix::io::{Errno, ioctl_fionbio};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};
 use rustix::process::{Pid, WaitOptions, getpid, set_child_subreaper, test_kill_process_group, waitpgid};
 
-use crate::agent::gate;
+use crate::agent::workload::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
 use crate::drv::os::{process, program};

@@ -15,7 +15,7 @@ pub enum Rule {
     Persistence,
     /// A view is active only when all members have stopped older work (`register::unacknowledged`).
     Stop,
-    /// An agent that starts in a boot in which the gate has opened resets the machine (`src/agent/gate.rs`).
+    /// An agent that starts in a boot in which the gate has opened resets the machine (`src/agent/workload/gate.rs`).
     BootMarker,
     /// One REGISTER per incarnation and disk; an unknown result leads to a reset (`failures::failed`).
     OneRegister,

@@ -64,7 +64,7 @@ fn form(cluster: &mut Cluster, tell: &mut Tell) -> Result<()> {
         ensure!(line.state == quorate::api::report::NodeState::Online, "node {} is {:?}", line.id, line.state);
     }
     ensure!(nodes.iter().any(|line| line.id == 0), "the quorum disk is not among the nodes");
-    tell.seen("nodes 1 to 5 Online; node 0 Online, Quorum Disk".to_owned());
+    tell.seen("nodes 1 to 5 Online; node 0 Online, Quorum Disk");
     Ok(())
 }
 

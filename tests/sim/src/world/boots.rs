@@ -159,7 +159,7 @@ impl World {
             return self.queue.push(self.now + 20 * MS, Due::AgentStart { node, boot });
         }
         if machine.marked {
-            // src/agent/gate.rs leaves a marker when the gate opens, and refuses a second start in the same boot.
+            // src/agent/workload/gate.rs leaves a marker when the gate opens, and refuses a second start in the same boot.
             *self.counters.self_fences.entry("stale boot").or_default() += 1;
             return self.kill(node, "its gate was open in this boot");
         }

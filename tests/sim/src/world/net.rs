@@ -45,7 +45,7 @@ impl Datagram {
     }
 }
 
-/// The protocol state of one run of an agent, as in `src/agent/peers.rs`.
+/// The protocol state of one run of an agent, as in `src/agent/net/peers.rs`.
 #[derive(Debug, Clone)]
 pub(super) struct Wire {
     nonce: Nonce,

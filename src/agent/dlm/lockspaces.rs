@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use self::coverage::{Coverage, Devices};
 use self::table::{ENTRIES_MAX, Entry, Happened, Stage, Table};
-use super::worker::{WORKER_STACK_BYTES, Worker};
+use crate::agent::worker::{WORKER_STACK_BYTES, Worker};
 use crate::base::limits::{LOCKSPACES_MAX, NODES_MAX};
 use crate::base::{
     Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeId, NodeSet, Plock, PlockRequest, PlockResult,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::fs::OFlags;
 
-use super::devices::emulated_path;
+use crate::agent::storage::devices::emulated_path;
 use crate::base::Incarnation;
 use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
 use crate::disk::stamp::{self, Stamp};

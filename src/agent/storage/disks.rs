@@ -6,7 +6,7 @@
 use std::io;
 
 use super::multipath::Multipath;
-use super::worker::Worker;
+use crate::agent::worker::Worker;
 use crate::base::NodeSet;
 use crate::cluster::event::Op;
 use crate::disk::{DiskError, Image, Slot};

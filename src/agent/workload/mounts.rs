@@ -5,7 +5,7 @@ use std::io;
 
 use rustix::process::Pid;
 
-use super::devices::emulated_path;
+use crate::agent::storage::devices::emulated_path;
 use crate::base::limits::{MOUNTS_MAX, NAME_BYTES_MAX};
 use crate::config::{Cluster, Mount};
 use crate::drv::mount::helper::{Heard, Helper, Task};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use super::config_area::Area;
 use super::disks::{Opener, Qdisk, Target};
+use crate::agent::config::config_area::Area;
 use crate::base::{ConfigStamp, Key, NodeId, NodeSet};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Expect, Image, Slot};

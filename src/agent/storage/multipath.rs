@@ -6,7 +6,7 @@ use std::task::{Context, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use super::worker::Worker;
+use crate::agent::worker::Worker;
 use crate::base::PrKey;
 use crate::base::limits::PATHS_MAX;
 use crate::drv::disk::multipath::{self, PathDevice, PathName};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use heapless::{Deque, String};
 
 use super::lines::Truncated;
-use super::worker::Worker;
+use crate::agent::worker::Worker;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
 use crate::base::service::{Operation, State};

@@ -4,7 +4,7 @@
 use std::io;
 use std::task::Context;
 
-use super::worker::Worker;
+use crate::agent::worker::Worker;
 use crate::config::Login;
 use crate::ui::console::Console;
 use crate::ui::password::{Secret, is_right};

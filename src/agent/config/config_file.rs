@@ -9,7 +9,7 @@ use rustix::fs::OFlags;
 
 use super::reconfigure::Blob;
 use super::refusal::{Refusal, because};
-use super::worker::Worker;
+use crate::agent::worker::Worker;
 use crate::base::limits::BLOB_BYTES_MAX;
 use crate::ui::request::FilePath;
 

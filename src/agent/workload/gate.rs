@@ -117,7 +117,7 @@ pub fn start_program<'a>(words: impl Iterator<Item = &'a str>) -> io::Result<(Ch
 }
 
 /// A command that runs this binary as a child that exits with the agent.
-pub(super) fn this_binary(what: &str) -> Command {
+pub(in crate::agent) fn this_binary(what: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.args([what, "--agent", &std::process::id().to_string()]).stdin(Stdio::null());
     command

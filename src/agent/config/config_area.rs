@@ -6,10 +6,10 @@
 use std::io;
 use std::task::{Context, Poll};
 
-use super::disks::Opener;
 use super::reconfigure::{Blob, Configs};
 use super::refusal::{Refusal, because};
-use super::worker::Worker;
+use crate::agent::storage::disks::Opener;
+use crate::agent::worker::Worker;
 use crate::base::{ConfigStamp, Key};
 use crate::cluster::Node;
 use crate::drv::disk::config_area::{AreaError, copy_memory};

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
-use super::consoles::CONSOLES_MAX;
-use super::server;
+use crate::agent::operator::consoles::CONSOLES_MAX;
+use crate::agent::operator::server;
 use crate::base::limits::{NETWORKS_MAX, SERVICES_MAX};
 
 /// The eventfd, the networks, the consoles, one operation of each service, and the agent's socket with its clients.

@@ -1,0 +1,7 @@
+//! New configurations: from an operator, from peers, and from the quorum disk.
+
+pub(super) mod config_area;
+pub(super) mod config_file;
+pub(super) mod programs;
+pub(super) mod reconfigure;
+pub(super) mod refusal;

@@ -1,0 +1,7 @@
+//! The machine that the agent runs on: its boot, memory and watchdog, and the state of its operating system.
+
+pub mod early;
+pub mod memory;
+pub(super) mod sleep;
+pub(super) mod system;
+pub(super) mod watchdog;
