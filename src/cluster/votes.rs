@@ -1,4 +1,4 @@
-//! Counts votes. These pure functions decide what a quorum is; tests/tables/votes.txt has the cases.
+//! Counts votes. These pure functions decide what a quorum is; tests/data/tables/votes.txt has the cases.
 //!
 //! A cold node may have rebooted and forgotten what it promised before, so its vote does not always count.
 

@@ -70,7 +70,7 @@ const _: () = assert!(size_of::<HeadBytes>() == HEAD_BYTES);
 /// Encodes and signs a frame; returns its length. Send the same bytes on every network: the receiver drops duplicates.
 ///
 /// # Panics
-/// If the message does not fit. No message of this format is that large (tests/frames.rs seals the largest).
+/// If the message does not fit. No message of this format is that large (tests/it/protocol/frames.rs seals the largest).
 pub fn seal(key: &Key, envelope: &Envelope, message: &Message, frame: &mut [u8; FRAME_BYTES_MAX]) -> usize {
     let head = HeadBytes {
         magic: *MAGIC,

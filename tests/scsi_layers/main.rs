@@ -2,5 +2,5 @@
 
 mod nvme;
 mod paths;
-#[path = "../table/mod.rs"]
+#[path = "../it/support/table.rs"]
 mod table;

@@ -1,4 +1,4 @@
-//! `scsi::paths` on a fake disk, one rule at a time. tests/tables/paths.txt explains the notation. Whatever the table says,
+//! `scsi::paths` on a fake disk, one rule at a time. tests/data/tables/paths.txt explains the notation. Whatever the table says,
 //! a fenced node must not write, fence, or see its key.
 
 use quorate::base::PrKey;
@@ -227,7 +227,7 @@ impl Disk {
 
 #[test]
 fn jobs_and_answers_are_as_in_the_table() {
-    table::run("tests/tables/paths.txt", |line| {
+    table::run("tests/data/tables/paths.txt", |line| {
         let (prelude, shown) = line.split_once('|').unwrap_or(("", line));
         let mut disk = Disk::new();
         disk.play(prelude);

@@ -170,7 +170,7 @@ mod tests {
         write(&binary, &one).unwrap();
         write(&binary, &two).unwrap();
         assert!(fs::read(&one).unwrap() == fs::read(&two).unwrap(), "the package is not reproducible");
-        let golden = paths::workspace().join("tests/golden/deb.txt");
+        let golden = paths::workspace().join("tests/data/golden/deb.txt");
         let text = listing(&one).unwrap();
         if std::env::var_os("REWRITE").is_some() {
             fs::write(&golden, &text).unwrap();

@@ -117,7 +117,7 @@ fn lint() -> Result<()> {
 }
 
 /// The library without its default feature is `no_std`. Its own sources cannot bring std or alloc back unseen
-/// (tests/layers.rs reads them for that); what it depends on could, by a feature.
+/// (tests/it/repo/layers.rs reads them for that); what it depends on could, by a feature.
 fn no_std() -> Result<()> {
     let library = ["--package", "quorate", "--no-default-features"];
     cargo(&[&["check", "--quiet", "--lib"], &library[..]].concat())?;

@@ -144,7 +144,7 @@ mod tests {
     }
 
     fn with_resources(resources: &str) -> Cluster {
-        let text = include_str!("../../configs/two-node.toml");
+        let text = include_str!("../../../configs/two-node.toml");
         crate::config::schema::text::cluster(&format!("{text}[[service]]\nname = 's'\nresource = [{resources}]"))
             .unwrap()
     }

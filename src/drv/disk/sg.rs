@@ -6,7 +6,7 @@
 //! The device is opened once, and read-only. A read-write open of a block device makes udev probe it on every close, which can keep it
 //! busy. A read-only open suffices: the kernel's command filter (`scsi_cmd_allowed`, before 5.15 `blk_verify_command`) allows any command
 //! with CAP_SYS_RAWIO regardless of the open mode, and PERSISTENT RESERVE is not allowed without. So PR OUT works for root with
-//! CAP_SYS_RAWIO and fails with EPERM for all others. Tested on Linux 6.1 with its own target, tests/scsi_differential.rs. (The pr_ops
+//! CAP_SYS_RAWIO and fails with EPERM for all others. Tested on Linux 6.1 with its own target, tests/scsi_differential/main.rs. (The pr_ops
 //! ioctls are stricter: newer kernels require CAP_SYS_ADMIN or a file opened for writing.)
 //!
 //! A command sent to a partition goes to its whole logical unit. For partitions the kernel requires CAP_SYS_RAWIO before it looks at the

@@ -2,7 +2,7 @@
 //!
 //! The simulator and the emulated data disk use this model, so it follows SPC-4 rather than the needs of the product: all six reservation
 //! types, all service actions except REGISTER AND MOVE, and unit attentions for every nexus. A [`Personality`] describes how a real
-//! platform differs. tests/scsi_target.txt is the specification, one rule per case.
+//! platform differs. tests/data/tables/scsi_target.txt is the specification, one rule per case.
 //!
 //! Terms: a *nexus* is the path from one initiator port to this logical unit (one VM). The lower half of its number identifies the
 //! initiator, the upper half the session, which matters for LIO only. A *registrant* is a nexus with a key. The *holder* of a reservation

@@ -120,7 +120,7 @@ fn every_imported_cluster_comes_up() {
     let binary = build::local().unwrap();
     let options = Options { binary: &binary, workload: false, patience: PATIENCE };
     for name in ["walkthrough", "two-node", "gfs2", "sixteen"] {
-        let path = paths::workspace().join(format!("tests/golden/import-{name}.toml"));
+        let path = paths::workspace().join(format!("tests/data/golden/import-{name}.toml"));
         let written = std::fs::read_to_string(path).unwrap();
         let mut nodes = 0;
         let filled: String = written

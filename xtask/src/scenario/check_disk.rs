@@ -27,7 +27,7 @@ const STATE: &str = "dd if=$a bs=1M count=2 iflag=direct 2>/dev/null | md5sum; \
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let extras = Extras::default()
         .with_program("bin/quorate", &build::binary()?)
-        .with_script("bin/ssh", include_str!("../../../tests/samples/ssh"))
+        .with_script("bin/ssh", include_str!("../../../tests/data/samples/ssh"))
         .with_script("bin/only", ONLY);
     pr::with_guest(run, story, &extras, |story, guest| {
         let shell = |line: &str| guest.shell(&format!("{PRELUDE}; {line} 2>&1"), DONE_WITHIN);

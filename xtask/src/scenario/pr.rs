@@ -1,4 +1,4 @@
-//! Compares the target model with a real target: runs tests/scsi_differential.rs in a guest with four I_T nexuses to
+//! Compares the target model with a real target: runs tests/scsi_differential/main.rs in a guest with four I_T nexuses to
 //! one disk.
 
 use std::time::Duration;

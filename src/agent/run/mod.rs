@@ -1,0 +1,546 @@
+//! The main loop. Each event goes to the core, and all resulting actions are executed before the next one; then the loop waits.
+//! Configurations, operator requests, POSIX locks, consoles and clients are handled in submodules.
+
+mod configs;
+mod plocks;
+mod requests;
+mod services;
+mod talk;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags};
+
+use super::config::config_area::ConfigArea;
+use super::config::config_file::ConfigFile;
+use super::config::reconfigure::Configs;
+use super::dlm::lockspaces::table::ENTRIES_MAX;
+use super::dlm::lockspaces::{CannotStart, Lockspaces};
+use super::host::sleep::Sleeper;
+use super::host::system::Host;
+use super::host::{early, memory, watchdog};
+use super::machine::{Machine, Refused, STALE};
+use super::net::mismatches::Mismatches;
+use super::net::peers::Peers;
+use super::operator::consoles::Consoles;
+use super::operator::hooks::Hooks;
+use super::operator::journal::Journal;
+use super::operator::server::Server;
+use super::probes::Probes;
+use super::services::Resources;
+use super::storage::devices;
+use super::storage::disks::{start_qdisk, start_target};
+use super::storage::multipath::Multipath;
+use super::workload::Workload;
+use super::workload::leaving::Leaving;
+use crate::base::limits::DATA_DISKS_MAX;
+use crate::base::trace::Ring;
+use crate::base::{Incarnation, LockspaceError, NodeId, Nonce};
+use crate::cluster::event::{Action, Actions, Boot, Event, Score, System};
+use crate::cluster::plocks::Plocks;
+use crate::cluster::trace::Trace;
+use crate::cluster::{Node, Settings};
+use crate::config::Cluster;
+use crate::config::check::EXAMPLE_KEY;
+use crate::drv::dlm::OpenError;
+use crate::drv::dlm::plock;
+use crate::drv::net::udp::DATAGRAMS_PER_TURN;
+use crate::drv::os::{clock, process, program, reset, zone};
+use crate::heuristics::Note;
+use crate::scsi::PrError;
+use crate::scsi::paths::PathCount;
+use crate::ui::request::Request;
+use crate::ui::{Happening, Pace};
+use crate::wire::{Message, Opened};
+
+/// Delay before output is retried on a console that did not accept all of it.
+const CONSOLE_RETRY_MS: u64 = 20;
+/// Interval between log lines that say why the gate is shut.
+const GATE_LINE_MS: u64 = 5_000;
+/// Interval between checks for exited children.
+const REAP_MS: u64 = 1_000;
+
+/// Interval between reads of the sockets during a flood of invalid frames. Each turn has a cost, and the sockets buffer what arrives in
+/// between.
+const FLOOD_PAUSE_MS: u64 = 2;
+
+/// The parameters of an agent.
+pub struct Setup {
+    /// The checked configuration.
+    pub cluster: Box<Cluster>,
+    /// The id of this node.
+    pub node: NodeId,
+    /// Kernel boot id. In emulation a random number.
+    pub boot_id: u128,
+    /// Directory of the emulated disks, if emulated.
+    pub emulate: Option<String>,
+    /// Mount file systems and start the workload when the gate opens.
+    pub workload: bool,
+    /// Path of the agent's socket.
+    pub socket: PathBuf,
+}
+
+/// A running agent.
+pub struct Agent {
+    node: Box<Node>,
+    actions: Box<Actions>,
+    log: Box<Ring<Trace>>,
+    plocks: Box<Plocks>,
+    /// Ids of the lockspaces that the kernel had joined at the last check.
+    joined: heapless::Vec<u32, ENTRIES_MAX>,
+    machine: Box<Machine>,
+    paths: [PathCount; DATA_DISKS_MAX],
+    probes: Box<Probes>,
+    /// The score last reported to the core.
+    score: Score,
+    resources: Box<Resources>,
+    host: Host,
+    /// The state of the operating system last reported to the core.
+    system: System,
+    journal: Box<Journal>,
+    hooks: Hooks,
+    cluster: Box<Cluster>,
+    configs: Box<Configs>,
+    config_area: Option<ConfigArea>,
+    config_file: ConfigFile,
+    /// Directory of the emulated disks, if emulated.
+    emulate: Option<String>,
+    consoles: Consoles,
+    server: Option<Server>,
+    leaving: Leaving,
+    /// The mismatches that have been logged.
+    mismatches: Mismatches,
+    /// The request to restart or switch off the machine once the node has left.
+    shutdown: Option<Request>,
+    /// The end of the pause that this node has announced.
+    pause_until_ms: Option<u64>,
+    /// When the node left the cluster.
+    ended_ms: Option<u64>,
+    /// An operator request is in progress; the status does not reflect it yet.
+    request_pending: bool,
+    emulated: bool,
+    started_ms: u64,
+    /// CPU time that this process had used when the agent started. PID 1 loads kernel modules before that.
+    started_cpu_ms: u64,
+    pace: Pace,
+    /// Number of the first entry in the event log that has not been reported yet.
+    events_told: u64,
+    /// When to next log why the gate is shut.
+    gate_line_ms: u64,
+    /// When to next check for exited children.
+    reap_ms: u64,
+    sleeper: Arc<Sleeper>,
+    /// No datagrams are read before this time.
+    read_after_ms: u64,
+    console_pending: bool,
+}
+
+impl Agent {
+    /// Binds the sockets, starts the threads, and allocates all memory that the agent will ever need.
+    pub fn start(setup: Setup, mut consoles: Consoles) -> io::Result<Agent> {
+        let Setup { cluster, node, boot_id, emulate, workload, socket } = setup;
+        zone::follow()?;
+        let nonce = Nonce(clock::random_u64());
+        let peers = Peers::bind(&cluster, node, nonce).map_err(|error| io::Error::other(error.to_string()))?;
+        let qdisk = devices::qdisk_opener(&cluster, node, emulate.as_deref()).map(start_qdisk).transpose()?;
+        let mut targets = heapless::Vec::new();
+        for index in 0..cluster.data.len() {
+            if let Some(opener) = devices::target_opener(&cluster, index, node, emulate.as_deref()) {
+                let multipath = Multipath::new(&cluster.data[index].device, cluster.timing.io_timeout_ms);
+                // Cannot fail, because the configuration has the same limit.
+                let _ = targets.push(start_target(index, opener, emulate.is_none().then_some(multipath))?);
+            }
+        }
+        let spaces = start_lockspaces(&cluster, node, emulate.is_some());
+        let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
+        let hooks = Hooks::start(&cluster, node)?;
+        if let Some(login) = &cluster.console.login {
+            consoles.lock(login)?;
+        }
+        let server = Server::bind(&socket, cluster.console.read_group).map_err(|error| {
+            let hint = match error.kind() {
+                io::ErrorKind::PermissionDenied => "; run as root, or choose another path with --socket /tmp/NAME",
+                _ => "",
+            };
+            io::Error::other(format!("socket {}: {error}{hint}", socket.display()))
+        })?;
+        let now_ms = clock::boottime_ms();
+        let emulated = emulate.is_some();
+        let boot = Boot { node, nonce, boot_id, clock_s: clock::wall_clock_s(), random: clock::random_u64() };
+        let workload = Workload::new(&cluster, emulate.clone(), workload, now_ms)?;
+        let configs = Box::new(Configs::new(&cluster));
+        let config_area =
+            devices::area_opener(&cluster, node, emulate.as_deref()).map(ConfigArea::start).transpose()?;
+        let machine = Machine {
+            node,
+            nodes: cluster.nodes.iter().map(|node| node.id).collect(),
+            incarnation: Incarnation::NONE,
+            boot_id,
+            peers,
+            qdisk,
+            image: Some(empty_image()),
+            slot: Some(empty_slot(&cluster, node)),
+            spaces,
+            targets,
+            refused: heapless::Deque::new(),
+            workload,
+            mark_boot: !emulated,
+            unmarked: None,
+            has_left: false,
+            turn_ms_max: u64::from(cluster.timing.heartbeat_ms),
+        };
+        let mut plocks = Box::new(Plocks::new(node));
+        plocks.client.closes_interrupt = !plock::kernel_cancels();
+        let mut agent = Agent {
+            node: Box::new(Node::new(Settings::from_cluster(&cluster), boot, now_ms)),
+            actions: Box::new(Actions::new()),
+            log: Box::new(Ring::new()),
+            plocks,
+            joined: heapless::Vec::new(),
+            machine: Box::new(machine),
+            paths: Default::default(),
+            score: probes.score(),
+            probes: Box::new(probes),
+            resources: Resources::new(&cluster, node, emulated),
+            host: Host::new(emulated, early::is_daemon()),
+            system: System::Booting,
+            journal: Box::new(Journal::new()),
+            hooks,
+            cluster,
+            configs,
+            config_area,
+            config_file: ConfigFile::start()?,
+            emulate,
+            consoles,
+            server: Some(server),
+            leaving: Leaving::No,
+            mismatches: Mismatches::new(),
+            shutdown: None,
+            pause_until_ms: None,
+            ended_ms: None,
+            request_pending: false,
+            emulated,
+            started_ms: now_ms,
+            started_cpu_ms: process::cpu_ms(),
+            pace: Pace::default(),
+            events_told: 0,
+            gate_line_ms: now_ms + GATE_LINE_MS,
+            reap_ms: now_ms,
+            sleeper: Sleeper::new()?,
+            read_after_ms: now_ms,
+            console_pending: false,
+        };
+        if [Some(agent.cluster.key), agent.cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
+            agent.journal.note_example_key(now_ms);
+        }
+        // There are no results yet, so the score is low. A node that may be isolated must not claim the quorum disk.
+        agent.step(Event::Score(agent.score));
+        Ok(agent)
+    }
+
+    /// Runs the main loop. Never returns.
+    pub fn run(mut self) -> ! {
+        memory::seal();
+        let waker = Waker::from(Arc::clone(&self.sleeper));
+        loop {
+            let begun_us = clock::boottime_us();
+            self.turn();
+            let ended_us = clock::boottime_us();
+            let (turn_us, now_ms) = (ended_us.saturating_sub(begun_us), ended_us / 1000);
+            self.pace.turns.record(turn_us);
+            watchdog::feed(now_ms, turn_us, |at_ms| self.node.may_feed_watchdog(at_ms));
+            let wake_ms = self.wake_ms(now_ms);
+            if !self.has_work(&mut Context::from_waker(&waker)) {
+                let time = Duration::from_micros((wake_ms * 1000).saturating_sub(ended_us));
+                self.sleeper.sleep(self.descriptors(now_ms), time);
+            }
+            if let Some(late_us) = clock::boottime_us().checked_sub(wake_ms.saturating_mul(1000)) {
+                self.pace.lateness.record(late_us);
+            }
+        }
+    }
+
+    /// Makes all progress that is possible without blocking.
+    pub fn turn(&mut self) {
+        self.take_frames();
+        self.note_mismatches();
+        self.take_disks();
+        self.take_lockspaces();
+        self.take_heuristics();
+        self.take_resources();
+        if clock::boottime_ms() >= self.node.deadline_ms() {
+            self.step(Event::Tick);
+        }
+        self.take_refused();
+        self.take_plocks();
+        self.take_configs();
+        self.take_config_file();
+        let now_ms = clock::boottime_ms();
+        let Machine { workload, node, incarnation, .. } = &mut *self.machine;
+        workload.turn(now_ms, *node, *incarnation);
+        // A script that stops a daemon waits until it is reaped.
+        if now_ms >= self.reap_ms || self.resources.is_busy() {
+            self.reap_ms = now_ms + REAP_MS;
+            workload.poll_children(now_ms);
+            // Reap orphans, which PID 1 inherits.
+            while program::reap_one(|pid| workload.has_child(pid) || self.resources.keeps(pid)) {}
+            self.machine.retry_gate(now_ms);
+        }
+        if self.pause_until_ms.take_if(|until_ms| *until_ms <= now_ms).is_some() {
+            self.fit_watchdog(now_ms);
+        }
+        self.leave_further(now_ms);
+        self.talk(now_ms);
+        self.drive_resources();
+        if self.may_exit(now_ms) {
+            // `quorate leave` returns when the agent's socket is gone, and an exit may close that one first.
+            self.machine.peers.close();
+            reset::shut_down(self.shutdown == Some(Request::Poweroff));
+        }
+    }
+
+    /// When the loop has to run again if nothing else happens.
+    fn wake_ms(&self, now_ms: u64) -> u64 {
+        let mut wake_ms = self.probes.tracker().deadline_ms().min(self.resources.deadline_ms(now_ms));
+        if self.leaving != Leaving::Gone {
+            wake_ms = wake_ms.min(self.node.deadline_ms()).min(self.plocks.deadline_ms());
+        }
+        if self.console_pending {
+            wake_ms = wake_ms.min(now_ms + CONSOLE_RETRY_MS);
+        }
+        if let Some(console_ms) = self.consoles.deadline_ms() {
+            wake_ms = wake_ms.min(console_ms);
+        }
+        if let Some(client_ms) = self.server.as_ref().and_then(Server::deadline_ms) {
+            wake_ms = wake_ms.min(client_ms);
+        }
+        if self.read_after_ms > now_ms {
+            wake_ms = wake_ms.min(self.read_after_ms);
+        }
+        if !self.machine.refused.is_empty() {
+            wake_ms = now_ms;
+        }
+        // Anything that is due already runs in the next millisecond. A real-time loop that never waits starves the
+        // kernel's threads, and with them the answers of the disks.
+        wake_ms.clamp(now_ms + 1, now_ms + REAP_MS)
+    }
+
+    /// The descriptors that end the loop's sleep. As for `has_work`, the next turn must be able to serve each.
+    fn descriptors(&self, now_ms: u64) -> impl Iterator<Item = PollFd<'_>> {
+        let sockets = if now_ms < self.read_after_ms { &[] } else { self.machine.peers.sockets() };
+        let frames = sockets.iter().map(|socket| PollFd::new(socket, PollFlags::IN));
+        let clients = self.server.iter().flat_map(Server::descriptors);
+        frames.chain(self.resources.descriptors()).chain(self.consoles.descriptors()).chain(clients)
+    }
+
+    /// Has a thread something for the loop? If not, they wake it when they have. Only work that the next turn can take
+    /// may count, or the loop never sleeps.
+    fn has_work(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut ready = false;
+        if let Some(qdisk) = &self.machine.qdisk {
+            ready |= qdisk.poll_done(cx).is_ready();
+        }
+        ready |= self.config_file.poll_done(cx).is_ready();
+        if let Some(area) = &self.config_area {
+            ready |= area.poll_done(cx).is_ready();
+        }
+        if let Some(spaces) = &self.machine.spaces {
+            ready |= spaces.poll_done(cx, self.takes_plock_requests()).is_ready();
+        }
+        for target in &self.machine.targets {
+            ready |= target.poll_done(cx).is_ready();
+        }
+        ready |= self.probes.poll(cx);
+        ready |= self.hooks.poll(cx);
+        ready |= self.consoles.poll(cx);
+        ready
+    }
+
+    /// Passes an event to the core, and executes all resulting actions before returning.
+    fn step(&mut self, event: Event<'_>) {
+        if self.leaving == Leaving::Gone {
+            return;
+        }
+        let step_ms = clock::boottime_ms();
+        self.node.step(step_ms, event, &mut self.actions, &mut self.log);
+        self.follow_config();
+        self.resources.follow(self.node.supervised_version(), &self.cluster);
+        self.machine.incarnation = self.node.announced_incarnation();
+        self.journal.take_over(&self.log, self.node.departures(), step_ms);
+        for action in self.actions.iter() {
+            self.machine.apply(step_ms, action, &self.cluster);
+            self.resources.submit(step_ms, action);
+        }
+        // The peers send theirs at the same moment. A short wait lets one turn take them all.
+        if self
+            .actions
+            .iter()
+            .any(|action| matches!(action, Action::Send { message: Message::ShortHeartbeat { .. }, .. }))
+        {
+            let round_ms = 2 + self.cluster.nodes.len() as u64 / 4;
+            self.read_after_ms = step_ms + round_ms.min(self.cluster.timing.jitter_ms() / 4);
+        }
+        self.actions.clear();
+    }
+
+    /// Processes results of the heuristics, and reports a changed score to the core.
+    fn take_heuristics(&mut self) {
+        let now_ms = clock::boottime_ms();
+        let Agent { node, probes, journal, .. } = self;
+        probes.turn(node.doubts_since_ms(), &mut |note| journal.note(now_ms, note));
+        let score = self.probes.score();
+        if score != self.score {
+            self.score = score;
+            self.step(Event::Score(score));
+        }
+        if self.probes.tracker().wants_reset() {
+            let score = score.sum;
+            self.journal.note(now_ms, Note::Resets { score });
+            self.talk(now_ms);
+            let min = self.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
+            reset::self_fence(format_args!(
+                "the heuristics score is {score}, min_score is {min}, and reboot_on_low_score is set"
+            ));
+        }
+    }
+
+    fn note_mismatches(&mut self) {
+        let now_ms = clock::boottime_ms();
+        let mismatches = self.machine.peers.mismatches(now_ms);
+        for (node, why) in mismatches.iter().filter(|mismatch| !self.mismatches.contains(mismatch)) {
+            self.journal.note_mismatch(now_ms, *node, *why);
+        }
+        self.mismatches = mismatches;
+    }
+
+    fn take_frames(&mut self) {
+        let now_ms = clock::boottime_ms();
+        if now_ms < self.read_after_ms {
+            return;
+        }
+        for network in 0..self.machine.peers.networks() {
+            for _ in 0..DATAGRAMS_PER_TURN {
+                match self.machine.peers.receive(network, now_ms) {
+                    None => break,
+                    // After leaving, frames are still read but ignored, so that they do not accumulate.
+                    Some(_) if self.leaving == Leaving::Gone => {}
+                    Some(None) => self.greet(network),
+                    Some(Some(Opened { from, incarnation, nonce, message })) => match &message {
+                        Message::ConfigAsk { .. } | Message::ConfigPiece { .. } => self.config_frame(from, &message),
+                        Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {
+                            self.plock_frame((from, incarnation), &message);
+                        }
+                        message => self.step(Event::Frame { from, incarnation, nonce, message }),
+                    },
+                }
+            }
+        }
+        if self.machine.peers.take_flood() {
+            self.read_after_ms = now_ms + FLOOD_PAUSE_MS;
+        }
+    }
+
+    /// Greets the sender of a refused frame, if it needs our nonce, has to learn of a later incarnation, or was removed.
+    fn greet(&mut self, network: usize) {
+        let Some(unheard) = self.machine.peers.take_unheard() else { return };
+        if let Some(incarnation) = unheard.clone {
+            self.step(Event::Clone { from: unheard.node, incarnation });
+        }
+        let greeting = match unheard.removed {
+            true => self.node.removal_notice(),
+            false => self.node.greeting(clock::boottime_ms(), unheard.node, unheard.asks),
+        };
+        if let Some(greeting) = greeting {
+            self.machine.peers.greet(network, &unheard, self.machine.incarnation, &greeting);
+        }
+    }
+
+    fn take_disks(&mut self) {
+        if let Some(done) = self.machine.qdisk.as_ref().and_then(|qdisk| qdisk.collect()) {
+            // Return the buffers before the core may need them again.
+            if let Some(slot) = done.slot {
+                self.machine.slot = Some(slot);
+            }
+            match done.image {
+                Some(image) => {
+                    // A read requested during this step would find no buffer, be refused as stale and be retried. That does not happen,
+                    // because the core waits for each result.
+                    self.step(Event::QdiskRead { op: done.op, result: done.result.map(|()| &*image) });
+                    self.machine.image = Some(image);
+                }
+                None => self.step(Event::QdiskWritten { op: done.op, result: done.result }),
+            }
+        }
+        for disk in 0..self.machine.targets.len() {
+            if let Some(done) = self.machine.targets[disk].collect() {
+                self.paths[disk] = done.paths;
+                self.step(Event::PrDone { disk: disk as u8, op: done.op, outcome: done.outcome });
+            }
+        }
+    }
+
+    /// Passes events and results of the kernel's lockspaces to the core.
+    fn take_lockspaces(&mut self) {
+        while let Some(event) = self.machine.spaces.as_mut().and_then(Lockspaces::collect) {
+            self.step(event);
+        }
+        while let Some(news) = self.machine.spaces.as_ref().and_then(Lockspaces::take_news) {
+            // The first mount of a file system reports all of its journals, although no node has failed.
+            if !matches!(news, Happening::JournalRecovered(..)) || !self.node.departures().is_empty() {
+                self.journal.record(clock::boottime_ms(), news);
+            }
+        }
+    }
+
+    /// Tells the core about operations that were not started. Handles only those already queued, because each report may queue
+    /// another.
+    fn take_refused(&mut self) {
+        for _ in 0..self.machine.refused.len() {
+            match self.machine.refused.pop_front() {
+                None => return,
+                Some(Refused::QdiskWrite(op)) => self.step(Event::QdiskWritten { op, result: Err(STALE) }),
+                Some(Refused::QdiskRead(op)) => self.step(Event::QdiskRead { op, result: Err(STALE) }),
+                Some(Refused::Lockspace(op)) => {
+                    self.step(Event::LockspaceDone { op, result: Err(LockspaceError::Gone) })
+                }
+                Some(Refused::Pr { disk, op }) => {
+                    self.step(Event::PrDone { disk, op, outcome: Err(PrError::Stale) });
+                }
+            }
+        }
+    }
+}
+
+/// Allocated at start, because it is too large for a thread's stack.
+fn empty_image() -> Box<crate::disk::Image> {
+    Box::new(crate::disk::Image::empty())
+}
+
+fn empty_slot(cluster: &Cluster, node: NodeId) -> Box<crate::disk::Slot> {
+    Box::new(crate::disk::Slot::blank(cluster.id, node))
+}
+
+/// Starts the kernel's DLM, if there is one. A node without it is a normal member but cannot mount file systems that need it.
+fn start_lockspaces(cluster: &Cluster, node: NodeId, emulated: bool) -> Option<Lockspaces> {
+    if emulated {
+        return None;
+    }
+    match Lockspaces::start(cluster, node) {
+        Ok(spaces) => Some(spaces),
+        Err(why @ CannotStart::Open(OpenError::NoModule)) => {
+            log::info!("GFS2 is not available: {why}");
+            None
+        }
+        Err(why) => {
+            log::error!("GFS2 is not available: {why}");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

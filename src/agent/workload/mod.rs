@@ -1,0 +1,324 @@
+//! The workload: everything that runs while the gate is open, first the mounts, then the program. All of it consists of
+//! separate processes. The main loop starts them, reads their output without blocking, and reaps them.
+
+pub mod gate;
+pub mod leaving;
+pub mod mounts;
+pub mod writer;
+
+use std::io::{self, PipeReader, Read};
+
+use rustix::process::{Pid, Signal};
+
+use super::workload::mounts::Mounts;
+use crate::base::limits::{COMMAND_BYTES_MAX, PATH_BYTES_MAX};
+use crate::base::{Incarnation, NodeId};
+use crate::config::heuristic::Words;
+use crate::config::{self, Cluster};
+use crate::drv::os::{process, program};
+use crate::ui::MountFacts;
+
+/// Delay before the program is restarted after it has ended.
+const RETRY_MS: u64 = 1_000;
+/// How long the program may take to exit before it is killed.
+const KILL_MS: u64 = 20_000;
+/// Maximum output line length in bytes; longer lines are split.
+const LINE_BYTES_MAX: usize = 200;
+/// Maximum output reads per turn of the main loop, so that the program cannot block it.
+const PIECES_MAX: usize = 4;
+/// Maximum output reads after the program has exited.
+const LAST_PIECES_MAX: usize = 16;
+/// Bytes per read.
+const PIECE_BYTES: usize = 512;
+
+/// Mounts and program of this node.
+pub struct Workload {
+    mounts: Mounts,
+    /// `None` if no program is configured.
+    program: Option<Program>,
+    /// False if another system mounts and starts things.
+    wanted: bool,
+    /// The gate has opened. Until then nothing may be mounted or started.
+    gate_open: bool,
+    /// The node is leaving the cluster.
+    closing: bool,
+}
+
+struct Program {
+    kind: ProgramKind,
+    child: Option<Pid>,
+    /// When to start it; `None` if it is running or must not be started.
+    start_ms: Option<u64>,
+    /// Output of a program; `None` for the built-in writer.
+    output: Option<Output>,
+    /// When to kill it; set when it was asked to exit.
+    kill_ms: Option<u64>,
+}
+
+enum ProgramKind {
+    /// The built-in test writer.
+    Writer {
+        /// The first data disk.
+        device: heapless::String<PATH_BYTES_MAX>,
+        /// Directory of the emulated disks, if emulated.
+        emulate: Option<String>,
+    },
+    /// Path and arguments, separated by NULs.
+    Program(heapless::String<COMMAND_BYTES_MAX>),
+}
+
+impl Workload {
+    /// The workload as configured. With `wanted` = false nothing is mounted or started, because another system does that.
+    pub fn new(cluster: &Cluster, emulate: Option<String>, wanted: bool, now_ms: u64) -> io::Result<Workload> {
+        let mounts = Mounts::new(cluster, emulate.as_deref(), !wanted, now_ms)?;
+        let kind = match &cluster.workload {
+            config::Workload::Nothing => None,
+            config::Workload::Program(words) => Some(ProgramKind::Program(words.clone())),
+            config::Workload::Writer => {
+                cluster.data.first().map(|disk| ProgramKind::Writer { device: disk.device.clone(), emulate })
+            }
+        };
+        let program = kind.filter(|_| wanted);
+        let program = program.map(|kind| Program { kind, child: None, start_ms: None, output: None, kill_ms: None });
+        Ok(Workload { mounts, program, wanted, gate_open: false, closing: false })
+    }
+
+    /// State of the mounts, for the status.
+    pub fn mounts(&self) -> &[MountFacts] {
+        self.mounts.facts()
+    }
+
+    /// Starts the workload after the gate has opened, unless the node is leaving.
+    pub fn open(&mut self, now_ms: u64) {
+        self.gate_open = true;
+        if !self.closing {
+            self.begin(now_ms);
+        }
+    }
+
+    fn begin(&mut self, now_ms: u64) {
+        self.mounts.open(now_ms);
+        if let Some(program) = self.program.as_mut().filter(|program| program.child.is_none()) {
+            program.start_ms = Some(now_ms);
+        }
+    }
+
+    /// Stops the workload: first the program, then the mounts in reverse order.
+    pub fn close(&mut self, now_ms: u64) {
+        self.closing = true;
+        match &mut self.program {
+            Some(program) => program.close(now_ms),
+            None => self.mounts.close(now_ms),
+        }
+    }
+
+    /// Cancels a leave: restarts the workload if the gate is open.
+    pub fn reopen(&mut self, now_ms: u64) {
+        self.closing = false;
+        self.mounts.reopen(now_ms);
+        if let Some(program) = &mut self.program {
+            program.kill_ms = None;
+        }
+        if self.gate_open {
+            self.begin(now_ms);
+        }
+    }
+
+    /// True if the gate is open, and the agent has mounted all that it is to mount.
+    pub fn is_mounted(&self) -> bool {
+        self.gate_open && (!self.wanted || self.mounts.are_there())
+    }
+
+    /// True between `close` and `reopen`.
+    pub fn is_closing(&self) -> bool {
+        self.closing
+    }
+
+    /// True if everything has been stopped.
+    pub fn is_closed(&self) -> bool {
+        self.program.as_ref().is_none_or(|program| program.child.is_none()) && self.mounts.are_gone()
+    }
+
+    /// Makes all progress that is possible without blocking.
+    pub fn turn(&mut self, now_ms: u64, node: NodeId, incarnation: Incarnation) {
+        self.mounts.turn(now_ms);
+        let Some(program) = &mut self.program else { return };
+        if program.kill_ms.is_some_and(|kill_ms| now_ms >= kill_ms) {
+            program.kill();
+        }
+        if program.is_closing() && program.child.is_none() {
+            self.mounts.close(now_ms);
+        }
+        if let Some(output) = &mut program.output {
+            output.take(PIECES_MAX);
+        }
+        if program.start_ms.is_some_and(|start_ms| now_ms >= start_ms) && self.mounts.are_there() {
+            program.start(now_ms, node, incarnation);
+        }
+    }
+
+    /// True if this child belongs to the workload.
+    pub fn has_child(&self, pid: Pid) -> bool {
+        self.mounts.has_child(pid) || self.program.as_ref().is_some_and(|program| program.child == Some(pid))
+    }
+
+    /// Checks needed only once per second: whether the program has ended, and whether mounts have changed.
+    pub fn poll_children(&mut self, now_ms: u64) {
+        self.mounts.poll_table(now_ms);
+        if let Some(program) = &mut self.program {
+            program.reap(now_ms);
+        }
+    }
+}
+
+impl Program {
+    fn start(&mut self, now_ms: u64, node: NodeId, incarnation: Incarnation) {
+        let started = match &self.kind {
+            ProgramKind::Writer { device, emulate } => {
+                gate::start_writer(device, node, incarnation, emulate.as_deref()).map(|child| (child, None))
+            }
+            ProgramKind::Program(words) => {
+                gate::start_program(words.split('\0')).map(|(child, pipe)| (child, Some(Output::new(pipe))))
+            }
+        };
+        match started {
+            Ok((child, output)) => {
+                self.start_ms = None;
+                self.child = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+                self.output = output;
+                if let ProgramKind::Program(words) = &self.kind {
+                    log::info!("starting workload {}", Words(words));
+                }
+            }
+            Err(error) => {
+                self.start_ms = Some(now_ms + RETRY_MS);
+                log::error!("cannot start workload: {error}; retrying in {RETRY_MS} ms");
+            }
+        }
+    }
+
+    /// Asks the program to exit, and prevents a restart.
+    fn close(&mut self, now_ms: u64) {
+        self.start_ms = None;
+        self.kill_ms = Some(now_ms + KILL_MS);
+        if let Some(pid) = self.child {
+            log::info!("sending SIGTERM to workload");
+            // A program leads its own process group; signal the whole group.
+            let _ = match self.kind {
+                ProgramKind::Program(_) => rustix::process::kill_process_group(pid, Signal::TERM),
+                ProgramKind::Writer { .. } => rustix::process::kill_process(pid, Signal::TERM),
+            };
+        }
+    }
+
+    fn is_closing(&self) -> bool {
+        self.kill_ms.is_some()
+    }
+
+    fn kill(&mut self) {
+        self.kill_ms = Some(u64::MAX);
+        if let Some(pid) = self.child {
+            log::warn!("workload did not exit within {} s; killing it", KILL_MS / 1_000);
+            let _ = match self.kind {
+                ProgramKind::Program(_) => rustix::process::kill_process_group(pid, Signal::KILL),
+                ProgramKind::Writer { .. } => rustix::process::kill_process(pid, Signal::KILL),
+            };
+        }
+    }
+
+    /// Reaps the program if it has ended.
+    fn reap(&mut self, now_ms: u64) {
+        let Some(pid) = self.child.filter(|pid| process::has_ended(*pid)) else { return };
+        if matches!(self.kind, ProgramKind::Program(_)) {
+            // Must happen before the child is reaped. Until then the ids of the process and its group cannot be reused.
+            program::kill_group_of(pid);
+        }
+        if let Some(mut output) = self.output.take() {
+            output.take(LAST_PIECES_MAX);
+            output.end_line();
+        }
+        let code = process::reap(pid).flatten();
+        self.child = None;
+        if self.is_closing() {
+            return log::info!("workload exited");
+        }
+        match code {
+            Some(code) => log::error!("workload exited with code {code}; restarting in {RETRY_MS} ms"),
+            None => log::error!("workload was killed by a signal; restarting in {RETRY_MS} ms"),
+        }
+        self.start_ms = Some(now_ms + RETRY_MS);
+    }
+}
+
+/// Logs the output of a program line by line.
+struct Output {
+    pipe: PipeReader,
+    line: heapless::String<LINE_BYTES_MAX>,
+}
+
+impl Output {
+    fn new(pipe: PipeReader) -> Output {
+        Output { pipe, line: heapless::String::new() }
+    }
+
+    /// Reads up to `pieces` chunks of output.
+    fn take(&mut self, pieces: usize) {
+        let mut piece = [0; PIECE_BYTES];
+        for _ in 0..pieces {
+            // No output is pending, or all writers have closed the pipe.
+            let Some(count) = self.pipe.read(&mut piece).ok().filter(|count| *count > 0) else { return };
+            piece[..count].iter().for_each(|byte| self.push(*byte));
+        }
+    }
+
+    fn push(&mut self, byte: u8) {
+        if byte == b'\n' {
+            return self.end_line();
+        }
+        if self.line.len() == LINE_BYTES_MAX {
+            self.end_line();
+        }
+        // Consoles get printable text only. Cannot fail, because there is room.
+        let _ = self.line.push(if matches!(byte, b' '..=b'~') { byte.into() } else { '?' });
+    }
+
+    fn end_line(&mut self) {
+        if !self.line.trim_end().is_empty() {
+            log::info!("workload: {}", self.line.trim_end());
+        }
+        self.line.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::build::Loopback;
+
+    impl Workload {
+        /// Takes this process for the running program, or none.
+        pub(in crate::agent) fn fake_workload(&mut self, child: Option<Pid>) {
+            let kind = ProgramKind::Writer { device: Default::default(), emulate: None };
+            self.program = Some(Program { kind, child, start_ms: None, output: None, kill_ms: None });
+        }
+    }
+
+    fn starts(workload: &Workload) -> Option<u64> {
+        workload.program.as_ref().unwrap().start_ms
+    }
+
+    #[test]
+    fn a_gate_that_opens_while_the_node_leaves_starts_nothing() {
+        let plan = Loopback { name: "a", id: 1, nodes: 1, first_port: 1, key: [7; 32], data: "d", qdisk: None };
+        let mut workload = Workload::new(&plan.cluster().unwrap(), None, true, 0).unwrap();
+        workload.close(10);
+        // The leave is cancelled, but the gate is still shut.
+        workload.reopen(15);
+        assert_eq!(starts(&workload), None);
+        workload.close(16);
+        workload.open(20);
+        assert_eq!((starts(&workload), workload.is_closed()), (None, true));
+        workload.reopen(30);
+        assert_eq!(starts(&workload), Some(30));
+    }
+}

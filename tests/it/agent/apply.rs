@@ -1,0 +1,119 @@
+//! Configurations that are applied to a running cluster of real agents: programs in them, heuristics, removed nodes,
+//! and the cluster key.
+
+use quorate::cluster::Settings;
+use quorate::config::build::LAB_TIMING;
+use quorate::config::{Cluster, Heuristic, Probe};
+
+use crate::support::lab::Lab;
+use crate::support::text::unwrapped;
+
+fn with_heuristic(cluster: &Cluster, probe: Probe) -> Cluster {
+    let mut cluster = cluster.clone();
+    let qdisk = cluster.qdisk.as_mut().unwrap();
+    qdisk.min_score = 1;
+    qdisk.heuristics.clear();
+    qdisk.heuristics.push(Heuristic { probe, score: 1, interval_ms: 500, timeout_ms: 500, tko: 2 }).unwrap();
+    cluster
+}
+
+fn program(path: &str) -> Probe {
+    Probe::Program(path.try_into().unwrap())
+}
+
+pub fn apply(lab: &Lab, next: &Cluster, timeout_s: &str) -> (Option<i32>, String) {
+    let file = lab.write_config("next", next);
+    let (code, out, err) = lab.quorate(1, &["config", "apply", "--yes", "--timeout", timeout_s, &file]);
+    (code, unwrapped(&(out + &err)))
+}
+
+/// Every node with the cluster key can send configurations to all others. If they ran the programs in them, the key
+/// would give root access to every node.
+#[test]
+fn programs_in_an_applied_configuration_are_not_run() {
+    let lab = Lab::new("programs", 2, |_| ());
+    let mut agents = Vec::new();
+    // The administrator of each node has configured a different program.
+    for (node, path) in [(1, "/bin/true"), (2, "/usr/bin/true")] {
+        lab.write_config("config", &with_heuristic(&lab.cluster, program(path)));
+        agents.push(lab.start(node));
+        agents.last_mut().unwrap().wait_line("Started as incarnation");
+    }
+    agents.iter_mut().for_each(|agent| _ = agent.wait_line("Opened the gate"));
+
+    let marker = lab.folder.join("was-here");
+    let next = |version, path: &str| Cluster { version, ..with_heuristic(&lab.cluster, program(path)) };
+    let (code, said) = apply(&lab, &next(2, &format!("/bin/touch\0{}", marker.display())), "5");
+    assert!(
+        code == Some(5) && said.contains("refused: qdisk.heuristic[1].target: ") && said.contains("/bin/touch"),
+        "{said}"
+    );
+
+    // Node 1 runs this program already. Node 2 does not, so the cluster keeps its configuration.
+    let (code, said) = apply(&lab, &next(2, "/bin/true"), "5");
+    assert!(code == Some(7) && said.contains("It is still missing on my-vm2."), "{said}");
+    agents[1].wait_line("refused: qdisk.heuristic[1].target");
+    let status = unwrapped(&lab.quorate(2, &["config", "status"]).1);
+    assert!(status.contains(": qdisk.heuristic[1].target: ") && status.contains("`/bin/true`"), "{status}");
+    assert!(!marker.exists());
+}
+
+/// After a typo in a heuristic no node could use the quorum disk's votes, so `config apply` must not report success.
+#[test]
+fn config_apply_reports_failing_heuristics() {
+    let lab = Lab::new("typo", 2, |_| ());
+    let _agents = lab.start_all();
+    let next = |version, link: &str| {
+        let probe = Probe::Link(link.try_into().unwrap());
+        Cluster { version, ..with_heuristic(&lab.cluster, probe) }
+    };
+    let (code, said) = apply(&lab, &next(2, "ol"), "60");
+    let stamp = Settings::from_cluster(&next(2, "ol")).stamp();
+    assert!(code == Some(1) && !said.contains(&format!("Configuration {stamp} is active")), "{said}");
+    assert!(said.contains("Heuristic 1 (link ol) fails on this node: no such interface."), "{said}");
+    assert!(said.contains("the score of my-vm1"), "{said}");
+    let (code, said) = apply(&lab, &next(3, "lo"), "60");
+    assert!(code == Some(0) && said.contains("is active here."), "{said}");
+}
+
+/// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of
+/// its removal.
+#[test]
+fn a_removed_node_learns_of_its_removal_and_stays_out() {
+    let lab = Lab::new("removed", 3, |cluster| {
+        cluster.qdisk = None;
+        cluster.timing = LAB_TIMING;
+    });
+    let mut agents = lab.start_all();
+    drop(agents.pop());
+    let mut next = Cluster { version: 2, ..lab.cluster.clone() };
+    next.nodes.retain(|node| node.id.get() != 3);
+    let (code, said) = apply(&lab, &next, "60");
+    assert!(
+        code == Some(0) && said.contains("Delete the images of my-vm3 before these machines start again"),
+        "{said}"
+    );
+    let mut removed = lab.start(3);
+    removed.wait_line("This node was removed from the cluster, which runs configuration 2");
+    let status = unwrapped(&lab.quorate(3, &["status"]).1);
+    assert!(
+        status.contains("Switch this machine off, or add the node with `quorate config apply` on a member"),
+        "{status}"
+    );
+}
+
+/// The other nodes ignore such a node, which without this report would look like a network failure.
+#[test]
+fn a_node_with_another_key_is_reported() {
+    let lab = Lab::new("other-key", 2, |cluster| cluster.timing = LAB_TIMING);
+    let mut agent = lab.start(1);
+    agent.wait_line("Started as incarnation");
+    lab.write_config("config", &Cluster { key: [8; 32], ..lab.cluster.clone() });
+    let _other = lab.start(2);
+    let named = format!("my-vm2 ({}) uses a different cluster key", lab.cluster.nodes[1].addresses[0].ip);
+    agent.wait_line(&named);
+    for noun in ["status", "nodes", "events"] {
+        let said = unwrapped(&lab.quorate(1, &[noun]).1);
+        assert!(said.contains(&named), "{noun}: {said}");
+    }
+}

@@ -1,0 +1,106 @@
+//! The agent and its machine: one agent in each boot, and the watchdog. A machine is a set of namespaces, or emulated.
+
+use std::fs;
+use std::process::Command;
+
+use quorate::config::{Cluster, Watchdog};
+
+use crate::support::lab::Lab;
+use crate::support::namespace::inside;
+use crate::support::process::{Agent, wait_until};
+
+/// Hides the lockspaces and the markers of the real machine.
+const MACHINE: &str = "for place in /run /sys/kernel /sys/fs; do mount -t tmpfs -o mode=755 none $place; done";
+
+/// An agent that is not emulated. Exit code 85 stands for the reset of the machine.
+fn agent(lab: &Lab, words: &[&str]) -> Command {
+    let mut command = lab.command();
+    command.args(["agent", "--die-with-parent", "--node", "1", "--self-fence", "exit", "--config"]);
+    command.arg(lab.folder.join("config")).args(words);
+    command
+}
+
+fn run(command: &mut Command) -> (Option<i32>, String) {
+    let output = command.output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
+    if !inside(MACHINE) {
+        return;
+    }
+    let lab = Lab::new("second", 1, |_| {});
+    let answers = || run(lab.command().arg("stats")).0 == Some(0);
+    let first = Agent::start(&mut agent(&lab, &[]));
+    wait_until("the first agent answers", answers);
+    // This machine has no disk, so the test writes the marker of the open gate.
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().replace('-', "");
+    fs::write(format!("/run/quorate/gate-{boot}"), "").unwrap();
+
+    for (words, code) in [
+        (&[][..], 8),
+        (&["--socket", "other", "--pid-file", "/run/pid"], 8),
+        (&["--early"], 0),
+        (&["--early", "--socket", "other"], 8),
+    ] {
+        let (exit, said) = run(&mut agent(&lab, words));
+        assert!(exit == Some(code) && said.contains("quorate agent: already running"), "{words:?}: {exit:?} {said}");
+    }
+    assert!(answers() && !fs::exists("/run/pid").unwrap());
+
+    drop(first);
+    // A user who could take one of the locks would keep every agent from starting.
+    for file in ["machine-lock", "quorate.lock", "other.starting"].map(|name| format!("/run/quorate/{name}")) {
+        let nobody = ["--reuid=65534", "--regid=65534", "--clear-groups", "flock", "--nonblock", &file, "true"];
+        let (_, said) = run(Command::new("setpriv").args(nobody).env("LC_ALL", "C"));
+        assert!(fs::exists(&file).unwrap() && said.contains("Permission denied"), "{file}: {said}");
+    }
+    let (exit, said) = run(&mut agent(&lab, &[]));
+    assert!(exit == Some(85) && said.contains("the gate was already opened in this boot"), "{exit:?} {said}");
+}
+
+#[test]
+fn an_agent_that_has_left_disarms_the_watchdog_and_has_no_successor() {
+    if !inside(MACHINE) {
+        return;
+    }
+    let lab = Lab::new("left", 1, |_| {});
+    // A file is a fake watchdog that keeps what it was fed.
+    fs::write("/run/watchdog", "").unwrap();
+    let mut first = Agent::start(&mut agent(&lab, &["--watchdog", "/run/watchdog"]));
+    wait_until("the loop feeds the watchdog", || fs::read("/run/watchdog").unwrap().len() > 1);
+    assert_eq!(run(lab.command().args(["leave", "--now", "--yes"])).0, Some(0));
+    assert_eq!((first.wait_end(), fs::read("/run/watchdog").unwrap().pop()), (Some(0), Some(b'V')));
+    let mut second = Agent::start(&mut agent(&lab, &[]));
+    second.wait_line("quorate agent: this node has left the cluster in this boot");
+    assert_eq!(second.wait_end(), Some(85));
+}
+
+#[test]
+fn no_agent_starts_without_the_watchdog_that_would_fence_it() {
+    if !inside(MACHINE) {
+        return;
+    }
+    let lab = Lab::new("unfit", 2, fence_by_watchdog);
+    // A file refuses the timeout, as some drivers do.
+    fs::write("/run/watchdog", "").unwrap();
+    for device in ["none", "/run/watchdog"] {
+        Agent::start(&mut agent(&lab, &["--watchdog", device])).wait_line("this machine has no suitable one");
+    }
+}
+
+fn fence_by_watchdog(cluster: &mut Cluster) {
+    cluster.fencing.watchdog = Some(Watchdog { timeout_s: 4, margin_ms: 1_000 });
+    (cluster.timing.io_timeout_ms, cluster.timing.fence_timeout_ms) = (3_000, 60_000);
+}
+
+#[test]
+fn a_node_without_a_lease_does_not_feed_its_watchdog() {
+    let lab = Lab::new("lease", 2, fence_by_watchdog);
+    let mut agents = lab.start_all();
+    // Without its peer and its quorum disk, node 1 cannot learn whether it was evicted.
+    fs::write(lab.folder.join("qdisk.img"), "").unwrap();
+    drop(agents.pop());
+    agents[0].wait_line("self-fence: the emulated watchdog was not fed");
+}

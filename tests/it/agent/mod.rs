@@ -1,0 +1,15 @@
+//! Real agents on this machine, with files as disks.
+
+mod access;
+pub mod apply;
+mod early;
+mod first_process;
+mod hooks;
+mod low_score;
+mod machine;
+mod mounts;
+mod priority;
+mod probes;
+mod requests;
+mod signed;
+mod standard_error;

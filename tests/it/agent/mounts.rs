@@ -1,0 +1,198 @@
+//! The mount gate: real agents of one node with emulated disks, which mount tmpfs in their own mount namespace. These
+//! tests need root for mounts and namespaces.
+
+use std::process::{Command, Output};
+
+use quorate::config::{Cluster, Mount, Workload};
+use serde_json::Value;
+
+use crate::support::lab::Lab;
+use crate::support::process::{Agent, wait_for, wait_until};
+
+struct Gate {
+    // Dropped first, because its mounts are in the directory of the lab.
+    agent: Agent,
+    lab: Lab,
+}
+
+impl Gate {
+    /// Starts node 1 only. `edit` also receives the path of the directory.
+    fn start(name: &str, nodes: u8, edit: impl FnOnce(&mut Cluster, &str)) -> Gate {
+        assert!(rustix::process::geteuid().is_root(), "run it as root: sudo -E cargo test --test it mounts::");
+        let mut lab = Lab::new(name, nodes, |cluster| cluster.qdisk = None);
+        lab.folder = lab.folder.canonicalize().unwrap();
+        edit(&mut lab.cluster, lab.folder.to_str().unwrap());
+        lab.write_config("config", &lab.cluster);
+        let node = lab.agent(1);
+        let mut command = Command::new("unshare");
+        command.arg("--mount").arg(node.get_program()).args(node.get_args()).arg("--emulate").arg(&lab.folder);
+        Gate { agent: Agent::start(&mut command), lab }
+    }
+
+    /// Runs a command in the mount namespace of the agent. Returns exit code, standard output and standard error.
+    fn quorate(&self, words: &[&str]) -> (Option<i32>, String, String) {
+        let mut command = Command::new("nsenter");
+        command.args(["--mount", "--target", &self.agent.child.id().to_string(), env!("CARGO_BIN_EXE_quorate")]);
+        let Output { status, stdout, stderr } = command.args(words).output().unwrap();
+        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
+        // Joins wrapped lines.
+        (status.code(), text(stdout), text(stderr).replace("\n    ", " "))
+    }
+
+    /// The same for a command that asks the agent.
+    fn ask(&self, words: &[&str]) -> (Option<i32>, String, String) {
+        self.quorate(&[words, &["--socket", &self.lab.socket(1)]].concat())
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.lab.folder.join(name).display().to_string()
+    }
+
+    /// Waits until the first mount has been retried this many times. Each attempt refreshes its state.
+    fn wait_tries(&self, tries: u32) {
+        let age = || self.wait_state("failed")["state_ms_ago"].as_u64().unwrap();
+        let mut last = age();
+        for _ in 0..tries {
+            wait_until("the mount is retried", || {
+                let before = std::mem::replace(&mut last, age());
+                last < before
+            });
+        }
+    }
+
+    /// Waits until the first mount has this state. Returns its object in the status.
+    fn wait_state(&self, state: &str) -> Value {
+        wait_for(&format!("the mount is {state}"), || {
+            let status: Value = serde_json::from_str(&self.ask(&["status", "--json"]).1).unwrap_or_default();
+            let mount = status["mounts"][0].clone();
+            if mount["state"] == state { Ok(mount) } else { Err(mount) }
+        })
+    }
+}
+
+fn mount(device: &str, directory: &str, kind: &str) -> Mount {
+    Mount {
+        device: device.try_into().unwrap(),
+        directory: directory.try_into().unwrap(),
+        kind: kind.try_into().unwrap(),
+        options: "noatime,size=1m".try_into().unwrap(),
+    }
+}
+
+#[test]
+fn mounts_are_made_in_their_order_before_the_workload_starts() {
+    let mut gate = Gate::start("mounts-order", 1, |cluster, folder| {
+        cluster.mounts.push(mount("disk", "/storage", "tmpfs")).unwrap();
+        cluster.mounts.push(mount("data.img", "/storage/logs", "tmpfs")).unwrap();
+        // The workload keeps the mount busy.
+        let inside = format!("{folder}/storage");
+        let script = "cd $0 && mountpoint -q logs && echo ready && printf 'it is \\33there' && exec sleep 1000";
+        let words = ["/bin/sh", "-c", script, &inside].join("\0");
+        cluster.workload = Workload::Program(words.as_str().try_into().unwrap());
+    });
+    let first = gate.wait_state("waiting");
+    assert_eq!((&first["device"], &first["directory"]), (&"disk".into(), &"/storage".into()));
+    gate.agent.wait_line("mount /storage: device disk not found after");
+    assert_eq!(gate.wait_state("waiting")["reason"], "waiting for its device");
+    std::fs::write(gate.lab.folder.join("disk"), b"").unwrap();
+    gate.agent.wait_line("mount /storage: mounting disk as tmpfs");
+    gate.agent.wait_line("mount /storage: mounted in ");
+    gate.agent.wait_line("mount /storage/logs: mounted in ");
+    gate.agent.wait_line("starting workload /bin/sh -c ");
+    gate.agent.wait_line("workload: ready");
+    assert!(gate.wait_state("mounted")["took_ms"].is_u64());
+
+    let (code, status, _) = gate.ask(&["status"]);
+    assert_eq!(code, Some(0), "{status}");
+    assert!(status.contains("Mounts: /storage mounted ") && status.contains(" (disk, tmpfs)\n"), "{status}");
+
+    // The refusal names the mount or the process that keeps the file system busy.
+    let (storage, logs) = (gate.path("storage"), gate.path("storage/logs"));
+    let (code, _, why) = gate.quorate(&["umount", &storage]);
+    assert_eq!(code, Some(1), "{why}");
+    assert!(why.contains(&format!("{storage} is in use by the mount on {logs}")), "{why}");
+    assert_eq!(gate.quorate(&["umount", &logs]).0, Some(0));
+    let (code, _, why) = gate.quorate(&["umount", &storage]);
+    assert_eq!(code, Some(1), "{why}");
+    let pid =
+        why.split("sleep (process ").nth(1).and_then(|rest| rest.split(')').next()).unwrap_or_else(|| panic!("{why}"));
+    assert!(why.contains(&format!("(process {pid}) for {storage}")), "{why}");
+
+    // The last output of the workload is logged before its exit. The workload is not restarted without its mounts.
+    gate.agent.wait_line("mount /storage/logs: unmounted by another process");
+    assert!(Command::new("kill").arg(pid).status().unwrap().success());
+    gate.agent.wait_line("workload: it is ?there");
+    gate.agent.wait_line("workload was killed by a signal; restarting in 1000 ms");
+    let (code, said, why) = gate.quorate(&["umount", &storage]);
+    assert_eq!(code, Some(0), "{why}");
+    assert!(said.starts_with(&format!("{storage} is unmounted; the kernel took ")), "{said}");
+    let unmounted = gate.wait_state("unmounted");
+    assert_eq!(unmounted["reason"], "by hand; `quorate mount /storage` mounts it again");
+
+    // An admin mounts both again.
+    let again = |gate: &Gate, directory: &str| {
+        let disk = format!("{}:{directory}:size=1m", gate.path("disk"));
+        gate.ask(&["mount", &disk, "--type", "tmpfs", "--timeout", "60"])
+    };
+    let (code, said, why) = again(&gate, &storage);
+    assert_eq!(code, Some(0), "{why}");
+    assert!(said.starts_with(&format!("{storage} is mounted; the kernel took ")), "{said}");
+    assert_eq!(again(&gate, &storage).1, format!("{storage} is already mounted\n"));
+    assert_eq!(again(&gate, &logs).0, Some(0));
+    gate.agent.wait_line("mount /storage/logs: mounted by another process");
+    gate.agent.wait_line("starting workload");
+}
+
+#[test]
+fn a_refused_mount_is_retried_and_logged_once() {
+    let mut gate = Gate::start("mounts-refused", 1, |cluster, _| {
+        let unknown = "no-such-option".try_into().unwrap();
+        cluster.mounts.push(Mount { options: unknown, ..mount("data.img", "/storage", "tmpfs") }).unwrap();
+        cluster.mounts.push(mount("data.img", "/logs", "tmpfs")).unwrap();
+    });
+    let line = gate.agent.wait_line("mount /storage: data.img: ");
+    assert!(line.contains("an option that tmpfs does not know"), "{line}");
+    let failed = gate.wait_state("failed");
+    assert!(failed["reason"].as_str().unwrap().contains("an option that tmpfs does not know"), "{failed}");
+    // Later attempts log nothing, and the second mount waits for the first.
+    gate.wait_tries(2);
+    let more: Vec<String> = gate.agent.says.try_iter().filter(|line| line.contains("mount ")).collect();
+    assert!(more.is_empty(), "{more:?}");
+    let (_, json, _) = gate.ask(&["status", "--json"]);
+    assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["mounts"][1]["reason"], "waiting for the previous mount");
+
+    let (data, here) = (gate.path("data.img"), gate.path("here"));
+    let by_hand = |what: &str, kind: &str| gate.ask(&["mount", what, "--type", kind, "--timeout", "1"]);
+    // For a file system that only one node may mount, the admin has to confirm with --alone that no other node uses it.
+    let what = format!("{data}:{here}");
+    for (what, kind) in [(&what, "no-such-fs"), (&what, "ext4"), (&format!("{what}:lockproto=lock_nolock"), "gfs2")] {
+        let (code, _, why) = by_hand(what, kind);
+        assert_eq!(code, Some(2), "{why}");
+        assert!(why.contains("use --alone"), "{why}");
+    }
+    let (code, _, why) = gate.ask(&["mount", &what, "--type", "no-such-fs", "--alone", "--timeout", "1"]);
+    assert_eq!(code, Some(1), "{why}");
+    assert!(why.contains("the kernel does not support no-such-fs. Load its module"), "{why}");
+    let (code, _, why) = by_hand(&format!("{data}:{data}/x"), "tmpfs");
+    assert_eq!(code, Some(1), "{why}");
+    assert!(why.contains("a path component is a file"), "{why}");
+    let (code, _, why) = by_hand(&format!("{}:{here}", gate.path("absent")), "tmpfs");
+    assert_eq!(code, Some(7), "{why}");
+    assert!(why.contains("gave up waiting for the device"), "{why}");
+    let (code, _, why) = by_hand("/storage", "tmpfs");
+    assert_eq!(code, Some(1), "{why}");
+    assert!(why.contains("devices are emulated; name a real one: DEVICE:/storage"), "{why}");
+}
+
+#[test]
+fn nothing_is_mounted_before_the_gate_is_open() {
+    let gate = Gate::start("mounts-shut", 3, |cluster, _| {
+        cluster.mounts.push(mount("data.img", "/storage", "tmpfs")).unwrap()
+    });
+    assert_eq!(gate.wait_state("waiting")["reason"], "waiting for the gate");
+    let what = format!("{}:{}", gate.path("data.img"), gate.path("here"));
+    let (code, said, why) = gate.ask(&["mount", &what, "--type", "tmpfs", "--timeout", "2"]);
+    assert_eq!((code, said.as_str()), (Some(7), ""), "{why}");
+    assert!(why.contains("quorate mount: gave up. The gate is shut; waiting for votes: 1 present, 2 needed."), "{why}");
+    assert!(!gate.lab.folder.join("here").exists());
+}

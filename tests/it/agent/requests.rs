@@ -1,0 +1,212 @@
+//! Operator requests to real agents: each is carried out and recorded in the event log.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+
+use quorate::api::Exit;
+use quorate::cluster::Settings;
+use quorate::config::check::EXAMPLE_KEY;
+use quorate::config::{Cluster, Watchdog};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::lab::Lab;
+use crate::support::namespace::inside;
+use crate::support::process::Agent;
+use crate::support::text::unwrapped;
+
+/// A user without permission to reset the machine.
+const USER: &str = "54321";
+
+fn next(cluster: &Cluster) -> Cluster {
+    let mut next = cluster.clone();
+    next.version += 1;
+    next.timing.max_pause_ms += 200;
+    next
+}
+
+#[test]
+fn accepted_requests_are_recorded_and_refused_ones_are_not() {
+    let lab = Lab::new("requests", 2, |_| ());
+    let mut agents = lab.start_all();
+    for words in [&["fence", "1", "--yes"][..], &["fence", "9", "--yes"], &["confirm-off", "2", "--yes"]] {
+        assert_eq!(lab.quorate(1, words).0, Some(1), "{words:?}");
+    }
+    // An emulated agent has no machine to reset.
+    let (exit, text) = quorate::api::Client::new(Some(&lab.socket(1))).command("reboot now").unwrap();
+    assert!(exit == Exit::No && text.starts_with("Nothing was done: this agent is emulated"), "{text}");
+    assert_eq!(lab.requests(1), [""; 0]);
+    let (code, _, why) = lab.quorate(1, &["fence", "my-vm2", "--yes"]);
+    assert_eq!(code, Some(0), "{why}");
+    assert_eq!(lab.requests(1), ["An operator requested `fence my-vm2`."]);
+    let (code, _, why) = lab.quorate(1, &["leave", "--now", "--yes"]);
+    assert_eq!(code, Some(0), "{why}");
+    let address = lab.cluster.nodes[0].addresses[0];
+    std::net::UdpSocket::bind((address.ip, address.port)).expect("the agent has freed its port");
+    // The agent exits too soon to be asked for its events.
+    agents[0].wait_line("An operator requested `leave now`.");
+    assert!(agents[0].child.wait().unwrap().success());
+}
+
+#[test]
+fn a_node_leaves_before_it_is_switched_off() {
+    let lab = Lab::new("poweroff", 2, |_| ());
+    let mut agents = lab.start_all();
+    crate::support::process::wait_for("node 2 may leave", || {
+        match quorate::api::Client::new(Some(&lab.socket(2))).command("may leave").unwrap() {
+            (Exit::Ok, _) => Ok(()),
+            (_, why) => Err(why),
+        }
+    });
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(2))).command("poweroff").unwrap().0, Exit::Ok);
+    agents[0].wait_line("my-vm2 (node 2) has left the cluster.");
+    assert!(agents[1].child.wait().unwrap().success());
+}
+
+/// `quorate config apply` sends the configuration itself, without a file name.
+#[test]
+fn applied_configurations_are_recorded() {
+    let lab = Lab::new("applied", 2, |_| ());
+    let mut agents = lab.start_all();
+    let apply = |path: &str| lab.quorate(1, &["config", "apply", "--yes", path]);
+    let older = lab.write_config("older", &Cluster { name: "other".try_into().unwrap(), ..next(&lab.cluster) });
+    assert_ne!(apply(&older).0, Some(0));
+    assert_eq!(lab.requests(1), [""; 0], "refused");
+
+    let second = next(&lab.cluster);
+    let (code, _, why) = apply(&lab.write_config("second", &second));
+    assert_eq!(code, Some(0), "{why}");
+    let applied = |cluster: &Cluster| {
+        let stamp = Settings::from_cluster(cluster).stamp();
+        format!("An operator requested `config apply` of configuration {stamp}.")
+    };
+    assert_eq!(lab.requests(1), [applied(&second)]);
+    agents[0].wait_line(&applied(&second));
+    assert_eq!(lab.requests(2), [""; 0], "node 2 received it from its peer");
+
+    // A request on a console names a file: first the name is recorded, then the configuration that was read from it.
+    let third = next(&second);
+    let order = format!("config apply {}", lab.write_config("third", &third));
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&order).unwrap().0, Exit::Ok);
+    agents[0].wait_line(&applied(&third));
+    let none = format!("config apply {}", lab.folder.join("none").display());
+    assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&none).unwrap().0, Exit::Ok);
+    agents[0].wait_line("refused: No such file");
+    let told = |order: &str| format!("An operator requested `{order}`.");
+    assert_eq!(lab.requests(1), [applied(&second), told(&order), applied(&third), told(&none)]);
+}
+
+/// An emulated agent would refuse. `--self-fence exit` lets this one end only its process, and it runs as a user
+/// without the right to reset this machine in case that option fails.
+#[test]
+fn a_requested_reset_is_recorded_before_it_happens() {
+    // That user has to take the lock of the machine.
+    if !inside("mount -t tmpfs -o mode=777 none /run") {
+        return;
+    }
+    let lab = Lab::new("reset", 1, |cluster| cluster.data[0].device = "/nonexistent/disk".try_into().unwrap());
+    let agent = lab.agent(1);
+    // With a limit above 0 the agent could lock its memory but then create no threads. A refusal causes only a warning.
+    let mut command = Command::new("prlimit");
+    command.arg("--memlock=0");
+    fs::set_permissions(lab.folder.join("config"), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(&lab.folder, fs::Permissions::from_mode(0o777)).unwrap();
+    command.args(["setpriv", "--reuid", USER, "--regid", USER, "--clear-groups", "--bounding-set=-all"]);
+    command.arg(lab.copy_binary()).args(agent.get_args());
+    let mut agent = Agent::start(command.args(["--self-fence", "exit", "--watchdog", "none"]));
+    agent.wait_line("Started as incarnation");
+    // `quorate` does not trust an agent of another user, so the request is sent without it.
+    let mut ask = UnixStream::connect(lab.socket(1)).unwrap();
+    ask.write_all(b"reboot now\n").unwrap();
+    let mut text = String::new();
+    ask.read_to_string(&mut text).unwrap();
+    assert_eq!(text, "quorate 1 0\nResetting this machine.\n\0");
+    agent.wait_line("An operator requested `reboot now`.");
+    assert_eq!(agent.child.wait().unwrap().code(), Some(Exit::SelfFence.code().into()));
+}
+
+/// No node can learn whether the watchdog of a machine without power has fired. The others would wait for the lease,
+/// which is longer than the deadline of this test.
+#[test]
+fn confirm_off_ends_the_wait_for_a_watchdog() {
+    let lab = Lab::new("vouched", 2, |cluster| {
+        cluster.fencing.watchdog = Some(Watchdog { timeout_s: 300, margin_ms: 7_000 });
+        cluster.timing.fence_timeout_ms = 400_000;
+    });
+    let mut agents = lab.start_all();
+    let confirm = || lab.quorate(1, &["confirm-off", "my-vm2", "--yes"]);
+    let (code, _, why) = confirm();
+    assert!(
+        code == Some(1) && why.contains("the cluster is not waiting for confirmation about that node"),
+        "{code:?} {why}"
+    );
+    drop(agents.pop());
+    agents[0].wait_line("is on the quorum disk");
+    let (code, _, told) = confirm();
+    assert_eq!((code, told.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
+    agents[0].wait_line("An operator requested `confirm-off my-vm2`.");
+    agents[0].wait_line("an operator confirmed that");
+    agents[0].wait_line("is active: ");
+    assert_eq!(lab.quorate(1, &["status", "-q"]).0, Some(0));
+    assert_eq!(lab.requests(1), ["An operator requested `confirm-off my-vm2`."]);
+}
+
+/// The file contains the cluster key, with which any machine could pose as a node.
+#[test]
+fn the_agent_warns_if_other_users_can_read_its_configuration() {
+    for (mode, warned) in [(0o640, true), (0o604, true), (0o600, false), (0o400, false)] {
+        let lab = Lab::new("open", 1, |_| ());
+        fs::set_permissions(lab.folder.join("config"), fs::Permissions::from_mode(mode)).unwrap();
+        let mut agent = lab.start(1);
+        agent.wait_line("Started as incarnation");
+        let warning = format!("chmod 600 {}", lab.folder.join("config").display());
+        assert_eq!(agent.log.contains(&warning), warned, "{mode:o}:\n{}", agent.log);
+    }
+}
+
+/// A cluster with the key of the example files continues after an upgrade and raises an alarm. No configuration may
+/// introduce that key.
+#[test]
+fn the_example_key_raises_an_alarm_and_can_only_be_replaced() {
+    let lab = Lab::new("example-key", 1, |cluster| cluster.key = EXAMPLE_KEY);
+    let mut next = lab.cluster.clone();
+    let agents = lab.start_all();
+    assert!(agents[0].log.contains("ALARM: this cluster accepts the public example key"), "{}", agents[0].log);
+    let status = || unwrapped(&lab.quorate(1, &["status"]).1);
+    assert!(status().contains("Warning: this cluster's key is the public example key"), "{}", status());
+    let mut apply = |key, previous_key| {
+        next.version += 1;
+        (next.key, next.previous_key) = (key, previous_key);
+        let (code, out, err) = lab.quorate(1, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
+        (code, unwrapped(&(out + &err)))
+    };
+    let is_refused = |(code, said): (Option<i32>, String), place: &str| {
+        assert!(
+            code == Some(5) && said.contains(&format!("refused: {place}: this is the public key of the example")),
+            "{said}"
+        );
+    };
+    is_refused(apply(EXAMPLE_KEY, None), "cluster.key");
+    let (code, said) = apply([1; 32], Some(EXAMPLE_KEY));
+    assert_eq!(code, Some(0), "{said}");
+    assert!(status().contains("is still accepted as `previous_key`"), "{}", status());
+    is_refused(apply([1; 32], Some(EXAMPLE_KEY)), "cluster.previous_key");
+    let (code, said) = apply([1; 32], None);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(!status().contains("example"), "{}", status());
+}
+
+#[test]
+fn an_announced_pause_has_to_reach_every_member() {
+    let lab = Lab::new("pause", 2, |_| ());
+    let mut agents = lab.start_all();
+    assert_eq!(lab.quorate(2, &["expect-pause", "5m"]).0, Some(0));
+    agents[0].wait_line("my-vm2 (node 2) has announced that it may be paused");
+    kill_process(Pid::from_child(&agents[1].child), Signal::STOP).unwrap();
+    let (code, _, why) = lab.quorate(1, &["expect-pause", "1m"]);
+    assert!(code == Some(7) && unwrapped(&why).contains("my-vm2 (node 2) has not answered"), "{code:?} {why}");
+    let (_, status, _) = lab.quorate(1, &["status"]);
+    assert!(status.contains("Silent: my-vm2 for "), "{status}");
+}

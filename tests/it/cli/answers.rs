@@ -1,0 +1,884 @@
+//! The output of the status commands, in golden files (`tests/data/golden`). `REWRITE=1 cargo test` regenerates them; review
+//! the difference.
+
+use std::fmt::Write as _;
+
+use quorate::api::{Exit, State, reply, socket};
+use quorate::base::limits::PLOCKS_MAX;
+use quorate::base::lockspace::{LockspaceError, LockspaceName};
+use quorate::base::trace::Ring;
+use quorate::base::{
+    ClusterId, ConfigStamp, Incarnation, NodeSet, PLOCK_ITEMS, Plock, PlockItem, PlockRequest, PlockResult, PrKey,
+    Term, View, ViewId,
+};
+use quorate::cluster::plocks::Plocks;
+use quorate::cluster::requests::RequestRefused;
+use quorate::cluster::status::{DataStatus, NodeStatus, QdiskStatus, Stage, Status, TargetRefusal, Waiting};
+use quorate::cluster::trace::DrainWait;
+use quorate::config::hook;
+use quorate::config::schema::text;
+use quorate::config::{Cluster, Demand, Mount};
+use quorate::disk::{DiskError, HeaderFault, NodeFlags};
+use quorate::drv::mount::Fault;
+use quorate::heuristics::{Line, Note, Outcome};
+use quorate::scsi::PrError;
+use quorate::ui::console::Console;
+use quorate::ui::facts::DeviceNode;
+use quorate::ui::facts::Leaving;
+use quorate::ui::query::Query;
+use quorate::ui::render::render;
+use quorate::ui::words::gate_line;
+use quorate::ui::{
+    AgentFacts, Form, Happening, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState, MountWait,
+    Noun, Snapshot, answer, usage,
+};
+use quorate::wire::Message;
+
+use crate::support::scene::{self, active, blocked, cluster, node, set, view_id, with};
+use crate::support::text::{fits, golden, unwrapped};
+
+fn show(name: &str, status: &Status, cluster: &Cluster) {
+    with(status, cluster, |snapshot| {
+        let (mut texts, mut objects) = (String::new(), String::new());
+        for noun in Noun::ALL {
+            let mut text = String::new();
+            render(noun, Form::Text, snapshot, &mut text).unwrap();
+            fits(&text);
+            write!(texts, "> {}\n{text}\n", noun.word()).unwrap();
+            let mut json = String::new();
+            render(noun, Form::Json, snapshot, &mut json).unwrap();
+            assert_eq!(json.matches('\n').count(), 1, "one line");
+            let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
+            assert_eq!((&value["schema"], &value["kind"]), (&1.into(), &noun.word().into()));
+            writeln!(objects, "{}", crate::support::text::sorted_json(&value)).unwrap();
+        }
+        golden(&format!("{name}.txt"), &texts);
+        golden(&format!("{name}.json"), &objects);
+    });
+}
+
+#[test]
+fn status_of_a_healthy_cluster() {
+    let cluster = cluster();
+    show("active", &active(), &cluster);
+    with(&active(), &cluster, |snapshot| {
+        let mut text = String::new();
+        render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
+        for line in [
+            "Nodes: 5 of 5 online",
+            "Expected votes: 9",
+            "Quorum device votes: 4",
+            "Total votes: 9",
+            "Node votes: 1",
+            "Quorum: 5",
+        ] {
+            assert!(text.lines().any(|l| l == line), "{line}");
+        }
+    });
+}
+
+#[test]
+fn status_of_a_failing_cluster() {
+    let mut cluster = cluster();
+    cluster.fencing.abort = Demand::Preferred;
+    cluster.fencing.persist = Demand::Preferred;
+    show("blocked", &blocked(), &cluster);
+}
+
+#[test]
+fn status_of_a_starting_node() {
+    let mut status = active();
+    status.view = None;
+    status.stage = Stage::Starting;
+    status.incarnation = Incarnation::NONE;
+    status.quorate = false;
+    status.gate_open = None;
+    status.waiting_for = Waiting::Startup;
+    status.qdisk = None;
+    status.disks[0] = DataStatus {
+        usable: false,
+        hung: false,
+        registered: false,
+        keys: heapless::Vec::new(),
+        generation: 0,
+        reservation: None,
+        read_ms_ago: None,
+        abort: None,
+        lio: false,
+        drain_ms: 0,
+        persist: None,
+        refused: Some(TargetRefusal::NoPersistence),
+        error: None,
+    };
+    status.nodes.iter_mut().for_each(|row| {
+        row.member = false;
+        row.alive = false;
+        row.heard_ms_ago = None;
+        row.longest_silence_ms = 0;
+    });
+    show("starting", &status, &cluster());
+}
+
+/// One heuristic of each kind, as in a configuration file.
+fn heuristics_of_all_kinds() -> Cluster {
+    let text = std::fs::read_to_string("configs/five-node.toml").unwrap();
+    let (before, after) = text.split_once("[[qdisk.heuristic]]").unwrap();
+    let more = [
+        "kind = \"ping\"\ntarget = \"fd00:1234:5678:9abc:def0:1234:5678:9abc\"\nscore = 2\ntimeout_ms = 1000",
+        "kind = \"tcp\"\ntarget = \"10.0.0.254:22\"",
+        "kind = \"link\"\ntarget = \"eth0\"",
+        "kind = \"disk\"\ntarget = \"lun:1\"",
+        "kind = \"program\"\ntarget = \"/usr/libexec/check-router\"\narguments = [\"--quiet\", \"two words\"]",
+        "kind = \"program\"\ntarget = \"test -e /run/uplink && exit 0\"\nshell = true",
+    ];
+    let heuristics: String = more.iter().map(|table| format!("[[qdisk.heuristic]]\n{table}\n")).collect();
+    let rest = after.split_once("[[node]]").unwrap().1;
+    let text =
+        format!("{}\n{heuristics}\n[[node]]{rest}", before.replace("min_score = 1", "reboot_on_low_score = true"));
+    text::cluster(&text).unwrap()
+}
+
+/// Each result and each event of a heuristic is a line that says what is wrong.
+#[test]
+fn every_result_of_a_heuristic_is_shown() {
+    let cluster = heuristics_of_all_kinds();
+    let mut status = active();
+    status.stage = Stage::Blocked;
+    let errnos = [2, 5, 11, 52, 97, 99, 100, 101, 111, 113, 200].map(Outcome::Os);
+    let others = [Outcome::Good, Outcome::Late, Outcome::NoCarrier, Outcome::LinkDown, Outcome::Short];
+    let more = [Outcome::NotADisk, Outcome::Exit(2), Outcome::Signal(9), Outcome::Os(1)];
+    let mut all = String::new();
+    for outcome in [&others[..], &more, &errnos].concat() {
+        let tracker = scene::tried(&cluster, 3, |_| outcome);
+        status.score = tracker.score();
+        scene::with_heuristics(&status, &cluster, &tracker, &Ring::new(), |snapshot| {
+            let mut text = String::new();
+            render(Noun::Heuristics, Form::Text, snapshot, &mut text).unwrap();
+            fits(&text);
+            writeln!(all, "# {outcome:?}\n{text}").unwrap();
+        });
+    }
+    golden("heuristics.txt", &all);
+    let mut tracker =
+        scene::tried(&cluster, 2, |heuristic| if heuristic > 2 { Outcome::Good } else { Outcome::NoCarrier });
+    let due = tracker.due(97_000);
+    assert!(due.is_some(), "an attempt that will hang");
+    let mut ring = Ring::new();
+    let mut notes = Vec::new();
+    for now_ms in [99_000, 101_000] {
+        tracker.pass(now_ms, &mut |note| notes.push(note));
+    }
+    tracker.finished(due.unwrap(), 101_500, Outcome::Good, 4_500, &[], &mut |note| notes.push(note));
+    assert_eq!(notes, [Note::Hung { heuristic: 0 }, Note::Returned { heuristic: 0 }]);
+    notes.extend([
+        Note::Up { heuristic: 1 },
+        Note::Down { heuristic: 0, outcome: Outcome::Late, failures: 3 },
+        Note::Down { heuristic: 4, outcome: Outcome::Exit(2), failures: 1 },
+        Note::Output { heuristic: 4, line: Line::new(b"router: no answer") },
+        Note::Sufficient { score: 4 },
+        Note::Insufficient { score: 3 },
+        Note::Resets { score: 3 },
+    ]);
+    for note in notes {
+        ring.record(95_000, Happening::Heuristics(note));
+    }
+    scene::with_heuristics(&status, &cluster, &tracker, &ring, |snapshot| {
+        let mut text = String::new();
+        render(Noun::Events, Form::Text, snapshot, &mut text).unwrap();
+        fits(&text);
+        let mut json = String::new();
+        render(Noun::Heuristics, Form::Json, snapshot, &mut json).unwrap();
+        let value: serde_json::Value = serde_json::from_str(&json).unwrap();
+        golden("heuristics-events.txt", &text);
+        golden("heuristics.json", &format!("{}\n", crate::support::text::sorted_json(&value)));
+    });
+}
+
+/// Each fault of a disk appears in `status`, `nodes`, `qdisk` and `keys` of the affected node, with the remedy.
+#[test]
+fn every_fault_of_a_disk_is_shown() {
+    let cluster = cluster();
+    let well = active().qdisk.unwrap();
+    let ill = QdiskStatus { usable: false, good_ms_ago: Some(62_000), cycle_ms: 4_100, errors: 17, ..well };
+    let mut all = String::new();
+    for qdisk in [
+        well,
+        QdiskStatus { hung: true, ..ill },
+        QdiskStatus { error: Some(DiskError::Io), ..ill },
+        QdiskStatus { error: Some(DiskError::Absent), ..ill },
+        QdiskStatus { error: Some(DiskError::Conflict), ..ill },
+        QdiskStatus { error: Some(DiskError::Conflict), shares_lun: true, ..ill },
+        QdiskStatus { fault: Some(HeaderFault::NotAQdisk), ..ill },
+        QdiskStatus { fault: Some(HeaderFault::OtherCluster(ClusterId(4711))), error: Some(DiskError::Io), ..ill },
+        ill,
+        QdiskStatus { good_ms_ago: None, ..ill },
+        QdiskStatus { adopted: false, ..well },
+    ] {
+        let mut status = active();
+        let flags = &mut status.nodes[1].flags;
+        flags.set(NodeFlags::QDISK_OK, qdisk.usable);
+        status.qdisk = Some(qdisk);
+        status.nodes[2].slot_ms_ago = None;
+        let shown = texts(&status, &cluster, &[Noun::Status, Noun::Qdisk]);
+        let lines = shown.lines().skip_while(|line| !line.starts_with("Quorum disk: "));
+        let lines = lines.take_while(|line| line.starts_with("Quorum disk: ") || line.starts_with("    "));
+        let lines: Vec<&str> = lines.collect();
+        assert_eq!(lines.is_empty(), qdisk == well, "{shown}");
+        writeln!(all, "# {qdisk:?}\n{}\n", lines.join("\n")).unwrap();
+        assert!(shown.contains(if qdisk == well { "State: usable\n" } else { "State: NOT " }), "{shown}");
+        assert!(shown.contains("my-vm3 (node 3): slot not seen yet"), "{shown}");
+        assert_eq!(texts(&status, &cluster, &[Noun::Nodes]).contains("Online, no qdisk\n"), !qdisk.usable);
+    }
+    golden("qdisk-trouble.txt", &all);
+    let mut status = active();
+    status.disks[0].usable = false;
+    status.disks[0].hung = true;
+    status.nodes[0].flags.remove(NodeFlags::DATA_OK);
+    status.nodes[3].flags.remove(NodeFlags::DATA_OK | NodeFlags::QDISK_OK);
+    let shown = texts(&status, &cluster, &[Noun::Keys, Noun::Nodes]);
+    assert!(shown.contains("Hung: a command is overdue; check the host's path to the disk.\n"), "{shown}");
+    assert!(shown.contains("Online, Local, no data disk\n") && shown.contains("Online, no disks\n"), "{shown}");
+    for (error, words) in [
+        (PrError::NotReady { asc: 0x3a, ascq: 0 }, "Last error: the device is missing.\n"),
+        (PrError::NoUnit, "Last error: the target no longer maps this LUN to this machine;"),
+    ] {
+        status.disks[0].error = Some(error);
+        assert!(texts(&status, &cluster, &[Noun::Keys]).contains(words), "{words}");
+    }
+}
+
+fn texts(status: &Status, cluster: &Cluster, nouns: &[Noun]) -> String {
+    let mut text = String::new();
+    with(status, cluster, |snapshot| {
+        nouns.iter().for_each(|noun| render(*noun, Form::Text, snapshot, &mut text).unwrap());
+    });
+    fits(&text);
+    text
+}
+
+/// The lines of `status` about mounts, and the output of `lockspaces`, for every possible state.
+#[test]
+fn every_state_of_mounts_and_lockspaces_is_shown() {
+    let mut cluster = cluster();
+    for (device, directory, kind) in [("lun:0", "/storage", "gfs2"), ("/dev/my-vg1/my-store1", "/logs", "ext4")] {
+        let (device, directory) = (device.try_into().unwrap(), directory.try_into().unwrap());
+        let options = "noatime".try_into().unwrap();
+        cluster.mounts.push(Mount { device, directory, kind: kind.try_into().unwrap(), options }).unwrap();
+    }
+    let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
+    let errnos = [1, 2, 5, 6, 12, 15, 16, 17, 19, 22, 30, 49, 52, 53, 87, 117, 200].map(Fault::Kernel);
+    let faults = [Fault::Directory(20), Fault::Directory(30), Fault::Occupied, Fault::Ambiguous, Fault::Start(11)];
+    let faults = errnos.into_iter().chain(faults).chain([Fault::Lost]);
+    let waits = [MountWait::Gate, MountWait::Turn, MountWait::Device, MountWait::Hand].map(MountState::Waiting);
+    let others = [MountState::Mounting, MountState::Unmounted, MountState::Mounted { took_ms: None }];
+    let states = waits.into_iter().chain(others).chain([MountState::Mounted { took_ms: Some(1_234) }]);
+    let mut all = String::new();
+    let just_now = states.chain(faults.map(MountState::Failed)).map(|state| (state, 90_000));
+    for (state, since_ms) in just_now.chain([(MountState::Mounting, 20_000)]) {
+        let mounts = [MountFacts { state, since_ms }; 2];
+        scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &[]), |snapshot| {
+            let mut text = String::new();
+            render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
+            fits(&text);
+            let lines = text.lines().skip_while(|line| !line.starts_with("Mounts: "));
+            let lines: Vec<&str> = lines.take_while(|line| line.starts_with(['M', ' '])).collect();
+            let lines = lines.iter().filter(|line| !line.starts_with("Memory"));
+            writeln!(all, "# {state:?}\n{}", lines.copied().collect::<Vec<_>>().join("\n")).unwrap();
+        });
+    }
+    golden("mounts.txt", &all);
+
+    let space = |name: &str, state: LockspaceState, waits: Option<LockspaceWait>| {
+        let name = LockspaceName::new(name).unwrap();
+        LockspaceFacts {
+            name,
+            id: name.id(),
+            members: set(&[1, 2, 4]),
+            change: (12, 3),
+            state,
+            waits,
+            since_ms: 90_000,
+            error: None,
+            unfenced: None,
+        }
+    };
+    let long = "l".repeat(64);
+    let spaces = [
+        space("storage", LockspaceState::Running, None),
+        LockspaceFacts {
+            members: NodeSet::EMPTY,
+            ..space(&long, LockspaceState::Entering, Some(LockspaceWait::Quorum))
+        },
+        space("a", LockspaceState::Stopped, Some(LockspaceWait::Activation)),
+        space("b", LockspaceState::Stopping, Some(LockspaceWait::ToStop(set(&[2, 4])))),
+        LockspaceFacts {
+            error: Some(LockspaceError::Ignored),
+            ..space("f", LockspaceState::Stopped, Some(LockspaceWait::Coordinator(node(1))))
+        },
+        space("c", LockspaceState::Starting, Some(LockspaceWait::ToStart(set(&[4])))),
+        space("d", LockspaceState::Leaving, Some(LockspaceWait::Report(set(&[1, 4])))),
+        LockspaceFacts {
+            members: NodeSet(u64::MAX),
+            ..space("e", LockspaceState::Recovering, Some(LockspaceWait::Kernel))
+        },
+    ];
+    let mounts = [
+        MountFacts { state: MountState::Mounted { took_ms: Some(1_234) }, since_ms: 90_000 },
+        MountFacts { state: MountState::Failed(Fault::Kernel(19)), since_ms: 95_000 },
+    ];
+    scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &spaces), |snapshot| {
+        let mut text = String::new();
+        render(Noun::Lockspaces, Form::Text, snapshot, &mut text).unwrap();
+        fits(&text);
+        golden("lockspaces.txt", &text);
+        text.clear();
+        for arguments in ["ls", "ls d", "ls none", "status", "plocks none"] {
+            writeln!(text, "# dlm_tool {arguments}").unwrap();
+            answer::answer(&format!("dlm_tool {arguments}"), snapshot, &mut text).unwrap();
+        }
+        golden("dlm-tool.txt", &text);
+        let mut objects = String::new();
+        for (noun, part) in [(Noun::Lockspaces, "lockspaces"), (Noun::Status, "mounts")] {
+            let mut json = String::new();
+            render(noun, Form::Json, snapshot, &mut json).unwrap();
+            let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
+            writeln!(objects, "{}", crate::support::text::sorted_json(&value[part])).unwrap();
+        }
+        golden("lockspaces-mounts.json", &objects);
+    });
+}
+
+/// The coordinator shows the locks of all nodes, or the nodes whose reports are missing. Every other node shows its own
+/// locks.
+#[test]
+fn posix_locks_are_shown_on_coordinator_and_members() {
+    let (cluster, status) = (cluster(), active());
+    let (view, _) = status.view.unwrap();
+    let me = status.node;
+    let (incarnation, peer) = (view.incarnations.of(me), view.members.iter().find(|node| *node != me).unwrap());
+    let name = LockspaceName::new("storage").unwrap();
+    let space = LockspaceFacts {
+        name,
+        id: name.id(),
+        members: view.members,
+        change: (12, 3),
+        state: LockspaceState::Running,
+        waits: None,
+        since_ms: 90_000,
+        error: None,
+        unfenced: None,
+    };
+    let mut text = String::new();
+    let mut objects = String::new();
+    let mut show = |what: &str, plocks: &Plocks| {
+        let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
+        scene::with_plocks(&status, &cluster, (&tracker, &Ring::new()), (&[], &[space], plocks), |snapshot| {
+            let mut shown = String::new();
+            render(Noun::Plocks, Form::Text, snapshot, &mut shown).unwrap();
+            fits(&shown);
+            write!(text, "# {what}\n{shown}").unwrap();
+            answer::answer("dlm_tool plocks storage", snapshot, &mut text).unwrap();
+            let mut json = String::new();
+            render(Noun::Plocks, Form::Json, snapshot, &mut json).unwrap();
+            let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
+            writeln!(objects, "{}", crate::support::text::sorted_json(&value)).unwrap();
+        });
+    };
+    let lock = Plock { space: name.id(), inode: 66, owner: 7, pid: 4711, exclusive: true, start: 0, end: 99 };
+    let mut plocks = Box::new(Plocks::new(me));
+    show("no view yet", &plocks);
+    plocks.client.request(PlockRequest::Lock { waits: true }, &lock);
+    let coordinated =
+        View { id: ViewId { term: Term { node: Some(me), incarnation, ..view.id.term }, ..view.id }, ..view };
+    plocks.follow(0, incarnation, Some(&coordinated), true);
+    plocks.turn(0, &mut |_, _| {}, &mut |_, _, _| {});
+    show("the coordinator waits for the reports of the members", &plocks);
+    let holds = Plock { inode: 1 << 60, exclusive: false, start: 5, end: i64::MAX as u64, ..lock };
+    for node in view.members.iter().filter(|node| *node != me) {
+        let mut items = [None; PLOCK_ITEMS];
+        items[0] = (node == peer).then_some(PlockItem::Holds(holds));
+        items[1] = (node == peer).then_some(PlockItem::Holds(Plock { space: 1, ..holds }));
+        items[2] = Some(PlockItem::Ready);
+        let ask = Message::PlockRequests { term: coordinated.id.term, batch: 1, items, heard: 0 };
+        plocks.frame(0, (node, view.incarnations.of(node)), &ask, &mut |_, _, _| {});
+    }
+    plocks.turn(1_000, &mut |_, _| {}, &mut |_, _, _| {});
+    plocks.client.request(PlockRequest::Lock { waits: true }, &Plock { inode: 1 << 60, owner: 8, pid: 12, ..lock });
+    plocks.turn(2_000, &mut |_, _| {}, &mut |_, _, _| {});
+    show("the coordinator grants locks", &plocks);
+    let without = View { members: view.members.without(NodeSet::of(peer)), ..coordinated };
+    plocks.follow(3_000, incarnation, Some(&without), false);
+    show("a member is evicted and not proven fenced", &plocks);
+    let elsewhere = Term { counter: view.id.term.counter + 1, node: Some(peer), incarnation: Incarnation(1) };
+    plocks.follow(4_000, incarnation, Some(&View { id: ViewId { term: elsewhere, ..view.id }, ..view }), true);
+    show("another node is the coordinator", &plocks);
+    golden("plocks.txt", &text);
+    golden("plocks.json", &objects);
+}
+
+/// `plocks` and `events` explain why fcntl(2) fails with ENOLCK.
+#[test]
+fn a_full_table_of_posix_locks_is_shown() {
+    let (cluster, status) = (cluster(), active());
+    let (view, _) = status.view.unwrap();
+    let (me, incarnation) = (status.node, view.incarnations.of(status.node));
+    let alone = View {
+        id: ViewId { term: Term { node: Some(me), incarnation, ..view.id.term }, ..view.id },
+        members: NodeSet::of(me),
+        ..view
+    };
+    let mut plocks = Box::new(Plocks::new(me));
+    plocks.follow(0, incarnation, Some(&alone), true);
+    let mut refused = 0;
+    for at in 0..=PLOCKS_MAX as u64 {
+        let lock = Plock { space: 1, inode: 66, owner: 7, pid: 4711, exclusive: true, start: 2 * at, end: 2 * at };
+        plocks.client.request(PlockRequest::Lock { waits: true }, &lock);
+        plocks.turn(0, &mut |_, _| {}, &mut |_, _, result| refused += u32::from(result == PlockResult::NoRoom));
+    }
+    assert_eq!(refused, 1);
+    let mut ring = Ring::new();
+    for unlocks in [false, true] {
+        ring.record(0, Happening::PlockRefused { unlocks });
+    }
+    let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
+    scene::with_plocks(&status, &cluster, (&tracker, &ring), (&[], &[], &plocks), |snapshot| {
+        let (mut text, mut events, mut json) = (String::new(), String::new(), String::new());
+        render(Noun::Plocks, Form::Text, snapshot, &mut text).unwrap();
+        render(Noun::Plocks, Form::Json, snapshot, &mut json).unwrap();
+        render(Noun::Events, Form::Text, snapshot, &mut events).unwrap();
+        fits(&text);
+        fits(&events);
+        let head: Vec<_> = text.lines().take(3).collect();
+        let want = [
+            "This node is the lock server. These are the locks of all nodes.",
+            "The table is full: new locks fail with ENOLCK.",
+            "Local requests that failed with ENOLCK: 1",
+        ];
+        assert_eq!(head, want);
+        assert!(json.contains("\"full\":true,\"refused\":1,"), "{json}");
+        assert_eq!(events.matches("ENOLCK").count(), 2, "{events}");
+    });
+}
+
+/// The requests of `quorate mount`.
+#[test]
+fn may_mount_answers_with_the_reason_of_a_closed_gate() {
+    let mut cluster = cluster();
+    let kind = "gfs2".try_into().unwrap();
+    let (device, directory) = ("lun:0".try_into().unwrap(), "/storage".try_into().unwrap());
+    cluster.mounts.push(Mount { device, directory, kind, options: "noatime".try_into().unwrap() }).unwrap();
+    let ask = |status: &Status, query: &str| with(status, &cluster, |snapshot| scene::reply(query, snapshot));
+    assert_eq!(ask(&active(), "may mount").state, State::Done);
+    let later = Status { gate_open: Some(view_id()), ..blocked() };
+    for (status, query, state, text) in [
+        (blocked(), "may mount", State::Waiting, "The gate is shut; waiting for votes: 2 present, 5 needed."),
+        (later, "may mount", State::Waiting, "New mounts are waiting for votes"),
+        (active(), "mount /other", State::Failed, "the configuration has no mount for /other; name the device"),
+    ] {
+        let reply = ask(&status, query);
+        assert!(reply.state == state && reply.text.starts_with(text), "{reply:?}");
+    }
+    let mount = reply::Mount { device: "lun:0".into(), kind: "gfs2".into(), options: "noatime".into() };
+    assert_eq!(ask(&active(), "mount /storage").into_value(), Ok(mount));
+}
+
+/// Each reason is one sentence with a remedy, and is wrapped for the console.
+#[test]
+fn every_reason_to_wait_is_shown() {
+    let cluster = cluster();
+    let mut all = String::new();
+    let mut status = active();
+    status.gate_open = None;
+    for waiting in [
+        Waiting::Nothing,
+        Waiting::Startup,
+        Waiting::Votes { have: 4, need: 5 },
+        Waiting::Coordinator(node(3)),
+        Waiting::QdiskAdoption,
+        Waiting::SlotRefused,
+        Waiting::Removed(ConfigStamp { version: 8, digest: 0x8765_4321 }),
+        Waiting::DataDisk { disk: 0 },
+        Waiting::TargetRefused { disk: 0, why: TargetRefusal::OtherReservation(7) },
+        Waiting::TargetRefused { disk: 0, why: TargetRefusal::NoPreemptAbort },
+        Waiting::TargetRefused { disk: 0, why: TargetRefusal::NoPersistence },
+        Waiting::TargetRefused { disk: 0, why: TargetRefusal::Multipath },
+        Waiting::TargetRefused {
+            disk: 0,
+            why: TargetRefusal::NoReservations(PrError::IllegalRequest { asc: 0x20, ascq: 0 }),
+        },
+        Waiting::ForeignKey { disk: 0, key: PrKey(0xdead_beef) },
+        Waiting::Fencing(set(&[4, 5])),
+        Waiting::Drain(DrainWait { left_ms: 6_500, disk: 0, unanswered: false }),
+        Waiting::Drain(DrainWait { left_ms: 9_000, disk: 0, unanswered: true }),
+        Waiting::EarlierKey { disk: 0 },
+        Waiting::Acks(set(&[2])),
+        Waiting::Proof,
+        Waiting::Registering,
+        Waiting::JoinAnswer,
+    ] {
+        status.waiting_for = waiting;
+        let mut console = Console::new("my-vm1");
+        with(&status, &cluster, |snapshot| console.note(format_args!("{}", gate_line(snapshot).unwrap())));
+        let shown = String::from_utf8(console.pending().to_vec()).unwrap();
+        let shown = shown.replace("\r\x1b[K", "").replace("\r\n", "\n").replace("my-vm1> ", "");
+        fits(&shown);
+        all.push_str(&shown);
+    }
+    golden("waiting.txt", &all);
+    status.gate_open = Some(view_id());
+    with(&status, &cluster, |snapshot| assert!(gate_line(snapshot).is_none()));
+}
+
+#[test]
+fn console_and_socket_give_the_same_answer() {
+    let cluster = cluster();
+    with(&active(), &cluster, |snapshot| {
+        let mut console = Console::new("my-vm1");
+        console.greet("0.1.0");
+        // No user is there to page through the output.
+        assert_eq!(console.feed(b"terminal length 0\r").1, None);
+        for (command, request) in [("help", Query::Help), ("nodes", Query::Show(Noun::Nodes, Form::Text))] {
+            let (_, got) = console.feed(format!("{command}\r").as_bytes());
+            assert_eq!(got.as_ref(), Some(&request));
+            console.answer(&request, snapshot);
+        }
+        golden("console.txt", &String::from_utf8(console.pending().to_vec()).unwrap().replace('\r', ""));
+        let (mut rendered, mut answered) = (String::new(), String::new());
+        render(Noun::Nodes, Form::Text, snapshot, &mut rendered).unwrap();
+        answer::answer("nodes", snapshot, &mut answered).unwrap();
+        assert_eq!(answered, format!("quorate 1 0\n{rendered}"));
+        for shell in [false, true] {
+            let mut list = String::new();
+            usage::help(shell, &mut list).unwrap();
+            fits(&list);
+        }
+    });
+}
+
+#[test]
+fn the_answer_carries_the_exit_code() {
+    let cluster = cluster();
+    let code = |status: &Status, request: &str| {
+        let mut text = String::new();
+        with(status, &cluster, |snapshot| answer::answer(request, snapshot, &mut text)).unwrap();
+        text.lines().next().unwrap().strip_prefix("quorate 1 ").unwrap().parse::<u8>().unwrap()
+    };
+    assert_eq!(code(&active(), "status json"), Exit::Ok.code());
+    assert_eq!(code(&blocked(), "status"), Exit::No.code());
+    assert_eq!(code(&blocked(), "nodes"), Exit::Ok.code());
+    assert_eq!(code(&active(), "poweroff now"), Exit::Usage.code());
+    assert_eq!(code(&active(), "reboot"), Exit::Ok.code());
+    assert_eq!(code(&active(), "events since x"), Exit::Usage.code());
+    assert_eq!(code(&active(), "events since 0"), Exit::Ok.code());
+}
+
+/// `quorate console` asks for the events from the number that it received with the previous ones.
+#[test]
+fn events_since_returns_only_newer_events() {
+    let cluster = cluster();
+    with(&active(), &cluster, |snapshot| {
+        let ask = |from: u64| {
+            let events = scene::reply::<reply::Events>(&format!("events since {from}"), snapshot);
+            (events.value.unwrap().next, events.text.lines().map(str::to_owned).collect::<Vec<_>>())
+        };
+        let (next, all) = ask(0);
+        assert_eq!(all.len(), snapshot.traces.iter().count() + 1, "the first answer ends with the time and its zone");
+        assert_eq!(ask(next), (next, vec![]));
+        assert_eq!(ask(next - 1), (next, vec![all[all.len() - 2].clone()]));
+    });
+}
+
+/// 64 nodes with long names: nothing is truncated, and every line has at most 80 columns.
+#[test]
+fn the_largest_cluster_fits_into_80_columns() {
+    let mut cluster = cluster();
+    cluster.qdisk.as_mut().unwrap().device = "/dev/disk-that-has-a-name".try_into().unwrap();
+    let mut status = active();
+    let (row, configured) = (status.nodes[0].clone(), cluster.nodes[0].clone());
+    status.nodes.clear();
+    cluster.nodes.clear();
+    for id in 1..=64 {
+        let name = format!("a-node-with-quite-a-long-name-{id:02}");
+        status
+            .nodes
+            .push(NodeStatus {
+                id: node(id),
+                heard_ms_ago: Some(u64::MAX),
+                longest_silence_ms: u64::MAX,
+                tolerated: quorate::cluster::status::Tolerance::Learned(u64::MAX),
+                ..row.clone()
+            })
+            .unwrap();
+        let config =
+            quorate::config::Node { id: node(id), name: name.as_str().try_into().unwrap(), ..configured.clone() };
+        cluster.nodes.push(config).unwrap();
+    }
+    status.waiting_for = Waiting::Acks(NodeSet(u64::MAX));
+    let device = format!("/{}", "d".repeat(59));
+    let mut disk = status.disks[0].clone();
+    disk.refused = Some(TargetRefusal::NoPreemptAbort);
+    disk.keys.clear();
+    while disk.keys.push(PrKey::new(cluster.id, node(64), Incarnation(u32::MAX))).is_ok() {}
+    status.disks.clear();
+    cluster.data.clear();
+    let heuristics = &mut cluster.qdisk.as_mut().unwrap().heuristics;
+    let line = "word ".repeat(quorate::base::limits::COMMAND_BYTES_MAX / 5);
+    let heuristic = quorate::config::Heuristic {
+        probe: quorate::config::Probe::Shell(line.as_str().try_into().unwrap()),
+        ..heuristics[0].clone()
+    };
+    heuristics.clear();
+    while heuristics.push(heuristic.clone()).is_ok() {}
+    for _ in 0..quorate::base::limits::DATA_DISKS_MAX {
+        status.disks.push(disk.clone()).unwrap();
+        cluster.data.push(quorate::config::DataDisk { device: device.as_str().try_into().unwrap() }).unwrap();
+    }
+    with(&status, &cluster, |snapshot| {
+        for noun in Noun::ALL {
+            let mut text = String::new();
+            render(noun, Form::Text, snapshot, &mut text).unwrap();
+            fits(&text);
+            if noun != Noun::Keys {
+                assert!(text.len() < quorate::ui::console::OUTPUT_BYTES, "{noun:?} does not fit a console's ring");
+            }
+            for request in [noun.word().to_string(), format!("{} json", noun.word())] {
+                let mut answer = String::new();
+                answer::answer(&request, snapshot, &mut answer).unwrap();
+                assert!(answer.len() < socket::ANSWER_BYTES_MAX, "{request}: {} bytes", answer.len());
+            }
+        }
+    });
+}
+
+/// The documents describe every member of the JSON output and every exit code.
+#[test]
+fn json_members_and_exit_codes_are_documented() {
+    let described = std::fs::read_to_string("docs/status-json.md").unwrap();
+    let printed = ["active", "lockspaces-mounts", "plocks", "config-status", "services"]
+        .map(|name| format!("tests/data/golden/{name}.json"));
+    let printed = printed.map(|path| std::fs::read_to_string(path).unwrap());
+    for line in printed.iter().flat_map(|text| text.lines()) {
+        let Some((key, _)) = line.trim().strip_prefix('"').and_then(|line| line.split_once("\":")) else { continue };
+        let counter = scene::DROPS.iter().any(|counter| counter.name == key);
+        assert!(counter || described.contains(&format!("`{key}`")), "{key} is not in docs/status-json.md");
+    }
+    let table = std::fs::read_to_string("docs/configuration.md").unwrap();
+    for exit in Exit::ALL {
+        let row = format!("| {} | {} |", exit.code(), exit.meaning());
+        assert!(table.contains(&row), "docs/configuration.md lacks: {row}");
+    }
+}
+
+/// A request is accepted, or refused with the reason and a remedy.
+#[test]
+fn invalid_requests_are_refused() {
+    let mut text = String::new();
+    let votes = RequestRefused::Votes { have: 2, need: 3 };
+    let pending = RequestRefused::Pending(quorate::base::NodeId::new(4).unwrap());
+    let cases: [(&str, Option<RequestRefused>); 23] = [
+        ("may fence my-vm3", None),
+        ("may fence 5", Some(votes)),
+        ("may admit my-vm3", None),
+        ("may leave now", None),
+        ("fence my-vm3", None),
+        ("fence 3", None),
+        ("fence 64", None),
+        ("fence nobody", None),
+        ("fence my-vn3", None),
+        ("fence my-vm5", Some(votes)),
+        ("fence my-vm3", Some(RequestRefused::NotMember)),
+        ("fence my-vm3", Some(RequestRefused::NotActive)),
+        ("fence my-vm3", Some(RequestRefused::Runs)),
+        ("fence my-vm3", Some(votes)),
+        ("fence my-vm3", Some(pending)),
+        ("leave", Some(pending)),
+        ("leave now", Some(pending)),
+        ("leave now", Some(votes)),
+        ("leave", None),
+        ("leave", Some(votes)),
+        ("leave", Some(RequestRefused::NotActive)),
+        ("confirm-off my-vm3", None),
+        ("confirm-off nobody", None),
+    ];
+    for (line, fence_refused) in cases {
+        let (cluster, mut status) = (cluster(), active());
+        status.nodes.iter_mut().for_each(|node| node.fence_refused = fence_refused);
+        scene::with(&status, &cluster, |snapshot| {
+            let mut answer = String::new();
+            answer::answer(line, snapshot, &mut answer).unwrap();
+            fits(&answer);
+            writeln!(text, "# {line}: {fence_refused:?}\n{}", answer.trim_end()).unwrap();
+        });
+    }
+    golden("orders.txt", &text);
+}
+
+/// With no other nodes, the message does not mention any.
+#[test]
+fn the_last_member_is_told_that_the_cluster_ends_with_it() {
+    let (cluster, mut status) = (cluster(), active());
+    status.view.as_mut().unwrap().0.members = set(&[1]);
+    status.nodes[0].fence_refused = Some(RequestRefused::Votes { have: 0, need: 1 });
+    with(&status, &cluster, |snapshot| {
+        let answer = |line: &str| {
+            let mut answer = String::new();
+            answer::answer(line, snapshot, &mut answer).unwrap();
+            answer.replace('\n', " ")
+        };
+        let refused = answer("may leave");
+        assert!(refused.contains("no other node is a member, so the cluster ends when this one leaves"), "{refused}");
+        for (line, words) in
+            [("may leave now", "leaves the cluster, which ends with it"), ("may reboot now", "is unmounted.")]
+        {
+            let consequences = answer(line);
+            assert!(consequences.contains(words) && !consequences.contains("others"), "{consequences}");
+        }
+    });
+}
+
+/// A node that writes to the quorum disk is alive: only the network to it is broken.
+#[test]
+fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
+    let (cluster, mut status) = (cluster(), active());
+    for row in &mut status.nodes[2..4] {
+        (row.member, row.alive, row.heard_ms_ago) = (false, false, Some(9_000));
+    }
+    status.nodes[3].slot_ms_ago = Some(9_000);
+    let shown = texts(&status, &cluster, &[Noun::Status, Noun::Nodes]);
+    assert!(shown.contains("\nUnreachable: my-vm3, still writing to the quorum disk; check the network\n"), "{shown}");
+    let state =
+        |name: &str| shown.lines().find(|line| line.get(4..).is_some_and(|rest| rest.starts_with(name))).unwrap();
+    assert!(state("my-vm3").ends_with(" Alive on qdisk only") && state("my-vm4").ends_with(" Offline"), "{shown}");
+}
+
+/// The snapshot does not reflect a pending request yet, so another one cannot be checked. A leaving node evicts no other.
+#[test]
+fn a_pending_request_or_departure_refuses_others() {
+    with(&active(), &cluster(), |snapshot| {
+        let answer = |line: &str, request_pending, leaving| {
+            let facts = AgentFacts { request_pending, leaving, ..*snapshot.facts };
+            let mut answer = String::new();
+            answer::answer(line, &Snapshot { facts: &facts, ..*snapshot }, &mut answer).unwrap();
+            answer
+        };
+        assert!(answer("fence my-vm3", false, None).starts_with("quorate 1 0\n"));
+        for line in
+            ["fence my-vm3", "confirm-off my-vm3", "leave", "leave now", "reboot", "config apply /run/new.config"]
+        {
+            let said = answer(line, true, None);
+            assert!(
+                said.starts_with("quorate 1 1\nNothing was done: another request was just accepted"),
+                "{line}: {said}"
+            );
+        }
+        let said = answer("fence my-vm3", false, Some(Leaving::Closing));
+        assert!(said.starts_with("quorate 1 1\nNothing was done: this node is already leaving"), "{said}");
+    });
+}
+
+/// A file system that is mounted while the node leaves would still be mounted afterwards.
+#[test]
+fn a_leaving_node_permits_no_mount() {
+    with(&active(), &cluster(), |snapshot| {
+        let gate = |leaving| {
+            let facts = AgentFacts { leaving, ..*snapshot.facts };
+            scene::reply::<()>("may mount", &Snapshot { facts: &facts, ..*snapshot })
+        };
+        assert_eq!(gate(None).state, State::Done);
+        for leaving in [Leaving::Closing, Leaving::Asking, Leaving::Gone] {
+            let reply = gate(Some(leaving));
+            assert!(reply.state == State::Waiting && reply.text.starts_with("This node is leaving"), "{reply:?}");
+        }
+    });
+}
+
+/// The first lines of `status` blame the network only if no other cause is known.
+#[test]
+fn status_names_the_known_cause_of_a_silence() {
+    let (mut status, mut all) = (active(), String::new());
+    status.nodes[2].alive = false;
+    let (none, third) = (NodeSet::EMPTY, set(&[3]));
+    for (case, waiting, other_key, leaving, now_ms) in [
+        ("other key, member", Waiting::Nothing, third, None, 95_000),
+        ("other key, running", Waiting::Network(third), third, None, 95_000),
+        ("other key, no quorum", Waiting::Votes { have: 4, need: 5 }, third, None, 95_000),
+        ("removed", Waiting::Removed(status.config), none, None, 95_000),
+        ("copy", Waiting::Copy, none, None, 95_000),
+        ("this node has left", Waiting::Network(third), none, Some(Leaving::Gone), 95_000),
+        ("my-vm3 has just left", Waiting::Nothing, none, None, 34_500),
+    ] {
+        status.waiting_for = waiting;
+        with(&status, &cluster(), |snapshot| {
+            let mismatches: Vec<_> = other_key.iter().map(|node| (node, quorate::ui::Mismatch::Key)).collect();
+            let (facts, mut text) =
+                (AgentFacts { mismatches: &mismatches, leaving, now_ms, ..*snapshot.facts }, String::new());
+            render(Noun::Status, Form::Text, &Snapshot { facts: &facts, ..*snapshot }, &mut text).unwrap();
+            write!(all, "# {case}\n{}", text.split("\nCluster:").next().unwrap()).unwrap();
+        });
+    }
+    assert!(!all.contains("network"), "{all}");
+    golden("known-causes.txt", &all);
+    status.waiting_for = Waiting::Copy;
+    status.qdisk = status.qdisk.map(|qdisk| QdiskStatus { usable: false, good_ms_ago: None, ..qdisk });
+    let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
+    assert!(shown.contains("Quorum disk: not used while another machine runs as this node"), "{shown}");
+}
+
+/// The lost slot is that of this node, which then has no good cycle, or that of another one.
+#[test]
+fn a_lost_slot_is_named_with_the_remedy() {
+    let mut all = String::new();
+    for (id, good_ms_ago) in [(1, None), (3, Some(210))] {
+        let mut status = Status { waiting_for: Waiting::Votes { have: 4, need: 5 }, qdisk_votes: None, ..active() };
+        status.qdisk =
+            status.qdisk.map(|qdisk| QdiskStatus { usable: id != 1, good_ms_ago, lost: set(&[id]), ..qdisk });
+        (status.nodes[2].alive, status.nodes[node(id).index()].ack_refused) = (false, None);
+        (status.gate_open, status.quorate) = (None, false);
+        for line in [
+            "status",
+            "qdisk",
+            &format!("confirm-off {id}"),
+            &format!("may replace-slot {id}"),
+            &format!("replace-slot {id}"),
+        ] {
+            writeln!(all, "> {line}").unwrap();
+            with(&status, &cluster(), |snapshot| answer::answer(line, snapshot, &mut all).unwrap());
+        }
+    }
+    fits(&all);
+    golden("lost-slot.txt", &all);
+}
+
+#[test]
+fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
+    let mut status = active();
+    status.nodes[2].kept_out_ms = 30_000;
+    let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
+    assert!(shown.contains("`quorate admit my-vm3`"), "{shown}");
+}
+
+#[test]
+fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
+    let (name, device) = (LockspaceName::new("storage").unwrap(), DeviceNode::of("/dev/dm-3").unwrap());
+    let space = LockspaceFacts {
+        name,
+        id: name.id(),
+        members: NodeSet::EMPTY,
+        change: (12, 3),
+        state: LockspaceState::Running,
+        waits: None,
+        since_ms: 0,
+        error: None,
+        unfenced: Some(device),
+    };
+    let alarm = "storage on /dev/dm-3 is no longer entirely on [[data]] disks";
+    assert_eq!(quorate::ui::level::kind_of(&Happening::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
+    with(&active(), &cluster(), |snapshot| {
+        let snapshot = Snapshot { facts: &AgentFacts { spaces: &[space], ..*snapshot.facts }, ..*snapshot };
+        for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {
+            let mut text = String::new();
+            render(Noun::Status, form, &snapshot, &mut text).unwrap();
+            assert!(text.contains(&format!("{start}{alarm}")), "{text}");
+        }
+    });
+}

@@ -1,0 +1,14 @@
+//! The commands, and the answers that they print.
+
+mod answers;
+mod check_disk;
+mod client;
+mod pr_commands;
+mod qdisk_commands;
+mod qdisk_show;
+mod rhcs;
+mod service_commands;
+mod service_texts;
+mod setup;
+mod setup_plan;
+mod summary;

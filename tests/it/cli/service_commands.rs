@@ -1,0 +1,265 @@
+//! Every command about services, on three real agents with emulated disks and a script as the resource.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixListener;
+
+use quorate::api::Client;
+use quorate::config::hook::Kinds;
+use quorate::config::{Cluster, Hook, schema};
+use serde_json::Value;
+
+use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::process::{wait_for, wait_until};
+use crate::support::text::unwrapped;
+
+/// An init script. The file `NODE.runs` beside it is the daemon; `NODE.no-start` and `NODE.no-stop` make it fail.
+const SCRIPT: &str = r#"
+me=${0%/*}/$QUORATE_SELF
+[ -e "$me.no-$1" ] && exit 9
+case $1 in
+start) : > "$me.runs"; echo "$QUORATE_SELF" >> "${0%/*}/starts" ;;
+stop) rm -f "$me.runs" ;;
+status) [ -e "$me.runs" ] || exit 3 ;;
+esac
+"#;
+
+const WEB: &str = r#"
+[[service]]
+name = "web"
+nodes = ["my-vm1", "my-vm2", "my-vm3"]
+outside = true
+[[service.resource]]
+kind = "program"
+program = "/bin/sh"
+arguments = ["FOLDER/script"]
+"#;
+
+const HOOK: &str = "/bin/sh\0-c\0echo $QUORATE_EVENT $QUORATE_SERVICE $QUORATE_NODE >> FOLDER/$QUORATE_SELF.hooks";
+
+/// The lab, and an operator who types on node 1.
+struct Operator(Lab);
+
+impl Operator {
+    fn new(name: &str) -> Operator {
+        let mut lab = Lab::new(name, 3, |cluster| cluster.qdisk = None);
+        tolerate_stalls(&mut lab.cluster);
+        let [web, hook] = [WEB, HOOK].map(|text| text.replace("FOLDER", lab.folder.to_str().unwrap()));
+        let text = fs::read_to_string("configs/five-node.toml").unwrap() + &web;
+        lab.cluster.services = schema::text::cluster(&text).unwrap().services;
+        let command = hook.as_str().try_into().unwrap();
+        lab.cluster.hooks.extend([Hook { on: Kinds::ALL, command, timeout_ms: 60_000 }]);
+        lab.write_config("config", &lab.cluster);
+        fs::write(lab.folder.join("script"), SCRIPT).unwrap();
+        Operator(lab)
+    }
+
+    /// Runs a command, and checks its exit code and a part of its output.
+    #[track_caller]
+    fn types(&self, line: &str, code: i32, part: &str) -> &Operator {
+        let mut words: Vec<&str> = line.split(' ').collect();
+        let socket = self.0.socket(1);
+        // The tools of RHCS take it first.
+        let at = if quorate::cli::rhcs::TOOLS.contains(&words[0]) { 1 } else { words.len() };
+        words.splice(at..at, ["--socket", &socket]);
+        let output = self.0.command().args(words).output().unwrap();
+        let text = unwrapped(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+        let as_expected = output.status.code() == Some(code) && text.contains(part);
+        assert!(as_expected, "{line}: {}: {text}\n{:#?}", output.status, self.0.events(1));
+        self
+    }
+
+    /// Checks without waiting on which nodes the daemon runs: a command that has returned is done.
+    #[track_caller]
+    fn finds_it_on(&self, nodes: &[u8]) {
+        let runs = |node: &u8| self.0.folder.join(format!("my-vm{node}.runs")).exists();
+        assert_eq!((1..=3).filter(runs).collect::<Vec<_>>(), nodes);
+    }
+
+    fn waits_for(&self, what: &str, test: impl Fn(&Value) -> bool) {
+        wait_for(what, || {
+            let (_, text, why) = self.0.quorate(1, &["services", "--json"]);
+            serde_json::from_str(&text).ok().filter(&test).ok_or((text, why))
+        });
+    }
+
+    fn waits_for_hook(&self, line: &str) {
+        wait_until(line, || self.reads("my-vm1.hooks").lines().any(|heard| heard == line));
+    }
+
+    fn reads(&self, file: &str) -> String {
+        fs::read_to_string(self.0.folder.join(file)).unwrap_or_default()
+    }
+
+    fn sets(&self, file: &str, present: bool) {
+        let path = self.0.folder.join(file);
+        if present { fs::write(path, "") } else { fs::remove_file(path) }.unwrap();
+    }
+}
+
+#[test]
+fn an_operator_uses_every_command() {
+    let operator = Operator::new("service-commands");
+    let mut agents = operator.0.start_all();
+    operator.waits_for("web runs, and all nodes could run it", |json| {
+        json["services"][0]["state"] == "running" && json["services"][0]["obstacles"][0].is_null()
+    });
+    own_commands(&operator);
+    commands_of_rhcs(&operator);
+    new_configuration(&operator);
+    failures(&operator);
+
+    // Node 3 cannot stop it and is reset. With `outside`, the service then waits for an operator.
+    operator.types("service restart web --force -y", 1, "confirm it with `take-over my-vm3`");
+    assert_eq!(agents[2].wait_end(), Some(86));
+    assert!(
+        agents[2].log.lines().any(|line| line.trim_end_matches('.').ends_with("service web cannot be stopped")),
+        "{}",
+        agents[2].log
+    );
+    operator.sets("my-vm3.runs", false);
+    operator.types("services", 0, "web waiting -").finds_it_on(&[]);
+    operator.types("take-over my-vm3 -y", 0, "Accepted");
+    operator.waits_for("web runs after the take-over", |json| json["services"][0]["state"] == "running");
+    operator.finds_it_on(&[1]);
+
+    agents[1].child.kill().unwrap();
+    operator.waits_for("quorum is lost", |json| json["quorate"] == false);
+    operator.types("service restart web -y", 1, "not in a view with quorum");
+    operator.types("service stop web -y", 0, "stopped on this node").finds_it_on(&[]);
+}
+
+fn own_commands(operator: &Operator) {
+    operator.types("service move web my-vm2 -y", 0, "Service web is running on my-vm2.").finds_it_on(&[2]);
+    operator.waits_for_hook("service-started web my-vm2");
+    operator.types("status", 0, "Services: 1 of 1 running, 0 on this node");
+    operator.types("service stop web", 2, "use --yes");
+    operator.types("service stpo web", 2, "did you mean `service stop`?").finds_it_on(&[2]);
+    let starts = operator.reads("starts");
+    operator.types("service restart web -y", 0, "is running on my-vm2.");
+    assert_eq!(operator.reads("starts"), starts + "my-vm2\n");
+    operator.types("service freeze web", 0, "is running on my-vm2, frozen.");
+    operator.types("service stop web -y", 1, "`service thaw web` first");
+    operator.types("service thaw web", 0, "is running on my-vm2.");
+    operator.types("service stop web -y", 0, "Service web is stopped.").finds_it_on(&[]);
+    operator.waits_for_hook("service-stopped web my-vm2");
+    operator.types("service start web", 0, "is running on my-vm1.").finds_it_on(&[1]);
+    operator.types("drain -y", 0, "runs no service. Service web is running on my-vm2.").finds_it_on(&[2]);
+    operator.types("nodes", 0, "Local, drained").types("services", 0, "web running my-vm2 (for ");
+    operator.types("service move web 1 -y", 1, "cannot run on my-vm1: drained");
+    operator.types("undrain my-vm1", 0, "may run services again").finds_it_on(&[2]);
+}
+
+fn commands_of_rhcs(operator: &Operator) {
+    let moved = "Trying to relocate service:web...Success service:web is now running on my-vm1";
+    operator.types("clusvcadm -r service:web", 0, moved).finds_it_on(&[1]);
+    operator.types("clusvcadm -Z web", 0, "Local machine freezing service:web...Success");
+    operator.types("clustat -s web", 0, "service:web my-vm1 started [Z]");
+    operator.types("clusvcadm -R web", 245, "...Failure: Service is frozen");
+    operator.types("clusvcadm -U web", 0, "...Success");
+    operator.types("clusvcadm -d db", 252, "...Service does not exist");
+    operator.types("clusvcadm -d web", 0, "Local machine disabling service:web...Success").finds_it_on(&[]);
+    operator.types("clustat -s web", 119, "service:web (none) disabled");
+}
+
+fn new_configuration(operator: &Operator) {
+    operator.types("service start web", 0, "is running on my-vm1.");
+    for (version, first) in [(2, 2), (3, 1)] {
+        let mut next = Cluster { version, ..operator.0.cluster.clone() };
+        let mut web = std::mem::take(&mut next.services).iter().next().unwrap();
+        web.nodes.swap(0, usize::from(first) - 1);
+        web.failback = true;
+        assert!(next.services.push(&web));
+        let line = format!("config apply --yes {}", operator.0.write_config("next", &next));
+        operator.types(&line, 0, &format!("Service web is running on my-vm{first}.")).finds_it_on(&[first]);
+    }
+}
+
+/// Leaves the service stuck on node 3.
+fn failures(operator: &Operator) {
+    operator.sets("my-vm3.no-start", true);
+    operator.types("clusvcadm -e web -m my-vm3", 255, "my-vm3: program /bin/sh did not start (exit code 9)");
+    operator.waits_for_hook("service-failed web my-vm3");
+    operator.waits_for("web fails over", |json| json["services"][0]["state"] == "running");
+    operator.sets("my-vm3.no-start", false);
+    operator.types("service start web my-vm3 -y", 0, "is running on my-vm3.").finds_it_on(&[3]);
+    operator.sets("my-vm3.no-stop", true);
+    operator.types("service stop web -y", 1, "my-vm3 keeps trying, and is not reset").finds_it_on(&[3]);
+    operator.waits_for_hook("alarm web my-vm3");
+}
+
+/// Replaces every word of a text that is meant for people.
+fn reword(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii_alphanumeric() { 'x' } else { c }).collect()
+}
+
+fn reword_members(json: &mut Value, is_prose: bool) {
+    const PROSE: [&str; 7] = ["text", "status", "notes", "summary", "reason", "shut_because", "why"];
+    match json {
+        Value::String(text) if is_prose => *text = reword(text),
+        Value::Array(list) => list.iter_mut().for_each(|item| reword_members(item, is_prose)),
+        Value::Object(all) => all.iter_mut().for_each(|(key, item)| reword_members(item, PROSE.contains(&&**key))),
+        _ => {}
+    }
+}
+
+/// Relays between commands and the agent of node 1, and rewords all its sentences and tables. Returns its socket.
+fn start_rewording(lab: &Lab) -> String {
+    let (agent, own) = (lab.socket(1), lab.socket(9));
+    let listener = UnixListener::bind(&own).unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().map_while(Result::ok) {
+            let mut line = String::new();
+            BufReader::new(&stream).read_line(&mut line).unwrap();
+            let Ok((exit, body)) = Client::new(Some(&agent)).command(line.trim()) else { continue };
+            let body = match serde_json::from_str(&body) {
+                // Its text is TOML.
+                _ if line == "config running\n" => body,
+                Ok(mut json) => (reword_members(&mut json, false), json.to_string()).1,
+                Err(_) => reword(&body),
+            };
+            let _ = write!(stream, "quorate 1 {}\n{body}\0", exit.code());
+        }
+    });
+    own
+}
+
+#[test]
+fn no_command_depends_on_the_words_of_the_agent() {
+    let operator = Operator::new("reworded");
+    let (lab, mut agents) = (&operator.0, operator.0.start_all());
+    let socket = start_rewording(lab);
+    let run = |line: &str, code: i32, part: &str| {
+        let mut words: Vec<&str> = line.split(' ').collect();
+        let at = if quorate::cli::rhcs::TOOLS.contains(&words[0]) { 1 } else { words.len() };
+        words.splice(at..at, ["--socket", &socket]);
+        let output = lab.command().args(words).output().unwrap();
+        let text = unwrapped(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
+        assert!(output.status.code() == Some(code) && text.contains(part), "{line}: {}: {text}", output.status);
+    };
+    operator.waits_for("web runs, and all nodes could run it", |json| {
+        json["services"][0]["state"] == "running" && json["services"][0]["obstacles"][0].is_null()
+    });
+    run("status", 0, "xxxxxxx: xxx");
+    for line in ["wait --active", "clustat -Q", "clustat -s web", "expect-pause 1s", "expect-pause 0", "system up"] {
+        run(line, 0, "");
+    }
+    run("service move web my-vm2 -y", 0, "");
+    operator.finds_it_on(&[2]);
+    run("service move web nobody -y", 1, "");
+    run("mount /storage", 1, "");
+    run("clusvcadm -r web -m my-vm1", 0, "service:web is now running on my-vm1");
+    run("clusvcadm -e nothing", 252, "");
+    run("service stop web -y", 0, "");
+    run("clustat -s web", 119, "");
+    let next = Cluster { version: 2, key: [9; 32], previous_key: Some(lab.cluster.key), ..lab.cluster.clone() };
+    let next = lab.write_config("next", &next);
+    run(&format!("config apply {next} -y"), 0, "cluster.key: (set) -> a new one");
+    run(&format!("config diff --running {next}"), 0, "No differences");
+    run("cman_tool kill -n my-vm3 -n my-vm1", 1, "my-vm1 is this node");
+    run("fence my-vm3 --dry-run", 0, "");
+    run("fence my-vm3 -y", 0, "");
+    assert_eq!(agents[2].wait_end(), Some(86));
+    run("leave -y", 1, "");
+    run("leave -y --now", 0, "This node has left the cluster.");
+}

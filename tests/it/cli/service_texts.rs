@@ -1,0 +1,392 @@
+//! What an operator reads about services in each situation, and when a command that waits is done.
+
+use std::fmt::Write;
+
+use quorate::agent::operator::journal::Journal;
+use quorate::api::Reply;
+use quorate::api::State::{self as Progress, Done, Failed, Waiting};
+use quorate::api::{Exit, socket};
+use quorate::base::directives::{Amendment, Directive, ServiceRequest, Verb};
+use quorate::base::service::{Failure, Fault, Obstacle, OnStuck, Operation, Plan, ServiceReport, State};
+use quorate::base::trace::Ring;
+use quorate::base::{NodeSet, ServiceId, View};
+use quorate::cluster::event::SelfFence;
+use quorate::cluster::requests::RequestRefused;
+use quorate::cluster::services::spec::ServiceSpec;
+use quorate::cluster::services::{Overview, Reports};
+use quorate::cluster::status::{NodeStatus, Stage, Status};
+use quorate::cluster::trace::{ServiceEvent, Trace};
+use quorate::config::service::{Kind, Service, Services};
+use quorate::config::{Cluster, Node, hook, schema};
+use quorate::ui::level::kind_of;
+use quorate::ui::query::Query;
+use quorate::ui::request::ServiceName;
+use quorate::ui::words::WithNames;
+use quorate::ui::{AgentFacts, Happening, ServiceFacts, Snapshot, answer};
+use quorate::wire::ServicesReport;
+
+use crate::support::scene::{self, node, set};
+use crate::support::session::Session;
+use crate::support::text::{fits, golden};
+
+const WEB: &str = r#"
+[[service]]
+name = "web"
+nodes = ["my-vm1", "my-vm2", "my-vm3"]
+outside = true
+[[service.resource]]
+kind = "mount"
+device = "/dev/my-vg1/www"
+directory = "/var/www"
+[[service.resource]]
+kind = "unit"
+unit = "apache2.service"
+"#;
+
+const BUSY: Failure = Failure { resource: 0, operation: Operation::Stop, fault: Fault::Busy };
+const DAMAGED: Failure = Failure { resource: 0, operation: Operation::Start, fault: Fault::Damaged };
+const CRASHED: Failure = Failure { resource: 1, operation: Operation::Check, fault: Fault::NotRunning };
+const MISSING: Failure = Failure { resource: 1, operation: Operation::Probe, fault: Fault::NotInstalled };
+
+fn request(verb: Verb, to: Option<u8>) -> ServiceRequest {
+    let service = if verb == Verb::Drain { ServiceId::NONE } else { ServiceId::of("web") };
+    ServiceRequest { verb, service, node: to.map(node), force: false }
+}
+
+/// Five members and the service `web`, as node 1 sees them.
+struct World {
+    cluster: Cluster,
+    status: Status,
+    reports: Reports,
+    pending: Option<ServiceRequest>,
+    names: Vec<ServiceName>,
+    traces: Ring<Happening>,
+}
+
+/// A change of the world in which `web` runs on node 1.
+type Edit = fn(&mut World) -> &mut World;
+
+impl World {
+    fn new() -> World {
+        let text = std::fs::read_to_string("configs/five-node.toml").unwrap() + WEB;
+        let cluster = Cluster { services: schema::text::cluster(&text).unwrap().services, ..scene::cluster() };
+        let services = [ServiceReport { state: State::Stopped, ..ServiceReport::default() }; 16];
+        let report =
+            ServicesReport { view: scene::view_id(), version: 1, plan: Plan::default(), services, request: None };
+        let (status, reports) = (scene::active(), [Some(report); 64]);
+        let mut world = World { cluster, status, reports, pending: None, names: vec![], traces: Ring::new() };
+        world.is(1, State::Running);
+        world
+    }
+
+    fn and(&mut self, edit: impl FnOnce(&mut World)) -> &mut World {
+        edit(self);
+        self
+    }
+
+    fn view(&mut self) -> &mut View {
+        &mut self.status.view.as_mut().unwrap().0
+    }
+
+    fn report(&mut self, id: u8) -> &mut ServiceReport {
+        &mut self.reports[node(id).index()].as_mut().unwrap().services[0]
+    }
+
+    fn is(&mut self, id: u8, state: State) -> &mut World {
+        self.and(|w| w.report(id).state = state)
+    }
+
+    fn unable(&mut self, id: u8, failure: Failure) -> &mut World {
+        self.is(id, State::Stopped).and(|w| w.report(id).obstacle = Some(Obstacle::Failed(failure)))
+    }
+
+    fn stuck(&mut self, on_stuck: OnStuck) -> &mut World {
+        *self.report(1) = ServiceReport { state: State::Stuck, failure: Some(BUSY), on_stuck, ..*self.report(1) };
+        self
+    }
+
+    fn outdated(&mut self) -> &mut World {
+        self.and(|w| w.report(1).obstacle = Some(Obstacle::OldConfig))
+    }
+
+    fn log(&mut self, event: ServiceEvent) -> &mut World {
+        self.and(|w| w.traces.record(90_000, Happening::Core(Trace::Service(event))))
+    }
+
+    fn agreed(&mut self, verb: Verb, to: Option<u8>) -> &mut World {
+        self.view().directives.amend(node(1), request(verb, to));
+        self.log(ServiceEvent::Amended(Amendment { serial: 0, by: node(1), request: request(verb, to) }))
+    }
+
+    fn owner_evicted(&mut self) -> &mut World {
+        self.view().members = set(&[1, 3, 4, 5]);
+        self.view().directives.set(ServiceId::of("web"), Directive { owner: Some(node(2)), ..Directive::NONE });
+        self.is(1, State::Stopped)
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&Snapshot<'_>) -> T) -> T {
+        let specs: Vec<_> = self.cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect();
+        let view = &self.status.view.as_ref().unwrap().0;
+        let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };
+        let may_request = &|request| overview.check(request);
+        let services = ServiceFacts {
+            overview: Some(overview),
+            pending: self.pending,
+            may_request,
+            busy_resource: &|_| Some(1),
+            names: &self.names,
+        };
+        scene::with(&self.status, &self.cluster, |snapshot| {
+            look(&Snapshot { facts: &AgentFacts { services, ..*snapshot.facts }, traces: &self.traces, ..*snapshot })
+        })
+    }
+
+    fn ask(&self, line: &str) -> (Exit, String) {
+        let mut text = String::new();
+        self.look(|snapshot| answer::answer(line, snapshot, &mut text)).unwrap();
+        let (code, text) = text.strip_prefix("quorate 1 ").unwrap().split_once('\n').unwrap();
+        (Exit::from_code(code.parse().unwrap()).unwrap(), text.to_owned())
+    }
+}
+
+#[test]
+fn every_situation_is_explained() {
+    let cases: &[(&str, Edit, &[&str])] = &[
+        (
+            "all is well",
+            |w| w,
+            &[
+                "clustat",
+                "may service stop web --force",
+                "may service move web",
+                "may service restart web",
+                "may drain",
+                "may leave",
+                "service stop wbe",
+                "service move web 9",
+                "service move web 4",
+                "take-over 2",
+            ],
+        ),
+        (
+            "restarted, and one standby is unable",
+            |w| w.unable(3, MISSING).and(|w| w.report(1).failure = Some(CRASHED)),
+            &[],
+        ),
+        ("no standby", |w| w.unable(3, MISSING).agreed(Verb::Drain, Some(2)), &["service move web", "may drain"]),
+        ("failed everywhere", |w| w.unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), &["clustat -s web"]),
+        ("a member still probes", |w| w.is(1, State::Stopped).is(4, State::Unknown), &[]),
+        ("moved", |w| w.agreed(Verb::Move, Some(1)), &[]),
+        ("stopped", |w| w.is(1, State::Stopped).agreed(Verb::Stop, None), &[]),
+        (
+            "frozen",
+            |w| w.agreed(Verb::Freeze, None),
+            &["service stop web", "may drain", "may leave", "clustat -s service:web"],
+        ),
+        ("frozen, and its owner is gone", |w| w.is(1, State::Stopped).agreed(Verb::Freeze, None), &[]),
+        ("found", |w| w.is(1, State::Found).agreed(Verb::Stop, None), &[]),
+        (
+            "conflict",
+            |w| w.is(2, State::Found).agreed(Verb::Conflict, Some(1)),
+            &["service move web", "service restart web"],
+        ),
+        ("a long start", |w| w.is(1, State::Starting), &["settled web"]),
+        ("a move has failed", |w| w.agreed(Verb::Move, Some(2)).unable(2, MISSING), &["progress service move web 2"]),
+        (
+            "stuck in a drain",
+            |w| {
+                w.stuck(OnStuck::Ask)
+                    .agreed(Verb::Drain, Some(1))
+                    .and(|w| w.report(1).failure = Some(Failure { resource: 1, ..BUSY }))
+            },
+            &["progress drain"],
+        ),
+        ("the old definition is stuck", |w| w.stuck(OnStuck::Ask).outdated(), &["settled web"]),
+        ("the old definition is frozen", |w| w.agreed(Verb::Freeze, None).outdated(), &["settled web"]),
+        ("stuck in a failover", |w| w.stuck(OnStuck::ResetOnce), &[]),
+        ("stuck in an operator's stop", |w| w.stuck(OnStuck::Ask).agreed(Verb::Stop, None), &[]),
+        ("stuck after a reset", |w| w.stuck(OnStuck::ResetOnce).agreed(Verb::Reset, Some(2)), &[]),
+        ("stuck without a standby", |w| w.stuck(OnStuck::ResetOnce).unable(2, MISSING).unable(3, MISSING), &[]),
+        (
+            "stuck, and needed for quorum",
+            |w| {
+                w.stuck(OnStuck::Reset)
+                    .and(|w| w.status.nodes[0].fence_refused = Some(RequestRefused::Votes { have: 4, need: 5 }))
+            },
+            &[],
+        ),
+        (
+            "the owner was evicted",
+            World::owner_evicted,
+            &["may take-over 2", "take-over 2", "confirm-off 2", "replace-slot 2"],
+        ),
+        (
+            "no quorum",
+            |w| w.is(1, State::Stopped).is(2, State::Running).and(|w| w.status.quorate = false),
+            &["may service stop web", "verdict service stop web", "service-state web"],
+        ),
+    ];
+    let mut text = String::new();
+    for (title, edit, lines) in cases {
+        let mut world = World::new();
+        let status = edit(&mut world).ask("status").1;
+        writeln!(text, "== {title}\n{}", status.lines().find(|line| line.starts_with("Services:")).unwrap()).unwrap();
+        text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
+        for line in ["services"].iter().chain(*lines) {
+            if !matches!(quorate::ui::query::SocketQuery::parse(line), quorate::ui::query::SocketQuery::Typed(_)) {
+                let reply: Reply<serde_json::Value> = world.look(|snapshot| scene::reply(line, snapshot));
+                let value = reply.value.map(|value| format!(", {value}")).unwrap_or_default();
+                let out = &mut quorate::ui::wrap::Wrap::new(&mut text, 4);
+                writeln!(out, "> {line} ({}{value})\n{}", reply.state.word(), reply.text.trim_end()).unwrap();
+                continue;
+            }
+            let (exit, answer) = world.ask(line);
+            write!(text, "> {line} (exit code {})\n{answer}", exit.code()).unwrap();
+        }
+    }
+    fits(&text);
+    golden("services.txt", &text);
+}
+
+#[test]
+fn programs_read_json_xml_and_metrics() {
+    let mut world = World::new();
+    world.unable(3, MISSING).agreed(Verb::Drain, Some(5)).agreed(Verb::Freeze, None);
+    let json: serde_json::Value = serde_json::from_str(&world.ask("services json").1).unwrap();
+    golden("services.json", &format!("{json:#}\n"));
+    let metrics = world.ask("metrics").1;
+    crate::cli::rhcs::exposition(&metrics);
+    let ours: String = metrics.split_inclusive('\n').filter(|line| line.starts_with("quorate_service")).collect();
+    golden("services-xml-metrics.txt", &(world.ask("clustat -x").1 + &ours));
+}
+
+#[test]
+fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
+    fn stopped(world: &mut World) -> &mut World {
+        world.agreed(Verb::Stop, None).is(1, State::Stopped)
+    }
+    fn moving(world: &mut World) -> &mut World {
+        world.agreed(Verb::Move, Some(2)).is(1, State::Stopped)
+    }
+    fn draining(world: &mut World) -> &mut World {
+        world.agreed(Verb::Drain, Some(1))
+    }
+    let (stop, start, go) = ("service stop web", "service start web", "service move web");
+    let cases: &[(&str, Edit, Progress)] = &[
+        (stop, stopped, Done),
+        (stop, |w| w.and(|w| w.pending = Some(request(Verb::Stop, None))), Waiting),
+        (stop, |w| stopped(w).and(|w| w.status.stage = Stage::Committed), Waiting),
+        (stop, |w| stopped(w).and(|w| w.reports[4].as_mut().unwrap().view.sequence -= 1), Waiting),
+        (stop, |w| stopped(w).is(1, State::Stopping), Waiting),
+        (stop, |w| stopped(w).is(4, State::Unknown), Waiting),
+        (stop, |w| stopped(w).stuck(OnStuck::Reset), Waiting),
+        (stop, |w| stopped(w).stuck(OnStuck::Ask), Failed),
+        (stop, |w| stopped(w).agreed(Verb::Start, None), Failed),
+        (stop, |w| stopped(w).and(|w| w.status.quorate = false), Waiting),
+        (
+            stop,
+            |w| {
+                w.is(1, State::Stopped)
+                    .and(|w| (w.status.quorate, w.report(1).obstacle) = (false, Some(Obstacle::StoppedHere)))
+            },
+            Done,
+        ),
+        ("service restart web", |w| w, Failed),
+        ("service restart web", |w| w.log(ServiceEvent::NotDone(request(Verb::Restart, None))), Failed),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED), Waiting),
+        (start, |w| w.agreed(Verb::Start, None).unable(1, DAMAGED).unable(2, DAMAGED).unable(3, MISSING), Failed),
+        (start, |w| w.owner_evicted().agreed(Verb::Start, None), Failed),
+        (go, |w| moving(w).is(1, State::Running), Waiting),
+        (go, |w| moving(w).is(2, State::Running), Done),
+        (go, |w| moving(w).unable(2, MISSING).is(2, State::Unknown), Waiting),
+        (go, |w| moving(w).unable(2, MISSING), Waiting),
+        (go, |w| moving(w).unable(2, MISSING).is(1, State::Running), Failed),
+        (go, |w| moving(w).is(3, State::Running).and(|w| w.report(2).give_ups = 1), Failed),
+        ("service freeze web", |w| w.agreed(Verb::Freeze, None), Done),
+        ("service freeze web", |w| w.agreed(Verb::Freeze, None).and(|w| w.report(1).busy = true), Waiting),
+        ("drain", draining, Waiting),
+        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Starting), Waiting),
+        ("drain", |w| draining(w).is(1, State::Stopped).is(2, State::Running), Done),
+        ("drain", |w| draining(w).stuck(OnStuck::ResetOnce), Failed),
+        ("drain", |w| draining(w).agreed(Verb::Freeze, None), Failed),
+    ];
+    for (index, (line, edit, want)) in cases.iter().enumerate() {
+        let (mut world, Query::Do(typed)) = (World::new(), Query::parse(line)) else { panic!("{line}") };
+        world.traces.record(0, Happening::Requested(typed));
+        let Reply { state, text, .. }: Reply =
+            edit(&mut world).look(|snapshot| scene::reply(&format!("progress {line}"), snapshot));
+        assert_eq!(state, *want, "case {index}, {line}: {text}");
+    }
+}
+
+#[test]
+fn events_name_the_service_and_alarms_reach_the_hooks() {
+    let (mut world, web) = (World::new(), ServiceId::of("web"));
+    for state in [State::Found, State::Starting, State::Running, State::Stopping, State::Stuck, State::Stopped] {
+        world.log(ServiceEvent::State(web, node(2), state));
+    }
+    for failure in [BUSY, DAMAGED, CRASHED, MISSING] {
+        world.log(ServiceEvent::Failed(web, node(2), failure));
+    }
+    for verb in [Verb::Move, Verb::Drain, Verb::Reset, Verb::Conflict] {
+        world.agreed(verb, Some(2));
+    }
+    world.log(ServiceEvent::GaveUp(web, 5_000)).log(ServiceEvent::NotDone(request(Verb::Stop, None)));
+    world.log(ServiceEvent::LeaseLost).log(ServiceEvent::LeaseRenewed);
+    world.traces.record(90_000, Happening::Core(Trace::SelfFence(SelfFence::ServiceStuck(web))));
+    golden("services-events.txt", &world.ask("events").1);
+    for entry in world.traces.iter() {
+        let text = world.look(|snapshot| WithNames(snapshot, entry.what).to_string());
+        assert_eq!(text.starts_with("ALARM"), matches!(kind_of(&entry.what), Some((hook::Kind::Alarm, _))), "{text}");
+    }
+
+    let mut journal = Journal::new();
+    journal.learn_service_names(&world.cluster);
+    world.cluster.services = Services::NONE;
+    journal.learn_service_names(&world.cluster);
+    world.names = journal.service_names().to_vec();
+    assert!(world.ask("events").1.contains("Service web is stopped on my-vm2."), "a removed service keeps its name");
+}
+
+#[test]
+fn a_console_completes_names_and_asks_only_before_interruptions() {
+    World::new().look(|snapshot| {
+        let mut session = Session::new(snapshot);
+        session.type_in(
+            b"service fr\t\t\rundrain\rservice stop web\rno\rdrain\r\rservice m\tw\t\t2\ryes\rclusvcadm -R \t\ryes\r",
+        );
+        let done = session.asked.iter().filter(|query| matches!(query, Query::Do(_))).map(Query::to_string);
+        assert_eq!(
+            done.collect::<Vec<_>>(),
+            ["service freeze web", "undrain", "service move web my-vm2", "service restart web"]
+        );
+    });
+}
+
+/// All names are as long as they can be, and every node has a failure of its own for every service.
+#[test]
+fn the_answers_about_16_services_on_64_nodes_fit_their_buffer() {
+    let mut world = World::new();
+    let (row, configured) = (world.status.nodes[0].clone(), world.cluster.nodes[0].clone());
+    let name = |number: u8| format!("{number:x>32}").as_str().try_into().unwrap();
+    world.status.nodes = (1..=64).map(|id| NodeStatus { id: node(id), ..row.clone() }).collect();
+    world.cluster.nodes = (1..=64).map(|id| Node { id: node(id), name: name(id), ..configured.clone() }).collect();
+    world.view().members = NodeSet(u64::MAX);
+    let mut web = std::mem::take(&mut world.cluster.services).iter().next().unwrap();
+    web.nodes.clear();
+    web.resources[0].kind = Kind::Program("/".repeat(240).as_str().try_into().unwrap());
+    (0..16).for_each(|number| assert!(world.cluster.services.push(&Service { name: name(number), ..web.clone() })));
+    for (code, report) in (0..).zip(world.reports.iter_mut().flatten()) {
+        let obstacle = Some(Obstacle::Failed(Failure { fault: Fault::Exit(code), ..DAMAGED }));
+        report.services.fill(ServiceReport {
+            state: State::Stuck,
+            obstacle,
+            failure: Some(BUSY),
+            ..ServiceReport::default()
+        });
+    }
+    for line in ["services", "services json", "status", "metrics", "clustat -x"] {
+        let bytes = world.ask(line).1.len();
+        assert!(bytes < socket::ANSWER_BYTES_MAX, "{line}: {bytes} bytes");
+    }
+}

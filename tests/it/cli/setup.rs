@@ -1,0 +1,196 @@
+//! `quorate setup` with its real scripts, on machines that are namespaces and disks that are files. No agent starts
+//! here: the VMs test that.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::process::{Command, Stdio};
+
+use quorate::drv::EmuDisk;
+use quorate::scsi::target::Personality;
+use serde_json::Value;
+
+use crate::support::folder::Folder;
+use crate::support::namespace::inside;
+
+const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --start later";
+
+struct Machines(Folder);
+
+impl Machines {
+    fn new(test: &str) -> Option<Machines> {
+        inside("true").then(|| {
+            let folder = Folder::new(test);
+            let arguments = ["-c", include_str!("machines.sh"), "sh", env!("CARGO_BIN_EXE_quorate")];
+            assert!(Command::new("sh").args(arguments).current_dir(&folder.0).status().unwrap().success());
+            Machines(folder)
+        })
+    }
+
+    fn run(&self, host: &str, command: &str) -> String {
+        let mut ssh = Command::new(self.0.0.join("bin/ssh"));
+        let output = ssh.args([host, command]).stderr(Stdio::inherit()).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{command}: {text}");
+        text
+    }
+
+    /// Runs quorate on n1, and checks its exit code and that each text is part of a line. Returns all lines.
+    fn expect(&self, arguments: &str, code: u8, texts: &[&str]) -> String {
+        let output = self.run("n1", &format!("quorate {arguments} --json; [ $? = {code} ]"));
+        let lines: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(lines.last().unwrap()["ok"], code == 0, "{output}");
+        texts.iter().for_each(|text| assert!(output.contains(text), "no `{text}` in {output}"));
+        output
+    }
+
+    fn file(&self, host: &str) -> Option<String> {
+        fs::read_to_string(self.0.0.join(host).join("quorate/cluster.toml")).ok()
+    }
+}
+
+#[test]
+fn a_second_run_continues() {
+    let Some(machines) = Machines::new("a_second_run_continues") else { return };
+    let plan = machines.expect(&format!("{SETUP} --dry-run"), 0, &["mkfs.ext4 -q /dev/sdb", r#""role":"qdisk""#]);
+    assert!(!plan.contains(r#""problem""#) && machines.file("n1").is_none(), "{plan}");
+
+    machines.run("n1", "echo No space left >/etc/quorate/full");
+    let first = machines.expect(&format!("{SETUP} --yes"), 1, &["Test the reserv", "failed on n1", "No space left"]);
+    let (file, identity) = (machines.file("n1").unwrap(), machines.run("n2", "blkid -p /dev/sdb; cksum /dev/sdc"));
+    let key = file.lines().find_map(|line| line.strip_prefix("key = ")).unwrap();
+    assert!(!first.contains(key.trim_matches('"')));
+
+    machines.run("n1", "rm /etc/quorate/full");
+    machines.run("n3", "rm /etc/quorate/*");
+    machines.expect(&format!("{SETUP} --yes"), 0, &["is set up on n1, n2, n3"]);
+    machines.expect("setup --start later --yes", 0, &["Nothing is left to do on n1, n2, n3"]);
+    assert_eq!(machines.run("n2", "blkid -p /dev/sdb; cksum /dev/sdc"), identity);
+    assert_eq!(machines.file("n3"), Some(file));
+    assert_eq!(machines.run("n3", "cd /etc/quorate; stat -c %a c*; cat allowed"), "600\n600\nmount /srv/web\n");
+}
+
+#[test]
+fn one_run_names_all_mistakes() {
+    let Some(machines) = Machines::new("one_run_names_all_mistakes") else { return };
+    machines.run("n2", "ip rule add to 10.0.0.3 ipproto 17 dport 5405 blackhole");
+    machines.run("n3", "ip rule add to 10.0.0.1 ipproto 6 dport 21064 blackhole");
+    machines.run("n1", "echo x | dd of=/dev/sdb bs=1M seek=9 conv=notrunc status=none");
+    let mistakes = [
+        "Cannot log in to n4",
+        "n2 and n2 are the same machine",
+        "\"n2 cannot reach UDP port 5405 of n3",
+        "\"n3 cannot reach TCP port 21064 of n1",
+        "/dev/sdb of n1 holds unknown",
+    ];
+    let output = machines.expect("setup n2 n2 n3 n4 --yes", 1, &mistakes);
+    assert_eq!(output.matches(r#""problem""#).count(), mistakes.len(), "{output}");
+    assert_eq!(machines.file("n1"), None);
+}
+
+#[test]
+fn a_disk_that_is_taken_during_the_run_is_kept() {
+    let Some(machines) = Machines::new("a_disk_that_is_taken_during_the_run_is_kept") else { return };
+    // Saving the configuration calls sync, after the plan is made and before anything is formatted.
+    let script = r"printf '#!/bin/sh\nmkswap -q /dev/sdb\n' >${PATH%%:*}/sync; chmod +x ${PATH%%:*}/sync";
+    machines.run("n1", script);
+    machines.expect(&format!("{SETUP} --yes"), 1, &["Make an ext4", "/dev/sdb of n1 holds swap"]);
+    assert_eq!(machines.run("n1", "blkid -p -o value -s TYPE /dev/sdb"), "swap\n");
+}
+
+/// An ext4 is no problem for a new plan, which would keep it. The old plan would overwrite it.
+#[test]
+fn a_disk_that_gets_a_file_system_during_the_run_is_kept() {
+    let Some(machines) = Machines::new("a_disk_that_gets_a_file_system_during_the_run_is_kept") else { return };
+    let script = r"printf '#!/bin/sh\nmkfs.ext4 -qFL theirs /dev/sdb\n' >${PATH%%:*}/sync; chmod +x ${PATH%%:*}/sync";
+    machines.run("n1", script);
+    machines.expect(&format!("{SETUP} --yes"), 1, &["The disks are not as the plan expects"]);
+    assert_eq!(machines.run("n1", "blkid -p -o value -s LABEL /dev/sdb"), "theirs\n");
+}
+
+#[test]
+fn a_disk_that_is_a_blank_copy_is_noticed_once_the_original_is_formatted() {
+    let Some(machines) = Machines::new("a_disk_that_is_a_blank_copy_is_noticed_once_the_original_is_formatted") else {
+        return;
+    };
+    // Each machine has its own /etc. The data disk is formatted last, and n3 has a copy of it.
+    for host in ["n1", "n2"] {
+        machines.run(host, "cp --no-dereference /dev/sdb /etc");
+    }
+    machines.run("n3", "cp /dev/sdb /etc && ln -sf /etc/sdb /dev/sdb");
+    machines.expect(&format!("{SETUP} --yes"), 1, &["Make an ext4", "on n3, so these are copies"]);
+    assert_eq!(machines.file("n3"), None, "no further step has run");
+}
+
+#[test]
+fn a_disk_that_cannot_abort_gets_its_setting() {
+    let Some(machines) = Machines::new("a_disk_that_cannot_abort_gets_its_setting") else { return };
+    let disk = EmuDisk::open(&machines.0.0.join("sdb"), 9).unwrap();
+    disk.change(|target| *target = Personality::Tgt.target()).unwrap();
+    machines.expect(&format!("{SETUP} --yes"), 0, &["It is now in the configuration"]);
+    assert!(machines.file("n3").unwrap().contains("abort = \"preferred\""));
+}
+
+#[test]
+fn config_new_only_writes_the_file() {
+    let Some(machines) = Machines::new("config_new_only_writes_the_file") else { return };
+    machines.expect("config new anna@n2 n3 --yes", 0, &["Wrote /etc/quorate/cluster.toml"]);
+    machines.run("n1", "quorate config check /etc/quorate/cluster.toml && cmp -n 4M /dev/sdc /dev/zero");
+    assert!(machines.file("n1").unwrap().contains("# setup: ssh n2 = anna@n2\n# setup: ssh n1 = anna@n1\n"));
+    assert_eq!(machines.file("n2"), None);
+    machines.expect("config new n2 n3 --yes", 2, &["exists, and its key may be in use"]);
+}
+
+#[test]
+fn a_mount_point_hides_no_files() {
+    let Some(machines) = Machines::new("a_mount_point_hides_no_files") else { return };
+    machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &["/usr/share is not empty on n2"]);
+}
+
+#[test]
+fn text_from_disks_and_machines_is_data() {
+    let Some(machines) = Machines::new("text_from_disks_and_machines_is_data") else { return };
+    // The superblock of a GFS2 (linux/gfs2_ondisk.h), as far as blkid reads it.
+    let mut superblock = [0; 512];
+    for (at, number) in [(0, 0x0116_1970), (4, 1), (24, 1801), (28, 1900), (36, 4096u32)] {
+        superblock[at..at + 4].copy_from_slice(&number.to_be_bytes());
+    }
+    let label = br"my-cluster:s\t/x\n/dev/sdc\t/root/.ssh * PTTYPE=x";
+    superblock[160..160 + label.len()].copy_from_slice(label);
+    let disk = fs::File::options().write(true).open(machines.0.0.join("sdb")).unwrap();
+    disk.write_all_at(&superblock, 65536).unwrap();
+    fs::write(machines.0.0.join("block/sdb/device/model"), "* \\nbusy sdb /\nbusy sdb /").unwrap();
+    fs::write(machines.0.0.join("n2/os-release"), "PRETTY_NAME='\x1b[2J\\nrival sbd\nrival sbd'").unwrap();
+
+    let texts = [r#""model":"* \\nbusy sdb / busy sdb /""#, r#""system":"?[2J\\nrival sbd?rival sbd""#, "PTTYPE=x"];
+    let output = machines.expect("setup n2 n3 --qdisk none --yes", 1, &texts);
+    assert!(output.contains("cannot stand in /etc/fstab") && output.matches(r#""problem""#).count() == 1, "{output}");
+    machines.run("n3", "[ ! -e /etc/fstab ]");
+    let said = machines
+        .run("n1", "quorate setup \"$(printf '\\033[2J')\" --dry-run 2>&1; quorate \"-$(printf '\\033')\" 2>&1; :");
+    assert!(said.contains("?[2J") && !said.contains('\x1b'), "{said:?}");
+}
+
+#[test]
+fn a_failed_read_is_no_evidence_of_an_unused_disk() {
+    let Some(machines) = Machines::new("a_failed_read_is_no_evidence_of_an_unused_disk") else { return };
+    // Each program in turn fails on n3, if its arguments match.
+    for (program, arguments, complaint) in [
+        ("quorate", "*keys*", "`quorate pr keys /dev/sdb` fails there"),
+        ("lsblk", "*", "`lsblk /dev/sdb` fails there"),
+        ("dd", "*skip=166723584*", "/dev/sdb of n1 has another size or other contents on n3"),
+        ("find", "*", "Cannot list /usr/share on n3"),
+    ] {
+        let real = machines.run("n1", &format!("readlink -f $(command -v {program})"));
+        let script =
+            format!("#!/bin/sh\ncase $(uname -n):$* in n3:{arguments}) exit 6;; esac\nexec {} \"$@\"\n", real.trim());
+        let path = machines.0.0.join("bin").join(program);
+        let _ = fs::remove_file(&path);
+        fs::write(&path, script).unwrap();
+        machines.run("n1", &format!("chmod +x {}", path.display()));
+        machines.expect("setup n2 n3 --gfs2 /usr/share --dry-run", 1, &[complaint]);
+        fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(real.trim(), &path).unwrap();
+    }
+    machines.run("n2", "mkdir /etc/fstab; quorate pr register /dev/sdb --key 1");
+    machines.expect(&format!("{SETUP} --yes"), 1, &["Cannot read /etc/fstab on n2", "has reservation keys"]);
+}

@@ -1,0 +1,178 @@
+//! The decisions of `quorate setup`, from made-up surveys. tests/data/tables/setup.txt explains the notation.
+
+use argh::FromArgs;
+use quorate::cli::setup::{Goal, Origin, Plan, SetupCommand, Step, Survey, decide, script};
+use quorate::cluster::Settings;
+use quorate::config::blob;
+use sha2::{Digest, Sha256};
+
+use crate::support::table;
+use crate::support::text::golden;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Machines with their facts, and the configuration file of the first.
+struct World {
+    machines: Vec<Vec<String>>,
+    file: Option<String>,
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn fresh(n: usize) -> Vec<String> {
+    let facts = format!(
+        "name n{n}\nkernel 6.1\nquorate {VERSION}\npackaged\nwatchdog softdog\nmac 52:54:00:00:00:0{n}\n\
+         address 10.0.0.{n}/24 eth0 52:54:00:00:00:0{n} static\n\
+         disk sda naa.{n}\nbusy sda /\nvolume sda 9000000000 partitions\ndisk sdb naa.b\nvolume sdb 8000000000 blank"
+    );
+    facts.lines().map(String::from).collect()
+}
+
+impl World {
+    fn new(changes: &str) -> World {
+        let mut world = World { machines: (1..=3).map(fresh).collect(), file: None };
+        world.change_all(changes);
+        world
+    }
+
+    fn change_all(&mut self, changes: &str) {
+        changes.split(';').map(str::trim).filter(|change| !change.is_empty()).for_each(|change| self.change(change));
+    }
+
+    fn change(&mut self, change: &str) {
+        match change.split_once(' ').unwrap_or((change, "")) {
+            ("saved", _) => {
+                let text = self.decide("").0.source.0;
+                self.change(&format!("1 +source {}", hex(&Sha256::digest(&text))));
+                self.file = Some(text);
+            }
+            ("split", _) => self.change_all(
+                "* +volume sdb 8000000000 partitions; * +volume sdb-part1 8388608 blank; \
+                 * +volume sdb-part2 7000000000 blank; * +partition sdb-part2 quorate-data",
+            ),
+            ("formatted", _) => self.change_all(
+                "split; * +volume sdb-part1 8388608 qdisk my-cluster; \
+                 * +volume sdb-part2 7000000000 gfs2 my-cluster:storage",
+            ),
+            ("installed", _) => {
+                self.change_all("saved; formatted; * +fstab /storage gfs2");
+                let Goal { source, cluster, .. } = self.decide("").0;
+                let config = hex(blob::encode(&cluster.unwrap(), &mut [0; 16384]).unwrap());
+                self.change_all(&format!("* +config {config}; * +source {}", hex(&Sha256::digest(source.0))));
+            }
+            ("running", _) => {
+                self.change("installed");
+                let digest = Settings::from_cluster(&self.decide("").0.cluster.unwrap()).stamp().digest;
+                // The answer has the form that the agent's renderer gives it.
+                let answer = std::fs::read_to_string("tests/data/golden/config-status.json").unwrap();
+                let mut answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
+                *answer.pointer_mut("/active/digest").unwrap() = digest.into();
+                let answer = serde_json::json!({ "cluster": answer["cluster"], "active": answer["active"] });
+                self.change(&format!("* +agent {answer}"));
+                self.change_all("* +gate {\"gate_open\":\"1/1.1\"}; * +gate-was-open; * +busy sdb /storage; * +mounted /storage gfs2");
+                self.change("* +journals /storage 3");
+            }
+            ("edit", edit) => {
+                let (old, new) = edit.split_once(" -> ").unwrap();
+                let file = self.file.as_mut().filter(|file| file.contains(old)).expect(old);
+                *file = file.replacen(old, &new.replace("\\n", "\n"), 1);
+            }
+            ("no-file", _) => self.file = None,
+            ("off", _) => drop(self.machines.pop()),
+            ("fresh", _) => self.machines.push(fresh(self.machines.len() + 1)),
+            (which, fact) => {
+                for (n, facts) in ('1'..).zip(&mut self.machines) {
+                    match fact.split_at(1) {
+                        _ if !which.contains([n, '*']) => {}
+                        ("+", fact) => facts.insert(0, fact.into()),
+                        (_, start) => facts.retain(|fact| !fact.starts_with(start)),
+                    }
+                }
+            }
+        }
+    }
+
+    fn surveys(&self) -> Vec<Survey> {
+        let hosts = ["", "n2", "n3", "n4", "n5", "n6", "n7", "n8"];
+        self.machines.iter().zip(hosts).map(|(facts, host)| Survey::parse(host, &facts.join("\n"))).collect()
+    }
+
+    fn decide(&self, arguments: &str) -> (Goal, Plan) {
+        let options = SetupCommand::from_args(&["setup"], &arguments.split_whitespace().collect::<Vec<_>>()).unwrap();
+        let origin = self.file.clone().map_or(Origin::Keys(["a1", "b2"].map(|byte| byte.repeat(32))), Origin::File);
+        let mut plan = Plan::default();
+        (decide(&options, &self.surveys(), &origin, &|_, proposal| proposal.into(), &mut plan), plan)
+    }
+}
+
+fn title(step: &Step) -> String {
+    let machines: String = step.commands.iter().map(|(at, _)| (at + 1).to_string()).collect();
+    format!("{} ({machines})", step.text)
+}
+
+#[test]
+fn problems_and_steps_are_as_in_the_table() {
+    table::run("tests/data/tables/setup.txt", |line| {
+        let (changes, arguments) = line.split_once('|').unwrap_or((line, ""));
+        let (_, plan) = World::new(changes).decide(arguments);
+        let label = |fatal| if fatal { "PROBLEM" } else { "WARNING" };
+        let problems = plan.problems.iter().map(|problem| format!("{} {}", label(problem.fatal), problem.text));
+        let all: Vec<_> = problems.chain(plan.steps.iter().filter(|_| !plan.is_refused()).map(title)).collect();
+        if all.is_empty() { "nothing".into() } else { all.join("; ").replace(VERSION, "VERSION") }
+    });
+}
+
+#[test]
+fn files_and_commands_are_as_recorded() {
+    let mut text = String::new();
+    for (changes, arguments) in [
+        ("23 -quorate; * +lacks mkfs.gfs2; * +router 10.0.0.254; * +hypervisor microsoft", ""),
+        (
+            "running; off; fresh; fresh; formatted; edit id = 3 -> id = 6; 3 -mac; 3 +address 10.0.0.3/24 eth0 52:54:00:00:00:99 static",
+            "n4",
+        ),
+    ] {
+        let world = World::new(changes);
+        let (goal, plan) = world.decide(arguments);
+        assert!(!plan.is_refused(), "{:?}", plan.problems);
+        text += &format!("==== {changes} | {arguments}\n{}", goal.source.without_secrets());
+        for step in &plan.steps {
+            text += &format!("\n== {}\n{}\n", title(step), script(step, &world.surveys()));
+        }
+    }
+    golden("setup.txt", &text.replace(VERSION, "VERSION"));
+}
+
+#[test]
+fn no_state_and_no_option_formats_a_disk_that_any_machine_objects_to() {
+    let formats = |changes: &str, arguments: &str| {
+        let plan = World::new(changes).decide(arguments).1;
+        !plan.is_refused() && plan.steps.iter().any(Step::formats)
+    };
+    for (state, volume) in
+        [("", "sdb 8"), ("saved", "sdb 8"), ("split", "sdb-part2 7"), ("saved; split", "sdb-part2 7")]
+    {
+        let contents = ["xfs", "unknown", "LVM2_member", "partitions", "gfs2 other:storage", "qdisk other"];
+        let contents = contents.map(|kind| format!("+volume {volume}000000000 {kind}"));
+        let others = [
+            "+busy sdb /mnt",
+            "+keys sdb",
+            "+unread sdb lsblk",
+            "+unreadable /etc/fstab",
+            "+agent silent",
+            "-disk sdb",
+            "+disk sdc naa.b",
+        ]
+        .map(String::from);
+        for arguments in ["--yes", "--yes --data /dev/sdb --qdisk /dev/sdb --gfs2 /storage"] {
+            assert!(formats(state, arguments), "{state} | {arguments}");
+            for objection in contents.iter().chain(&others) {
+                for changes in ["1", "3", "*"].map(|machines| format!("{state}; {machines} {objection}")) {
+                    assert!(!formats(&changes, arguments), "{changes} | {arguments}");
+                }
+            }
+        }
+    }
+}

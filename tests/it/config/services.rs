@@ -1,0 +1,216 @@
+//! Services in the configuration: their encoding, their limits, warnings, and the preview of a change. The refusals are
+//! in `tables/config.txt`.
+
+use quorate::base::limits::{BLOB_BYTES_MAX, NODES_MAX, RESOURCES_MAX, SERVICES_MAX};
+use quorate::cli::config::{differences, preview, warnings};
+use quorate::config::schema::text;
+use quorate::config::{Cluster, blob, show};
+
+use crate::agent::apply::apply;
+use crate::config::commands::{quorate, write};
+use crate::support::folder::Folder;
+use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::text::unwrapped;
+
+const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']\nfailback = true\napart_from = ['db']\n\
+    outside = true\nrestarts = 0\nrestart_window_ms = 5000\nresource = [{ kind = 'lvm', group = 'g' },\
+    { kind = 'mount', device = '/dev/g/w', directory = '/w', type = 'xfs', options = 'ro', remove = ['a/b', 'c'] },\
+    { kind = 'address', address = 'fd00::50/64', interface = 'eth1' }, { kind = 'unit', unit = 'a@b.service' },\
+    { kind = 'agent', agent = 'p:t', parameters = ['a=\"b c\"', 'd='] }, { kind = 'port', port = 80, stop_ms = 700 }]\n\
+    [[service]]\nname = 'db'\nresource = [{ kind = 'program', program = '/bin/db', arguments = ['-v'], trust_stop = true }]\n";
+
+fn file(nodes: usize, services: &str) -> String {
+    let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));
+    text += &format!("[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\nsigning_key = '{}'\n", "cd".repeat(32));
+    text += "[[data]]\ndevice = 'lun:0'\n";
+    for id in 1..=nodes {
+        text += &format!("[[node]]\nid = {id}\nname = 'my-vm{id}'\naddresses = ['10.0.0.{id}', 'fd01::{id}']\n");
+    }
+    text + services
+}
+
+fn cluster(services: &str) -> Cluster {
+    text::cluster(&file(3, services)).unwrap()
+}
+
+/// Puts the keys of `file` back into the output of `show`.
+fn with_keys(shown: &str) -> String {
+    shown.replacen("(set)", &"ab".repeat(32), 1).replacen("(set)", &"cd".repeat(32), 1)
+}
+
+fn encoded(cluster: &Cluster) -> Vec<u8> {
+    blob::encode(cluster, &mut [0; BLOB_BYTES_MAX]).unwrap().to_vec()
+}
+
+/// A service with one port.
+fn service(name: &str, port: u16, keys: &str) -> String {
+    format!("[[service]]\nname = '{name}'\n{keys}\nresource = [{{ kind = 'port', port = {port} }}]\n")
+}
+
+#[test]
+fn every_key_survives_show() {
+    let mut shown = String::new();
+    show::toml(&cluster(EVERY_KEY), &mut shown).unwrap();
+    assert_eq!(text::cluster(&with_keys(&shown)), Ok(cluster(EVERY_KEY)), "{shown}");
+}
+
+/// With a correct checksum, altered services are either refused or as valid as those from a file.
+#[test]
+fn every_byte_of_the_services_is_validated() {
+    let good = encoded(&cluster(EVERY_KEY));
+    let end = good.len() - 4;
+    for at in encoded(&cluster("")).len() - 4..end {
+        for byte in [0, 9, b'/', 0x80, 0xff] {
+            let mut bad = good.clone();
+            bad[at] = byte;
+            let crc = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI).checksum(&bad[..end]);
+            bad[end..].copy_from_slice(&crc.to_le_bytes());
+            let Ok(cluster) = blob::decode(&bad) else { continue };
+            let mut shown = String::new();
+            show::toml(&cluster, &mut shown).unwrap();
+            let again = text::cluster(&with_keys(&shown)).unwrap();
+            assert!(encoded(&again) == bad, "byte {at} = {byte}:\n{shown}");
+        }
+    }
+}
+
+/// All services with all resources, of the kind that has the most keys. Its devices do not exist.
+fn most_services(nodes: usize, padding: usize, stop_ms: u32) -> String {
+    let nodes: Vec<_> = (1..=nodes).map(|id| format!("my-vm{id}")).collect();
+    let (mut text, padding) = (String::new(), "x".repeat(padding));
+    for s in 0..SERVICES_MAX {
+        let others: Vec<_> = (0..s).map(|other| format!("s{other}")).collect();
+        text += &format!("[[service]]\nname = 's{s}'\nnodes = {nodes:?}\napart_from = {others:?}\n");
+        for r in 0..RESOURCES_MAX {
+            text += &format!(
+                "[[service.resource]]\nkind = 'mount'\ndevice = '/proc/d{s}.{r}'\ndirectory = '/proc/m{s}.{r}'\n\
+                 type = 'ext4'\noptions = 'noatime'\nremove = ['a', '{padding}']\nstop_ms = {stop_ms}\n"
+            );
+        }
+    }
+    text
+}
+
+/// The commands run in processes of their own, whose heap has a fixed size.
+#[test]
+fn the_most_services_pass_every_command() {
+    let folder = Folder::new("most-services");
+    let toml = write(&folder, "most", &file(NODES_MAX, &most_services(16, 34, 5000)), 0o600);
+    let (code, out, err) = quorate(&["check", &toml]);
+    assert!(code == Some(0) && out.contains("Service s15: mount, mount, "), "{out}{err}");
+    let blob = format!("{toml}.blob");
+    assert_eq!(quorate(&["compile", &toml, "-o", &blob]).0, Some(0));
+    let shown = quorate(&["show", &blob]).1;
+    assert!(shown.len() < quorate::api::socket::ANSWER_BYTES_MAX);
+    let shown = write(&folder, "shown", &with_keys(&shown), 0o600);
+    assert_eq!(quorate(&["diff", &toml, &shown]), (Some(0), String::new(), String::new()));
+
+    let probes = format!("[[qdisk.heuristic]]\nkind = 'program'\ntarget = '/{}'\n", "h".repeat(239)).repeat(16);
+    let long = "k".repeat(56);
+    for (text, why) in [
+        (file(3, &most_services(3, 60, 5000)), "the services take more than 12288 bytes"),
+        (file(NODES_MAX, &most_services(16, 34, 5000)) + &probes, "has more than 16384 bytes"),
+        (format!("{long} = [{}]", "'abcde',".repeat(8100)), "more than 3072 values"),
+        (format!("{}a = 1", "abcdefg.".repeat(8100)), "such a long name"),
+        ((0..2700).map(|n| format!("[[t{n:018}]]\n")).collect(), "unknown name"),
+    ] {
+        let (code, _, err) = quorate(&["diff", &blob, &write(&folder, "large", &text, 0o600)]);
+        assert!(matches!(code, Some(1 | 5)), "{why}: {err}");
+        let (code, _, err) = quorate(&["check", &write(&folder, "large", &text, 0o600)]);
+        assert!(code == Some(5) && unwrapped(&err).contains(why), "{why}: {err}");
+    }
+}
+
+#[test]
+fn the_most_services_are_changed_in_a_running_cluster() {
+    let services = |stop_ms| cluster(&most_services(2, 34, stop_ms)).services;
+    let lab = Lab::new("most-services", 2, |cluster| {
+        cluster.services = services(5000);
+        tolerate_stalls(cluster);
+    });
+    let _agents = lab.start_all();
+    let (code, said) = apply(&lab, &Cluster { version: 2, services: services(6000), ..lab.cluster.clone() }, "120");
+    assert!(code == Some(0) && said.contains("service[s15].resource[8].stop_ms: 5000 -> 6000"), "{said}");
+
+    let services =
+        cluster("[[service]]\nname = 'new'\nresource = [{ kind = 'unit', unit = 'no-such.service' }]").services;
+    let (code, said) = apply(&lab, &Cluster { version: 3, services, ..lab.cluster.clone() }, "120");
+    assert!(code == Some(5) && said.contains("/etc/quorate/allowed: `unit no-such.service`"), "{said}");
+}
+
+#[test]
+fn apply_tells_what_has_become_of_the_services() {
+    let lab = Lab::new("apply-services", 2, tolerate_stalls);
+    // As an init script, this always says that its daemon is not running.
+    let script = "[[service]]\nname = 'a'\nresource = [{ kind = 'program', program = '/bin/false' }]";
+    let with =
+        |version, services: &str| Cluster { version, services: cluster(services).services, ..lab.cluster.clone() };
+    lab.write_config("config", &with(1, script));
+    let _agents = lab.start_all();
+    let (code, _, said) = lab.quorate(1, &["config", "apply", &lab.write_config("same", &with(1, ""))]);
+    assert!(code == Some(5) && unwrapped(&said).contains("needs a higher version"), "before it asks: {said}");
+    let (code, said) = apply(&lab, &with(2, &script.replace("'a'", "'b'")), "120");
+    assert!(code == Some(1) && said.contains("program /bin/false did not start (exit code 1)"), "{said}");
+}
+
+#[test]
+fn services_are_compared_by_name() {
+    let before = cluster(&(service("a", 1, "") + &service("b", 2, "")));
+    let after = cluster(&(service("b", 3, "") + &service("a", 1, "")));
+    assert_eq!(
+        differences(&before, &after),
+        ["service[b].resource[1].port: 2 -> 3", "order of services: a, b -> b, a"]
+    );
+}
+
+#[test]
+fn likely_mistakes_get_a_warning() {
+    let told = |services: &str| {
+        let cluster = cluster(services);
+        cluster.services.iter().flat_map(|service| warnings(&service, &cluster)).collect::<Vec<_>>()
+    };
+    assert!(told(EVERY_KEY).is_empty());
+    assert!(told(&EVERY_KEY.replace("fd00::50/64', interface = 'eth1'", "fd01::50/64'")).is_empty());
+    for (old, new, warning) in [
+        ("'my-vm2', ", "", "cannot fail over"),
+        ("group = 'g'", "group = 'g', check_timeout_ms = 5000", "raise check_timeout_ms"),
+        ("group = 'g'", "group = 'other'", "group = \"g\" before the mount"),
+        ("fd00::50/64', interface = 'eth1'", "fd00::50/64'", "check it for a typo"),
+        ("a@b", "postgresql", "name the instance"),
+        ("{ kind = 'lvm'", "{ kind = 'unit', unit = 'x.service' }, { kind = 'lvm'", "starts before a mount"),
+        ("'d='", "'password=x'", "keep passwords in a file"),
+    ] {
+        let told = told(&EVERY_KEY.replace(old, new));
+        assert!(told.len() == 1 && told[0].contains(warning), "{new}: {told:?}");
+    }
+}
+
+#[test]
+fn the_preview_names_every_start_stop_and_move() {
+    let json = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false},{"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
+    let told = |second: &str, json: &str| {
+        let with = |second: &str| cluster(&(service("a", 1, "") + second));
+        preview(&with(&service("b", 2, "")), &with(second), &serde_json::from_str(json).unwrap()).join(" ")
+    };
+    let frozen = json.replace("false", "true");
+    let moved = json.replace("null", "\"my-vm1\"");
+    let waiting = json.replace("\"my-vm1\"", "null");
+    let stopped = waiting.replace("true", "false");
+    let failback = "nodes = ['my-vm2', 'my-vm1']\nfailback = true";
+    assert_eq!(told(&service("b", 2, ""), json), "");
+    for (second, json, want) in [
+        (service("c", 2, ""), json, "Service b will be stopped on my-vm1 and removed. Service c will be started."),
+        (service("b", 3, ""), json, "Service b will be restarted, because its resources change"),
+        (service("b", 3, ""), &frozen, "Service b is frozen; once thawed, it will be restarted"),
+        (service("b", 3, ""), &waiting, "Service b will be started if"),
+        (service("b", 3, ""), &stopped, "No running service"),
+        (service("b", 2, "nodes = ['my-vm2']"), json, "Service b will be stopped on my-vm1, which is no longer listed"),
+        (service("b", 2, "nodes = ['my-vm2', 'my-vm1']"), json, "No running service"),
+        (service("b", 2, failback), json, "Service b will be moved from my-vm1 if a preferred"),
+        (service("b", 2, failback), &moved, "No running service"),
+        (service("b", 2, "apart_from = ['a']"), json, "Service b will be moved from my-vm1, apart from a,"),
+    ] {
+        let told = told(&second, json);
+        assert!(told.starts_with(want), "{second}: {told}");
+    }
+}

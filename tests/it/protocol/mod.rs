@@ -1,0 +1,8 @@
+//! Frames, records on the quorum disk, and the core, one part at a time.
+
+mod frames;
+mod heuristics;
+mod node;
+mod plocks;
+mod qdisk_records;
+mod votes;

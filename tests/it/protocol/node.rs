@@ -1,0 +1,589 @@
+//! The core without I/O: a network, a quorum disk and a data disk in memory. Each case of tables/node.txt is a script
+//! and the resulting log of its nodes, with times in seconds. `REWRITE=1 cargo test --test it node::` regenerates the
+//! logs.
+//!
+//! `n2` is node 2, and `n2.3` the same node after its third boot. Views are numbered in the order in which a case first
+//! names them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use quorate::base::trace::Ring;
+use quorate::base::{ClusterId, Incarnation, LockspaceName, NodeId, NodeSet, Nonce, PrKey, ViewId};
+use quorate::cluster::event::SelfFence;
+use quorate::cluster::event::{Action, Actions, Boot, Op, Repair};
+use quorate::cluster::status::{TargetRefusal, Waiting};
+use quorate::cluster::trace::Trace;
+use quorate::cluster::{Event, Node, Settings};
+use quorate::config::Demand;
+use quorate::config::build::Loopback;
+use quorate::config::defaults::WATCHDOG;
+use quorate::disk::{DiskError, HeaderFacts, Image, SlotRead};
+use quorate::scsi::target::{Access, Personality, Target};
+use quorate::scsi::{PrCommand, PrError, PrOutcome};
+use quorate::wire::Message;
+
+/// A frame in flight, or the result of a disk operation.
+enum Coming {
+    Frame { from: NodeId, incarnation: Incarnation, nonce: Nonce, to_nonce: Nonce, message: Box<Message> },
+    Written(Op, Result<(), DiskError>),
+    Read(Op, Box<Image>),
+    Pr(u8, Op, Box<PrOutcome>),
+}
+
+struct Machine {
+    node: Box<Node>,
+    nonce: Nonce,
+    /// The nonces of the other nodes, as last heard. The incarnations follow.
+    nonces: [Nonce; 64],
+    incarnations: [Incarnation; 64],
+    log: Ring<Trace>,
+    told: u64,
+    /// The last logged text of what the node waits for.
+    waits_for: String,
+}
+
+struct World {
+    settings: Settings,
+    next: Option<Settings>,
+    now_ms: u64,
+    machines: Vec<Option<Machine>>,
+    names: Names,
+    /// The wall clocks of the nodes are not set.
+    clockless: bool,
+    /// Nodes for which the log shows every change of what they wait for.
+    asked: NodeSet,
+    /// A copy of this node's machine runs and writes to its slot.
+    copied: Option<NodeId>,
+    paused: NodeSet,
+    cut: NodeSet,
+    target: Target,
+    /// The disk belongs to dm-multipath.
+    multipath: bool,
+    image: Box<Image>,
+    qdisk_fails: bool,
+    data_disk_hangs: bool,
+    coming: VecDeque<(u64, NodeId, Coming)>,
+    story: String,
+}
+
+const CLUSTER: ClusterId = ClusterId(0x63d2);
+const DISK_MS: u64 = 3;
+/// The interval at which a copied machine writes its slot.
+const COPY_MS: u64 = 500;
+
+fn node(id: &str) -> NodeId {
+    NodeId::new(id.parse().unwrap()).unwrap()
+}
+
+impl World {
+    fn new(nodes: u8, qdisk: bool) -> World {
+        let qdisk = qdisk.then_some("qdisk.img");
+        let plan =
+            Loopback { name: "node", id: CLUSTER.0, nodes, first_port: 17001, key: [1; 32], data: "data.img", qdisk };
+        let mut image = Box::new(Image::empty());
+        image.header = Ok(HeaderFacts { uuid: 7, adopted: true });
+        World {
+            settings: Settings::from_cluster(&plan.cluster().unwrap()),
+            next: None,
+            now_ms: 1_000,
+            machines: (0..nodes).map(|_| None).collect(),
+            names: Names::default(),
+            clockless: false,
+            asked: NodeSet::EMPTY,
+            copied: None,
+            paused: NodeSet::EMPTY,
+            cut: NodeSet::EMPTY,
+            target: Target::default(),
+            multipath: false,
+            image,
+            qdisk_fails: false,
+            data_disk_hangs: false,
+            coming: VecDeque::new(),
+            story: String::new(),
+        }
+    }
+
+    fn boot(&mut self, id: NodeId) {
+        let boots = self.names.boots.entry(id).or_default();
+        *boots += 1;
+        let nonce = Nonce(u64::from(*boots) * 1000 + u64::from(id.get()));
+        let clock_s = if self.clockless { 0 } else { 100 * *boots };
+        let boot = Boot { node: id, nonce, boot_id: 1, clock_s, random: u64::from(id.get()) };
+        let node = Box::new(Node::new(self.settings.clone(), boot, self.now_ms));
+        self.machines[id.index()] = Some(Machine {
+            node,
+            nonce,
+            nonces: [Nonce(0); 64],
+            incarnations: [Incarnation::NONE; 64],
+            log: Ring::new(),
+            told: 0,
+            waits_for: String::new(),
+        });
+    }
+
+    fn obey(&mut self, line: &str) {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        match words[..] {
+            ["nodes", count] => *self = World::new(count.parse().unwrap(), false),
+            ["nodes", count, "qdisk"] => *self = World::new(count.parse().unwrap(), true),
+            // An empty target that behaves like this platform.
+            ["target", name] => self.target = name.parse::<Personality>().unwrap().target(),
+            ["multipath", "takes", "the", "disk"] => self.multipath = true,
+            ["multipath", "lets", "go"] => self.multipath = false,
+            // The settings `abort = "preferred"` and `persist = "preferred"`.
+            ["accept", "any", "target"] => {
+                self.settings.fencing.abort = Demand::Preferred;
+                self.settings.fencing.persist = Demand::Preferred;
+            }
+            // A key of another cluster.
+            ["foreign", "key"] => {
+                let command = PrCommand::Register { key: PrKey(0xbad), aptpl: false };
+                self.target.ask(99, command).unwrap();
+            }
+            // Watchdogs fence instead of reservations.
+            ["watchdogs"] => {
+                self.settings.fencing.watchdog = Some(WATCHDOG);
+                self.settings.data_disks = 0;
+            }
+            ["quorum", "disk", "on", "the", "data", "disk"] => self.settings.shares_lun = true,
+            ["no", "clock"] => self.clockless = true,
+            ["copy", id] => self.copied = Some(node(id)),
+            // Drops the log so far. Every start is the same, and the first case shows it.
+            ["formed"] => {
+                let is_open = |world: &World| {
+                    world.machines.iter().flatten().all(|machine| machine.node.status(world.now_ms).gate_open.is_some())
+                };
+                // Some targets begin with a wait for queued writes.
+                for _ in 0..3 {
+                    (0..4_000).for_each(|_| self.millisecond());
+                    if is_open(self) {
+                        break;
+                    }
+                }
+                assert!(is_open(self), "{}", self.story);
+                self.story.clear();
+            }
+            // From now on the log shows what these nodes wait for, in the words of `quorate status`.
+            ["why", ref ids @ ..] => ids.iter().for_each(|id| self.asked.insert(node(id))),
+            ["boot", ref ids @ ..] => ids.iter().for_each(|id| self.boot(node(id))),
+            ["version", version] => self.settings.config_version = version.parse().unwrap(),
+            // Operators apply the next configuration: its version, and the votes of each node, or `-` for a removed
+            // one.
+            ["next", version, ref votes @ ..] => {
+                let mut next = self.settings.clone();
+                next.config_version = version.parse().unwrap();
+                for (index, votes) in votes.iter().enumerate() {
+                    next.votes[index] = votes.parse().unwrap_or(0);
+                    if *votes == "-" {
+                        next.nodes.remove(NodeId::from_index(index).unwrap());
+                    }
+                }
+                self.next = Some(next);
+            }
+            ["give", ref ids @ ..] => {
+                let next = self.next.clone().unwrap();
+                ids.iter().for_each(|id| self.step(node(id), Event::Config(&next)));
+            }
+            ["off", ref ids @ ..] => ids.iter().for_each(|id| self.machines[node(id).index()] = None),
+            ["fence", by, id] => self.step(node(by), Event::Fence(node(id))),
+            ["admit", by, id] => self.step(node(by), Event::Admit(node(id))),
+            ["ack", by, id] => self.step(node(by), Event::ConfirmOff(node(id))),
+            ["leave", id] => self.step(node(id), Event::Leave),
+            // The node's GFS2 withdraws after an error and leaves its journal to the other nodes.
+            ["withdraw", id] => {
+                let name = LockspaceName::new("storage").unwrap();
+                self.step(node(id), Event::LockspaceOffline { name, failed: true });
+            }
+            ["pause", id] => self.paused.insert(node(id)),
+            ["resume", id] => self.paused.remove(node(id)),
+            ["cut", ref ids @ ..] => self.cut = ids.iter().map(|id| node(id)).collect(),
+            ["qdisk", "fails"] => self.qdisk_fails = true,
+            ["qdisk", "works"] => self.qdisk_fails = false,
+            ["disk", "hangs"] => self.data_disk_hangs = true,
+            ["disk", "answers"] => self.data_disk_hangs = false,
+            ["qdisk", "formatted"] => {
+                let uuid = self.image.header.map_or(0, |header| header.uuid) + 1;
+                *self.image = Image::empty();
+                self.image.header = Ok(HeaderFacts { uuid, adopted: false });
+            }
+            // Runs until the log contains this, for at most a minute.
+            ["until", ref what @ ..] => {
+                let (what, before) = (what.join(" "), self.story.len());
+                for _ in 0..60_000 {
+                    if self.story[before..].contains(&what) {
+                        return;
+                    }
+                    self.millisecond();
+                }
+                panic!("`{what}` did not happen:\n{}", self.story);
+            }
+            ["run", ms] => (0..ms.parse().unwrap()).for_each(|_| self.millisecond()),
+            ["keys"] => {
+                let keys: Vec<String> = self.target.registrations().map(|(_, key)| self.names.key(key)).collect();
+                let keys = if keys.is_empty() { "nobody".into() } else { keys.join(" ") };
+                let held = self.target.held().map_or("nobody".into(), |held| self.names.key(held.key));
+                self.tell(format_args!("registered: {keys}; reserved by {held}"));
+            }
+            _ => panic!("`{line}` is not a command"),
+        }
+    }
+
+    fn tell(&mut self, what: std::fmt::Arguments<'_>) {
+        // Whole seconds, so that a change of some milliseconds does not change the log.
+        let seconds = (self.now_ms - 1_000) / 1_000;
+        let _ = writeln!(self.story, "{seconds:>3} {what}");
+    }
+
+    fn millisecond(&mut self) {
+        self.now_ms += 1;
+        for _ in 0..self.coming.len() {
+            let Some((at, to, coming)) = self.coming.pop_front() else { break };
+            if at > self.now_ms || self.paused.contains(to) {
+                self.coming.push_back((at, to, coming));
+            } else {
+                self.arrive(to, coming);
+            }
+        }
+        for id in self.settings.nodes.without(self.paused).iter() {
+            if self.machines[id.index()].as_ref().is_some_and(|machine| machine.node.deadline_ms() <= self.now_ms) {
+                self.step(id, Event::Tick);
+            }
+        }
+        if let Some(id) = self.copied.filter(|_| self.now_ms.is_multiple_of(COPY_MS))
+            && let SlotRead::Valid(slot) = &mut self.image.slots[id.index()]
+        {
+            slot.sequence += 1;
+        }
+        for id in self.asked.iter() {
+            let Some(machine) = &mut self.machines[id.index()] else { continue };
+            let waits_for = self.names.waiting(machine.node.status(self.now_ms).waiting_for);
+            if waits_for != machine.waits_for {
+                machine.waits_for.clone_from(&waits_for);
+                let name = self.names.latest(id);
+                self.tell(format_args!("{name} waits for {waits_for}"));
+            }
+        }
+    }
+
+    fn arrive(&mut self, to: NodeId, coming: Coming) {
+        match coming {
+            Coming::Frame { from, incarnation, nonce, to_nonce, message } => {
+                let Some(machine) = &mut self.machines[to.index()] else { return };
+                if !machine.node.settings().nodes.contains(from) {
+                    let removed = machine.node.removal_notice();
+                    return removed.into_iter().for_each(|removed| self.send(to, from, nonce, removed));
+                }
+                if to_nonce == machine.nonce {
+                    // As in `wire::Verifier`: a node that has no incarnation yet sends only questions.
+                    if incarnation < machine.incarnations[from.index()] {
+                        let asks = incarnation == Incarnation::NONE;
+                        let greeting = machine.node.greeting(self.now_ms, from, asks).filter(|_| asks);
+                        return greeting.into_iter().for_each(|greeting| self.send(to, from, nonce, greeting));
+                    }
+                    (machine.nonces[from.index()], machine.incarnations[from.index()]) = (nonce, incarnation);
+                    return self.step(to, Event::Frame { from, incarnation, nonce, message: &message });
+                }
+                let greeting =
+                    machine.node.greeting(self.now_ms, from, false).expect("a first contact is always answered");
+                self.send(to, from, nonce, greeting);
+            }
+            Coming::Written(op, _) if self.qdisk_fails => {
+                self.step(to, Event::QdiskWritten { op, result: Err(DiskError::Io) });
+            }
+            Coming::Read(op, _) if self.qdisk_fails => {
+                self.step(to, Event::QdiskRead { op, result: Err(DiskError::Io) });
+            }
+            Coming::Written(op, result) => self.step(to, Event::QdiskWritten { op, result }),
+            Coming::Read(op, image) => self.step(to, Event::QdiskRead { op, result: Ok(&image) }),
+            // The command stays in flight until the disk answers again.
+            Coming::Pr(..) if self.data_disk_hangs => self.coming.push_back((self.now_ms + DISK_MS, to, coming)),
+            Coming::Pr(disk, op, outcome) => self.step(to, Event::PrDone { disk, op, outcome: *outcome }),
+        }
+    }
+
+    fn step(&mut self, id: NodeId, event: Event<'_>) {
+        let Some(machine) = &mut self.machines[id.index()] else { return };
+        let mut actions = Actions::new();
+        machine.node.step(self.now_ms, event, &mut actions, &mut machine.log);
+        let fresh: Vec<Trace> = machine.log.since(machine.told).map(|entry| entry.what).collect();
+        machine.told = machine.log.next_number();
+        for what in fresh {
+            let words = self.names.trace(id, what);
+            self.tell(format_args!("{} {words}", self.names.latest(id)));
+        }
+        for action in &actions {
+            self.apply(id, action);
+        }
+    }
+
+    fn send(&mut self, id: NodeId, to: NodeId, to_nonce: Nonce, message: Message) {
+        let Some(machine) = &self.machines[id.index()] else { return };
+        if self.cut.contains(to) == self.cut.contains(id) {
+            let (incarnation, nonce) = (machine.node.announced_incarnation(), machine.nonce);
+            let frame = Coming::Frame { from: id, incarnation, nonce, to_nonce, message: Box::new(message) };
+            self.coming.push_back((self.now_ms + 1, to, frame));
+        }
+    }
+
+    fn apply(&mut self, id: NodeId, action: &Action) {
+        let Some(machine) = &self.machines[id.index()] else { return };
+        let back_ms = self.now_ms + DISK_MS;
+        let refused = self.settings.shares_lun && !self.target.may(id.get().into(), Access::Write);
+        match action {
+            Action::Send { to, message } => {
+                let nonces = machine.nonces;
+                to.iter().for_each(|to| self.send(id, to, nonces[to.index()], *message));
+            }
+            Action::QdiskWrite { op, .. } if self.qdisk_fails || refused => {
+                let error = if refused { DiskError::Conflict } else { DiskError::Io };
+                self.coming.push_back((back_ms, id, Coming::Written(*op, Err(error))));
+            }
+            Action::QdiskWrite { op, slot, .. } => {
+                self.image.slots[id.index()] = SlotRead::Valid(*slot);
+                self.coming.push_back((back_ms, id, Coming::Written(*op, Ok(()))));
+            }
+            Action::QdiskRepair { op, what, .. } => {
+                if let Repair::Slot(slot) = what {
+                    self.image.slots[slot.node.index()] = SlotRead::Valid(*slot);
+                }
+                self.coming.push_back((back_ms, id, Coming::Written(*op, Ok(()))));
+            }
+            Action::QdiskRead { op, .. } => {
+                self.coming.push_back((back_ms, id, Coming::Read(*op, self.image.clone())));
+            }
+            Action::Pr { disk, op, command, .. } => {
+                let registers = matches!(command, PrCommand::ReportCapabilities | PrCommand::Register { .. });
+                let outcome = if self.multipath && registers {
+                    Err(PrError::Multipath)
+                } else {
+                    self.target.ask(id.get().into(), *command)
+                };
+                let outcome = Box::new(outcome);
+                self.coming.push_back((back_ms, id, Coming::Pr(*disk, *op, outcome)));
+            }
+            // The traces already show both.
+            Action::Lockspace { .. } | Action::Disconnect { .. } => unreachable!("no kernel here has lockspaces"),
+            Action::OpenGate { .. } => {}
+            Action::Resource { .. } => unreachable!("these clusters have no services"),
+            Action::SelfFence(_) | Action::Left(_) => self.machines[id.index()] = None,
+        }
+    }
+}
+
+/// Short names for incarnations and views.
+#[derive(Default)]
+struct Names {
+    boots: BTreeMap<NodeId, u32>,
+    /// The number of the boot in which an incarnation began.
+    incarnations: BTreeMap<(NodeId, Incarnation), u32>,
+    views: Vec<ViewId>,
+}
+
+impl Names {
+    fn after_boot(node: NodeId, boot: u32) -> String {
+        if boot > 1 { format!("n{node}.{boot}") } else { format!("n{node}") }
+    }
+
+    /// The name of the node in its current boot.
+    fn latest(&self, node: NodeId) -> String {
+        Names::after_boot(node, self.boots[&node])
+    }
+
+    fn incarnation(&self, node: NodeId, incarnation: Incarnation) -> String {
+        Names::after_boot(node, self.incarnations[&(node, incarnation)])
+    }
+
+    fn key(&self, key: PrKey) -> String {
+        match key.owner(CLUSTER) {
+            Some((node, incarnation)) => self.incarnation(node, incarnation),
+            None => "another cluster".into(),
+        }
+    }
+
+    fn view(&mut self, id: ViewId) -> String {
+        let known = self.views.iter().position(|view| *view == id);
+        let index = known.unwrap_or_else(|| {
+            // Sequences grow from view to view, whoever proposes, so the numbers follow their order.
+            assert!(self.views.last().is_none_or(|last| last.sequence < id.sequence), "{id} after {:?}", self.views);
+            self.views.push(id);
+            self.views.len() - 1
+        });
+        format!("view {}", index + 1)
+    }
+
+    /// The text of an event of this node.
+    fn trace(&mut self, node: NodeId, trace: Trace) -> String {
+        match trace {
+            Trace::Started(incarnation) => {
+                self.incarnations.insert((node, incarnation), self.boots[&node]);
+                "starts".into()
+            }
+            Trace::PeerUp(peer, incarnation) => format!("hears {}", self.incarnation(peer, incarnation)),
+            Trace::PeerUnreachable(peer) => format!("no longer hears n{peer}"),
+            Trace::Silent { node, .. } => format!("hears n{node} again after a silence"),
+            Trace::Proposing(_) => "proposes".into(),
+            Trace::Committed(id, members) => format!("committed {}: {}", self.view(id), all(members)),
+            Trace::Activated(id, members) => format!("activated {}: {}", self.view(id), all(members)),
+            Trace::Abandoned(id) => format!("abandons {}", self.view(id)),
+            Trace::Evicting(victim, incarnation) => format!("evicts {}", self.incarnation(victim, incarnation)),
+            Trace::Announced { victims, .. } => format!("announced the eviction of {}", all(victims)),
+            Trace::Preempted { key, .. } => format!("preempted the key of {}", self.key(key)),
+            Trace::Proven(id) => format!("proved {}", self.view(id)),
+            Trace::Draining(wait) => format!("waits {} ms for queued writes", wait.left_ms),
+            Trace::CannotFence => "cannot prove the fence in time".into(),
+            Trace::Registered => "is registered".into(),
+            Trace::Reserved { .. } => "reserved the data disk".into(),
+            Trace::GateOpened(id) => format!("opens its gate in {}", self.view(id)),
+            Trace::Quorate => "has quorum".into(),
+            Trace::Inquorate { have, need } => format!("lost quorum: {have} of {need} votes"),
+            Trace::QdiskUp => "uses the quorum disk".into(),
+            Trace::QdiskLost(error) => format!("cannot use the quorum disk: {}", disk_error(error)),
+            Trace::QdiskAdopted => "adopted the quorum disk".into(),
+            Trace::DataDiskError { error, .. } => format!("cannot use the data disk: {error}"),
+            Trace::TargetRefused { why, .. } => format!("refuses the data disk: {}", refusal(why)),
+            Trace::ForeignKey { .. } => "found the key of another cluster".into(),
+            Trace::OtherConfig(peer, config) => format!("ignores n{peer}, which runs configuration {}", config.version),
+            Trace::ConfigStaged(config) => format!("has configuration {} ready", config.version),
+            Trace::ConfigTaken(config) => format!("goes over to configuration {}", config.version),
+            Trace::ConfigMissing(config) => format!("lacks configuration {}", config.version),
+            Trace::Removed(config) => format!("was removed by configuration {}", config.version),
+            Trace::CloneNode(node) => format!("found another machine that runs as n{node}"),
+            Trace::PauseAnnounced(node, _) => format!("expects a pause of n{node}"),
+            Trace::Stalled { .. } => "stalled".into(),
+            Trace::FenceRequested(peer, incarnation) => {
+                format!("is requested to fence {}", self.incarnation(peer, incarnation))
+            }
+            Trace::FenceNotDone(peer) => format!("gives up fencing n{peer}"),
+            Trace::Leaving => "is requested to leave".into(),
+            Trace::Left(id) => format!("left by {}", self.view(id)),
+            Trace::Excluded(id) => format!("is excluded by {}", self.view(id)),
+            Trace::SelfFence(why) => format!("resets itself: {}", self_fence(why)),
+            other => unreachable!("no case has produced {other:?} yet: add a description for it"),
+        }
+    }
+
+    /// The text of what a node waits for.
+    fn waiting(&self, waiting: Waiting) -> String {
+        match waiting {
+            Waiting::Nothing => "nothing".into(),
+            Waiting::Startup => "the first reads and heartbeats".into(),
+            Waiting::Clock => "a clock, or the quorum disk".into(),
+            Waiting::Votes { have, need } => format!("votes: {have} of {need}"),
+            Waiting::Coordinator(node) => format!("n{node}, the coordinator"),
+            Waiting::Network(nodes) => format!("the network to {}", all(nodes)),
+            Waiting::Copy => "the end of another machine that runs as this node".into(),
+            Waiting::OtherConfig { node, theirs, ours } => {
+                format!("one configuration: n{node} runs {}, this node {}", theirs.version, ours.version)
+            }
+            Waiting::QdiskAdoption => "the adoption of the quorum disk".into(),
+            Waiting::SlotRefused => "access to its slot on the quorum disk".into(),
+            Waiting::Config(config) => format!("configuration {}", config.version),
+            Waiting::Removed(config) => format!("a configuration after {} that has it", config.version),
+            Waiting::DataDisk { .. } => "the data disk to answer".into(),
+            Waiting::TargetRefused { why, .. } => format!("another data disk: {}", refusal(why)),
+            Waiting::ForeignKey { .. } => "the removal of another cluster's key".into(),
+            Waiting::Fencing(victims) => format!("the fence of {}", all(victims)),
+            Waiting::Drain(wait) => format!("queued writes, {} ms more", wait.left_ms),
+            Waiting::Abort(victims) => format!("the last writes of {}", all(victims)),
+            Waiting::Watchdogs { victims, left_ms: None } => {
+                format!("the announcement of the eviction of {}", all(victims))
+            }
+            Waiting::Watchdogs { victims, left_ms: Some(_) } => format!("the watchdog of {}", all(victims)),
+            Waiting::EarlierKey { .. } => "another node to take over the reservation of its earlier key".into(),
+            Waiting::Acks(nodes) => format!("acknowledgements of {}", all(nodes)),
+            Waiting::Proof => "proof that only members can write".into(),
+            Waiting::Registering => "its registration".into(),
+            Waiting::JoinAnswer => "the coordinator's answer to its report".into(),
+        }
+    }
+}
+
+fn all(nodes: NodeSet) -> String {
+    let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
+    names.join(" ")
+}
+
+fn disk_error(error: DiskError) -> &'static str {
+    match error {
+        DiskError::Io => "I/O error",
+        DiskError::Stale => "not sent in time",
+        DiskError::Absent => "absent",
+        DiskError::Conflict => "reservation conflict",
+    }
+}
+
+fn refusal(why: TargetRefusal) -> &'static str {
+    match why {
+        TargetRefusal::NoPreemptAbort => "no PREEMPT AND ABORT",
+        TargetRefusal::OtherReservation(_) => "it has a reservation of another type",
+        TargetRefusal::NoPersistence => "registrations do not outlive a power loss",
+        TargetRefusal::NoReservations(_) => "no reservations",
+        TargetRefusal::SharedHostId => "another node has its host ID",
+        TargetRefusal::Multipath => "it belongs to dm-multipath",
+    }
+}
+
+fn self_fence(why: SelfFence) -> &'static str {
+    match why {
+        SelfFence::Evicted(_) => "evicted",
+        SelfFence::Excluded(_) => "excluded",
+        SelfFence::KeyGone { .. } => "its key is gone",
+        SelfFence::NexusLost { .. } => "its I_T nexus is gone",
+        SelfFence::RegisterUnknown { .. } => "the outcome of its REGISTER is unknown",
+        SelfFence::Clone => "another machine runs as this node",
+        SelfFence::Overtaken(_) => "a later incarnation is known",
+        SelfFence::DiskFault(_) => "a disk has failed under a service",
+        SelfFence::ServiceStuck(_) => "a service cannot be stopped",
+        SelfFence::JournalLeft(_) => "its journal has to be replayed",
+    }
+}
+
+#[test]
+fn golden_table() {
+    let path = "tests/data/tables/node.txt";
+    let table = std::fs::read_to_string(path).unwrap();
+    let mut fresh = String::new();
+    for case in table.split("\n\n").map(str::trim).filter(|case| !case.is_empty()) {
+        let script = case.split("\n----").next().unwrap_or_default();
+        let mut world = World::new(1, false);
+        script.lines().filter(|line| !line.starts_with('#')).for_each(|line| world.obey(line));
+        let _ = write!(fresh, "{script}\n----\n{}\n", world.story);
+    }
+    let fresh = format!("{}\n", fresh.trim_end());
+    if std::env::var_os("REWRITE").is_some() {
+        return std::fs::write(path, &fresh).unwrap();
+    }
+    assert!(table.trim_end() == fresh.trim_end(), "{path} differs; actual output:\n{fresh}");
+}
+
+fn hash(node: &Node) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    node.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// A node has no state outside of its fields: nodes with the same inputs are equal, and a clone continues like the
+/// original.
+#[test]
+fn nodes_with_equal_inputs_are_equal() {
+    let script = "nodes 3 qdisk\nboot 1 2 3\nrun 9000\npause 1\nrun 9000\noff 2\nrun 9000\nboot 2\nrun 9000";
+    let (mut world, mut other) = (World::new(1, false), World::new(1, false));
+    for line in script.lines() {
+        world.obey(line);
+        other.obey(line);
+        for (one, other) in world.machines.iter().zip(&other.machines) {
+            let (Some(one), Some(other)) = (one, other) else { continue };
+            assert!(one.node == other.node, "after `{line}` two nodes that should be equal differ");
+            assert_eq!(hash(&one.node), hash(&other.node), "after `{line}`");
+        }
+    }
+    let mut copy = world.machines[2].as_ref().unwrap().node.clone();
+    let original = &mut world.machines[2].as_mut().unwrap().node;
+    let mut actions = [Actions::new(), Actions::new()];
+    original.step(world.now_ms + 1000, Event::Tick, &mut actions[0], &mut Ring::new());
+    assert!(*original != copy && hash(original) != hash(&copy), "a step changes a node");
+    copy.step(world.now_ms + 1000, Event::Tick, &mut actions[1], &mut Ring::new());
+    assert!(*original == copy && hash(original) == hash(&copy) && actions[0] == actions[1]);
+}

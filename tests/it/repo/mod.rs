@@ -1,0 +1,5 @@
+//! The repository itself: its layers, its documents, and the commands that messages propose.
+
+mod docs;
+mod layers;
+mod proposals;

@@ -1,0 +1,293 @@
+//! Agents with emulated disks that run a service.
+
+use std::net::TcpStream;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use quorate::config::Cluster;
+use quorate::config::service::{Kind, Resource, Service, Services};
+
+use super::rig::{Background, LONG_MS, count_processes, exists, isolated, read, script, sh, text};
+use crate::support::lab::{Lab, tolerate_stalls};
+use crate::support::process::{wait_for, wait_until};
+
+/// An init script that logs its starts and stops. Each action first reads the commands in /run/on-ACTION.
+const INIT: &str = "
+[ $1 = status ] || echo $1 $QUORATE_SELF >>/run/calls
+[ ! -e /run/on-$1 ] || . /run/on-$1
+case $1 in
+start) touch /run/$QUORATE_SELF;;
+stop) rm -f /run/$QUORATE_SELF;;
+status) [ -e /run/$QUORATE_SELF ] || exit 3;;
+esac";
+
+pub fn resource(kind: Kind) -> Resource {
+    Resource { kind, start_ms: LONG_MS, stop_ms: LONG_MS, check_ms: 200, check_timeout_ms: LONG_MS, trust_stop: false }
+}
+
+fn program() -> Resource {
+    script("/run/init", INIT);
+    resource(Kind::Program(text("/run/init")))
+}
+
+pub fn service(resources: &[Resource]) -> Service {
+    Service {
+        name: text("web"),
+        nodes: Default::default(),
+        failback: false,
+        apart_from: Default::default(),
+        outside: false,
+        restarts: 9,
+        restart_window_ms: LONG_MS,
+        resources: resources.iter().cloned().collect(),
+    }
+}
+
+pub fn configure(cluster: &mut Cluster, service: &Service) {
+    cluster.services = Services::NONE;
+    assert!(cluster.services.push(service));
+}
+
+fn lab(resources: &[Resource]) -> Lab {
+    Lab::new("resources", 1, |cluster| configure(cluster, &service(resources)))
+}
+
+#[track_caller]
+fn command(lab: &Lab, words: &[&str]) {
+    let (code, out, err) = lab.quorate(1, words);
+    assert_eq!(code, Some(0), "{out}{err}");
+}
+
+fn is_open(port: u16) -> bool {
+    TcpStream::connect(("127.0.0.1", port)).is_ok()
+}
+
+/// The process id that a script has written to this file.
+fn pid_in(path: &str) -> i32 {
+    wait_for(path, || read(path).parse())
+}
+
+fn wait_gone(pid: i32) {
+    wait_until("the process is gone", || !exists(&format!("/proc/{pid}")));
+}
+
+#[test]
+fn a_service_follows_the_system_and_stops_before_its_node_leaves() {
+    isolated(|| {
+        let address = Kind::Address { address: [10, 0, 0, 50].into(), prefix: 24, interface: Some(text("lo")) };
+        let lab = lab(&[program(), resource(address), resource(Kind::Port(80))]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        wait_for("a connection", || TcpStream::connect("10.0.0.50:80"));
+        command(&lab, &["system", "down"]);
+        assert!(!exists("/run/my-vm1") && !is_open(80) && !sh("ip address").contains("10.0.0.50"));
+        command(&lab, &["system", "up"]);
+        agent.wait_line("Service web is running");
+
+        sh(&format!("kill -STOP {}", agent.child.id()));
+        wait_until("the lease of a hanging agent ends", || !is_open(80));
+        sh(&format!("kill -CONT {}", agent.child.id()));
+        wait_until("it is renewed", || is_open(80));
+
+        wait_until("the node leaves", || lab.quorate(1, &["leave", "--yes", "--now"]).0 == Some(0));
+        assert_eq!(read("/run/calls"), "start my-vm1\nstop my-vm1\nstart my-vm1\nstop my-vm1");
+    });
+}
+
+#[test]
+fn a_daemon_survives_its_start_and_inherits_nothing() {
+    isolated(|| {
+        let lab = lab(&[program()]);
+        sh("mkfifo /run/go");
+        script("/run/daemon", "read go </run/go; seq 500000 && touch /run/written");
+        let shows =
+            "{ ls /proc/self/fd; cat /proc/self/oom_score_adj; cut -d' ' -f41 /proc/self/stat; } >/run/inherited";
+        script("/run/on-start", &format!("{shows}; cat /proc/$PPID/cmdline >/run/parent; /run/daemon &"));
+        let _leaked = rustix::io::dup(std::io::stderr()).unwrap();
+        lab.start(1).wait_line("Service web is running");
+        // The agent is dead by now.
+        sh("timeout 60 sh -c 'echo >/run/go'");
+        wait_until("the daemon has written its output", || exists("/run/written"));
+        assert_eq!(read("/run/inherited"), "0\n1\n2\n3\n0\n0", "3 is the directory that ls reads");
+        assert!(read("/run/parent").ends_with("resource\0"), "`pgrep -f web` must not find the operation");
+    });
+}
+
+#[test]
+fn no_stop_begins_while_a_process_of_a_killed_start_exists() {
+    isolated(|| {
+        let lab = lab(&[Resource { stop_ms: 1_000, ..program() }]);
+        script("/run/on-start", "rm /run/on-start; echo $PPID >/run/group; sleep 600");
+        let mut agent = lab.start(1);
+        let group = pid_in("/run/group");
+        // Until this process reaps it, it outlasts SIGKILL like one that waits for a disk.
+        let lingering = Background(Command::new("sleep").arg("600").process_group(group).spawn().unwrap());
+        sh(&format!("kill -KILL {group}"));
+        agent.wait_line("has ended without a result");
+        agent.wait_line("an earlier operation was killed, but still hangs");
+        agent.wait_line("cannot be stopped");
+        assert_eq!(read("/run/calls"), "start my-vm1");
+        drop(lingering);
+        wait_until("the stop runs", || read("/run/calls").contains("stop"));
+    });
+}
+
+#[test]
+fn an_operation_that_hangs_is_killed_with_its_children_and_quoted() {
+    isolated(|| {
+        let lab = lab(&[Resource { start_ms: 2_000, ..program() }]);
+        script("/run/on-start", "sleep 600 & echo $! >/run/child; printf 'waiting\\033 for a lock'; wait");
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web: waiting? for a lock");
+        agent.wait_line("timed out");
+        wait_gone(pid_in("/run/child"));
+    });
+}
+
+#[test]
+fn a_check_that_hangs_delays_no_stop_and_retries_are_logged_once() {
+    isolated(|| {
+        let lab = lab(&[program()]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        script("/run/on-stop", "echo process $$ refuses; exit 1");
+        script("/run/hang", "rm /run/on-status; echo $PPID >/run/group; sleep 600");
+        sh("mv /run/hang /run/on-status");
+        let group = pid_in("/run/group");
+        let _lingering = Background(Command::new("sleep").arg("600").process_group(group).spawn().unwrap());
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        wait_gone(group);
+        wait_until("the stop is retried", || read("/run/calls").matches("stop").count() >= 3);
+        assert_eq!(lab.events(1).iter().filter(|event| event.contains("refuses")).count(), 1);
+    });
+}
+
+#[test]
+fn a_script_that_breaks_while_its_daemon_runs_has_not_stopped_it() {
+    isolated(|| {
+        let lab = lab(&[Resource { check_ms: 60_000, ..program() }]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        // A new configuration must not make the agent forget that it has started the daemon.
+        let mut next = lab.cluster.clone();
+        next.version += 1;
+        command(&lab, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
+        sh("echo 'exit 6' | tee /run/on-stop /run/on-status");
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        agent.wait_line("cannot be stopped");
+        sh("rm /run/on-stop /run/on-status");
+        wait_until("the stop is retried", || !exists("/run/my-vm1"));
+    });
+}
+
+#[test]
+fn a_service_is_stopped_by_the_configuration_that_started_it() {
+    isolated(|| {
+        let lab = lab(&[program(), resource(Kind::Port(80))]);
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        let mut next = lab.cluster.clone();
+        next.version += 1;
+        configure(&mut next, &service(&[resource(Kind::Port(81))]));
+        command(&lab, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
+        agent.wait_line("Service web is running");
+        assert!(!is_open(80) && !exists("/run/my-vm1"));
+
+        let lessee = wait_for("the lessee", || {
+            let sockets = sh("ss --listening --tcp --processes");
+            sockets.split(',').find_map(|field| field.strip_prefix("pid=")).map(str::to_owned).ok_or(sockets)
+        });
+        sh(&format!("kill -KILL {lessee}"));
+        agent.wait_line("Service web is running");
+        wait_until("the port is open again", || is_open(81));
+    });
+}
+
+/// An init script that reads a file of its node. That file has the name of the daemon.
+const FRAGILE: &str = r#"
+. /run/defaults.$QUORATE_SELF
+case $1 in
+start) setsid bash -c "exec -a $DAEMON sleep 600" >/dev/null 2>&1 & echo $! >/run/$QUORATE_SELF.pid;;
+stop) [ ! -e /run/$QUORATE_SELF.pid ] || { kill $(cat /run/$QUORATE_SELF.pid); rm /run/$QUORATE_SELF.pid; };;
+status) [ -e /run/$QUORATE_SELF.pid ] || exit 3;;
+esac"#;
+
+fn a_script_breaks_on_the_owner(outside: bool) {
+    script("/run/init", FRAGILE);
+    let daemons = [1, 2].map(|node| format!("daemon-{}-{node}", std::process::id()));
+    for (node, daemon) in (1..).zip(&daemons) {
+        script(&format!("/run/defaults.my-vm{node}"), &format!("DAEMON={daemon}"));
+    }
+    let lab = Lab::new("resources", 2, |cluster| {
+        tolerate_stalls(cluster);
+        let nodes = cluster.nodes.iter().map(|node| node.id).collect();
+        configure(cluster, &Service { nodes, outside, ..service(&[resource(Kind::Program(text("/run/init")))]) });
+    });
+    let mut agents = lab.start_all();
+    let counts = || daemons.each_ref().map(|daemon| count_processes(daemon));
+    wait_until("the first node runs the daemon", || counts() == [1, 0]);
+    sh("rm /run/defaults.my-vm1");
+    wait_until("the second node runs the daemon", || counts()[1] == 1);
+    assert_eq!(counts(), [0, 1]);
+    agents[0].wait_line("which the stop has left behind");
+    assert!(agents.iter_mut().all(|agent| agent.child.try_wait().unwrap().is_none()), "no node is reset");
+}
+
+#[test]
+fn a_service_whose_script_breaks_moves_without_its_daemon() {
+    isolated(|| a_script_breaks_on_the_owner(false));
+}
+
+#[test]
+fn so_does_one_with_effects_outside() {
+    isolated(|| a_script_breaks_on_the_owner(true));
+}
+
+#[test]
+fn a_stop_that_has_timed_out_is_followed_by_sigkill() {
+    isolated(|| {
+        let lab = lab(&[Resource { stop_ms: 2_000, ..program() }]);
+        script("/run/on-start", "setsid flock /run/lock sh -c 'trap \"\" TERM; touch /run/ready; exec sleep 600' &");
+        script("/run/on-stop", "flock /run/lock true");
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        wait_until("the daemon runs", || exists("/run/ready"));
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        agent.wait_line("timed out");
+        agent.wait_line("sent SIGKILL to");
+        agent.wait_line("Service web is stopped");
+    });
+}
+
+#[test]
+fn a_start_that_has_timed_out_may_have_started_anything() {
+    isolated(|| {
+        let lab = lab(&[Resource { start_ms: 2_000, ..program() }]);
+        script(
+            "/run/on-start",
+            "setsid sleep 600 & echo $! >/run/child; echo 'exit 1' | tee /run/on-stop /run/on-status; wait",
+        );
+        let mut agent = lab.start(1);
+        agent.wait_line("timed out");
+        agent.wait_line("cannot be stopped");
+        wait_gone(pid_in("/run/child"));
+    });
+}
+
+#[test]
+fn a_service_that_is_stuck_on_its_status_is_freed_by_trust_stop() {
+    isolated(|| {
+        let stuck = Resource { stop_ms: 2_000, ..program() };
+        script("/run/on-stop", "exit 0");
+        let lab = lab(std::slice::from_ref(&stuck));
+        let mut agent = lab.start(1);
+        agent.wait_line("Service web is running");
+        lab.quorate(1, &["service", "stop", "web", "--yes"]);
+        agent.wait_line("cannot be stopped");
+        let mut next = lab.cluster.clone();
+        next.version += 1;
+        configure(&mut next, &service(&[Resource { trust_stop: true, ..stuck }]));
+        command(&lab, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
+        agent.wait_line("Service web is stopped");
+    });
+}

@@ -1,0 +1,209 @@
+//! ext4, xfs and btrfs on a loop device that fails. Its file lies on another file system, which refuses the writes.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use quorate::base::service::Fault::{self, Busy, Errno, Io};
+use quorate::base::service::Operation::{Check, Probe, Start, Stop};
+use quorate::base::service::Outcome::{Done, DoneAfterIoError, Failed};
+
+use super::mounts::{Disk, mount_of};
+use super::rig::{Background, Rig, isolated, read, script, sh};
+use crate::support::process::wait_until;
+
+const TYPES: [&str; 3] = ["ext4", "xfs", "btrfs"];
+const READ_ONLY: Fault = Errno(libc::EROFS as u8);
+
+/// The smallest xfs has 300 MiB. The files are sparse.
+fn formatted(kind: &str) -> (Rig, Disk) {
+    sh("mkdir -p /run/san; ! mountpoint -q /run/san || umount --lazy /run/san; rm -f /run/outer
+        truncate -s 1G /run/outer; mkfs.ext4 -q -O ^has_journal /run/outer; mount /run/outer /run/san");
+    sh(&format!("truncate -s 300M /run/san/image; mkfs.{kind} -q /run/san/image"));
+    let disk = Disk::new("/run/san/image");
+    (mount_of(&disk, ""), disk)
+}
+
+fn started(kind: &str) -> (Rig, Disk) {
+    let (rig, disk) = formatted(kind);
+    rig.expect(Start, Done);
+    sh("head -c 64k /dev/zero >/run/www/file; sync --file-system /run/www");
+    (rig, disk)
+}
+
+fn fail_writes() {
+    sh("chattr +i /run/san/image");
+}
+
+fn recover() {
+    sh("chattr -i /run/san/image");
+}
+
+/// Lets reads fail too, as a path does that is gone. There is no way back.
+fn unplug() {
+    sh("truncate -s 0 /run/san/image; losetup --set-capacity /run/disk");
+}
+
+#[track_caller]
+fn must_fail(commands: &str) {
+    assert!(!Command::new("sh").args(["-ec", commands]).output().unwrap().status.success(), "{commands}");
+}
+
+/// Makes ext4 count an error as it does for damage.
+fn damage(disk: &Disk) {
+    let folder = disk.path.replace("/dev", "/sys/fs/ext4");
+    let before = read(&format!("{folder}/errors_count"));
+    sh(&format!("echo test >{folder}/trigger_fs_error"));
+    wait_until("the error is counted", || read(&format!("{folder}/errors_count")) != before);
+}
+
+#[test]
+fn a_failed_commit_fails_the_check_and_is_told_by_the_stop() {
+    isolated(|| {
+        for kind in TYPES {
+            let (rig, _disk) = started(kind);
+            fail_writes();
+            must_fail("mkdir /run/www/new; sync /run/www/new");
+            // ext4 notices its aborted journal at the next change.
+            must_fail("mkdir /run/www/next");
+            recover();
+            assert!(rig.expect(Check, Failed(Io)).starts_with("I/O error: "), "{kind}");
+            rig.expect(Check, Failed(Io));
+            rig.expect(Stop, DoneAfterIoError);
+
+            // The counters on the disk are old news for the next mount.
+            for (operation, want) in [(Stop, Done), (Probe, Done), (Start, Done), (Check, Done), (Stop, Done)] {
+                rig.expect(operation, want);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_failed_write_of_data_is_told_although_the_disk_has_recovered() {
+    isolated(|| {
+        for kind in TYPES {
+            let (mut rig, _disk) = started(kind);
+            let file = File::options().write(true).open("/run/www/file").unwrap();
+            file.write_at(&[1; 4096], 0).unwrap();
+            fail_writes();
+            file.sync_data().unwrap_err();
+            recover();
+            // The write-back comes last, when no user is left who could write more.
+            let limit_ms = std::mem::replace(&mut rig.limit_ms, 200);
+            rig.expect(Stop, Failed(Busy));
+            assert!(!rig.memory.get().io_error);
+            drop(file);
+            rig.expect(Check, if kind == "btrfs" { Failed(Io) } else { Done });
+            // The first attempt unmounts it here, and uses up the kernel's report.
+            let container = Background::sleep("exec unshare --mount sleep 600");
+            rig.expect(Stop, Failed(Busy));
+            drop(container);
+            rig.limit_ms = limit_ms;
+            rig.expect(Stop, DoneAfterIoError);
+        }
+    });
+}
+
+#[test]
+fn a_failed_last_write_back_is_told() {
+    isolated(|| {
+        for kind in TYPES {
+            let (rig, _disk) = started(kind);
+            let _user = Background::sleep("cd /run/www; echo more >>file; exec sleep 600");
+            fail_writes();
+            rig.expect(Stop, DoneAfterIoError);
+        }
+    });
+}
+
+#[test]
+fn a_failed_write_of_the_unmount_itself_is_told() {
+    isolated(|| {
+        for (kind, fail) in [("ext4", fail_writes as fn()), ("xfs", unplug)] {
+            let (mut rig, _disk) = started(kind);
+            // The container's mount is the last one.
+            let container = Background::sleep("exec unshare --mount sleep 600");
+            let limit_ms = std::mem::replace(&mut rig.limit_ms, 200);
+            rig.expect(Stop, Failed(Busy));
+            assert!(!rig.memory.get().io_error);
+            fail();
+            drop(container);
+            rig.limit_ms = limit_ms;
+            assert!(rig.expect(Stop, DoneAfterIoError).contains("are not confirmed"), "{kind}");
+        }
+    });
+}
+
+#[test]
+fn a_start_whose_writes_fail_is_told() {
+    isolated(|| {
+        // This one does not write, so the kernel is the first to try.
+        script("/usr/local/sbin/fsck.ext4", "");
+        for kind in ["ext4", "xfs"] {
+            let (rig, _disk) = formatted(kind);
+            fail_writes();
+            rig.expect(Start, Failed(Io));
+            recover();
+            rig.expect(Stop, DoneAfterIoError);
+        }
+        let (rig, _disk) = formatted("ext4");
+        script("/usr/local/sbin/fsck.ext4", "dd if=/dev/zero of=$2 count=1 conv=fsync || exit 4");
+        fail_writes();
+        rig.expect(Start, Failed(Io));
+    });
+}
+
+#[test]
+fn a_full_or_read_only_file_system_has_no_io_error() {
+    isolated(|| {
+        for kind in TYPES {
+            let (rig, _disk) = started(kind);
+            must_fail(
+                "for size in 64M 4M 256k 16k; do while fallocate -l $size $(mktemp -p /run/www); do :; done; done
+                       cat /dev/zero >/run/www/full",
+            );
+            rig.expect(Check, Done);
+            rig.expect(Stop, Done);
+            rig.expect(Start, Done);
+            sh("mount -o remount,ro /run/www");
+            rig.expect(Check, Failed(READ_ONLY));
+            // It writes no more, so its disk may go.
+            unplug();
+            rig.expect(Stop, Done);
+        }
+    });
+}
+
+#[test]
+fn errors_from_before_the_mount_and_without_one_do_not_count() {
+    isolated(|| {
+        // The fsck of ext4 would use the kernel's report up.
+        let (rig, _disk) = formatted("xfs");
+        fail_writes();
+        sh("dd if=/dev/zero of=/run/disk count=1; blockdev --flushbufs /run/disk");
+        recover();
+        rig.expect(Start, Done);
+        rig.expect(Stop, Done);
+        rig.expect(Start, Done);
+        sh("umount /run/www");
+        unplug();
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn damage_counts_only_if_it_has_stopped_the_file_system() {
+    isolated(|| {
+        let (rig, disk) = started("ext4");
+        sh("mount -o remount,errors=continue /run/www");
+        damage(&disk);
+        rig.expect(Check, Done);
+        sh("mount -o remount,ro /run/www");
+        rig.expect(Check, Failed(READ_ONLY));
+        sh("mount -o remount,rw,errors=remount-ro /run/www");
+        damage(&disk);
+        rig.expect(Check, Failed(Io));
+        rig.expect(Stop, DoneAfterIoError);
+    });
+}

@@ -1,0 +1,209 @@
+//! systemd units. A script stands in for systemctl, with real processes and cgroups; the VMs have the real one.
+
+use quorate::agent::services::Resources;
+use quorate::base::service::Fault::{Busy, Errno, Exit, Misconfigured, NotInstalled, NotRunning};
+use quorate::base::service::Operation::{Check, Probe, Start, Stop};
+use quorate::base::service::Outcome::{Done, Failed, Found};
+use quorate::config::service::Kind;
+use quorate::resource::unit::Unit;
+
+use super::agent::{configure, resource, service};
+use super::rig::{Background, Rig, exists, isolated, own_cgroup, read, script, sh, text};
+use crate::support::lab::Lab;
+
+/// The state of a unit is in /run/UNIT.state, and the one that a stop leaves in /run/UNIT.after. The lines of
+/// /run/UNIT.more come before the other properties.
+const SYSTEMCTL: &str = r#"
+own=$(sed -n s/AssertPathExists=//p /run/systemd/system.control/$5.d/*.conf 2>/dev/null)
+[ -e "$own" ] && may=may || may=barred
+echo $2 $may $3 >>/run/calls
+case $2 in
+start) [ $may = may ] && echo active >/run/$5.state;;
+stop) cat /run/$5.after >/run/$5.state || echo inactive >/run/$5.state;;
+show) cat /run/$5.more; printf 'LoadState=loaded\nActiveState=%s\nInvocationID=abc\nMainPID=1\n' $(cat /run/$5.state);;
+esac 2>/dev/null"#;
+
+fn web() -> Rig {
+    Unit("web.service").guard().unwrap();
+    script("/usr/local/sbin/systemctl", SYSTEMCTL);
+    sh("mkdir /run/systemd/system /run/systemd/units; echo inactive >/run/web.service.state");
+    Rig::new(Kind::Unit(text("web.service")))
+}
+
+/// Starts a process that ignores these signals in a child of the unit's cgroup.
+fn process_of(unit: &str, ignored: &str) -> Background {
+    let path = format!("{}/{unit}", own_cgroup());
+    Background::sleep(&format!(
+        "echo 'ControlGroup={path}' >>'/run/{unit}.more'; mkdir -p '/sys/fs/cgroup{path}/inner'
+         echo $$ >'/sys/fs/cgroup{path}/inner/cgroup.procs'; trap '' {ignored}; exec sleep 600"
+    ))
+}
+
+fn has_ended(process: &Background) -> bool {
+    // It leaves its cgroup a moment before it becomes a zombie, but has lost its memory by then.
+    read(&format!("/proc/{}/cmdline", process.0.id())).is_empty()
+}
+
+#[test]
+fn a_unit_may_start_only_between_its_start_and_its_stop() {
+    isolated(|| {
+        let mut rig = web();
+        rig.expect(Probe, Done);
+        rig.expect(Start, Done);
+        rig.expect(Probe, Found);
+        sh("ln -s abc /run/systemd/units/invocation:web.service; rm /run/calls");
+        rig.expect(Check, Done);
+        assert!(!exists("/run/calls"), "a check of a healthy unit runs no program");
+        // No process has this id.
+        sh("printf 'abc 99999999' >/run/quorate/own/web.service; echo failed >/run/web.service.state");
+        rig.expect(Check, Failed(NotRunning));
+
+        sh("rm /run/systemd/units/*; echo deactivating | tee /run/web.service.state /run/web.service.after");
+        assert!(rig.expect(Check, Failed(NotRunning)).starts_with("web.service is deactivating"));
+        sh("rm /run/calls");
+        rig.expect(Stop, Failed(Busy));
+        assert!(read("/run/calls").starts_with("stop barred --job-mode=replace"));
+        sh("rm /run/web.service.after /run/calls");
+        rig.task.shutting_down = true;
+        rig.expect(Stop, Done);
+        let calls = read("/run/calls");
+        assert!(calls.starts_with("stop barred --job-mode=ignore-dependencies") && calls.contains("reset-failed"));
+
+        for (state, fault) in [("not-found", NotInstalled), ("masked", Misconfigured)] {
+            sh(&format!("echo LoadState={state} >/run/web.service.more"));
+            rig.expect(Probe, Failed(fault));
+        }
+    });
+}
+
+#[test]
+fn a_unit_is_not_stopped_while_systemd_gives_no_answer() {
+    isolated(|| {
+        let rig = web();
+        rig.expect(Start, Done);
+        // As long as this exists, a start job could still succeed.
+        sh("cd /run/quorate/own; rm web.service; mkdir web.service");
+        rig.expect(Stop, Failed(Errno(libc::EISDIR as u8)));
+        sh("rmdir /run/quorate/own/web.service");
+        script("/usr/local/sbin/systemctl", "exit 1");
+        rig.expect(Stop, Failed(Exit(1)));
+        sh("rmdir /run/systemd/system");
+        rig.expect(Stop, Failed(NotInstalled));
+        rig.assume(false);
+        rig.expect(Probe, Failed(NotInstalled));
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn a_unit_is_stopped_only_if_its_cgroup_is_empty() {
+    isolated(|| {
+        let mut rig = web();
+        for (state, ignored, limit_ms) in [("inactive", "HUP", rig.limit_ms), ("failed", "TERM", 3_000)] {
+            let process = process_of("web.service", ignored);
+            sh(&format!("echo {state} | tee /run/web.service.state /run/web.service.after"));
+            rig.expect(Probe, Found);
+            rig.limit_ms = limit_ms;
+            sh("umount /sys/fs/cgroup");
+            assert!(rig.expect(Stop, Failed(Busy)).ends_with("cgroup2 is not mounted"));
+            sh("mount --bind /run/cgroups /sys/fs/cgroup");
+            rig.expect(Stop, Done);
+            assert!(has_ended(&process));
+            rig.expect(Probe, Done);
+        }
+    });
+}
+
+#[test]
+fn a_unit_is_stopped_with_its_parts() {
+    isolated(|| {
+        let rig = web();
+        let process = process_of(r"part\x2d1.service", "HUP");
+        // As systemctl quotes it.
+        std::fs::write("/run/web.service.more", r#"ConsistsOf=other.service "part\\x2d1.service""#.to_owned() + "\n")
+            .unwrap();
+        sh("echo active >/run/other.service.after");
+        assert!(rig.expect(Stop, Failed(Busy)).starts_with("other.service is active"));
+        sh("rm /run/other.service.after");
+        rig.expect(Stop, Done);
+        assert!(has_ended(&process));
+    });
+}
+
+#[test]
+fn a_part_of_a_part_is_stopped_and_probed() {
+    isolated(|| {
+        let rig = web();
+        sh("cd /run; echo ConsistsOf=group.service >web.service.more; echo active >inner.service.after
+            echo ConsistsOf=web.service inner.service >group.service.more");
+        // A part may run by itself on a node that has never had the unit.
+        sh("echo active >/run/inner.service.state");
+        rig.expect(Probe, Done);
+        rig.expect(Start, Done);
+        assert!(rig.expect(Stop, Failed(Busy)).starts_with("inner.service is active"));
+        rig.expect(Probe, Found);
+        sh("rm /run/inner.service.after");
+        rig.expect(Stop, Done);
+    });
+}
+
+#[test]
+fn a_unit_whose_daemon_may_be_elsewhere_is_not_stopped_by_a_stop_command_that_fails() {
+    isolated(|| {
+        let rig = web();
+        sh("echo ConsistsOf=part.service >/run/web.service.more");
+        // A process in the cgroup need not be the daemon.
+        let _helper = process_of("web.service", "HUP");
+        for unit in ["web.service", "part.service"] {
+            sh(&format!("echo failed >/run/{unit}.after"));
+            rig.expect(Start, Done);
+            rig.expect(Stop, Done);
+
+            sh(&format!("echo RemainAfterExit=yes >>/run/{unit}.more; rm /run/calls"));
+            rig.expect(Start, Done);
+            assert!(rig.expect(Stop, Failed(Busy)).contains(&format!("`systemctl reset-failed {unit}`")));
+            assert!(!read("/run/calls").contains("reset-failed"));
+            rig.expect(Probe, Failed(Busy));
+            sh(&format!("rm /run/{unit}.after; echo inactive >/run/{unit}.state"));
+            rig.expect(Probe, Done);
+        }
+    });
+}
+
+#[test]
+fn a_failed_start_of_such_a_unit_may_have_left_a_daemon_that_no_mount_stops() {
+    isolated(|| {
+        let mut rig = web();
+        sh("printf 'RemainAfterExit=yes\\nActiveState=failed\\n' >/run/web.service.more");
+        for (outside, stop) in [(false, Done), (true, Failed(Busy))] {
+            rig.task.outside = outside;
+            rig.expect(Start, Failed(NotRunning));
+            rig.expect(Stop, stop);
+        }
+    });
+}
+
+#[test]
+fn the_units_of_the_configuration_have_a_drop_in() {
+    isolated(|| {
+        let is_guarded = |unit| {
+            let drop_in = read(&format!("/run/systemd/system.control/{unit}.d/50-quorate.conf"));
+            drop_in.lines().any(|line| line == format!("AssertPathExists=/run/quorate/own/{unit}"))
+        };
+        let with_units = |units: [&str; 2]| service(&units.map(|unit| resource(Kind::Unit(text(unit)))));
+        let lab = Lab::new("resources", 1, |cluster| configure(cluster, &with_units(["a.service", "b.service"])));
+        let (guarded, node) = (|| ["a.service", "b.service", "c.service"].map(is_guarded), lab.cluster.nodes[0].id);
+        Resources::new(&lab.cluster, node, true);
+        assert_eq!(guarded(), [false; 3], "an emulated node leaves the machine alone");
+        let mut resources = Resources::new(&lab.cluster, node, false);
+        assert_eq!(guarded(), [true, true, false]);
+
+        let mut next = lab.cluster.clone();
+        next.version += 1;
+        configure(&mut next, &with_units(["b.service", "c.service"]));
+        resources.follow(lab.cluster.version, &next);
+        assert_eq!(guarded(), [true, true, false], "the old services have not stopped yet");
+        resources.follow(next.version, &next);
+        assert_eq!(guarded(), [false, true, true]);
+    });
+}

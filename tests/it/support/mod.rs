@@ -1,0 +1,12 @@
+//! Helpers that several tests share.
+
+pub mod folder;
+pub mod lab;
+pub mod namespace;
+pub mod process;
+pub mod samples;
+pub mod scene;
+pub mod scsi_table;
+pub mod session;
+pub mod table;
+pub mod text;

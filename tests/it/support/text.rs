@@ -1,0 +1,31 @@
+//! Texts that commands print: their golden files, their width, and their contents without line breaks.
+
+/// Compares the text with a file of tests/data/golden; `REWRITE=1` writes it. Panics with the whole text if they differ.
+pub fn golden(name: &str, text: &str) {
+    let path = format!("tests/data/golden/{name}");
+    if std::env::var_os("REWRITE").is_some() {
+        std::fs::write(&path, text).unwrap();
+    }
+    let want = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(want == text, "{path} differs; actual output:\n{text}");
+}
+
+/// Checks that no line has more than 80 columns.
+pub fn fits(text: &str) {
+    for line in text.lines() {
+        assert!(line.chars().count() <= 80, "longer than 80 columns: {line}");
+        assert!(line.trim_end() == line, "trailing whitespace: {line:?}");
+    }
+}
+
+/// Joins wrapped lines.
+pub fn unwrapped(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// JSON with one member in each line, in alphabetical order.
+pub fn sorted_json(value: &serde_json::Value) -> String {
+    let mut value = value.clone();
+    value.sort_all_objects();
+    serde_json::to_string_pretty(&value).unwrap()
+}
