@@ -1,7 +1,7 @@
 //! I8: no node resets itself unnecessarily. Each self-fence is judged by the true state of the cluster, not by the
 //! reason that the node gives.
 
-use quorate::base::Incarnation;
+use quorate::base::{Incarnation, View};
 use quorate::cluster::event::SelfFence;
 
 use super::views::Known;
@@ -72,6 +72,13 @@ impl Checker {
         }
     }
 
+    /// An incarnation takes this view as committed.
+    pub fn learned(&mut self, who: IncarnationId, view: &View) {
+        if view.has_member(who.0, who.1) {
+            self.incarnations.entry(who).or_default().learned = Some(view.id);
+        }
+    }
+
     /// The agent learns that a file system has left a dirty journal.
     pub fn journal_left(&mut self, who: IncarnationId) {
         self.incarnations.entry(who).or_default().abandoned = true;
@@ -111,16 +118,18 @@ impl Checker {
         let (node, incarnation) = who;
         let has_it = |known: &&Known| known.committed.is_some() && known.view.has_member(node, incarnation);
         let highest = self.views.values().filter(has_it).map(|known| known.view.id).max();
+        let own = self.incarnations.get(&who).and_then(|entry| entry.learned).or(highest);
         self.views.values().any(|known| {
             let known_abandoned = known.abandoned && self.told_abandoned.contains(&(who, known.view.id));
             let counts = if surely { known.committed.is_some() } else { !known_abandoned };
             let evicted = known.view.evicts(node, incarnation)
                 && !self.views.values().filter(has_it).any(|other| other.is_after(known));
             // Without the qdisk, or with one that lost its contents, cold votes may start a second history (B4). A node
-            // admitted by the lower view then learns of the higher one, which does not know it.
+            // admitted by the lower view then learns of the higher one, which does not know it. That one may have been
+            // active, so a still later view that admits the node again is no excuse until the node knows of it.
             let other_history = (!known.view.holds_qdisk || known.given_up || self.clock_went_back || self.qdisk_lied)
                 && !known.view.has_member(node, incarnation)
-                && highest.is_some_and(|own| own < known.view.id);
+                && own.is_some_and(|own| own < known.view.id);
             counts && (evicted || other_history)
         })
     }

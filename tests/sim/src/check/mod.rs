@@ -67,6 +67,8 @@ pub struct IncarnationRecord {
     pub second_writer: bool,
     /// When the gate opened, and under which view.
     pub gate: Option<(Micros, ViewId)>,
+    /// The last committed view with it as a member that it has learned of.
+    pub learned: Option<ViewId>,
     /// The machine was reset or lost power.
     pub ended: bool,
     /// The node announced that it leaves.

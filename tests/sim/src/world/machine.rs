@@ -493,6 +493,7 @@ impl World {
         let Some(Status { view: Some((view, phase)), .. }) = self.status(node) else { return };
         if phase >= Phase::Committed {
             self.checker.committed(self.now, &view);
+            self.checker.learned(who, &view);
             if view.id.term.node == Some(who.0) && phase == Phase::Committed {
                 self.check_healthy_members(&view);
             }
