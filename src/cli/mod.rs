@@ -48,6 +48,7 @@ use crate::ui::options::{AgentCommand, WriterCommand};
 use crate::ui::printable::Printable;
 use crate::ui::{Noun, usage};
 use command::{Arguments, Command};
+pub use term::CONFIRMATION;
 
 /// Commands that the binary runs itself. No user types them.
 pub const INTERNAL: [&str; 3] = ["test-writer", "child", "read-area"];

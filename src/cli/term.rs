@@ -9,6 +9,8 @@ use serde::de::DeserializeOwned;
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::ui::wrap::Wrap;
 
+/// The question before every change.
+pub const CONFIRMATION: &str = "Type `yes` to continue: ";
 /// Interval between polls of the progress.
 const POLL: Duration = Duration::from_millis(200);
 /// Interval between progress lines.
@@ -48,7 +50,7 @@ pub fn confirm() -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         return Err((Exit::Usage, "no terminal to confirm on; use --yes".into()));
     }
-    match prompt("Type `yes` to continue: ").as_str() {
+    match prompt(CONFIRMATION).as_str() {
         "yes" => Ok(()),
         _ => Err((Exit::No, "nothing was done".into())),
     }

@@ -181,3 +181,15 @@ fn the_terms_of_the_protocol_are_those_of_the_glossary() {
     let table = &terms[terms.find("\n|").unwrap()..];
     assert!(glossary.contains(table), "section 3 of PROTOCOL.md differs from the glossary");
 }
+
+/// The scenarios in VMs follow these transcripts.
+#[test]
+fn transcripts_show_the_real_question() {
+    let mut wrong = Vec::new();
+    for (path, text) in documents() {
+        let questions = text.lines().filter(|line| line.starts_with("Type `yes`") && line.ends_with(": yes"));
+        let others = questions.filter(|line| !line.starts_with(quorate::cli::CONFIRMATION));
+        wrong.extend(others.map(|line| format!("{}: {line}", path.display())));
+    }
+    assert_none("no command asks this", wrong);
+}

@@ -176,5 +176,5 @@ impl<'a> Admin<'a> {
 
 /// Output arrives in pieces, and an indented line such as `node[id 4]: removed` begins like a question.
 fn is_question(line: &str) -> bool {
-    !line.starts_with(' ') && ["]: ", "[y/N] ", "[Y/n] ", "to do this: "].iter().any(|end| line.ends_with(end))
+    !line.starts_with(' ') && ["]: ", "[Y/n] ", quorate::cli::CONFIRMATION].iter().any(|end| line.ends_with(end))
 }
