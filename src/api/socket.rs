@@ -36,6 +36,8 @@ pub const DEADLINE: Duration = Duration::from_secs(2);
 /// The agent hangs up on a client that stalls between connecting and sending. It has not seen the request then.
 const SEND_ATTEMPTS: u8 = 3;
 
+/// The time that an agent is given to finish its exit.
+const EXIT_TIME: Duration = Duration::from_millis(200);
 /// The last byte of a complete answer. No text contains it.
 pub const TRAILER: u8 = 0;
 
@@ -97,7 +99,7 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
     };
     let failed = |error: Errno| match error {
         Errno::AGAIN => hung(&path, deadline),
-        error => (Exit::NoAgent, format!("lost the connection to the agent at {}: {error}", path.display())),
+        _ => lost(&path),
     };
     let mut attempts = 1..SEND_ATTEMPTS;
     let stream = loop {
@@ -125,17 +127,25 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
 }
 
 fn decode(answer: &[u8], path: &Path) -> Result<(Exit, String), Failure> {
-    let at = path.display();
     if answer.is_empty() {
-        return Err((Exit::NoAgent, format!("the agent at {at} closed the connection before it answered")));
+        return Err(lost(path));
     }
     let text = String::from_utf8_lossy(answer);
     let (exit, body) =
         text.split_once('\n').and_then(|(head, body)| Some((read_head(head)?, body))).ok_or_else(|| not_ours(path))?;
-    match body.strip_suffix(char::from(TRAILER)) {
-        Some(body) => Ok((exit, body.into())),
-        // Not `NoAgent`: a caller would conclude that nothing uses the disks.
-        None => Err((Exit::Timeout, format!("the agent at {at} did not finish its answer; try again"))),
+    body.strip_suffix(char::from(TRAILER)).map(|body| (exit, body.into())).ok_or_else(|| lost(path))
+}
+
+/// The failure if an answer is missing or cut off. Callers conclude from `NoAgent` that nothing uses the disks, so that
+/// needs a socket which refuses connections: an agent that lives may drop a slow client too.
+fn lost(path: &Path) -> Failure {
+    // A process that exits closes its sockets one after the other.
+    std::thread::sleep(EXIT_TIME);
+    match try_connect(path, SocketFlags::NONBLOCK) {
+        Err(Errno::CONNREFUSED | Errno::NOENT) => {
+            (Exit::NoAgent, format!("the agent at {} has exited before it answered", path.display()))
+        }
+        _ => (Exit::Timeout, format!("the agent at {} did not finish its answer.", path.display())),
     }
 }
 
@@ -176,7 +186,7 @@ fn hung(path: &Path, deadline: Duration) -> Failure {
 }
 
 fn not_ours(path: &Path) -> Failure {
-    (Exit::NoAgent, format!("{} is not an agent of this version", path.display()))
+    (Exit::Usage, format!("{} is not an agent of this version", path.display()))
 }
 
 /// `quorate 1 <exit code>`

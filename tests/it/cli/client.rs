@@ -188,11 +188,22 @@ fn a_missing_agent_is_reported() {
         "quorate: no agent is listening at /run/quorate/nobody-listens-here; start it with `quorate agent`"
     );
     let (name, server) = serve("strange", b"HTTP/1.1 400 Bad Request\n");
-    assert_eq!(quorate(&["keys", "--socket", &name]).0, Some(3));
+    assert_eq!(quorate(&["keys", "--socket", &name]).0, Some(2));
     server.join().unwrap();
     let (name, server) = serve("short", b"");
     assert_eq!(quorate(&["keys", "--socket", &name]).0, Some(3));
     server.join().unwrap();
+}
+
+/// `system down` would succeed without an agent, and setup and `pr` would take its disks for unused.
+#[test]
+fn an_agent_that_drops_a_client_is_still_there() {
+    let (name, listener) = listen("drops");
+    std::thread::scope(|scope| {
+        scope.spawn(|| BufReader::new(listener.accept().unwrap().0).read_line(&mut String::new()));
+        assert_eq!(quorate(&["keys", "--socket", &name]).0, Some(7));
+    });
+    std::fs::remove_file(name).unwrap();
 }
 
 /// A stopped agent must not block the command, whether its connection is queued or the kernel's queue is full.
