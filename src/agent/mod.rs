@@ -13,6 +13,7 @@
 //! | `login` | hashes of typed passwords |
 //! | `spaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`lockspaces`]) |
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
+//! | `kmsg` | writes log lines to the kernel log, which may wait for a serial console |
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |
 //!

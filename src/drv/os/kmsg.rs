@@ -5,7 +5,8 @@ use std::os::fd::OwnedFd;
 
 use log::Level;
 use rustix::fs::{Mode, OFlags, SeekFrom, open, seek};
-use rustix::io::Errno;
+use rustix::io::{Errno, retry_on_intr};
+use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType, send, socketpair};
 
 /// The device. Each read returns one record (Documentation/ABI/testing/dev-kmsg).
 const DEVICE: &str = "/dev/kmsg";
@@ -13,6 +14,8 @@ const DEVICE: &str = "/dev/kmsg";
 const RECORD_BYTES_MAX: usize = 8192;
 /// Largest record written, in bytes. The kernel accepts up to 1023.
 const LINE_BYTES_MAX: usize = 512;
+/// Stack of the thread that writes.
+const STACK_BYTES: usize = 64 * 1024;
 /// Records read per call. The rest is left for the next call, so that a flood of messages cannot block the caller.
 const RECORDS_MAX: usize = 4096;
 
@@ -49,24 +52,38 @@ impl Kmsg {
 }
 
 /// Writes lines to the kernel log. They reach the console and the system journal, which need not be running yet.
+///
+/// The kernel prints to a serial console in the time of the writer, a third of a second for a long line at 9600 baud.
+/// So a thread writes them, and the caller only queues.
 pub struct Lines {
-    device: OwnedFd,
+    queue: OwnedFd,
 }
 
 impl Lines {
     /// Opens the log for writing.
     pub fn open() -> io::Result<Lines> {
-        let device = open(DEVICE, OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
-        Ok(Lines { device })
+        Lines::to(open(DEVICE, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?)
     }
 
-    /// Writes a line without its time stamp, since the kernel adds its own. The kernel rate-limits lines and drops the
-    /// excess.
+    fn to(device: OwnedFd) -> io::Result<Lines> {
+        // Each message stays one record, and the thread sees the end when this is dropped.
+        let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
+        std::thread::Builder::new().name("kmsg".into()).stack_size(STACK_BYTES).spawn(move || {
+            let mut record = [0; LINE_BYTES_MAX];
+            while let Ok(length @ 1..) = retry_on_intr(|| rustix::io::read(&theirs, &mut record)) {
+                let _ = rustix::io::write(&device, &record[..length]);
+            }
+        })?;
+        Ok(Lines { queue: ours })
+    }
+
+    /// Queues a line without its time stamp, since the kernel adds its own. It is dropped if the queue is full, or by
+    /// the kernel's rate limit.
     pub fn put(&self, level: Level, line: &str) {
         let mut record = heapless::String::<LINE_BYTES_MAX>::new();
         // Without a newline the kernel waits for a continuation, and shows the line only when the next one arrives.
         let _ = [priority(level), without_time(line), "\n"].into_iter().try_for_each(|part| record.push_str(part));
-        let _ = rustix::io::write(&self.device, record.as_bytes());
+        let _ = send(&self.queue, record.as_bytes(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 }
 
@@ -98,10 +115,17 @@ mod tests {
     #[test]
     fn a_line_is_written_with_its_priority_and_its_end() {
         let (reader, writer) = io::pipe().unwrap();
-        let lines = Lines { device: writer.into() };
+        let lines = Lines::to(writer.into()).unwrap();
         [Level::Error, Level::Warn, Level::Info].into_iter().for_each(|level| lines.put(level, "text"));
         drop(lines);
         assert_eq!(io::read_to_string(reader).unwrap(), "<27>text\n<28>text\n<29>text\n");
+    }
+
+    #[test]
+    fn a_log_that_hangs_does_not_block_the_caller() {
+        let (_unread, writer) = io::pipe().unwrap();
+        let lines = Lines::to(writer.into()).unwrap();
+        (0..10_000).for_each(|_| lines.put(Level::Error, &"x".repeat(400)));
     }
 
     #[test]
