@@ -1,6 +1,6 @@
 // Runs commands on the machine, always as argument vectors. Exit codes are those of docs/configuration.md.
 
-export const EXIT = { ok: 0, no: 1, noAgent: 3, permission: 4 };
+export const EXIT = { ok: 0, no: 1, noAgent: 3, permission: 4, config: 5 };
 
 /** A command that only reads counts as hung after this time. The agent's own limit is shorter. */
 export const READ = { timeoutMs: 8000 };
@@ -36,7 +36,7 @@ export const quorate = (words, options) => run(["quorate", ...words], options);
 /** Returns the output of a command, or throws its message. */
 export async function must(running) {
     const { code, out, error } = await running;
-    if (code !== EXIT.ok) throw new Error(error);
+    if (code !== EXIT.ok) throw Object.assign(new Error(error), { code });
     return out;
 }
 

@@ -24,7 +24,9 @@ export const parse = async (text, tables) =>
 /** A file that is not TOML has no `tables`, and can only be edited as text. */
 export async function read() {
     const text = await readText();
-    return parse(text).catch(() => ({ text }));
+    const { tables } = await parse(text).catch(error => error.code === EXIT.config ? {} : Promise.reject(error));
+    // Not the parser's copy, whose line ends may differ: `save` compares this with the file.
+    return { text, tables };
 }
 
 /** `cockpit.file` is of no use here: older releases create the file readable by everybody. */
