@@ -46,7 +46,7 @@ def sh(script, *words, enter=(), input=""):
 
 def golden(name):
     """The JSON values in a golden file."""
-    text = (HERE.parent / "golden" / name).read_text()
+    text = (HERE.parent / "data/golden" / name).read_text()
     return [json.loads(value) for value in re.findall(r"^[{\[]$.*?^[}\]]$", text, re.MULTILINE | re.DOTALL)]
 
 
