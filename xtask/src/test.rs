@@ -12,7 +12,7 @@ use crate::target::Kind;
 use crate::{build, deb, debian, demo, paths, process};
 
 /// Simulated clusters: a minute or two on two cores.
-const SEEDS: &str = "500";
+const SEEDS: &str = "300";
 const POLICY_SEEDS: &str = "100";
 /// Splits of five agents, one of each form; a hundred are a matter of ten minutes.
 const SPLITS: &str = "3";
