@@ -19,8 +19,8 @@
 //! | L5 | `cli` | the commands |
 //! | L5 | `agent` | the agent, which connects `cluster` to `drv` |
 //!
-//! L0 to L2 are `no_std`, do not allocate, and read no clock. The library also builds without its default feature, which
-//! checks this.
+//! L0 to L2 are `no_std`, do not allocate, and read no clock. The library also builds without its default feature,
+//! which checks this.
 #![cfg_attr(not(feature = "agent"), no_std)]
 
 #[cfg(feature = "agent")]

@@ -27,7 +27,8 @@ use crate::ui::options::{AgentCommand, SelfFenceWay};
 
 /// Delay between attempts of PID 1 to start the agent.
 const RETRY: Duration = Duration::from_secs(5);
-/// How long PID 1 waits for disks and network interfaces. After that the agent starts without them and uses them when they appear.
+/// How long PID 1 waits for disks and network interfaces. After that the agent starts without them and uses them when
+/// they appear.
 const DEVICES_WAIT: Duration = Duration::from_secs(20);
 /// Interval between checks for devices.
 const DEVICES_POLL: Duration = Duration::from_millis(100);
@@ -35,15 +36,15 @@ const DEVICES_POLL: Duration = Duration::from_millis(100);
 const DEVICES_LOG: Duration = Duration::from_secs(2);
 /// How long to wait for a network link to come up.
 const CARRIER_WAIT: Duration = Duration::from_secs(3);
-/// Number of address conflict probes per round, and the reply timeout. RFC 5227 (1.1) waits for seconds to suit any kind of network. That
-/// would delay every boot, and neighbours reply within a millisecond; NetworkManager also uses 200 ms in total. Several probes are sent
-/// because a switch may drop the first frames from a port.
+/// Number of address conflict probes per round, and the reply timeout. RFC 5227 (1.1) waits for seconds to suit any
+/// kind of network. That would delay every boot, and neighbours reply within a millisecond; NetworkManager also uses
+/// 200 ms in total. Several probes are sent because a switch may drop the first frames from a port.
 const PROBES: u32 = 4;
 const ANSWER_WAIT: Duration = Duration::from_millis(50);
 /// Delay between probe rounds during an address conflict.
 const PROBE_AGAIN: Duration = Duration::from_secs(1);
-/// Rounds without an answer before the address counts as free, about a minute. A clone must not take the address while the original
-/// reboots.
+/// Rounds without an answer before the address counts as free, about a minute. A clone must not take the address while
+/// the original reboots.
 const FREE_ROUNDS: u32 = 50;
 /// Interval between log lines about an address conflict.
 const TAKEN_LOG: Duration = Duration::from_secs(10);
@@ -84,7 +85,8 @@ impl fmt::Display for CannotStart {
         match self {
             CannotStart::Read(path, why) if why.kind() == std::io::ErrorKind::NotFound => write!(
                 f,
-                "cannot read the configuration {path}: {why}; create it with `quorate config compile FILE.toml -o {path}`"
+                "cannot read the configuration {path}: {why}; create it with `quorate config compile FILE.toml -o \
+                 {path}`"
             ),
             CannotStart::Read(path, why) => write!(f, "cannot read the configuration {path}: {why}"),
             CannotStart::Blob(path, why) => write!(f, "{path}: {why}"),
@@ -231,8 +233,8 @@ pub fn first_process() -> ! {
             Err(error) => log_and_wait(&error, &mut consoles),
         }
     };
-    // Blocks until the kernel's random number generator is seeded. On an emulated machine on a busy host that can take longer than the
-    // watchdog timeout.
+    // Blocks until the kernel's random number generator is seeded. On an emulated machine on a busy host that can take
+    // longer than the watchdog timeout.
     clock::random_u64();
     watchdog::arm(WATCHDOG);
     harden();
@@ -258,7 +260,8 @@ pub fn first_process() -> ! {
 
 /// Reads the configuration, determines the node id, adds the addresses, and waits for devices.
 fn configure(cmdline: &str, consoles: &mut Consoles) -> Result<(Box<Cluster>, NodeId), CannotStart> {
-    // The file in the image takes precedence, because it is covered by the image's signature and the file beside it is not.
+    // The file in the image takes precedence, because it is covered by the image's signature and the file beside it is
+    // not.
     let beside = !Path::new(CONFIG_PATH).exists() && Path::new(CREDENTIAL_PATH).exists();
     let path = if beside { CREDENTIAL_PATH } else { CONFIG_PATH };
     let cluster = read_config(path)?;
@@ -311,8 +314,8 @@ fn settle(cluster: &Cluster, chosen: Option<NodeId>, consoles: &mut Consoles) ->
 
 const NET: &str = "/sys/class/net";
 
-/// Brings up loopback and adds the node's addresses. The first one goes to the interface with the node's MAC address, or to the first
-/// interface if none is configured; the second one goes to the next interface.
+/// Brings up loopback and adds the node's addresses. The first one goes to the interface with the node's MAC address,
+/// or to the first interface if none is configured; the second one goes to the next interface.
 fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
     let _ = rtnetlink::link_up(1); // Loopback always has index 1.
     let cards = boot::interfaces(NET);
@@ -339,8 +342,8 @@ fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
     claims.iter().for_each(Claim::announce);
 }
 
-/// Waits until no other machine has any of the addresses. This machine may be a clone of a running one. Its first frame would redirect the
-/// traffic for the original, which would then be evicted.
+/// Waits until no other machine has any of the addresses. This machine may be a clone of a running one. Its first frame
+/// would redirect the traffic for the original, which would then be evicted.
 fn claim(places: &[(&Interface, &Address)], cards: &[Interface], consoles: &mut Consoles) -> Vec<Claim> {
     let mut claims = Vec::new();
     for (card, address) in places {
@@ -468,7 +471,8 @@ fn lock_machine() -> Result<(), CannotStart> {
     lock.map(std::mem::forget).ok_or(CannotStart::Running)
 }
 
-/// The boot id. Resets the machine if the gate was already opened in this boot. In emulation every process counts as a boot.
+/// The boot id. Resets the machine if the gate was already opened in this boot. In emulation every process counts as a
+/// boot.
 fn check_boot(emulate: bool) -> Result<u128, CannotStart> {
     if emulate {
         return Ok(u128::from(clock::random_u64()));

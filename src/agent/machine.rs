@@ -16,7 +16,8 @@ use crate::disk::{DiskError, Image, Slot};
 use crate::drv::os::{clock, reset};
 use crate::ui::words::ResetReason;
 
-/// At most one operation per disk is in flight. So a turn cannot refuse more operations than one step emits for all disks.
+/// At most one operation per disk is in flight. So a turn cannot refuse more operations than one step emits for all
+/// disks.
 const REFUSED_MAX: usize = 4 * (DATA_DISKS_MAX + 1);
 
 /// An operation that was not started. The core is informed with `Stale`.
@@ -69,7 +70,8 @@ pub struct Machine {
     pub unmarked: Option<ViewId>,
     /// The node has left the cluster, and the core has nothing more to do.
     pub has_left: bool,
-    /// Longest delay between a step and its actions, in ms. After a longer pause, the disk commands of that turn are not sent.
+    /// Longest delay between a step and its actions, in ms. After a longer pause, the disk commands of that turn are
+    /// not sent.
     pub turn_ms_max: u64,
 }
 

@@ -1,8 +1,9 @@
 //! L5: the agent, which connects the core (`cluster`) to the operating system (`drv`).
 //!
-//! One thread runs the main loop. It waits for a frame, a completed disk operation, console input or the core's deadline, converts that
-//! into an `Event`, and executes all resulting actions before the next event. Each disk has its own thread, so that a hanging disk cannot
-//! block the loop; so do heuristics, hooks and password checks. All memory is allocated before `seal`.
+//! One thread runs the main loop. It waits for a frame, a completed disk operation, console input or the core's
+//! deadline, converts that into an `Event`, and executes all resulting actions before the next event. Each disk has its
+//! own thread, so that a hanging disk cannot block the loop; so do heuristics, hooks and password checks. All memory is
+//! allocated before `seal`.
 //!
 //! | thread | does |
 //! |---|---|
@@ -17,8 +18,8 @@
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |
 //!
-//! The loop, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor the
-//! quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
+//! The loop, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor
+//! the quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
 
 pub mod config;
 pub mod dlm;

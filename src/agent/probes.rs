@@ -1,5 +1,5 @@
-//! Runs the heuristics. Each has its own thread, so one that hangs delays neither the main loop nor the others. The tracker evaluates the
-//! results.
+//! Runs the heuristics. Each has its own thread, so one that hangs delays neither the main loop nor the others. The
+//! tracker evaluates the results.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -46,8 +46,8 @@ impl Probes {
         Ok(Probes { tracker: Tracker::new(qdisk, clock::boottime_ms()), threads, sufficient: None })
     }
 
-    /// Switches to a new set of heuristics. All nodes do so at the same time, and none may lose the quorum disk just because there are no
-    /// results yet.
+    /// Switches to a new set of heuristics. All nodes do so at the same time, and none may lose the quorum disk just
+    /// because there are no results yet.
     pub fn follow(&mut self, before: Option<&Qdisk>, now: Option<&Qdisk>, emulate: Option<&str>) {
         if before.map(|qdisk| (&qdisk.heuristics, qdisk.min_score))
             == now.map(|qdisk| (&qdisk.heuristics, qdisk.min_score))
@@ -96,7 +96,8 @@ impl Probes {
     }
 }
 
-/// Starts the thread of one heuristic with normal priority. A node that has no CPU time for its heuristics should not win the quorum disk.
+/// Starts the thread of one heuristic with normal priority. A node that has no CPU time for its heuristics should not
+/// win the quorum disk.
 fn start(index: usize, heuristic: &Heuristic, emulate: Option<&str>) -> io::Result<Worker<u64, Done>> {
     let Heuristic { probe, timeout_ms, .. } = heuristic.clone();
     let timeout = Duration::from_millis(timeout_ms.into());

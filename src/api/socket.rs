@@ -1,5 +1,6 @@
-//! The agent's local socket and its client. The socket is a file below `/run`, which survives the switch from the initramfs to the real root,
-//! in a directory owned by root: no other user can take its name, and no container sees it. The mode of the file decides who may connect.
+//! The agent's local socket and its client. The socket is a file below `/run`, which survives the switch from the
+//! initramfs to the real root, in a directory owned by root: no other user can take its name, and no container sees it.
+//! The mode of the file decides who may connect.
 //!
 //! | sender | sends |
 //! |---|---|

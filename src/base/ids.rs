@@ -95,7 +95,8 @@ impl fmt::Debug for Incarnation {
     }
 }
 
-/// Random number drawn at each agent start. It distinguishes two agents that have the same incarnation. 0 means unknown.
+/// Random number drawn at each agent start. It distinguishes two agents that have the same incarnation. 0 means
+/// unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Nonce(pub u64);
 
@@ -103,7 +104,8 @@ pub struct Nonce(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u16);
 
-/// Identifies a configuration. Nodes with different stamps do not vote together, because their quorums might not intersect.
+/// Identifies a configuration. Nodes with different stamps do not vote together, because their quorums might not
+/// intersect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ConfigStamp {
     /// `cluster.version`.
@@ -134,7 +136,8 @@ impl PrKey {
         PrKey(((incarnation.0 as u64) << 32) | ((cluster.0 as u64) << 16) | node.get() as u64)
     }
 
-    /// The node and incarnation that the key belongs to. `None` for keys of other clusters, which must never be preempted.
+    /// The node and incarnation that the key belongs to. `None` for keys of other clusters, which must never be
+    /// preempted.
     pub const fn owner(self, cluster: ClusterId) -> Option<(NodeId, Incarnation)> {
         if (self.0 >> 16) as u16 != cluster.0 || self.0 as u16 > NODES_MAX as u16 {
             return None;

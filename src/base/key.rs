@@ -47,8 +47,8 @@ impl Key {
         self.over(parts).verify_slice(tag).is_ok()
     }
 
-    /// One-time pad that hides the secret named `what` of a configuration from nodes without this key. Each secret of each configuration
-    /// has its own pad. Two configurations with the same version, digest and key would share pads.
+    /// One-time pad that hides the secret named `what` of a configuration from nodes without this key. Each secret of
+    /// each configuration has its own pad. Two configurations with the same version, digest and key would share pads.
     pub fn pad(&self, what: &str, config: ConfigStamp) -> [u8; 32] {
         self.tag(&[PAD, what.as_bytes(), &[0], &config.version.to_le_bytes(), &config.digest.to_le_bytes()])
     }

@@ -67,6 +67,7 @@ pub const PLOCKS_MAX: usize = 1024;
 pub const PLOCK_WAITERS_MAX: usize = 256;
 /// Unanswered POSIX lock requests of one node.
 pub const PLOCK_OPS_MAX: usize = 128;
-/// Entries of a POSIX lock table. The coordinator and all nodes use the same size, so that a new coordinator can take over all locks the
-/// nodes hold. Unlocking the middle of a range splits it; 256 entries are reserved for that and not available to new locks.
+/// Entries of a POSIX lock table. The coordinator and all nodes use the same size, so that a new coordinator can take
+/// over all locks the nodes hold. Unlocking the middle of a range splits it; 256 entries are reserved for that and not
+/// available to new locks.
 pub const PLOCK_ENTRIES_MAX: usize = PLOCKS_MAX + 256;

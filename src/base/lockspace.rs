@@ -7,8 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::limits::{LOCKSPACE_NAME_BYTES_MAX, NODES_MAX};
 use super::{Incarnation, Incarnations, NodeId, NodeSet, ViewId, serde_array};
 
-/// The name of a lockspace as in /sys/kernel/dlm. For GFS2 it is the part of the lock table name after the colon. 1 to 64 bytes
-/// (DLM_LOCKSPACE_LEN in include/uapi/linux/dlmconstants.h) of printable ASCII without slashes, because it is used as a directory name.
+/// The name of a lockspace as in /sys/kernel/dlm. For GFS2 it is the part of the lock table name after the colon. 1 to
+/// 64 bytes (DLM_LOCKSPACE_LEN in include/uapi/linux/dlmconstants.h) of printable ASCII without slashes, because it is
+/// used as a directory name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockspaceName {
     bytes: [u8; LOCKSPACE_NAME_BYTES_MAX],
@@ -32,8 +33,8 @@ impl LockspaceName {
         core::str::from_utf8(&self.bytes[..usize::from(self.len)]).unwrap_or_default()
     }
 
-    /// The id that kernels use for the lockspace in their messages; the same on all nodes. It is the CRC-32 of `dlm:ls:`, the name and a
-    /// NUL, as in dlm_controld (dlm/dlm_controld/crc.c).
+    /// The id that kernels use for the lockspace in their messages; the same on all nodes. It is the CRC-32 of
+    /// `dlm:ls:`, the name and a NUL, as in dlm_controld (dlm/dlm_controld/crc.c).
     pub fn id(&self) -> u32 {
         const CRC32: Crc<u32> = Crc::<u32>::new(&CRC_32_ISO_HDLC);
         let mut digest = CRC32.digest();
@@ -69,8 +70,8 @@ impl<'de> Deserialize<'de> for LockspaceName {
     }
 }
 
-/// Counts how often a node has entered lockspaces in one incarnation. A node that leaves and returns has a new number; the other kernels
-/// must drop its previous entry before they add the new one.
+/// Counts how often a node has entered lockspaces in one incarnation. A node that leaves and returns has a new number;
+/// the other kernels must drop its previous entry before they add the new one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct JoinGeneration(pub u16);
 
@@ -118,8 +119,8 @@ impl Roster {
     }
 }
 
-/// Identifies one membership change of one lockspace by the view and a counter within the view. It is unique, because a view has exactly
-/// one coordinator incarnation. Ordered like views.
+/// Identifies one membership change of one lockspace by the view and a counter within the view. It is unique, because a
+/// view has exactly one coordinator incarnation. Ordered like views.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Change {
     /// The view under which the change was made.
@@ -144,8 +145,8 @@ impl fmt::Display for Change {
 pub enum LockspaceCommand {
     /// Stop granting locks (`control` = 0). They are stopped when the command returns.
     Stop,
-    /// Set the members and start recovery (`control` = 1). Failed nodes must be removed from `comms` first, or the kernel does not replay
-    /// their journals.
+    /// Set the members and start recovery (`control` = 1). Failed nodes must be removed from `comms` first, or the
+    /// kernel does not replay their journals.
     Start {
         /// The new members of the lockspace.
         roster: Roster,

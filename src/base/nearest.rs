@@ -5,14 +5,15 @@ use core::fmt::{self, Display, Formatter};
 /// Words longer than this get no suggestion.
 const LETTERS_MAX: usize = 32;
 
-/// The optimal string alignment distance: insertions, deletions, changes, and swaps of neighbours that turn `a` into `b`. `None` if one
-/// of them is too long.
+/// The optimal string alignment distance: insertions, deletions, changes, and swaps of neighbours that turn `a` into
+/// `b`. `None` if one of them is too long.
 fn distance(a: &str, b: &str) -> Option<usize> {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     if a.len() > LETTERS_MAX || b.len() > LETTERS_MAX {
         return None;
     }
-    // `row[j]` is the distance between the first i letters of `a` and the first j of `b`. Swaps need the row before the last.
+    // `row[j]` is the distance between the first i letters of `a` and the first j of `b`. Swaps need the row before the
+    // last.
     let (mut above, mut row) = ([0; LETTERS_MAX + 1], [0; LETTERS_MAX + 1]);
     (0..=b.len()).for_each(|j| row[j] = j);
     for i in 1..=a.len() {

@@ -45,13 +45,14 @@ pub enum PlockRequest {
     },
     /// Release the lock.
     Unlock {
-        /// The kernel has already dropped all the owner's locks on this file, because it was closed or a blocking request was interrupted.
-        /// The range is meaningless and the kernel expects no answer.
+        /// The kernel has already dropped all the owner's locks on this file, because it was closed or a blocking
+        /// request was interrupted. The range is meaningless and the kernel expects no answer.
         closes: bool,
     },
     /// Report a conflicting lock (F_GETLK).
     Get,
-    /// Cancel exactly this blocking request after a signal. Kernels from Linux 6.6 on send this; older ones send an unlock with `closes`.
+    /// Cancel exactly this blocking request after a signal. Kernels from Linux 6.6 on send this; older ones send an
+    /// unlock with `closes`.
     Cancel,
     /// An operation (`optype`) unknown to this release. It is refused.
     Other(u8),
@@ -91,11 +92,13 @@ pub struct PlockAnswer {
 pub enum PlockResult {
     /// Locked, or unlocked.
     Done,
-    /// A conflicting lock exists and the request was not blocking (EAGAIN), or the file was closed while the request waited (EINTR).
+    /// A conflicting lock exists and the request was not blocking (EAGAIN), or the file was closed while the request
+    /// waited (EINTR).
     Busy,
     /// A lock table is full (ENOLCK).
     NoRoom,
-    /// Answer to `Get`: no conflicting lock. Answer to `Cancel`: no such request waits, because the lock was granted before.
+    /// Answer to `Get`: no conflicting lock. Answer to `Cancel`: no such request waits, because the lock was granted
+    /// before.
     Free,
     /// Answer to `Get`: a conflicting lock.
     Conflict {

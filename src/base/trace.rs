@@ -1,4 +1,5 @@
-//! The event log: a fixed ring of small values. The agent turns them into log lines, the console shows them, and tests assert on them.
+//! The event log: a fixed ring of small values. The agent turns them into log lines, the console shows them, and tests
+//! assert on them.
 
 use core::hash::{Hash, Hasher};
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::limits::NODES_MAX;
 use super::{ConfigStamp, Directives, Incarnation, NodeId, NodeSet, serde_array};
 
-/// A proposer's ballot, ordered by counter, node, incarnation. The incarnation is included because a proposer that lost its counter in a
-/// reboot must not reuse a term.
+/// A proposer's ballot, ordered by counter, node, incarnation. The incarnation is included because a proposer that lost
+/// its counter in a reboot must not reuse a term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Term {
     /// Increases with every attempt to become coordinator.
@@ -45,7 +45,8 @@ pub struct ViewId {
 impl ViewId {
     /// Less than every real view.
     pub const ZERO: ViewId = ViewId { term: Term::ZERO, sequence: 0 };
-    /// The low bits of the sequence number count the views. The others rank it above the numbers that all nodes have forgotten.
+    /// The low bits of the sequence number count the views. The others rank it above the numbers that all nodes have
+    /// forgotten.
     pub const NUMBER_BITS: u32 = 24;
 
     /// The number by which people know the view. Unlike the id, it restarts if the cluster forgets all views.
@@ -88,8 +89,9 @@ impl fmt::Debug for Incarnations {
 
 /// The cluster membership, and the nodes that must be fenced.
 ///
-/// There is no list of keys to fence. Every key (n, i) with `i <= incarnations[n]` that is not the key of a current member has to go. If a
-/// disk has an unknown key with a higher incarnation, a new view raises the entry, and that incarnation can never join.
+/// There is no list of keys to fence. Every key (n, i) with `i <= incarnations[n]` that is not the key of a current
+/// member has to go. If a disk has an unknown key with a higher incarnation, a new view raises the entry, and that
+/// incarnation can never join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct View {
     /// Identity and rank of the view.
@@ -98,8 +100,8 @@ pub struct View {
     pub members: NodeSet,
     /// Evicted in incarnation `incarnations.of(n)` and not yet proven fenced.
     pub victims: NodeSet,
-    /// Members that have to register again after a target lost its reservations, until they report success. If such a node is evicted, a
-    /// missing key does not prove it fenced, because its REGISTER may still be in flight.
+    /// Members that have to register again after a target lost its reservations, until they report success. If such a
+    /// node is evicted, a missing key does not prove it fenced, because its REGISTER may still be in flight.
     pub reregister: NodeSet,
     /// The data disks on which to register again; bit d is data disk d.
     pub cleared_disks: u8,
@@ -114,8 +116,8 @@ pub struct View {
     pub qdisk_uuid: u128,
     /// The configuration that the members run.
     pub config: ConfigStamp,
-    /// The previous configuration while this view changes from it to `config`; a quorum of both is needed then. `NONE` if `config` is
-    /// already active.
+    /// The previous configuration while this view changes from it to `config`; a quorum of both is needed then. `NONE`
+    /// if `config` is already active.
     pub config_before: ConfigStamp,
     /// Decisions about services that outlive a coordinator.
     pub directives: Directives,
@@ -161,7 +163,8 @@ impl View {
         self.evicts(node, incarnation) || !(incarnation.is_plausible() || self.has_member(node, incarnation))
     }
 
-    /// True if the view tells this node to register again on this data disk. False for nodes that may have been evicted unnoticed.
+    /// True if the view tells this node to register again on this data disk. False for nodes that may have been evicted
+    /// unnoticed.
     pub fn reregisters(&self, node: NodeId, disk: usize) -> bool {
         self.reregister.without(self.forgotten).contains(node) && self.cleared_disks & 1 << disk != 0
     }
@@ -172,7 +175,8 @@ impl View {
         if is_changing { self.config_before } else { self.config }
     }
 
-    /// True if this incarnation may be in a successor view: it is a member already, or newer than every known incarnation.
+    /// True if this incarnation may be in a successor view: it is a member already, or newer than every known
+    /// incarnation.
     pub fn may_admit(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.has_member(node, incarnation) || incarnation > self.incarnations.of(node)
     }

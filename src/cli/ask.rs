@@ -5,7 +5,8 @@ use std::io::Write as _;
 use super::term::finish;
 use crate::api::{Client, Exit};
 
-/// Asks the agent and prints its answer, on standard error if the request failed. Returns the exit code. `quiet` prints nothing.
+/// Asks the agent and prints its answer, on standard error if the request failed. Returns the exit code. `quiet` prints
+/// nothing.
 pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
     ask_as("quorate", socket, request, quiet)
 }

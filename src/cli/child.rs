@@ -23,8 +23,9 @@ pub struct ChildCommand {
     pub agent: Option<u32>,
     /// task: `mount` DEVICE DIRECTORY TYPE OPTIONS or `umount` DIRECTORY, which report progress in binary on standard
     /// output; `run` PROGRAM ARGUMENT...; `resource`, which gets an operation from the agent; `on-data-disks` DEVICE,
-    /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has registrations;
-    /// `names` nodes or services, for the shells' completion; or `initiator`, which gets its commands from `check-disk`
+    /// which succeeds if fencing covers the device; `has-no-keys` DEVICE, which exits with 1 if the disk has
+    /// registrations; `names` nodes or services, for the shells' completion; or `initiator`, which gets its commands
+    /// from `check-disk`
     #[argh(positional, greedy)]
     pub words: Vec<String>,
 }

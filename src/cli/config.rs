@@ -1,7 +1,7 @@
 //! `quorate config`: checks, compiles, shows, compares, imports and applies configurations.
 //!
-//! Exit codes: 1 two configurations differ; 2 options; 3 no agent; 5 a configuration is missing, damaged or refused, or its version did not
-//! increase.
+//! Exit codes: 1 two configurations differ; 2 options; 3 no agent; 5 a configuration is missing, damaged or refused, or
+//! its version did not increase.
 
 mod apply;
 mod difference;
@@ -97,7 +97,8 @@ impl ConfigCommand {
 #[argh(subcommand, name = "new", example = "quorate config new node2 node3 -o my-cluster.toml")]
 struct New {}
 
-/// Show the active configuration's version, and the progress of the next. Exit code 1: one is staged and not active yet.
+/// Show the active configuration's version, and the progress of the next. Exit code 1: one is staged and not active
+/// yet.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "status")]
 struct Status {

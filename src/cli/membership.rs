@@ -14,8 +14,8 @@ use crate::ui::request::{NodeName, Request, pause_s};
 /// Default time to wait for a fence, in seconds.
 pub(super) const FENCED_WITHIN_S: u64 = 40;
 
-/// Evict and fence a member: the others remove its key from the data disks, and if it is running, it resets itself. Returns when it is
-/// proven fenced. Exit code 1: refused; 7: timed out.
+/// Evict and fence a member: the others remove its key from the data disks, and if it is running, it resets itself.
+/// Returns when it is proven fenced. Exit code 1: refused; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "fence")]
 pub struct FenceCommand {
@@ -103,7 +103,8 @@ pub struct DismissCommand {
 }
 
 /// Announce that this node may be paused, as in a live migration or a backup. Until the time is over it is not evicted
-/// for that, nor fenced if it dies. Returns when all members know. Exit code 1: refused; 7: a member has not answered in 10 s.
+/// for that, nor fenced if it dies. Returns when all members know. Exit code 1: refused; 7: a member has not answered
+/// in 10 s.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "expect-pause", example = "quorate expect-pause 30s")]
 pub struct ExpectPauseCommand {
@@ -119,8 +120,8 @@ fn parse_pause(time: &str) -> Result<u32, String> {
     pause_s(time).ok_or_else(|| "write a time such as 30s or 2m, up to 10m".into())
 }
 
-/// Stop the services and the workload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1: refused, or
-/// something is still in use; 7: timed out.
+/// Stop the services and the workload, unmount, and leave the cluster. Returns when the agent has exited. Exit code 1:
+/// refused, or something is still in use; 7: timed out.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "leave")]
 pub struct LeaveCommand {

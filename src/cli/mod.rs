@@ -189,7 +189,8 @@ pub fn main(
     }
 }
 
-/// Parses the words after `quorate`. The syntax of the console is accepted too, because the agent's messages propose it.
+/// Parses the words after `quorate`. The syntax of the console is accepted too, because the agent's messages propose
+/// it.
 pub fn parse(words: &[&str]) -> Result<Command, argh::EarlyExit> {
     let mut words = words.to_vec();
     // `config new` is the part of `setup` that writes the file.

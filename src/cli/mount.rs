@@ -1,7 +1,7 @@
 //! `quorate mount`, which waits for the gate, and `quorate umount`.
 //!
-//! Exit codes (`api::Exit`): 1 not done; 2 bad options; 3 no agent; 4 not root; 6 bad device or contents; 7 the gate, the
-//! device or the kernel took longer than `--timeout`.
+//! Exit codes (`api::Exit`): 1 not done; 2 bad options; 3 no agent; 4 not root; 6 bad device or contents; 7 the gate,
+//! the device or the kernel took longer than `--timeout`.
 
 use std::time::{Duration, Instant};
 
@@ -26,8 +26,8 @@ const USERS_MAX: usize = 8;
 /// Placeholder for the cluster's name in hints, since this command does not know it.
 const CLUSTER: &str = "CLUSTER";
 
-/// Mount a file system as soon as the gate is open. Waits for the gate, for the device, and as long as the cluster takes to
-/// let this node in.
+/// Mount a file system as soon as the gate is open. Waits for the gate, for the device, and as long as the cluster
+/// takes to let this node in.
 #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
 #[argh(subcommand, name = "mount")]
 pub struct MountCommand {
@@ -86,7 +86,8 @@ impl MountCommand {
             return Err((
                 Exit::Usage,
                 format!(
-                    "{kind}{without} cannot be shared: a second node that mounts it destroys it. Make sure that no other node has \
+                    "{kind}{without} cannot be shared: a second node that mounts it destroys it. Make sure that no \
+                     other node has \
                      {device} mounted, and use --alone"
                 ),
             ));
@@ -184,14 +185,16 @@ fn busy(directory: &str) -> String {
     let users = mount::users(directory, USERS_MAX);
     if users.is_empty() {
         return format!(
-            "{directory} is in use, but not by a process: look for a loop device, swap, an NFS export, or another mount namespace"
+            "{directory} is in use, but not by a process: look for a loop device, swap, an NFS export, or another \
+             mount namespace"
         );
     }
     let more = if users.len() == USERS_MAX { ", and possibly others" } else { "" };
     format!("{directory} is in use by {}{more}", users.join(", "))
 }
 
-/// Parses `DEVICE:DIRECTORY[:OPTIONS]`. Splits at the directory's leading slash, because a LUN name contains a colon too.
+/// Parses `DEVICE:DIRECTORY[:OPTIONS]`. Splits at the directory's leading slash, because a LUN name contains a colon
+/// too.
 fn parse(what: &str) -> Option<Spec> {
     let (device, rest) = what.split_once(":/").filter(|(device, _)| !device.is_empty())?;
     let (name, options) = rest.split_once(':').unwrap_or((rest, ""));
@@ -210,8 +213,8 @@ fn deadline(timeout: Option<u32>) -> Option<Instant> {
     timeout.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()))
 }
 
-/// Runs a helper to completion and reports every few seconds what it waits for: `waits[0]` before the kernel was called, `waits[1]`
-/// after. Returns the milliseconds that the kernel took, or the fault.
+/// Runs a helper to completion and reports every few seconds what it waits for: `waits[0]` before the kernel was
+/// called, `waits[1]` after. Returns the milliseconds that the kernel took, or the fault.
 fn follow(
     command: &str,
     task: Task<'_>,

@@ -1,8 +1,8 @@
-//! `quorate pr`: reads and changes persistent reservations, like sg_persist. It works without an agent, and does not change a disk that an
-//! agent uses.
+//! `quorate pr`: reads and changes persistent reservations, like sg_persist. It works without an agent, and does not
+//! change a disk that an agent uses.
 //!
-//! Exit codes: 1 a reservation conflict, or a cluster uses the disk; 2 bad options; 4 not root; 6 device error or bad reply; 7 an agent
-//! that may own the device does not answer.
+//! Exit codes: 1 a reservation conflict, or a cluster uses the disk; 2 bad options; 4 not root; 6 device error or bad
+//! reply; 7 an agent that may own the device does not answer.
 
 use std::fmt::{self, Write as _};
 use std::fs;
@@ -40,7 +40,8 @@ const NEXUS: u32 = 0xff_ffff;
 #[argh(
     subcommand,
     name = "pr",
-    example = "quorate pr keys lun:0\nquorate pr register /dev/sdb --key 0x1\nquorate pr preempt /dev/sdb --key 0x1 --victim 0x2 --abort",
+    example = "quorate pr keys lun:0\nquorate pr register /dev/sdb --key 0x1\nquorate pr preempt /dev/sdb --key 0x1 \
+        --victim 0x2 --abort",
     error_code(1, "a reservation conflict, or a cluster uses the disk"),
     error_code(6, "the disk is missing, or refused the command"),
     error_code(7, "an agent that may own the disk does not answer")
@@ -429,7 +430,8 @@ pub(super) fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
     Ok(names.iter().filter_map(|name| resolve_device(name).ok().flatten()).any(|other| scan::same_unit(&other, path)))
 }
 
-/// The owner encoded in a key: cluster and node in the low half, like the keys of fence_scsi, and the incarnation in the high half.
+/// The owner encoded in a key: cluster and node in the low half, like the keys of fence_scsi, and the incarnation in
+/// the high half.
 struct Owner {
     cluster: u16,
     node: u16,

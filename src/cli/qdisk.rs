@@ -1,7 +1,7 @@
 //! `quorate qdisk format`, `list` and `show`, which need no agent.
 //!
-//! Exit codes: 1 the operator declined, or there is no quorum disk to show; 2 bad options; 5 bad configuration; 6 the disk cannot be
-//! read or written, is too small or not empty, or two disks have the name; 7 the disk does not answer.
+//! Exit codes: 1 the operator declined, or there is no quorum disk to show; 2 bad options; 5 bad configuration; 6 the
+//! disk cannot be read or written, is too small or not empty, or two disks have the name; 7 the disk does not answer.
 
 mod area;
 mod find;
@@ -72,7 +72,8 @@ impl QdiskCommand {
 }
 
 impl FormatCommand {
-    /// Checks that the disk answers, and that no other disk has the label. Files are not checked, since no node looks for a label there.
+    /// Checks that the disk answers, and that no other disk has the label. Files are not checked, since no node looks
+    /// for a label there.
     fn look_around(&self, wanted: &Wanted, tool: &str) -> Result<(), FormatError> {
         if let Err(error @ ReadError::Timeout(_)) = read_one(&wanted.device, Extent::Head, self.patience()) {
             return Err(FormatError::Silent(wanted.device.clone(), error));

@@ -1,5 +1,5 @@
-//! The commands `clustat`, `clusvcadm`, `cman_tool`, `dlm_tool` and `mkqdisk`, with the options, texts and exit codes of RHCS 3. A link with such a name runs them
-//! too. The agent renders their answers (`render::rhcs`).
+//! The commands `clustat`, `clusvcadm`, `cman_tool`, `dlm_tool` and `mkqdisk`, with the options, texts and exit codes
+//! of RHCS 3. A link with such a name runs them too. The agent renders their answers (`render::rhcs`).
 
 mod clusvcadm;
 mod cman_tool;
@@ -75,7 +75,8 @@ fn dlm_tool(socket: Option<&str>, words: &[&str]) -> ExitCode {
         }
         None => refuse(
             "dlm_tool",
-            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate lockspaces`, and `quorate confirm-off` for fence_ack",
+            "the commands are ls [NAME], status and plocks NAME, without options. See also `quorate lockspaces`, and \
+             `quorate confirm-off` for fence_ack",
         ),
     }
 }

@@ -1,7 +1,7 @@
 //! `quorate console`: the console's shell on a terminal, for an agent reached through its socket.
 //!
-//! The shell runs in this process, and each command is one query to the agent. A shell in the agent would need memory there, and a
-//! client slot, for as long as the terminal is open. If the agent hangs, the shell stays usable.
+//! The shell runs in this process, and each command is one query to the agent. A shell in the agent would need memory
+//! there, and a client slot, for as long as the terminal is open. If the agent hangs, the shell stays usable.
 
 use argh::{ArgsInfo, FromArgs};
 

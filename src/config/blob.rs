@@ -56,12 +56,14 @@ impl fmt::Display for BlobError {
                 "this is not a compiled configuration; make one with `quorate config compile FILE.toml -o COMPILED`",
             ),
             BlobError::Text => f.write_str(
-                "this is text, not a compiled configuration; compile it with `quorate config compile FILE -o COMPILED`, \
+                "this is text, not a compiled configuration; compile it with `quorate config compile FILE -o \
+                 COMPILED`, \
                  or apply it with `quorate config apply FILE` in a shell",
             ),
             BlobError::Version(found) => write!(
                 f,
-                "the compiled configuration has format {found}, and this version reads {VERSION}; compile it with the version that the nodes run"
+                "the compiled configuration has format {found}, and this version reads {VERSION}; compile it with the \
+                 version that the nodes run"
             ),
             BlobError::Crc => f.write_str("the compiled configuration is damaged (wrong checksum); rebuild the image"),
             BlobError::Payload => f.write_str(
@@ -72,7 +74,8 @@ impl fmt::Display for BlobError {
             BlobError::Full => {
                 write!(
                     f,
-                    "the compiled configuration has more than {BLOB_BYTES_MAX} bytes; use shorter names and paths, or move long arguments into scripts"
+                    "the compiled configuration has more than {BLOB_BYTES_MAX} bytes; use shorter names and paths, or \
+                     move long arguments into scripts"
                 )
             }
         }
@@ -81,8 +84,8 @@ impl fmt::Display for BlobError {
 
 impl core::error::Error for BlobError {}
 
-/// Writes the blob into `buffer` (`BLOB_BYTES_MAX` bytes suffice unless the services are very large) and returns the written part. A configuration that
-/// [`decode`] would refuse is refused here.
+/// Writes the blob into `buffer` (`BLOB_BYTES_MAX` bytes suffice unless the services are very large) and returns the
+/// written part. A configuration that [`decode`] would refuse is refused here.
 pub fn encode<'b>(cluster: &Cluster, buffer: &'b mut [u8]) -> Result<&'b [u8], BlobError> {
     accept(cluster)?;
     if buffer.len() < HEAD + TAIL {

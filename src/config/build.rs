@@ -10,8 +10,8 @@ use super::{Address, Cluster, Console, DataDisk, FENCING, Node, Qdisk, TIMING, T
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, Key, NodeId};
 
-/// Timing for loopback clusters, the demo and the lab's VMs: nothing stalls there by accident, and tests have to wait out the
-/// timeouts.
+/// Timing for loopback clusters, the demo and the lab's VMs: nothing stalls there by accident, and tests have to wait
+/// out the timeouts.
 pub const LAB_TIMING: Timing = Timing { max_pause_ms: 800, join_wait_ms: 3000, ..TIMING };
 const _: () = assert!(LAB_TIMING.check().is_ok());
 

@@ -11,7 +11,8 @@ const REBOOT: &str = "build new images and boot all nodes from them";
 /// Checks whether node `me` of a cluster that runs `before` can change to `after` without a reboot. Mounts, workload,
 /// hooks, `[console]` and MAC addresses take effect at a node's next boot and are no reason to refuse.
 ///
-/// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data disk.
+/// When the change is agreed, the core also checks that a removed node is no longer a member and has no key on a data
+/// disk.
 pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), CheckError> {
     allowed_or(before, after, me, REBOOT)
 }
@@ -20,7 +21,11 @@ pub fn allowed(before: &Cluster, after: &Cluster, me: NodeId) -> Result<(), Chec
 pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -> Result<(), CheckError> {
     if after.version <= before.version {
         let (old, new) = (before.version, after.version);
-        return refuse!("cluster.version"; "{new} is not above the running configuration's {old}"; "write a higher version");
+        return refuse!(
+            "cluster.version";
+            "{new} is not above the running configuration's {old}";
+            "write a higher version"
+        );
     }
     for (same, place) in [
         (before.name == after.name && before.id == after.id, "cluster"),
@@ -38,38 +43,67 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
         }
     }
     if before.key != after.key && after.previous_key != Some(before.key) {
-        return refuse!("cluster.previous_key"; "cluster.key changes, and this is not the key in use: nodes that still have that one could not be heard"; "write the key in use now as previous_key, and remove it with a later change");
+        return refuse!(
+            "cluster.previous_key";
+            "cluster.key changes, and this is not the key in use: nodes that still have that one could not be heard";
+            "write the key in use now as previous_key, and remove it with a later change"
+        );
     }
     match (&before.qdisk, &after.qdisk) {
         (None, None) => {}
         (Some(old), Some(new)) if (&old.device, &old.label) == (&new.device, &new.label) => {
             if old.signing_key != new.signing_key {
-                return refuse!("qdisk.signing_key"; "the quorum disk is signed with a different key"; "keep the present key, or stop all nodes, format the disk with the new one, and boot them from new images");
+                return refuse!(
+                    "qdisk.signing_key";
+                    "the quorum disk is signed with a different key";
+                    "keep the present key, or stop all nodes, format the disk with the new one, and boot them from \
+                     new images"
+                );
             }
             if old.votes != new.votes {
                 let (old, new) = (old.votes, new.votes);
                 if after.node_votes() <= u32::from(old) {
                     let each = votes_to_outweigh(after, old);
-                    return refuse!("qdisk.votes"; "the quorum disk was formatted with {old} votes, not {new}"; "write votes = {old} in [qdisk], and votes = {each} in each [[node]]");
+                    return refuse!(
+                        "qdisk.votes";
+                        "the quorum disk was formatted with {old} votes, not {new}";
+                        "write votes = {old} in [qdisk], and votes = {each} in each [[node]]"
+                    );
                 }
-                return refuse!("qdisk.votes"; "the quorum disk was formatted with {old} votes, not {new}"; "write votes = {old} in [qdisk]");
+                return refuse!(
+                    "qdisk.votes";
+                    "the quorum disk was formatted with {old} votes, not {new}";
+                    "write votes = {old} in [qdisk]"
+                );
             }
         }
         _ => return refuse!("qdisk"; "a running cluster cannot change its quorum disk"; "{outage}"),
     }
     if after.node(me).is_none() {
-        return refuse!("node"; "node {me}, which was asked to apply it, is not in it"; "apply it on another node, and shut node {me} down first");
+        return refuse!(
+            "node";
+            "node {me}, which was asked to apply it, is not in it";
+            "apply it on another node, and shut node {me} down first"
+        );
     }
     for old in &before.nodes {
         let id = old.id;
         if after.node(id).is_some_and(|new| new.name != old.name || new.addresses != old.addresses) {
-            return refuse!("node {id}"; "a running cluster cannot change a node's name or addresses"; "remove the node with one change, and add it again with a second");
+            return refuse!(
+                "node {id}";
+                "a running cluster cannot change a node's name or addresses";
+                "remove the node with one change, and add it again with a second"
+            );
         }
     }
     if before.fencing.watchdog.is_some() {
         let voter = |node: &Node| (node.id, node.votes);
         if !before.nodes.iter().map(voter).eq(after.nodes.iter().map(voter)) || before.timing != after.timing {
-            return refuse!("fencing.method"; "with method = \"watchdog\" a running cluster cannot change nodes, votes or timing"; "{outage}");
+            return refuse!(
+                "fencing.method";
+                "with method = \"watchdog\" a running cluster cannot change nodes, votes or timing";
+                "{outage}"
+            );
         }
     }
     timing(&before.timing, &after.timing)
@@ -78,7 +112,11 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
 /// Refuses the example key. As `previous_key` it is accepted only by the change that replaces it.
 pub fn secret_keys(before: &Cluster, after: &Cluster) -> Result<(), CheckError> {
     if after.previous_key == Some(EXAMPLE_KEY) && before.key != EXAMPLE_KEY {
-        return refuse!("cluster.previous_key"; "this is the public key of the example files, and the cluster no longer uses it"; "remove it");
+        return refuse!(
+            "cluster.previous_key";
+            "this is the public key of the example files, and the cluster no longer uses it";
+            "remove it"
+        );
     }
     secret_key(after)
 }
@@ -122,7 +160,12 @@ fn timing(before: &Timing, after: &Timing) -> Result<(), CheckError> {
             // The geometric mean changes the time by the same factor in both steps.
             let between_ms =
                 (before.tolerated_pause_ms() * after.tolerated_pause_ms()).isqrt().next_multiple_of(100).max(200);
-            return refuse!("timing.max_pause_ms"; "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them after {silence_ms} ms"; "apply a [timing] with only max_pause_ms = {between_ms} first");
+            return refuse!(
+                "timing.max_pause_ms";
+                "during the change some nodes would send a heartbeat every {heartbeat_ms} ms, and others suspect them \
+                 after {silence_ms} ms";
+                "apply a [timing] with only max_pause_ms = {between_ms} first"
+            );
         }
     }
     Ok(())

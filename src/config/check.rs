@@ -25,7 +25,11 @@ pub fn secret_key(cluster: &Cluster) -> Result<(), CheckError> {
         Some(qdisk) if qdisk.signing_key == EXAMPLE_SIGNING_KEY => "qdisk.signing_key",
         _ => return Ok(()),
     };
-    refuse!("{place}"; "this is the public key of the example files"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'")
+    refuse!(
+        "{place}";
+        "this is the public key of the example files";
+        "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+    )
 }
 
 /// Checks a whole configuration, and returns the first mistake.
@@ -80,19 +84,39 @@ fn ranges(cluster: &Cluster) -> Result<(), CheckError> {
 
 fn head(cluster: &Cluster, report: &mut dyn Report) {
     if let Some(why) = bad_name(&cluster.name) {
-        report.note(refuse!("cluster.name"; "{why}"; "use letters, digits, '-', '_' and '.', as in the part of a GFS2 lock table before the colon"));
+        report.note(refuse!(
+            "cluster.name";
+            "{why}";
+            "use letters, digits, '-', '_' and '.', as in the part of a GFS2 lock table before the colon"
+        ));
     }
     if cluster.key == [0; 32] {
-        report.note(refuse!("cluster.key"; "the key is all zeros"; "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"));
+        report.note(refuse!(
+            "cluster.key";
+            "the key is all zeros";
+            "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+        ));
     }
     if cluster.previous_key == Some(cluster.key) {
-        report.note(refuse!("cluster.previous_key"; "it is the same as cluster.key"; "write the key that was in use before, or remove the line"));
+        report.note(refuse!(
+            "cluster.previous_key";
+            "it is the same as cluster.key";
+            "write the key that was in use before, or remove the line"
+        ));
     }
     if cluster.previous_key == Some([0; 32]) {
-        report.note(refuse!("cluster.previous_key"; "the key is all zeros"; "write the key that was in use before, or remove the line"));
+        report.note(refuse!(
+            "cluster.previous_key";
+            "the key is all zeros";
+            "write the key that was in use before, or remove the line"
+        ));
     }
     if cluster.wait_for_all && cluster.qdisk.is_some() {
-        report.note(refuse!("cluster.wait_for_all"; "it has no effect with a [qdisk]: a cold start already needs the quorum disk or all nodes"; "remove it"));
+        report.note(refuse!(
+            "cluster.wait_for_all";
+            "it has no effect with a [qdisk]: a cold start already needs the quorum disk or all nodes";
+            "remove it"
+        ));
     }
 }
 
@@ -121,23 +145,43 @@ fn nodes(cluster: &Cluster, report: &mut dyn Report) {
         if let Some(mac) = node.mac
             && (mac[0] & 1 != 0 || mac == [0; 6])
         {
-            report.note(refuse!("node[{at}].mac"; "this is a multicast address or all zeros, which no network interface has"; "write the interface's own address, e.g. \"52:54:00:00:00:01\""));
+            report.note(refuse!(
+                "node[{at}].mac";
+                "this is a multicast address or all zeros, which no network interface has";
+                "write the interface's own address, e.g. \"52:54:00:00:00:01\""
+            ));
         }
         for (earlier, other) in nodes.iter().take(index).enumerate().map(|(i, n)| (i + 1, n)) {
             let id = node.id;
             if other.id == id && report.trusts(&format_args!("node[{earlier}].id")) {
-                report.note(refuse!("node[{at}].id"; "node[{earlier}] already has the id {id}"; "write an id from 1 to {NODES_MAX} that no other node has or had"));
+                report.note(refuse!(
+                    "node[{at}].id";
+                    "node[{earlier}] already has the id {id}";
+                    "write an id from 1 to {NODES_MAX} that no other node has or had"
+                ));
             }
             if other.name == *name {
-                report.note(refuse!("node[{at}].name"; "node[{earlier}] already has the name \"{name}\""; "write the host name of this node"));
+                report.note(refuse!(
+                    "node[{at}].name";
+                    "node[{earlier}] already has the name \"{name}\"";
+                    "write the host name of this node"
+                ));
             }
             if node.mac.is_some() && other.mac == node.mac {
-                report.note(refuse!("node[{at}].mac"; "node[{earlier}] already has this MAC address"; "write the address of this node's own interface: it tells the machine which node it is"));
+                report.note(refuse!(
+                    "node[{at}].mac";
+                    "node[{earlier}] already has this MAC address";
+                    "write the address of this node's own interface: it tells the machine which node it is"
+                ));
             }
             for (which, address) in node.addresses.iter().enumerate() {
                 if other.addresses.iter().any(|theirs| same_socket(theirs, address)) {
                     let (which, Address { ip, port, .. }) = (which + 1, address);
-                    report.note(refuse!("node[{at}].addresses[{which}]"; "node[{earlier}] already uses {ip} port {port}"; "write an address of this node, or another port"));
+                    report.note(refuse!(
+                        "node[{at}].addresses[{which}]";
+                        "node[{earlier}] already uses {ip} port {port}";
+                        "write an address of this node, or another port"
+                    ));
                 }
             }
         }
@@ -148,13 +192,21 @@ fn nodes(cluster: &Cluster, report: &mut dyn Report) {
 fn same_networks(at: usize, node: &Node, first: &Node) -> Result<(), CheckError> {
     let (have, want) = (node.addresses.len(), first.addresses.len());
     if have != want {
-        return refuse!("node[{at}].addresses"; "this node and node[1] are on different numbers of networks: {have} and {want}"; "write one address for each network, in the same order for all nodes");
+        return refuse!(
+            "node[{at}].addresses";
+            "this node and node[1] are on different numbers of networks: {have} and {want}";
+            "write one address for each network, in the same order for all nodes"
+        );
     }
     for (which, (Address { ip, .. }, Address { ip: other, .. })) in
         (1..).zip(node.addresses.iter().zip(&first.addresses))
     {
         if ip.is_ipv4() != other.is_ipv4() {
-            return refuse!("node[{at}].addresses[{which}]"; "{ip} cannot reach {other} of node[1]: one is IPv4, the other IPv6"; "use one address family on each network");
+            return refuse!(
+                "node[{at}].addresses[{which}]";
+                "{ip} cannot reach {other} of node[1]: one is IPv4, the other IPv6";
+                "use one address family on each network"
+            );
         }
     }
     Ok(())
@@ -162,22 +214,42 @@ fn same_networks(at: usize, node: &Node, first: &Node) -> Result<(), CheckError>
 
 fn node_addresses(at: usize, node: &Node, report: &mut dyn Report) {
     if node.addresses.is_empty() {
-        report.note(refuse!("node[{at}].addresses"; "the node has no address"; "write one for each network, e.g. addresses = [\"10.0.0.{at}\"]"));
+        report.note(refuse!(
+            "node[{at}].addresses";
+            "the node has no address";
+            "write one for each network, e.g. addresses = [\"10.0.0.{at}\"]"
+        ));
     }
     for (index, address) in node.addresses.iter().enumerate() {
         let (which, Address { ip, port, prefix }) = (index + 1, address);
         let bits = if ip.is_ipv4() { 32 } else { 128 };
         if !is_unicast(*ip) {
-            report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is not a unicast address"; "write the address of this node's network interface"));
+            report.note(refuse!(
+                "node[{at}].addresses[{which}]";
+                "{ip} is not a unicast address";
+                "write the address of this node's network interface"
+            ));
         }
         if *port == 0 {
-            report.note(refuse!("node[{at}].addresses[{which}]"; "0 is not a UDP port"; "write a port from 1 to 65535, or none for that of cluster.port"));
+            report.note(refuse!(
+                "node[{at}].addresses[{which}]";
+                "0 is not a UDP port";
+                "write a port from 1 to 65535, or none for that of cluster.port"
+            ));
         }
         if *prefix == 0 || *prefix > bits {
-            report.note(refuse!("node[{at}].addresses[{which}]"; "/{prefix} is not a prefix length for {ip}"; "write one from 1 to {bits}"));
+            report.note(refuse!(
+                "node[{at}].addresses[{which}]";
+                "/{prefix} is not a prefix length for {ip}";
+                "write one from 1 to {bits}"
+            ));
         }
         if node.addresses.iter().take(index).any(|earlier| same_socket(earlier, address)) {
-            report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} port {port} is listed twice"; "remove one, or write the address on the second network"));
+            report.note(refuse!(
+                "node[{at}].addresses[{which}]";
+                "{ip} port {port} is listed twice";
+                "remove one, or write the address on the second network"
+            ));
         }
     }
 }
@@ -189,12 +261,20 @@ fn same_socket(a: &Address, b: &Address) -> bool {
 /// Checks devices and labels.
 fn disks(cluster: &Cluster, report: &mut dyn Report) {
     if cluster.data.is_empty() {
-        report.note(refuse!("data"; "there is no [[data]] table, so an evicted node could not be fenced from anything"; "add one with the device of the shared storage, e.g. device = \"lun:0\""));
+        report.note(refuse!(
+            "data";
+            "there is no [[data]] table, so an evicted node could not be fenced from anything";
+            "add one with the device of the shared storage, e.g. device = \"lun:0\""
+        ));
     }
     if let Some(qdisk) = &cluster.qdisk {
         let key = qdisk.signing_key;
         if [[0; 32], EXAMPLE_KEY, cluster.key].contains(&key) || cluster.previous_key == Some(key) {
-            report.note(refuse!("qdisk.signing_key"; "the key is all zeros, public, or the same as a key of [cluster]"; "write a key of its own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"));
+            report.note(refuse!(
+                "qdisk.signing_key";
+                "the key is all zeros, public, or the same as a key of [cluster]";
+                "write a key of its own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+            ));
         }
         report.note(device::check(&"qdisk.device", &qdisk.device));
         if let Some(label) = qdisk.device.strip_prefix("label:")
@@ -202,27 +282,47 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
             && report.trusts(&"qdisk.label")
         {
             let wanted = &qdisk.label;
-            report.note(refuse!("qdisk.device"; "it searches for the label {label:?}, but qdisk.label is {wanted:?}"; "write \"label:{wanted}\", or name the device by its path or LUN"));
+            report.note(refuse!(
+                "qdisk.device";
+                "it searches for the label {label:?}, but qdisk.label is {wanted:?}";
+                "write \"label:{wanted}\", or name the device by its path or LUN"
+            ));
         }
         if qdisk.label.is_empty() || !qdisk.label.bytes().all(|b| b.is_ascii_graphic()) {
-            report.note(refuse!("qdisk.label"; "the label is empty, or contains a space or a non-ASCII character"; "write the label that was given to `quorate qdisk format`, e.g. \"myqdisk\""));
+            report.note(refuse!(
+                "qdisk.label";
+                "the label is empty, or contains a space or a non-ASCII character";
+                "write the label that was given to `quorate qdisk format`, e.g. \"myqdisk\""
+            ));
         }
     }
     for (index, disk) in cluster.data.iter().enumerate() {
         let (at, path) = (index + 1, &disk.device);
         report.note(device::check(&format_args!("data[{at}].device"), path));
         if path.starts_with("label:") {
-            report.note(refuse!("data[{at}].device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\""));
+            report.note(refuse!(
+                "data[{at}].device";
+                "only a quorum disk can be found by its label";
+                "write the path or the LUN, e.g. \"lun:0\""
+            ));
         }
         if let Some(qdisk) = cluster.qdisk.as_ref().filter(|qdisk| same_lun(&qdisk.device, path)) {
             report.note(shared_lun(at, path, &qdisk.device));
         }
         for (earlier, other) in cluster.data.iter().take(index).enumerate().map(|(i, d)| (i + 1, d)) {
             if other.device == *path {
-                report.note(refuse!("data[{at}].device"; "{path} is already data[{earlier}]"; "remove one of the two [[data]] tables"));
+                report.note(refuse!(
+                    "data[{at}].device";
+                    "{path} is already data[{earlier}]";
+                    "remove one of the two [[data]] tables"
+                ));
             }
             if same_lun(&other.device, path) {
-                report.note(refuse!("data[{at}].device"; "data[{earlier}] is on the same LUN, and a reservation covers the whole LUN"; "keep one [[data]] table for each LUN"));
+                report.note(refuse!(
+                    "data[{at}].device";
+                    "data[{earlier}] is on the same LUN, and a reservation covers the whole LUN";
+                    "keep one [[data]] table for each LUN"
+                ));
             }
         }
     }
@@ -231,13 +331,25 @@ fn disks(cluster: &Cluster, report: &mut dyn Report) {
 /// Checks a data disk on the quorum disk's LUN: both must be partitions, and it must be the first data disk.
 fn shared_lun(at: usize, path: &str, qdisk: &str) -> Result<(), CheckError> {
     if qdisk == path {
-        return refuse!("data[{at}].device"; "{path} is also the quorum disk, and a file system would overwrite it"; "use another disk, or one partition for each, e.g. qdisk.device = \"lun:0-part1\" and here \"lun:0-part2\"");
+        return refuse!(
+            "data[{at}].device";
+            "{path} is also the quorum disk, and a file system would overwrite it";
+            "use another disk, or one partition for each, e.g. qdisk.device = \"lun:0-part1\" and here \"lun:0-part2\""
+        );
     }
     if !(lun_of(qdisk).1 && lun_of(path).1) {
-        return refuse!("data[{at}].device"; "{path} and the quorum disk {qdisk} overlap: one is a partition of the other"; "use one partition for each, e.g. qdisk.device = \"lun:0-part1\" and here \"lun:0-part2\"");
+        return refuse!(
+            "data[{at}].device";
+            "{path} and the quorum disk {qdisk} overlap: one is a partition of the other";
+            "use one partition for each, e.g. qdisk.device = \"lun:0-part1\" and here \"lun:0-part2\""
+        );
     }
     if at != 1 {
-        return refuse!("data[{at}].device"; "it is on the quorum disk's LUN, which only the first data disk may be"; "move this [[data]] table before the others");
+        return refuse!(
+            "data[{at}].device";
+            "it is on the quorum disk's LUN, which only the first data disk may be";
+            "move this [[data]] table before the others"
+        );
     }
     Ok(())
 }
@@ -247,23 +359,46 @@ fn shared_lun(at: usize, path: &str, qdisk: &str) -> Result<(), CheckError> {
 fn votes(cluster: &Cluster) -> Result<(), CheckError> {
     let sum = cluster.node_votes();
     if sum == 0 {
-        return refuse!("node"; "no node has a vote, so there would never be a quorum"; "write votes = 1 for the nodes that may decide, or remove votes = 0");
+        return refuse!(
+            "node";
+            "no node has a vote, so there would never be a quorum";
+            "write votes = 1 for the nodes that may decide, or remove votes = 0"
+        );
     }
     if cluster.expected_votes() > u32::from(u16::MAX) {
         let expected = cluster.expected_votes();
-        return refuse!("node"; "the sum of all votes is {expected}, above 65535"; "write smaller votes: only their ratio matters");
+        return refuse!(
+            "node";
+            "the sum of all votes is {expected}, above 65535";
+            "write smaller votes: only their ratio matters"
+        );
     }
     let Some(qdisk) = &cluster.qdisk else { return Ok(()) };
     let (q, quorum, most) = (u32::from(qdisk.votes), cluster.quorum(), sum.saturating_sub(1));
     if most == 0 {
-        return refuse!("qdisk.votes"; "the nodes have only one vote in total, so a quorum disk decides nothing"; "remove [qdisk], or add nodes");
+        return refuse!(
+            "qdisk.votes";
+            "the nodes have only one vote in total, so a quorum disk decides nothing";
+            "remove [qdisk], or add nodes"
+        );
     }
     let each = votes_to_outweigh(cluster, qdisk.votes);
     if q >= quorum {
-        return refuse!("qdisk.votes"; "{q} votes are a quorum ({quorum}) without any node"; "write at most {most}, one less than the nodes have together, or remove the line for the default. If the disk is already in use, keep its votes and write votes = {each} in each [[node]]");
+        return refuse!(
+            "qdisk.votes";
+            "{q} votes are a quorum ({quorum}) without any node";
+            "write at most {most}, one less than the nodes have together, or remove the line for the default. If \
+             the disk is already in use, keep its votes and write votes = {each} in each [[node]]"
+        );
     }
     if sum < quorum {
-        return refuse!("qdisk.votes"; "with {q} votes the quorum is {quorum}, and all nodes together have {sum}: they would stop when the quorum disk fails"; "write at most {most}, or remove the line for the default. If the disk is already in use, keep its votes and write votes = {each} in each [[node]]");
+        return refuse!(
+            "qdisk.votes";
+            "with {q} votes the quorum is {quorum}, and all nodes together have {sum}: they would stop when the \
+             quorum disk fails";
+            "write at most {most}, or remove the line for the default. If the disk is already in use, keep its \
+             votes and write votes = {each} in each [[node]]"
+        );
     }
     Ok(())
 }
@@ -276,7 +411,11 @@ pub(super) fn votes_to_outweigh(cluster: &Cluster, qdisk_votes: u16) -> usize {
 fn timing(timing: &Timing) -> Result<(), CheckError> {
     let tolerated_ms = timing.tolerated_pause_ms();
     if timing.max_learned_pause_ms.is_some_and(|ms| u64::from(ms) <= tolerated_ms) {
-        return refuse!("timing.max_learned_pause_ms"; "a pause of {tolerated_ms} ms is always tolerated"; "write more, or lower max_pause_ms");
+        return refuse!(
+            "timing.max_learned_pause_ms";
+            "a pause of {tolerated_ms} ms is always tolerated";
+            "write more, or lower max_pause_ms"
+        );
     }
     let Err(TimingFault { key, is, limit, limit_ms, effect }) = timing.check() else { return Ok(()) };
     let write = if is == "above" { "less" } else { "more" };
@@ -285,7 +424,11 @@ fn timing(timing: &Timing) -> Result<(), CheckError> {
 
 fn fencing(timing: &Timing, fencing: &Fencing) -> Result<(), CheckError> {
     if fencing.watchdog.is_some() && timing.max_learned_pause_ms.is_some() {
-        return refuse!("timing.max_learned_pause_ms"; "with method = \"watchdog\" a node that is paused for longer is reset by its watchdog"; "remove the line");
+        return refuse!(
+            "timing.max_learned_pause_ms";
+            "with method = \"watchdog\" a node that is paused for longer is reset by its watchdog";
+            "remove the line"
+        );
     }
     Ok(())
 }
@@ -314,28 +457,31 @@ impl Timing {
 
     /// Checks the constraints between the timing values. The range of each is in the list of keys.
     ///
-    /// Safety does not depend on these times: a late node is stopped by its promise and by the disk. They decide how soon a failure
-    /// is acted upon, and keep a short delay from evicting or resetting a node. At the defaults:
+    /// Safety does not depend on these times: a late node is stopped by its promise and by the disk. They decide how
+    /// soon a failure is acted upon, and keep a short delay from evicting or resetting a node. At the defaults:
     ///
     /// ```text
     /// T+0      A node sends its last heartbeat.
-    /// T+2100   Half the suspect time: the other nodes doubt their own network, and run their heuristics. That has to come before the
-    ///          loss, hence heartbeat <= max_pause / 4.
+    /// T+2100   Half the suspect time: the other nodes doubt their own network, and run their heuristics. That has to
+    ///          come before the loss, hence heartbeat <= max_pause / 4.
     /// T+3250   silence_ms: they have lost it, and their next write to the quorum disk says so.
-    /// T+4200   suspect_ms = max_pause + 6 * heartbeat: they have lost it even if it still sends, but does not hear them.
-    /// T+4700   One disk_interval later every partition's flags on the quorum disk are newer than the failure, and the weaker one
-    ///          yields. Hence disk_interval <= suspect.
-    /// T+5000   join_wait: a starting cluster has heard every node that is up (T+4200) and read its slot (T+4700) before it continues
-    ///          without the others. Hence join_wait >= suspect + disk_interval.
-    /// T+5000   io_timeout: a disk command is given up. Hence io_timeout >= 2 * disk_interval, or a short delay of the disk would count
-    ///          as its loss. A path that hangs for 3 s is not a loss either.
-    /// T+5200   Two more disk_intervals: an evicted node has read the disk twice again and knows whether to reset itself.
-    /// T+10000  fence_timeout: one command can be given up and repeated before the coordinator reports `cannot fence`. Hence
-    ///          fence_timeout >= 2 * io_timeout.
+    /// T+4200   suspect_ms = max_pause + 6 * heartbeat: they have lost it even if it still sends, but does not hear
+    ///          them.
+    /// T+4700   One disk_interval later every partition's flags on the quorum disk are newer than the failure, and the
+    ///          weaker one yields. Hence disk_interval <= suspect.
+    /// T+5000   join_wait: a starting cluster has heard every node that is up (T+4200) and read its slot (T+4700)
+    ///          before it continues without the others. Hence join_wait >= suspect + disk_interval.
+    /// T+5000   io_timeout: a disk command is given up. Hence io_timeout >= 2 * disk_interval, or a short delay of the
+    ///          disk would count as its loss. A path that hangs for 3 s is not a loss either.
+    /// T+5200   Two more disk_intervals: an evicted node has read the disk twice again and knows whether to reset
+    ///          itself.
+    /// T+10000  fence_timeout: one command can be given up and repeated before the coordinator reports `cannot fence`.
+    ///          Hence fence_timeout >= 2 * io_timeout.
     /// ```
     ///
-    /// The echo of a node that is paused for 3000 ms is missing for up to six heartbeats longer, hence [`Timing::echo_lag_ms`]. That time
-    /// begins when the last heartbeat that it echoed was sent, and ends when it echoes a newer one:
+    /// The echo of a node that is paused for 3000 ms is missing for up to six heartbeats longer, hence
+    /// [`Timing::echo_lag_ms`]. That time begins when the last heartbeat that it echoed was sent, and ends when it
+    /// echoes a newer one:
     ///
     /// ```text
     /// -400     We send the last heartbeat that the node receives in time.

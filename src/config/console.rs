@@ -1,4 +1,5 @@
-//! Access to a machine's serial consoles and to its agent's socket. It is local to each node and not part of the configuration's stamp.
+//! Access to a machine's serial consoles and to its agent's socket. It is local to each node and not part of the
+//! configuration's stamp.
 
 use core::fmt::{self, Display, Formatter};
 use core::ops::RangeInclusive;
@@ -87,12 +88,15 @@ fn bytes<const N: usize>(hex: &str) -> Option<[u8; N]> {
 /// Checks password and group.
 pub(super) fn check(console: &Console, report: &mut dyn Report) {
     if let Some(group @ (NOBODY | u32::MAX)) = console.read_group {
-        report.note(refuse!("console.read_group"; "{group} is the kernel's number for unknown groups"; "write the number of an existing group (`getent group NAME`)"));
+        report.note(refuse!("console.read_group"; "{group} is the kernel's number for unknown groups"; "write the \
+            number of an existing group (`getent group NAME`)"));
     }
     let Some(login) = &console.login else { return };
     let (given, least, most) = (login.password.iterations, ITERATIONS.start(), ITERATIONS.end());
     if !ITERATIONS.contains(&given) {
-        report.note(refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate it with `quorate config password`"));
+        report
+            .note(refuse!("console.password"; "the hash has {given} iterations, not {least} to {most}"; "regenerate \
+            it with `quorate config password`"));
     }
 }
 

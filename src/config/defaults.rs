@@ -1,4 +1,5 @@
-//! Defaults that several modules use, and those that are calculated. All others are in the list of keys, [`super::tables`].
+//! Defaults that several modules use, and those that are calculated. All others are in the list of keys,
+//! [`super::tables`].
 
 use core::net::IpAddr;
 

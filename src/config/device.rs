@@ -16,7 +16,11 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
         return check_wwid(place, wwid);
     }
     if !device.bytes().all(|b| b.is_ascii_graphic()) {
-        return refuse!("{place}"; "{device:?} contains a space or a non-ASCII character"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
+        return refuse!(
+            "{place}";
+            "{device:?} contains a space or a non-ASCII character";
+            "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\""
+        );
     }
     if is_numbered(device) || ["disk/", "mapper/"].iter().any(|folder| device.starts_with(folder)) {
         return refuse!("{place}"; "{device:?} is not a path"; "write \"/dev/{device}\", or a LUN, e.g. \"lun:0\"");
@@ -24,10 +28,18 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
     let Some(lun) = device.strip_prefix("lun:") else { return Ok(()) };
     let (number, partition) = lun.split_once("-part").unwrap_or((lun, "1"));
     if number.parse::<u16>().is_err() {
-        return refuse!("{place}"; "{number:?} is not a logical unit number"; "write lun:N with the LUN under which the host presents the disk, e.g. \"lun:0\"");
+        return refuse!(
+            "{place}";
+            "{number:?} is not a logical unit number";
+            "write lun:N with the LUN under which the host presents the disk, e.g. \"lun:0\""
+        );
     }
     if !partition.parse::<u8>().is_ok_and(|number| number > 0) {
-        return refuse!("{place}"; "{partition:?} is not a partition number"; "write lun:N-partM with M from 1 to 255, e.g. \"lun:{number}-part1\"");
+        return refuse!(
+            "{place}";
+            "{partition:?} is not a partition number";
+            "write lun:N-partM with M from 1 to 255, e.g. \"lun:{number}-part1\""
+        );
     }
     Ok(())
 }
@@ -39,10 +51,19 @@ fn check_wwid(place: &dyn Display, wwid: &str) -> Result<(), CheckError> {
         return refuse!("{place}"; "{id:?} is a WWID as multipath shows it"; "write \"wwid:naa.{naa}\"");
     }
     if !id.contains('.') || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
-        return refuse!("{place}"; "{id:?} is not a WWID as the kernel shows it"; "copy it from /sys/block/DISK/device/wwid, with one _ for each run of spaces, e.g. \"wwid:naa.6001405f1c2a7e9d\"");
+        return refuse!(
+            "{place}";
+            "{id:?} is not a WWID as the kernel shows it";
+            "copy it from /sys/block/DISK/device/wwid, with one _ for each run of spaces, e.g. \
+             \"wwid:naa.6001405f1c2a7e9d\""
+        );
     }
     if partition.starts_with(['0', '+']) || partition.parse::<u8>().is_err() {
-        return refuse!("{place}"; "{partition:?} is not a partition number"; "write wwid:ID-partM with M from 1 to 255");
+        return refuse!(
+            "{place}";
+            "{partition:?} is not a partition number";
+            "write wwid:ID-partM with M from 1 to 255"
+        );
     }
     Ok(())
 }
@@ -70,8 +91,9 @@ pub fn doubt(name: &str) -> Option<[&'static str; 2]> {
     is_file.then_some(["this is not a path in /dev", "only an agent with --emulate finds it, in its directory"])
 }
 
-/// Splits off the partition number of `lun:0-part1`, `/dev/disk/by-id/NAME-part1` (and any other name that ends in `-partN`) and
-/// `/dev/sda1`. Returns the name of the whole unit, which is what a reservation covers, and whether there was a number.
+/// Splits off the partition number of `lun:0-part1`, `/dev/disk/by-id/NAME-part1` (and any other name that ends in
+/// `-partN`) and `/dev/sda1`. Returns the name of the whole unit, which is what a reservation covers, and whether there
+/// was a number.
 pub fn lun_of(name: &str) -> (&str, bool) {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     if let Some((unit, number)) = name.rsplit_once("-part")

@@ -140,11 +140,13 @@ impl fmt::Display for Words {
 pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (at, hook) in (1..).zip(&cluster.hooks) {
         if hook.on == Kinds::NONE {
-            report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the line for all events, or write some of {Words}"));
+            report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the \
+                line for all events, or write some of {Words}"));
         }
         // Unknown event bits can only come from a blob.
         if hook.on.0 > Kinds::ALL.0 {
-            report.note(refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not know"; "compile it with the version that the nodes run"));
+            report.note(refuse!("hook[{at}].on"; "the compiled configuration has events that this version does not \
+                know"; "compile it with the version that the nodes run"));
         }
         report.note(program::check(&format_args!("hook[{at}].program"), &hook.command));
     }

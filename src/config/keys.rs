@@ -1,6 +1,6 @@
-//! How a key of the configuration is declared. The keys themselves are in [`super::tables`]; everything that depends on them is
-//! generated from that list: the agent's types and their defaults, the reader of the TOML text, the range check, `quorate config
-//! show`, the tables in docs/configuration.md and the manual page.
+//! How a key of the configuration is declared. The keys themselves are in [`super::tables`]; everything that depends on
+//! them is generated from that list: the agent's types and their defaults, the reader of the TOML text, the range
+//! check, `quorate config show`, the tables in docs/configuration.md and the manual page.
 
 use core::fmt::{self, Display};
 
@@ -104,7 +104,11 @@ impl Key {
         }
         if self.default.bytes().all(|byte| byte.is_ascii_digit()) {
             let default = self.default;
-            return refuse!("{place}"; "{number} is not between {least} and {most}"; "write a number in this range, or remove the line to get the default, {default}");
+            return refuse!(
+                "{place}";
+                "{number} is not between {least} and {most}";
+                "write a number in this range, or remove the line to get the default, {default}"
+            );
         }
         refuse!("{place}"; "{number} is not between {least} and {most}"; "write a number in this range")
     }
@@ -190,17 +194,19 @@ impl<T: Setting, const N: usize> Setting for Vec<T, N> {
 /// field as "name in the file": Type = default => "the default in words", least..=most;
 /// ```
 ///
-/// Only the meaning, the field and its type are required. A default can use the fields before it. `= NAME` after the name of the struct
-/// also defines a constant with all defaults.
+/// Only the meaning, the field and its type are required. A default can use the fields before it. `= NAME` after the
+/// name of the struct also defines a constant with all defaults.
 ///
-/// The compiled configuration contains the fields in this order and is not self-describing, so a new key is a new format (docs/formats.md).
+/// The compiled configuration contains the fields in this order and is not self-describing, so a new key is a new
+/// format (docs/formats.md).
 macro_rules! table {
     (
         $(#[$attribute:meta])*
         pub struct $table:ident $(= $constant:ident)?, $place:literal {
             $(
                 $(#[doc = $meaning:literal])+
-                $field:ident $(as $name:literal)? : $type:ty $(= $default:expr $(=> $words:literal)?)? $(, $least:literal ..= $most:expr)?;
+                $field:ident $(as $name:literal)? : $type:ty
+                    $(= $default:expr $(=> $words:literal)?)? $(, $least:literal ..= $most:expr)?;
             )*
         }
     ) => {

@@ -1,8 +1,8 @@
 //! L1: the configuration of a cluster. Shared with xtask.
 //!
-//! [`tables`] is the only list of all keys. A value passes through: TOML text -> [`schema::text`], which checks it against that list ->
-//! [`Cluster`] -> [`check`] -> [`blob::encode`] -> the image -> [`blob::decode`], which checks again -> the agent; and back to text:
-//! [`show`].
+//! [`tables`] is the only list of all keys. A value passes through: TOML text -> [`schema::text`], which checks it
+//! against that list -> [`Cluster`] -> [`check`] -> [`blob::encode`] -> the image -> [`blob::decode`], which checks
+//! again -> the agent; and back to text: [`show`].
 
 pub mod blob;
 pub mod build;

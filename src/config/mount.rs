@@ -1,5 +1,5 @@
-//! File systems that a node mounts when its gate opens, and the workload that it starts then. Both are local to each node: they are
-//! not part of the configuration's stamp, and nodes that differ here still vote together.
+//! File systems that a node mounts when its gate opens, and the workload that it starts then. Both are local to each
+//! node: they are not part of the configuration's stamp, and nodes that differ here still vote together.
 
 use core::fmt::Display;
 
@@ -12,9 +12,9 @@ use super::{Cluster, defaults, program};
 use crate::base::limits::COMMAND_BYTES_MAX;
 use crate::base::nearest::nearest;
 
-/// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other, such as ext4 or
-/// xfs, is destroyed when a second node mounts it, even with `ro`, since it replays its journal even then. An ocfs2 that was created
-/// for one node is refused when it is mounted.
+/// File systems that several nodes can mount at once: they use the DLM, cannot be written, or have no disk. Any other,
+/// such as ext4 or xfs, is destroyed when a second node mounts it, even with `ro`, since it replays its journal even
+/// then. An ocfs2 that was created for one node is refused when it is mounted.
 const SHARED: [&str; 6] = [defaults::FILE_SYSTEM, OCFS2, "tmpfs", "squashfs", "erofs", "iso9660"];
 /// Other usual file systems, to tell them from typing errors.
 const OTHERS: [&str; 12] =
@@ -28,7 +28,8 @@ pub fn uses_dlm(kind: &str) -> bool {
     [defaults::FILE_SYSTEM, OCFS2].contains(&kind)
 }
 
-/// Can only one node mount it at a time? The type is enough to tell: the kernel refuses to mount a file system as another type.
+/// Can only one node mount it at a time? The type is enough to tell: the kernel refuses to mount a file system as
+/// another type.
 pub fn is_for_one_node(kind: &str, options: &str) -> bool {
     !SHARED.contains(&kind) || (uses_dlm(kind) && options.split(',').any(is_without_dlm))
 }
@@ -60,10 +61,12 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
         for (earlier, other) in (1..).zip(cluster.mounts.iter().take(index)) {
             let (directory, other) = (&mount.directory, &other.directory);
             if directory == other {
-                report.note(refuse!("mount[{at}].directory"; "mount[{earlier}] already uses {directory}"; "write another directory"));
+                report.note(refuse!("mount[{at}].directory"; "mount[{earlier}] already uses {directory}"; "write \
+                    another directory"));
             }
             if is_below(other, directory) {
-                report.note(refuse!("mount[{at}].directory"; "it would hide {other}, which mount[{earlier}] mounts before it"; "move this [[mount]] table before the other one"));
+                report.note(refuse!("mount[{at}].directory"; "it would hide {other}, which mount[{earlier}] mounts \
+                    before it"; "move this [[mount]] table before the other one"));
             }
         }
         if let Some(why) = bad_name(&mount.kind) {
@@ -79,12 +82,20 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
         let kind = &mount.kind;
         report.note(known_type(&place, kind));
         if !SHARED.contains(&kind.as_str()) {
-            report.note(refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node mounts at a time, or use gfs2. A disk local to each machine can be mounted by the workload"));
+            report.note(
+                refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second \
+                node mounts it, even with ro"; "make it a [[service.resource]] with kind = \"mount\", which one node \
+                    mounts at a time, or use gfs2. A disk local to each machine can be mounted by the workload"),
+            );
         }
     }
     report.note(match &cluster.workload {
         Workload::Writer if !cluster.mounts.is_empty() => {
-            refuse!("workload.program"; "the writer would overwrite the mounted file systems"; "remove [workload], or name another program")
+            refuse!(
+                "workload.program";
+                "the writer would overwrite the mounted file systems";
+                "remove [workload], or name another program"
+            )
         }
         Workload::Program(line) => program::check(&"workload.program", line),
         Workload::Nothing | Workload::Writer => Ok(()),
@@ -97,7 +108,11 @@ pub fn known_type(place: &dyn Display, kind: &str) -> Result<(), CheckError> {
         Some(known) if known == kind => Ok(()),
         Some(known) => refuse!("{place}.type"; "unknown file system type {kind:?}"; "did you mean {known:?}?"),
         None => {
-            refuse!("{place}.type"; "unknown file system type {kind:?}"; "write \"gfs2\" in a [[mount]], or in a service the type that `blkid` shows")
+            refuse!(
+                "{place}.type";
+                "unknown file system type {kind:?}";
+                "write \"gfs2\" in a [[mount]], or in a service the type that `blkid` shows"
+            )
         }
     }
 }
@@ -106,7 +121,11 @@ pub fn known_type(place: &dyn Display, kind: &str) -> Result<(), CheckError> {
 pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster: &Cluster) -> Result<(), CheckError> {
     device::check(&format_args!("{place}.device"), name)?;
     if name.starts_with("label:") {
-        return refuse!("{place}.device"; "only a quorum disk can be found by its label"; "write the path or the LUN, e.g. \"lun:0\"");
+        return refuse!(
+            "{place}.device";
+            "only a quorum disk can be found by its label";
+            "write the path or the LUN, e.g. \"lun:0\""
+        );
     }
     // A path may also contain `=`.
     if let Some((tag, value)) = name.split_once('=').filter(|_| !name.starts_with('/')) {
@@ -116,7 +135,11 @@ pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster
             "PARTLABEL" => "by-partlabel",
             _ => "by-label",
         };
-        return refuse!("{place}.device"; "only mount(8) can resolve {tag}=..."; "write \"/dev/disk/{folder}/{value}\" on a system with udev, such as Debian, and \"lun:N\" in an image");
+        return refuse!(
+            "{place}.device";
+            "only mount(8) can resolve {tag}=...";
+            "write \"/dev/disk/{folder}/{value}\" on a system with udev, such as Debian, and \"lun:N\" in an image"
+        );
     }
     if cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.device == *name) {
         return refuse!("{place}.device"; "{name} is the quorum disk"; "write the device that has the file system");
@@ -127,7 +150,11 @@ pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster
         .iter()
         .any(|kind| name.starts_with(kind) && data.iter().all(|disk| disk.device.starts_with(kind)));
     if needs_fencing && known && !data.iter().any(|disk| same_lun(&disk.device, name)) {
-        return refuse!("{place}.device"; "{name} is not on any [[data]] disk, so an evicted node could still write to it"; "add a [[data]] table with device = \"{name}\"");
+        return refuse!(
+            "{place}.device";
+            "{name} is not on any [[data]] disk, so an evicted node could still write to it";
+            "add a [[data]] table with device = \"{name}\""
+        );
     }
     Ok(())
 }
@@ -137,7 +164,11 @@ pub(super) fn directory(place: &dyn Display, path: &str) -> Result<(), CheckErro
     if path.bytes().all(|byte| byte.is_ascii_graphic()) && path.strip_prefix('/').is_some_and(is_plain) {
         return Ok(());
     }
-    refuse!("{place}.directory"; "{path:?} is not an absolute path in its shortest form"; "write it like \"/srv/storage\": in ASCII, without spaces, \".\", \"..\", \"//\" or a slash at the end")
+    refuse!(
+        "{place}.directory";
+        "{path:?} is not an absolute path in its shortest form";
+        "write it like \"/srv/storage\": in ASCII, without spaces, \".\", \"..\", \"//\" or a slash at the end"
+    )
 }
 
 /// Is it a relative path in its shortest form that only descends?
@@ -153,11 +184,19 @@ pub(super) fn is_below(inner: &str, outer: &str) -> bool {
 /// Checks the options of any file system.
 pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), CheckError> {
     if !options.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return refuse!("{place}.options"; "the options contain a space or a non-ASCII character"; "separate them by commas only, e.g. \"noatime,nodev\"");
+        return refuse!(
+            "{place}.options";
+            "the options contain a space or a non-ASCII character";
+            "separate them by commas only, e.g. \"noatime,nodev\""
+        );
     }
     for option in options.split(',') {
         if matches!(option, "bind" | "rbind" | "move" | "remount") {
-            return refuse!("{place}.options"; "{option} changes an existing mount instead of making one"; "remove it, and let a program do this");
+            return refuse!(
+                "{place}.options";
+                "{option} changes an existing mount instead of making one";
+                "remove it, and let a program do this"
+            );
         }
     }
     Ok(())
@@ -166,11 +205,20 @@ pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), C
 fn dlm_options(place: &dyn Display, options: &str, cluster: Option<&str>) -> Result<(), CheckError> {
     for option in options.split(',') {
         if is_without_dlm(option) {
-            return refuse!("{place}.options"; "{option} turns the DLM off, and two nodes would destroy the file system"; "remove it: the lock protocol is in the file system, from mkfs");
+            return refuse!(
+                "{place}.options";
+                "{option} turns the DLM off, and two nodes would destroy the file system";
+                "remove it: the lock protocol is in the file system, from mkfs"
+            );
         }
         let table = option.strip_prefix("locktable=").map(|table| table.split(':').next().unwrap_or_default());
         if let Some((other, cluster)) = table.zip(cluster).filter(|(table, cluster)| table != cluster) {
-            return refuse!("{place}.options"; "the lock table names the cluster {other:?}, but cluster.name is {cluster:?}, so the DLM would refuse it"; "write locktable={cluster}:NAME, or remove the option");
+            return refuse!(
+                "{place}.options";
+                "the lock table names the cluster {other:?}, but cluster.name is {cluster:?}, so the DLM would refuse \
+                 it";
+                "write locktable={cluster}:NAME, or remove the option"
+            );
         }
     }
     Ok(())

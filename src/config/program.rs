@@ -38,11 +38,19 @@ pub(super) fn check(place: &dyn Display, words: &str) -> Result<(), CheckError> 
         return not_printable(place);
     }
     if !words.starts_with('/') {
-        return refuse!("{place}"; "a program must be named by its absolute path"; "write the path, e.g. \"/usr/bin/true\", and the arguments as arguments = [\"...\"]");
+        return refuse!(
+            "{place}";
+            "a program must be named by its absolute path";
+            "write the path, e.g. \"/usr/bin/true\", and the arguments as arguments = [\"...\"]"
+        );
     }
     Ok(())
 }
 
 pub(super) fn not_printable(place: &dyn Display) -> Result<(), CheckError> {
-    refuse!("{place}"; "the command contains a character that is not printable ASCII, or a line break"; "put the command into a script and name the script")
+    refuse!(
+        "{place}";
+        "the command contains a character that is not printable ASCII, or a line break";
+        "put the command into a script and name the script"
+    )
 }

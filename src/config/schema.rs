@@ -1,7 +1,7 @@
 //! Reads a [`Cluster`] from a TOML file, for `quorate config` and for xtask. The agent reads only the compiled blob.
 //!
-//! [`text`] is the entry. This module converts the parsed values to the agent's types. A refused value is replaced by its
-//! default or a stand-in, so that one run finds the other mistakes too.
+//! [`text`] is the entry. This module converts the parsed values to the agent's types. A refused value is replaced by
+//! its default or a stand-in, so that one run finds the other mistakes too.
 
 mod addresses;
 mod entries;
@@ -33,12 +33,16 @@ use entries::Entries;
 use findings::Findings;
 use names::Value;
 
-/// Builds a configuration from the entries, fills in the defaults, and cross-checks the keys. Its nodes are in file order.
-/// The result is valid only if there are no findings.
+/// Builds a configuration from the entries, fills in the defaults, and cross-checks the keys. Its nodes are in file
+/// order. The result is valid only if there are no findings.
 fn cluster(entries: &Entries, findings: &RefCell<Findings>) -> Result<Cluster, CheckError> {
     let at = At { entries, findings, key: &show::ROOT, place: "cluster".into() };
     let Some(mut cluster) = Cluster::read(&at)? else {
-        return refuse!("cluster"; "there is no [cluster] table"; "add [cluster] with at least name and key, or let `quorate config new` write the file");
+        return refuse!(
+            "cluster";
+            "there is no [cluster] table";
+            "add [cluster] with at least name and key, or let `quorate config new` write the file"
+        );
     };
     // Defaults that depend on other tables.
     if let Some(qdisk) = &mut cluster.qdisk {
@@ -144,10 +148,20 @@ impl At<'_> {
         self.excuse();
         let (place, meaning) = (&self.place, self.key.summary());
         if place == "cluster.key" {
-            return refuse!("{place}"; "this key is missing"; "let `quorate config new` write a file with one, or add key = \"...\", the same on all nodes, from: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            return refuse!(
+                "{place}";
+                "this key is missing";
+                "let `quorate config new` write a file with one, or add key = \"...\", the same on all nodes, from: \
+                 head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+            );
         }
         if place == "qdisk.signing_key" {
-            return refuse!("{place}"; "this key is missing"; "add signing_key = \"...\", the same on all nodes and different from cluster.key, from: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            return refuse!(
+                "{place}";
+                "this key is missing";
+                "add signing_key = \"...\", the same on all nodes and different from cluster.key, from: head -c 32 \
+                 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+            );
         }
         let line = match self.place.starts_with("node[") && self.key.name == "id" {
             true => format!("id = {}", self.free_id()),
@@ -288,13 +302,21 @@ impl Read for [u8; 32] {
         let Some(written) = at.text() else { return Ok(None) };
         let (place, length) = (&at.place, written.chars().count());
         if length != 64 {
-            return refuse!("{place}"; "the key has {length} characters instead of 64"; "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+            return refuse!(
+                "{place}";
+                "the key has {length} characters instead of 64";
+                "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+            );
         }
         let mut key = [0; 32];
         for (index, c) in written.chars().enumerate() {
             let Some(digit) = c.to_digit(16) else {
                 let position = index + 1;
-                return refuse!("{place}"; "character {position} of the key is not a hex digit"; "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'");
+                return refuse!(
+                    "{place}";
+                    "character {position} of the key is not a hex digit";
+                    "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
+                );
             };
             key[index / 2] = key[index / 2] << 4 | digit as u8;
         }
@@ -320,7 +342,11 @@ impl Read for [u8; 6] {
             Some(mac) => Ok(Some(mac)),
             None => {
                 let place = &at.place;
-                refuse!("{place}"; "{written:?} is not a MAC address"; "write six pairs of hex digits, e.g. \"52:54:00:00:00:01\"")
+                refuse!(
+                    "{place}";
+                    "{written:?} is not a MAC address";
+                    "write six pairs of hex digits, e.g. \"52:54:00:00:00:01\""
+                )
             }
         }
     }
@@ -350,7 +376,11 @@ impl Read for Address {
             Some(address) => Ok(Some(address)),
             None => {
                 let place = &at.place;
-                refuse!("{place}"; "{written:?} is not an IP address"; "write ip, ip:port, ip/prefix or ip:port/prefix, e.g. \"10.0.0.1/24\" or \"[fd00::1]:5405/64\"")
+                refuse!(
+                    "{place}";
+                    "{written:?} is not an IP address";
+                    "write ip, ip:port, ip/prefix or ip:port/prefix, e.g. \"10.0.0.1/24\" or \"[fd00::1]:5405/64\""
+                )
             }
         }
     }
@@ -387,7 +417,11 @@ fn command(program: &At<'_>, arguments: &At<'_>) -> Result<heapless::String<COMM
     match heapless::String::try_from(&*line) {
         Ok(line) => Ok(line),
         Err(_) => {
-            refuse!("{place}"; "program and arguments have {length} bytes, and at most {COMMAND_BYTES_MAX} are allowed"; "put the long command into a script and name the script")
+            refuse!(
+                "{place}";
+                "program and arguments have {length} bytes, and at most {COMMAND_BYTES_MAX} are allowed";
+                "put the long command into a script and name the script"
+            )
         }
     }
 }
@@ -411,7 +445,11 @@ impl Read for Probe {
         for (only, given) in [(&arguments, arguments.elements().next().is_some()), (&shell, in_shell)] {
             if kind != "program" && given {
                 let place = &only.place;
-                return refuse!("{place}"; "only a program can have this key, and kind is {kind:?}"; "remove it, or write kind = \"program\"");
+                return refuse!(
+                    "{place}";
+                    "only a program can have this key, and kind is {kind:?}";
+                    "remove it, or write kind = \"program\""
+                );
             }
         }
         let place = &target.place;
@@ -419,13 +457,21 @@ impl Read for Probe {
             "ping" => match written.parse::<IpAddr>() {
                 Ok(ip) => Probe::Ping(ip),
                 Err(_) => {
-                    return refuse!("{place}"; "{written:?} is not an IP address"; "write the address, e.g. \"10.0.0.254\": there is no name service in the initramfs");
+                    return refuse!(
+                        "{place}";
+                        "{written:?} is not an IP address";
+                        "write the address, e.g. \"10.0.0.254\": there is no name service in the initramfs"
+                    );
                 }
             },
             "tcp" => match written.parse::<SocketAddr>() {
                 Ok(address) => Probe::Tcp(address),
                 Err(_) => {
-                    return refuse!("{place}"; "{written:?} is not an IP address with a port"; "write both, e.g. \"10.0.0.254:22\" or \"[fd00::fe]:22\"");
+                    return refuse!(
+                        "{place}";
+                        "{written:?} is not an IP address with a port";
+                        "write both, e.g. \"10.0.0.254:22\" or \"[fd00::fe]:22\""
+                    );
                 }
             },
             "link" => Probe::Link(bounded(&target, written)?),
@@ -434,7 +480,11 @@ impl Read for Probe {
             _ if !arguments.is_written() => Probe::Shell(bounded(&target, written)?),
             _ => {
                 let place = &arguments.place;
-                return refuse!("{place}"; "with shell = true the whole command line is in target"; "move the arguments there, or remove shell = true");
+                return refuse!(
+                    "{place}";
+                    "with shell = true the whole command line is in target";
+                    "move the arguments there, or remove shell = true"
+                );
             }
         }))
     }
@@ -453,7 +503,11 @@ impl Read for Workload {
         };
         if arguments.elements().next().is_some() {
             let (place, program) = (&arguments.place, program.needed()?);
-            return refuse!("{place}"; "program = \"{program}\" takes no arguments"; "remove them, or name a program by its path");
+            return refuse!(
+                "{place}";
+                "program = \"{program}\" takes no arguments";
+                "remove them, or name a program by its path"
+            );
         }
         Ok(Some(workload))
     }
@@ -466,12 +520,21 @@ impl Read for Login {
         let idle_s = idle.number()?;
         let Some(written) = password.text() else {
             if idle_s.is_some() {
-                return refuse!("console.idle_s"; "it has no effect without a password"; "remove it, or add the password that `quorate config password` prints");
+                return refuse!(
+                    "console.idle_s";
+                    "it has no effect without a password";
+                    "remove it, or add the password that `quorate config password` prints"
+                );
             }
             return Ok(None);
         };
         let Some(password) = Password::parse(written) else {
-            return refuse!("console.password"; "this is not the hash of a password"; "write the line that `quorate config password` prints, pbkdf2-sha256$...; never write the password itself here");
+            return refuse!(
+                "console.password";
+                "this is not the hash of a password";
+                "write the line that `quorate config password` prints, pbkdf2-sha256$...; never write the password \
+                 itself here"
+            );
         };
         Ok(Some(Login { password, idle_s: idle_s.unwrap_or(defaults::CONSOLE_IDLE_S) }))
     }
@@ -486,7 +549,11 @@ impl Read for Option<Watchdog> {
             _ => &["watchdog_timeout_s", "watchdog_margin_ms"],
         };
         if let Some(key) = idle.iter().find(|key| at.entries.has(&format!("fencing.{key}"))) {
-            return refuse!("fencing.{key}"; "it has no effect with method = \"{method}\""; "remove it, or choose the other method");
+            return refuse!(
+                "fencing.{key}";
+                "it has no effect with method = \"{method}\"";
+                "remove it, or choose the other method"
+            );
         }
         if method != "watchdog" {
             return Ok(Some(None));

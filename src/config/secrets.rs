@@ -1,5 +1,6 @@
-//! Encryption of the secrets in a configuration that is sent to another node or stored on the quorum disk: its keys and the hash of its
-//! password are XORed with a pad that is derived from a key that the reader already has. The rest is in the clear, as in all frames.
+//! Encryption of the secrets in a configuration that is sent to another node or stored on the quorum disk: its keys and
+//! the hash of its password are XORed with a pad that is derived from a key that the reader already has. The rest is in
+//! the clear, as in all frames.
 
 use super::Cluster;
 use crate::base::{ConfigStamp, Key};

@@ -1,5 +1,5 @@
-//! Every key of the configuration, table by table: this is the one list that types, reader, range check, `quorate config show` and
-//! documentation are made from. [`super::keys`] explains a row.
+//! Every key of the configuration, table by table: this is the one list that types, reader, range check, `quorate
+//! config show` and documentation are made from. [`super::keys`] explains a row.
 
 use heapless::{String, Vec};
 
@@ -21,12 +21,13 @@ table! {
     pub struct Cluster, "cluster" {
         /// Name of the cluster: up to 32 letters, digits, `-`, `_` and `.`. A GFS2 lock table has it before the colon.
         name: String<NAME_BYTES_MAX>;
-        /// Cluster id, part of every reservation key. Set it if two clusters share a target, since different names can yield the same id.
+        /// Cluster id, part of every reservation key. Set it if two clusters share a target, since different names can
+        /// yield the same id.
         id: ClusterId = ClusterId(defaults::cluster_id(&name)) => "derived from `name`, as cman did", 1..=u16::MAX;
         /// Version of the configuration. Raise it with every change.
         version: u32 = 1, 1..=u32::MAX;
-        /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` generates one. Nodes drop frames signed with a different key, and anybody who has it can fence every
-        /// node.
+        /// Secret key of the cluster, 64 hex digits: `head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \n'` generates
+        /// one. Nodes drop frames signed with a different key, and anybody who has it can fence every node.
         key: [u8; 32];
         /// The key that was in use before `key`. Nodes accept frames signed with it as well; see "A new key".
         previous_key: Option<[u8; 32]>;
@@ -66,7 +67,9 @@ table! {
         name: String<NAME_BYTES_MAX>;
         /// Votes of the node. A node with 0 is a member that never decides.
         votes: u16 = defaults::NODE_VOTES => "1", 0..=u16::MAX;
-        /// One address for each network, at most two, the preferred one first: `ip`, `ip:port`, `ip/prefix` or `ip:port/prefix`. IPv6 with a port needs brackets. Without a prefix it is 24, or 64 with IPv6; for loopback addresses 8 or 128.
+        /// One address for each network, at most two, the preferred one first: `ip`, `ip:port`, `ip/prefix` or
+        /// `ip:port/prefix`. IPv6 with a port needs brackets. Without a prefix it is 24, or 64 with IPv6; for loopback
+        /// addresses 8 or 128.
         addresses: Vec<Address, NETWORKS_MAX>;
         /// MAC address of the network interface on the first network, which tells a machine which node it is.
         mac: Option<[u8; 6]>;
@@ -88,7 +91,8 @@ table! {
         reboot_on_low_score: bool = false;
         /// Tests that a node's score is made of.
         heuristics as "heuristic": Vec<Heuristic, HEURISTICS_MAX>;
-        /// Key that signs every record on the disk, 64 hex digits, made like `cluster.key` but different from it; see "The quorum disk's key".
+        /// Key that signs every record on the disk, 64 hex digits, made like `cluster.key` but different from it; see
+        /// "The quorum disk's key".
         signing_key: [u8; 32];
     }
 }
@@ -112,7 +116,8 @@ table! {
 table! {
     /// A disk that carries reservations.
     pub struct DataDisk, "data" {
-        /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk. It may be a dm-multipath device (docs/multipath.md).
+        /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk. It may be a dm-multipath device
+        /// (docs/multipath.md).
         device: String<PATH_BYTES_MAX>;
     }
 }
@@ -124,7 +129,8 @@ table! {
         device: String<PATH_BYTES_MAX>;
         /// Mount point, an absolute path. It is created if it does not exist.
         directory: String<PATH_BYTES_MAX>;
-        /// File system that several nodes can mount at once: `gfs2`, `ocfs2`, `tmpfs`, `squashfs`, `erofs` or `iso9660`.
+        /// File system that several nodes can mount at once: `gfs2`, `ocfs2`, `tmpfs`, `squashfs`, `erofs` or
+        /// `iso9660`.
         kind as "type": String<NAME_BYTES_MAX> = defaults::text(defaults::FILE_SYSTEM) => "`gfs2`";
         /// Options as for mount(8), separated by commas.
         options: String<PATH_BYTES_MAX> = String::new() => "none";
@@ -140,9 +146,11 @@ table! {
         nodes: Vec<NodeId, PREFERRED_MAX> = Vec::new() => "any node";
         /// Move back to a node earlier in `nodes` when that node rejoins.
         failback: bool = false;
-        /// Names of services that never run on the same node as this one. It is enough that one of the two names the other.
+        /// Names of services that never run on the same node as this one. It is enough that one of the two names the
+        /// other.
         apart_from: ServiceSet = ServiceSet::EMPTY => "none";
-        /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After an eviction it waits until the old owner has rebooted, or for `quorate take-over`.
+        /// The service has effects outside the cluster that fencing cannot stop and that must not happen twice. After
+        /// an eviction it waits until the old owner has rebooted, or for `quorate take-over`.
         outside: bool = false;
         /// Restarts on the same node within `restart_window_ms` before the service moves to another.
         restarts: u16 = 2, 0..=100;
@@ -166,7 +174,8 @@ table! {
         check_ms: u32 = defaults::check_ms(&kind) => "by kind", 50..=3600000;
         /// A check that takes longer has failed. Keep it above `timing.io_timeout_ms` if the check touches a disk.
         check_timeout_ms: u32 = 20000, 100..=3600000;
-        /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the owner, so no start by hand is noticed on another node.
+        /// `agent`, `program`: the exit code of `stop` says whether it has stopped. Its status is asked only on the
+        /// owner, so no start by hand is noticed on another node.
         trust_stop: bool = false;
     }
 }
@@ -187,20 +196,26 @@ table! {
     /// Timing of the protocol. The keys depend on each other: see [`Timing::check`].
     #[derive(Copy, Hash)]
     pub struct Timing = TIMING, "timing" {
-        /// A node that is paused or is cut off for this long stays a member. A dead one is fenced a moment later. The other times follow from this one.
+        /// A node that is paused or is cut off for this long stays a member. A dead one is fenced a moment later. The
+        /// other times follow from this one.
         max_pause_ms: u32 = defaults::MAX_PAUSE_MS => "3000", 150..=45000;
         /// A node that has been paused before may be paused for longer, up to this time.
         max_learned_pause_ms: Option<u32> = None => "none", 150..=120000;
         /// Time between two heartbeats. At most `max_pause_ms / 4`.
         heartbeat_ms: u32 = defaults::heartbeat_ms(max_pause_ms) => "`max_pause_ms / 15`, within 20 to 500", 20..=5000;
-        /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most `max_pause_ms + 6 * heartbeat_ms`.
-        disk_interval_ms: u32 = defaults::disk_interval_ms(max_pause_ms) => "500, or `max_pause_ms` if that is less", 50..=10000;
+        /// Time between two cycles of the quorum disk, and between two audits of the data disks. At most
+        /// `max_pause_ms + 6 * heartbeat_ms`.
+        disk_interval_ms: u32 = defaults::disk_interval_ms(max_pause_ms) => "500, or `max_pause_ms` if that is \
+            less", 50..=10000;
         /// A disk command that takes longer has failed. At least `2 * disk_interval_ms`.
         io_timeout_ms: u32 = 5000, 500..=120000;
-        /// A coordinator that has not proven a fence by then reports `cannot fence`, and another node tries. At least `2 * io_timeout_ms`.
+        /// A coordinator that has not proven a fence by then reports `cannot fence`, and another node tries. At least
+        /// `2 * io_timeout_ms`.
         fence_timeout_ms: u32 = 10000, 1000..=600000;
-        /// A starting cluster waits this long for all nodes. At least `max_pause_ms + 6 * heartbeat_ms + disk_interval_ms`.
-        join_wait_ms: u32 = defaults::join_wait_ms(max_pause_ms, heartbeat_ms, disk_interval_ms) => "5000, or the least that is allowed", 110..=600000;
+        /// A starting cluster waits this long for all nodes. At least `max_pause_ms + 6 * heartbeat_ms +
+        /// disk_interval_ms`.
+        join_wait_ms: u32 = defaults::join_wait_ms(max_pause_ms, heartbeat_ms, disk_interval_ms) => "5000, or the \
+            least that is allowed", 110..=600000;
     }
 }
 
@@ -212,7 +227,8 @@ table! {
         abort: Demand = Demand::Required => "`required`";
         /// Reservations that survive a power loss of the target. `preferred`: a target that forgets them is accepted.
         persist: Demand = Demand::Required => "`required`";
-        /// Wait after a fence for writes of the victim that the target has already accepted: longer than its queue ever takes.
+        /// Wait after a fence for writes of the victim that the target has already accepted: longer than its queue ever
+        /// takes.
         drain_ms: Option<u32> = None => "7000 on LIO and on targets without the abort, else none", 1000..=600000;
         /// Fencing by the victim's own watchdog: no commands are sent to the data disks.
         watchdog: Option<Watchdog> = None;
@@ -224,7 +240,8 @@ table! {
     pub struct Console, "console" {
         /// The password of the serial consoles.
         login: Option<Login>;
-        /// Number of a group whose members may read everything through the agent's socket and change nothing: `getent group NAME` shows it.
+        /// Number of a group whose members may read everything through the agent's socket and change nothing: `getent
+        /// group NAME` shows it.
         read_group: Option<u32>, 0..=u32::MAX;
     }
 }
@@ -313,11 +330,24 @@ impl Setting for Option<Watchdog> {
             "method",
             Takes::OneOf(&["reservations", "watchdog"]),
             "`reservations`",
-            "`watchdog`: the data disks get no command, and an evicted node counts as fenced when its own watchdog must have fired.",
+            "`watchdog`: the data disks get no command, and an evicted node counts as fenced when its own watchdog \
+             must have fired.",
         ),
-        Key::new("watchdog_timeout_s", Takes::Number, "10", "Only with `method = \"watchdog\"`: timeout of the watchdogs. Three quarters of it must be at least `io_timeout_ms`.")
-            .within(2, 300),
-        Key::new("watchdog_margin_ms", Takes::Number, "3000", "Only with `method = \"watchdog\"`: time for the reset itself, and for clocks that differ by 2 %.")
-            .within(1000, 600_000),
+        Key::new(
+            "watchdog_timeout_s",
+            Takes::Number,
+            "10",
+            "Only with `method = \"watchdog\"`: timeout of the \
+            watchdogs. Three quarters of it must be at least `io_timeout_ms`.",
+        )
+        .within(2, 300),
+        Key::new(
+            "watchdog_margin_ms",
+            Takes::Number,
+            "3000",
+            "Only with `method = \"watchdog\"`: time for the reset \
+            itself, and for clocks that differ by 2 %.",
+        )
+        .within(1000, 600_000),
     ]);
 }

@@ -1,19 +1,21 @@
 //! Fencing by the victim's own watchdog, for data disks without persistent reservations.
 //!
-//! A node with an open gate feeds its watchdog only while it has recent proof that no view without it was announced. That proof is its
-//! renewal. A coordinator announces an eviction on the quorum disk, and activates the view only when the watchdog of every victim must
-//! have fired. At the defaults, and with the `fence_timeout_ms` of configs/watchdog.toml:
+//! A node with an open gate feeds its watchdog only while it has recent proof that no view without it was announced.
+//! That proof is its renewal. A coordinator announces an eviction on the quorum disk, and activates the view only when
+//! the watchdog of every victim must have fired. At the defaults, and with the `fence_timeout_ms` of
+//! configs/watchdog.toml:
 //!
 //! ```text
 //! T+0      The victim begins the quorum disk cycle, or sends the heartbeat, that turns out to be its last renewal.
-//! T+5200   renewal_ms = suspect_ms + 2 * disk_interval_ms: the last moment at which it feeds its watchdog because of that
-//!          renewal.
+//! T+5200   renewal_ms = suspect_ms + 2 * disk_interval_ms: the last moment at which it feeds its watchdog because of
+//!          that renewal.
 //! T+15200  + timeout_s: its watchdog has reset it.
-//! T+18200  + margin_ms: writes that it had handed to its disks have landed or are lost, and the two clocks may have drifted apart. Hence
-//!          margin_ms >= 1000, and >= 2 % of the time so far. The sum is lease_ms. A coordinator counts it from the victim's last sign of
-//!          life, and at the latest from its own announcement, since no renewal can be younger than either.
-//! T+23200  lease_ms + io_timeout_ms: a coordinator whose first announcement failed is done as well. Hence fence_timeout_ms is at least
-//!          that, or every coordinator would yield before it can prove a fence.
+//! T+18200  + margin_ms: writes that it had handed to its disks have landed or are lost, and the two clocks may have
+//!          drifted apart. Hence margin_ms >= 1000, and >= 2 % of the time so far. The sum is lease_ms. A coordinator
+//!          counts it from the victim's last sign of life, and at the latest from its own announcement, since no
+//!          renewal can be younger than either.
+//! T+23200  lease_ms + io_timeout_ms: a coordinator whose first announcement failed is done as well. Hence
+//!          fence_timeout_ms is at least that, or every coordinator would yield before it can prove a fence.
 //! ```
 //!
 //! For a healthy node whose disk is slow for a moment:
@@ -21,8 +23,8 @@
 //! ```text
 //! T+0      Its last renewal.
 //! T+5200   renewal_ms: it stops feeding. It may have fed the watchdog last up to a quarter of timeout_s earlier.
-//! T+12700  + 3/4 of timeout_s: the earliest moment at which its watchdog can fire. A disk that is back within io_timeout_ms must not
-//!          cost a machine. Hence 3/4 of timeout_s >= io_timeout_ms.
+//! T+12700  + 3/4 of timeout_s: the earliest moment at which its watchdog can fire. A disk that is back within
+//!          io_timeout_ms must not cost a machine. Hence 3/4 of timeout_s >= io_timeout_ms.
 //! ```
 
 use serde::{Deserialize, Serialize};
@@ -63,20 +65,38 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), CheckError> {
     let Watchdog { timeout_s, margin_ms } = *watchdog;
     let Timing { io_timeout_ms, fence_timeout_ms, .. } = cluster.timing;
     if cluster.qdisk.is_none() {
-        return refuse!("fencing.method"; "fencing by watchdog needs a quorum disk, and there is no [qdisk]"; "add [qdisk]; or use disks with persistent reservations and remove the line");
+        return refuse!(
+            "fencing.method";
+            "fencing by watchdog needs a quorum disk, and there is no [qdisk]";
+            "add [qdisk]; or use disks with persistent reservations and remove the line"
+        );
     }
     if 3 * watchdog.timeout_ms() < WATCHDOG_FEEDS * u64::from(io_timeout_ms) {
         let least = (WATCHDOG_FEEDS * u64::from(io_timeout_ms)).div_ceil(3000);
-        return refuse!("fencing.watchdog_timeout_s"; "with {timeout_s} s a disk that hangs for less than timing.io_timeout_ms = {io_timeout_ms} could reset the machine"; "write {least} or more");
+        return refuse!(
+            "fencing.watchdog_timeout_s";
+            "with {timeout_s} s a disk that hangs for less than timing.io_timeout_ms = {io_timeout_ms} could reset \
+             the machine";
+            "write {least} or more"
+        );
     }
     let least = ((renewal_ms(&cluster.timing) + watchdog.timeout_ms()) / 50).max(1000);
     if u64::from(margin_ms) < least {
-        return refuse!("fencing.watchdog_margin_ms"; "{margin_ms} ms is too short for clocks that differ by 2 %"; "write {least} or more");
+        return refuse!(
+            "fencing.watchdog_margin_ms";
+            "{margin_ms} ms is too short for clocks that differ by 2 %";
+            "write {least} or more"
+        );
     }
     let lease_ms = watchdog.lease_ms(&cluster.timing);
     let least = lease_ms + u64::from(io_timeout_ms);
     if u64::from(fence_timeout_ms) < least {
-        return refuse!("timing.fence_timeout_ms"; "{fence_timeout_ms} ms is too short with method = \"watchdog\": a victim is only known to be reset {lease_ms} ms after its last renewal"; "write {least} or more");
+        return refuse!(
+            "timing.fence_timeout_ms";
+            "{fence_timeout_ms} ms is too short with method = \"watchdog\": a victim is only known to be reset \
+             {lease_ms} ms after its last renewal";
+            "write {least} or more"
+        );
     }
     Ok(())
 }

@@ -1,12 +1,12 @@
-//! The configuration area of the quorum disk. It holds the agreed configuration for nodes that boot from an older image while no other node
-//! is running.
+//! The configuration area of the quorum disk. It holds the agreed configuration for nodes that boot from an older image
+//! while no other node is running.
 //!
 //! The area follows the node records. Configurations with even and odd versions are stored in different places, in two
 //! copies each: one signed with the configuration's own key, one with its previous key if it has one. A copy consists
 //! of a record and, in the units after it, the blob (`config::blob`, with its secrets encrypted).
 //!
-//! This area is a cache, not evidence. A node reads a configuration from here only after a view or a slot has shown that it is active. So
-//! it does not matter which node wrote last, or what an interrupted write left.
+//! This area is a cache, not evidence. A node reads a configuration from here only after a view or a slot has shown
+//! that it is active. So it does not matter which node wrote last, or what an interrupted write left.
 
 use super::layout::{RECORD_BYTES, Unit};
 use super::record::{self, CRC_OFFSET, RecordError, VERSION, first_record, seal};

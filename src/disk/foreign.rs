@@ -1,7 +1,7 @@
 //! Quorum disks of RHCS (`mkqdisk`) and SBD; read-only.
 //!
-//! Pure functions over the first bytes of each block. Checksums are not verified: the contents are only displayed and used to identify the
-//! disk.
+//! Pure functions over the first bytes of each block. Checksums are not verified: the contents are only displayed and
+//! used to identify the disk.
 
 use heapless::String;
 
@@ -149,7 +149,8 @@ fn be64(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// Text up to the first NUL. Unprintable bytes become question marks, so that disk contents cannot send escape sequences to a terminal.
+/// Text up to the first NUL. Unprintable bytes become question marks, so that disk contents cannot send escape
+/// sequences to a terminal.
 fn text<const N: usize>(bytes: &[u8]) -> String<N> {
     let mut text = String::new();
     for &byte in bytes.iter().take_while(|byte| **byte != 0).take(N) {

@@ -1,4 +1,5 @@
-//! The header, which identifies the quorum disk. `quorate qdisk format` writes it last, so an interrupted format leaves no header.
+//! The header, which identifies the quorum disk. `quorate qdisk format` writes it last, so an interrupted format leaves
+//! no header.
 
 use heapless::String;
 use zerocopy::little_endian::{U16, U32, U64, U128};

@@ -34,8 +34,8 @@ pub use signature::Signature;
 use crate::base::limits::NODES_MAX;
 use crate::base::{ClusterId, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal, Term};
 
-/// The state that a node publishes on the quorum disk: heartbeat, flags and Disk Paxos block in a single record. Thus a heartbeat is
-/// never newer than the promise written with it.
+/// The state that a node publishes on the quorum disk: heartbeat, flags and Disk Paxos block in a single record. Thus a
+/// heartbeat is never newer than the promise written with it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Slot {
     /// The cluster.
@@ -48,8 +48,8 @@ pub struct Slot {
     pub nonce: Nonce,
     /// Kernel boot id (/proc/sys/kernel/random/boot_id) in this incarnation.
     pub boot_id: u128,
-    /// Increases by one with every successful write of this node, across all its incarnations. A failed write is retried with the same
-    /// number, so that it goes to the same copy.
+    /// Increases by one with every successful write of this node, across all its incarnations. A failed write is
+    /// retried with the same number, so that it goes to the same copy.
     pub sequence: u64,
     /// Highest term promised (`mbal` in Disk Paxos).
     pub promised: Term,
@@ -143,7 +143,8 @@ impl Image {
 pub struct HeaderFacts {
     /// Drawn when the disk was formatted; never 0.
     pub uuid: u128,
-    /// The operator stated at format time that no node of this cluster was running, so nodes may count this disk from the start.
+    /// The operator stated at format time that no node of this cluster was running, so nodes may count this disk from
+    /// the start.
     pub adopted: bool,
 }
 

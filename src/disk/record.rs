@@ -1,4 +1,5 @@
-//! The common layout of all records: 1024 bytes that begin with magic and version, and end with a signature and a CRC-32C.
+//! The common layout of all records: 1024 bytes that begin with magic and version, and end with a signature and a
+//! CRC-32C.
 
 use core::fmt;
 

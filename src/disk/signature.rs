@@ -195,8 +195,8 @@ pub fn at_end(tail: &[u8], disk_bytes: u64) -> Option<Signature> {
     None
 }
 
-/// Distinguishes ext2, ext3 and ext4. The superblock at 1024 has its magic at +56 and the feature masks at +92 (compatible) and +96
-/// (incompatible).
+/// Distinguishes ext2, ext3 and ext4. The superblock at 1024 has its magic at +56 and the feature masks at +92
+/// (compatible) and +96 (incompatible).
 fn ext(head: &[u8]) -> Option<Signature> {
     if !has(head, 1024 + 56, &0xef53_u16.to_le_bytes()) {
         return None;

@@ -1,7 +1,7 @@
 //! A node's slot: heartbeat, status and ballot in one record, stored in two copies that are written alternately.
 //!
-//! The parity of the sequence number selects the copy, so a write never touches the copy written before it. A torn or lost write costs one
-//! sequence number but never the ballot.
+//! The parity of the sequence number selects the copy, so a write never touches the copy written before it. A torn or
+//! lost write costs one sequence number but never the ballot.
 
 use zerocopy::little_endian::{U16, U32, U64, U128};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};

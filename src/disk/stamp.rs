@@ -1,5 +1,5 @@
-//! The block format of the test workload that stands in for an application. It records writer, incarnation and write number, so that a
-//! write which reaches a data disk after its writer was fenced is visible on the disk.
+//! The block format of the test workload that stands in for an application. It records writer, incarnation and write
+//! number, so that a write which reaches a data disk after its writer was fenced is visible on the disk.
 //!
 //! | bytes | content |
 //! |---|---|
@@ -11,7 +11,8 @@
 //! | 24..32 | the writer's CLOCK_BOOTTIME in ms |
 //! | 32..36 | CRC-32C of all before it |
 //!
-//! Numbers are little-endian; the rest of the sector is zero. Node n's region begins at `region_offset(n)`. Write number c goes to block (c
+//! Numbers are little-endian; the rest of the sector is zero. Node n's region begins at `region_offset(n)`. Write
+//! number c goes to block (c
 //! - 1) modulo the number of blocks in the region.
 
 use crate::base::{CRC32C, Incarnation, NodeId};

@@ -1,8 +1,8 @@
 //! Bookkeeping of the fixed heap: which granules of one static block are allocated. The pointers are made in `sys.rs`.
 //!
-//! The process reserves all its memory before its first decision (invariant I7) and never calls `brk` or `mmap` afterwards. The bookkeeping
-//! is separate from the allocated blocks, so an overrun there cannot corrupt it. First fit is enough, because in the steady state each turn
-//! allocates a few small blocks and returns them.
+//! The process reserves all its memory before its first decision (invariant I7) and never calls `brk` or `mmap`
+//! afterwards. The bookkeeping is separate from the allocated blocks, so an overrun there cannot corrupt it. First fit
+//! is enough, because in the steady state each turn allocates a few small blocks and returns them.
 
 /// Allocation unit in bytes.
 pub const GRANULE_BYTES: usize = 32;
@@ -49,7 +49,8 @@ impl<const CHUNKS: usize> Book<CHUNKS> {
         if bytes == 0 { 1 } else { bytes.div_ceil(GRANULE_BYTES) }
     }
 
-    /// Allocates a block and returns its offset in the arena. `None` if there is no room or the alignment exceeds `ALIGN_BYTES_MAX`.
+    /// Allocates a block and returns its offset in the arena. `None` if there is no room or the alignment exceeds
+    /// `ALIGN_BYTES_MAX`.
     pub fn take(&mut self, bytes: usize, align: usize) -> Option<usize> {
         let found = self.find(Self::granules(bytes), align);
         let Some(first) = found else {

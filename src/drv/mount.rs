@@ -1,7 +1,7 @@
 //! Mounts and unmounts file systems, and looks them up in the kernel's mount table.
 //!
-//! mount(2) of a cluster file system blocks until the cluster admits this node, and umount2(2) until it has left. No signal interrupts
-//! that. So a helper process makes these calls and reports its progress through a pipe.
+//! mount(2) of a cluster file system blocks until the cluster admits this node, and umount2(2) until it has left. No
+//! signal interrupts that. So a helper process makes these calls and reports its progress through a pipe.
 
 pub mod helper;
 pub(super) mod ocfs2;
@@ -215,8 +215,8 @@ fn errno_of(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
 }
 
-/// Parses options like mount(8): generic ones become flags, userspace-only ones are ignored, and the rest is passed to the file
-/// system.
+/// Parses options like mount(8): generic ones become flags, userspace-only ones are ignored, and the rest is passed to
+/// the file system.
 pub fn split(kind: &str, options: &str) -> (MountFlags, Option<CString>) {
     let (mut flags, mut data) = (MountFlags::empty(), String::new());
     // Without this, a GFS2 formatted with lock_nolock would be mounted by each node without locking, and destroyed.
@@ -381,8 +381,8 @@ fn plain(mut rest: &[u8]) -> impl Iterator<Item = u8> {
     })
 }
 
-/// Descriptions of up to `most` users of the file system on this directory: mounts below it, and processes with files in it. This only
-/// reads links in /proc and does not access the file system.
+/// Descriptions of up to `most` users of the file system on this directory: mounts below it, and processes with files
+/// in it. This only reads links in /proc and does not access the file system.
 pub fn users(directory: &str, most: usize) -> Vec<String> {
     let mut found = Vec::new();
     let _ = MountTable::open().and_then(|table| {

@@ -1,4 +1,5 @@
-//! The simple heuristics: a TCP connection, a link's carrier, a disk read. Each call may block as long as the kernel does.
+//! The simple heuristics: a TCP connection, a link's carrier, a disk read. Each call may block as long as the kernel
+//! does.
 
 use std::fs;
 use std::io;
@@ -34,7 +35,8 @@ pub fn link(interfaces: &Path, name: &str) -> Outcome {
     }
 }
 
-/// A disk whose first block is read with direct I/O. It is reopened after every failure, because it may return under the same name.
+/// A disk whose first block is read with direct I/O. It is reopened after every failure, because it may return under
+/// the same name.
 #[derive(Default)]
 pub struct Disk {
     open: Option<(BlockFile, AlignedBuf)>,

@@ -1,5 +1,5 @@
-//! System interfaces for which rustix has no safe wrapper. This is the only module with `unsafe`. Each use states why it is necessary
-//! (JUSTIFICATION) and why it is sound (SAFETY). All public functions are safe with any arguments.
+//! System interfaces for which rustix has no safe wrapper. This is the only module with `unsafe`. Each use states why
+//! it is necessary (JUSTIFICATION) and why it is sound (SAFETY). All public functions are safe with any arguments.
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -112,11 +112,12 @@ pub fn sg_version(file: BorrowedFd<'_>) -> io::Result<i32> {
     Ok(version)
 }
 
-/// Sends one SCSI command and waits for the result. This takes at most about `timeout_ms` plus the time of the kernel's error handling,
-/// which can be tens of seconds. Do not call it on the main loop's thread.
+/// Sends one SCSI command and waits for the result. This takes at most about `timeout_ms` plus the time of the kernel's
+/// error handling, which can be tens of seconds. Do not call it on the main loop's thread.
 ///
-/// `Err` means that the ioctl failed. On a block device the kernel has refused the command. On an sg character device a signal may also
-/// have interrupted the wait with the command in flight, so callers must assume that the command may have been executed.
+/// `Err` means that the ioctl failed. On a block device the kernel has refused the command. On an sg character device a
+/// signal may also have interrupted the wait with the command in flight, so callers must assume that the command may
+/// have been executed.
 pub fn sg_io(file: BorrowedFd<'_>, cdb: &[u8], transfer: Transfer<'_>, timeout_ms: u32) -> io::Result<SgResult> {
     let (direction, pointer, bytes): (i32, *mut c_void, usize) = match transfer {
         Transfer::None => (SG_DXFER_NONE, null_mut(), 0),
@@ -152,10 +153,11 @@ pub fn sg_io(file: BorrowedFd<'_>, cdb: &[u8], transfer: Transfer<'_>, timeout_m
         info: 0,
     };
     // JUSTIFICATION: no crate in use wraps SG_IO; rustix has only the generic, unsafe ioctl.
-    // SAFETY: `header` is repr(C) with the kernel's layout (asserted above). Its three pointers name `cdb`, the transfer's
-    // buffer and `sense` with their true lengths; all three outlive the call and the kernel keeps none of them after it:
-    // SG_IO bounces or maps the pages for the time of the call only. The kernel writes through `dxferp` only for
-    // SG_DXFER_FROM_DEV, where it comes from a `&mut`, and never through `cmdp`; so casting away const is sound.
+    // SAFETY: `header` is repr(C) with the kernel's layout (asserted above). Its three pointers name `cdb`, the
+    // transfer's buffer and `sense` with their true lengths; all three outlive the call and the kernel keeps none of
+    // them after it: SG_IO bounces or maps the pages for the time of the call only. The kernel writes through `dxferp`
+    // only for SG_DXFER_FROM_DEV, where it comes from a `&mut`, and never through `cmdp`; so casting away const is
+    // sound.
     unsafe { ioctl(file, Updater::<SG_IO, SgIoHdr>::new(&mut header)) }?;
     // A negative or excessive residue is a bug of the target. Clamp it; the parsers check the data.
     let missing = usize::try_from(header.resid).unwrap_or(0).min(bytes);
@@ -177,8 +179,8 @@ pub type Exhausted = fn(bytes: usize, usage: Usage);
 pub struct Arena<const CHUNKS: usize> {
     blocks: UnsafeCell<[[u8; CHUNK_BYTES]; CHUNKS]>,
     book: Mutex<Book<CHUNKS>>,
-    /// Called when an allocation fails, and expected not to return. This is not a `OnceLock`, because its initial state is not all zeros,
-    /// and the whole arena would then be stored in the binary.
+    /// Called when an allocation fails, and expected not to return. This is not a `OnceLock`, because its initial state
+    /// is not all zeros, and the whole arena would then be stored in the binary.
     exhausted: Mutex<Option<Exhausted>>,
 }
 
@@ -302,8 +304,8 @@ fn set_scheduler(policy: i32, priority: i32) -> io::Result<()> {
 /// The process id of a child that has ended and was not reaped yet. It remains a zombie.
 pub fn ended_child() -> Option<u32> {
     // JUSTIFICATION: rustix's waitid does not return the process id.
-    // SAFETY: a siginfo_t consists of integers and pointers, for which zero is valid. The kernel fills it in for a child that has ended
-    // and leaves it unchanged otherwise (waitid(2)). For children, si_pid is valid.
+    // SAFETY: a siginfo_t consists of integers and pointers, for which zero is valid. The kernel fills it in for a
+    // child that has ended and leaves it unchanged otherwise (waitid(2)). For children, si_pid is valid.
     let pid = unsafe {
         let mut found: libc::siginfo_t = std::mem::zeroed();
         let flags = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
@@ -420,7 +422,8 @@ pub enum BlockPr {
     ReadReservation,
 }
 
-/// The number of a request in linux/pr.h, composed of direction, size, letter and number: `_IOC` of asm-generic/ioctl.h.
+/// The number of a request in linux/pr.h, composed of direction, size, letter and number: `_IOC` of
+/// asm-generic/ioctl.h.
 const fn pr_number(direction: u32, bytes: usize, number: u32) -> u32 {
     direction << 30 | (bytes as u32) << 16 | (b'p' as u32) << 8 | number
 }
@@ -443,8 +446,8 @@ impl BlockPr {
 /// Sends a reservation request to the block layer. Returns the driver's result (`enum pr_status`, 0 for success).
 pub fn block_pr(file: BorrowedFd<'_>, what: BlockPr, words: &mut [u64; 3]) -> io::Result<i32> {
     // JUSTIFICATION: no crate here wraps the ioctls of linux/pr.h.
-    // SAFETY: the kernel reads or writes the 16 or 24 bytes encoded in the ioctl number. `words` has 24 and the alignment of the
-    // structures, which contain no pointers. Files other than block devices return ENOTTY.
+    // SAFETY: the kernel reads or writes the 16 or 24 bytes encoded in the ioctl number. `words` has 24 and the
+    // alignment of the structures, which contain no pointers. Files other than block devices return ENOTTY.
     let result = unsafe { libc::ioctl(file.as_raw_fd(), what.number() as _, words.as_mut_ptr()) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
@@ -459,13 +462,14 @@ struct PrReadKeys {
 
 const _: () = assert!(size_of::<PrReadKeys>() == 16 && offset_of!(PrReadKeys, keys_ptr) == 8);
 
-/// IOC_PR_READ_KEYS. Returns the driver's result, the generation and the total number of keys, which may exceed the buffer.
+/// IOC_PR_READ_KEYS. Returns the driver's result, the generation and the total number of keys, which may exceed the
+/// buffer.
 pub fn block_pr_keys(file: BorrowedFd<'_>, keys: &mut [u64]) -> io::Result<(i32, u32, u32)> {
     let room = u32::try_from(keys.len()).unwrap_or(u32::MAX);
     let mut request = PrReadKeys { generation: 0, num_keys: room, keys_ptr: keys.as_mut_ptr() as u64 };
     // JUSTIFICATION: as for `block_pr`.
-    // SAFETY: `request` has the kernel's layout (asserted above) and outlives the call; the kernel writes at most `num_keys`
-    // keys through its pointer, which is that of a slice of at least so many.
+    // SAFETY: `request` has the kernel's layout (asserted above) and outlives the call; the kernel writes at most
+    // `num_keys` keys through its pointer, which is that of a slice of at least so many.
     let result = unsafe { libc::ioctl(file.as_raw_fd(), pr_number(3, 16, 206) as _, &mut request) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok((result, request.generation, request.num_keys)) }
 }

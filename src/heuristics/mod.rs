@@ -1,5 +1,5 @@
-//! L2: the score of a node's heuristics. Pure, like the core: it takes results and the time, and returns a score and notes. Only the
-//! score reaches the core.
+//! L2: the score of a node's heuristics. Pure, like the core: it takes results and the time, and returns a score and
+//! notes. Only the score reaches the core.
 
 mod tracker;
 

@@ -5,9 +5,9 @@
 //! untried --failure--> down
 //! ```
 //!
-//! This is qdiskd's rule, except for a run that does not return: qdiskd waited for a program for interval * (tko - 1) seconds and then took
-//! the heuristic down at once. Here the timeout counts as one failure, and each interval until the run returns as one more. Its late result
-//! is ignored, and other heuristics are not delayed.
+//! This is qdiskd's rule, except for a run that does not return: qdiskd waited for a program for interval * (tko - 1)
+//! seconds and then took the heuristic down at once. Here the timeout counts as one failure, and each interval until
+//! the run returns as one more. Its late result is ignored, and other heuristics are not delayed.
 
 use heapless::Vec;
 
@@ -15,13 +15,13 @@ use super::{Line, Note, Outcome};
 use crate::base::limits::HEURISTICS_MAX;
 use crate::config::Qdisk;
 
-/// Interval for the first `tko` runs of a heuristic that has never succeeded: at boot the network comes up shortly after the agent, and a
-/// node must not wait a whole interval for it.
+/// Interval for the first `tko` runs of a heuristic that has never succeeded: at boot the network comes up shortly
+/// after the agent, and a node must not wait a whole interval for it.
 const FIRST_INTERVAL_MS: u64 = 500;
 /// Retry interval while a peer is silent, until the heuristic succeeds again.
 const DOUBT_INTERVAL_MS: u64 = 100;
-/// A run is considered hung if it has not returned this long after its timeout. A driver that honours its timeout needs a
-/// moment to report it.
+/// A run is considered hung if it has not returned this long after its timeout. A driver that honours its timeout needs
+/// a moment to report it.
 const HUNG_AFTER_MS: u64 = 500;
 
 /// State of a heuristic. Its score counts only if it is up.
@@ -90,7 +90,8 @@ struct Running {
     /// Time at which its timeout was counted as a failure.
     late_ms: Option<u64>,
     hung: bool,
-    /// An extra run triggered by a silent peer. Its failure does not count, or a short network outage would cost a view its votes.
+    /// An extra run triggered by a silent peer. Its failure does not count, or a short network outage would cost a view
+    /// its votes.
     extra: bool,
 }
 
@@ -119,8 +120,8 @@ impl Row {
         if self.doubted { self.next_ms.min(self.began_ms + DOUBT_INTERVAL_MS) } else { self.next_ms }
     }
 
-    /// Time at which an outstanding run counts as one more failure. After a pause of the whole machine its driver still gets
-    /// `HUNG_AFTER_MS` to report.
+    /// Time at which an outstanding run counts as one more failure. After a pause of the whole machine its driver still
+    /// gets `HUNG_AFTER_MS` to report.
     fn overdue_ms(&self, late_ms: u64) -> u64 {
         self.next_ms.max(late_ms + HUNG_AFTER_MS)
     }
@@ -229,8 +230,8 @@ impl Tracker {
         self.rows.iter().all(|row| row.up() || row.streak >= row.tko)
     }
 
-    /// Must the machine be reset? Only with `reboot_on_low_score`, and only if the score was sufficient before: a reset does not help a
-    /// node that has never reached its router.
+    /// Must the machine be reset? Only with `reboot_on_low_score`, and only if the score was sufficient before: a reset
+    /// does not help a node that has never reached its router.
     pub fn wants_reset(&self) -> bool {
         self.reboot && self.was_sufficient && self.sufficient == Some(false)
     }
@@ -263,8 +264,8 @@ impl Tracker {
         self.update_score(tell);
     }
 
-    /// The core reports that a peer has been silent since `since_ms`. Heuristics that have not succeeded since are tried every
-    /// `DOUBT_INTERVAL_MS` until they do.
+    /// The core reports that a peer has been silent since `since_ms`. Heuristics that have not succeeded since are
+    /// tried every `DOUBT_INTERVAL_MS` until they do.
     pub fn doubt(&mut self, since_ms: Option<u64>) {
         for row in &mut self.rows {
             row.doubted = since_ms.is_some_and(|since_ms| row.good_ms.is_none_or(|good_ms| good_ms <= since_ms));

@@ -1,8 +1,8 @@
 //! The messages between the agent and the process that carries out an operation.
 //!
-//! Standard input of that process is a socket that keeps message boundaries. The agent sends a [`Task`], and the process
-//! answers with [`Report`]s, the last of which has the outcome. Its standard output is a file in memory with the lines
-//! for the event log, which the agent can read even if it has to kill the process.
+//! Standard input of that process is a socket that keeps message boundaries. The agent sends a [`Task`], and the
+//! process answers with [`Report`]s, the last of which has the outcome. Its standard output is a file in memory with
+//! the lines for the event log, which the agent can read even if it has to kill the process.
 
 use std::os::fd::BorrowedFd;
 
@@ -72,8 +72,8 @@ impl Task {
 pub struct Memory {
     /// It was started or found on this node, and has not been shown to be stopped since.
     pub active: bool,
-    /// When a script's daemon was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then, or was never
-    /// seen. Unlike the other fields, this one outlasts a stop.
+    /// When a script's daemon was last seen running, by CLOCK_BOOTTIME. `None` if it had no process in its cgroup then,
+    /// or was never seen. Unlike the other fields, this one outlasts a stop.
     pub contained_ms: Option<u64>,
     /// Its last start ran without a cgroup.
     pub untracked: bool,

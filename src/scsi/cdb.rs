@@ -46,7 +46,8 @@ pub mod service_out {
 pub const REPLY_HEADER_BYTES: usize = 8;
 /// Length of a key in READ KEYS.
 pub const KEY_BYTES: usize = 8;
-/// Buffer size for READ KEYS: `KEYS_MAX` keys. If there are more, the target truncates the list and reports its full length.
+/// Buffer size for READ KEYS: `KEYS_MAX` keys. If there are more, the target truncates the list and reports its full
+/// length.
 pub const KEYS_BYTES_MAX: usize = REPLY_HEADER_BYTES + KEYS_MAX * KEY_BYTES;
 /// Length of the answer to READ RESERVATION if there is a reservation (SPC-4 6.15.3.2).
 pub const RESERVATION_BYTES: usize = REPLY_HEADER_BYTES + 16;

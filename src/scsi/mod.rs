@@ -1,8 +1,8 @@
 //! L1: types and encoding of SCSI persistent reservations. No I/O.
 //!
-//! One `PrCommand` is one CDB, and one `PrOutcome` is its result. `cdb` encodes commands, `sense::outcome` decodes results, and `reply`
-//! decodes the data of PR IN commands. `target` models a SCSI target, for the simulator and the emulated disk. `nvme` carries
-//! out the same commands on NVMe.
+//! One `PrCommand` is one CDB, and one `PrOutcome` is its result. `cdb` encodes commands, `sense::outcome` decodes
+//! results, and `reply` decodes the data of PR IN commands. `target` models a SCSI target, for the simulator and the
+//! emulated disk. `nvme` carries out the same commands on NVMe.
 
 pub mod cdb;
 pub mod identity;
@@ -46,17 +46,17 @@ pub enum PrCommand {
         /// Ask the target to preserve it through power loss (APTPL).
         aptpl: bool,
     },
-    /// PR OUT, REGISTER with identical old and new keys. It changes nothing if this I_T nexus holds the key, and is a RESERVATION
-    /// CONFLICT otherwise, even if another nexus holds it. Unlike `Register` it never creates a registration, so it is safe to repeat or
-    /// delay.
+    /// PR OUT, REGISTER with identical old and new keys. It changes nothing if this I_T nexus holds the key, and is a
+    /// RESERVATION CONFLICT otherwise, even if another nexus holds it. Unlike `Register` it never creates a
+    /// registration, so it is safe to repeat or delay.
     Confirm {
         /// Our key.
         key: PrKey,
         /// Same as in the registration, because the last REGISTER sets APTPL for the whole logical unit.
         aptpl: bool,
     },
-    /// PR OUT, REGISTER from this key to none: removes our own registration. A RESERVATION CONFLICT if this I_T nexus does not hold the
-    /// key.
+    /// PR OUT, REGISTER from this key to none: removes our own registration. A RESERVATION CONFLICT if this I_T nexus
+    /// does not hold the key.
     Unregister {
         /// Our key.
         key: PrKey,
@@ -161,8 +161,8 @@ pub struct Registrant {
     pub port: Port,
 }
 
-/// Identifies an initiator port: by its name on Fibre Channel and SAS, otherwise by a hash of its name. All sessions of an iSCSI initiator
-/// are the same port here, because they belong to the same machine.
+/// Identifies an initiator port: by its name on Fibre Channel and SAS, otherwise by a hash of its name. All sessions of
+/// an iSCSI initiator are the same port here, because they belong to the same machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Port(pub u64);
 
@@ -203,8 +203,8 @@ pub enum PrError {
         /// Its qualifier.
         ascq: u8,
     },
-    /// Sense key 2: the logical unit is not ready. LIO (Linux 6.1) also returns this, with 08h/00h, for a RESERVE from an unregistered
-    /// nexus, so read the keys before repeating a RESERVE.
+    /// Sense key 2: the logical unit is not ready. LIO (Linux 6.1) also returns this, with 08h/00h, for a RESERVE from
+    /// an unregistered nexus, so read the keys before repeating a RESERVE.
     NotReady {
         /// Additional sense code.
         asc: u8,
@@ -218,12 +218,13 @@ pub enum PrError {
         /// Its qualifier.
         ascq: u8,
     },
-    /// Sense key 5, LOGICAL UNIT NOT SUPPORTED (25h): the unit is currently not mapped to this initiator. It may return, for example after
-    /// an array failover. This says nothing about the commands that the unit supports.
+    /// Sense key 5, LOGICAL UNIT NOT SUPPORTED (25h): the unit is currently not mapped to this initiator. It may
+    /// return, for example after an array failover. This says nothing about the commands that the unit supports.
     NoUnit,
     /// BUSY or TASK SET FULL: not executed; retry later.
     Busy,
-    /// The path or host adapter failed, or the command was aborted or timed out. **The command may or may not have been executed.**
+    /// The path or host adapter failed, or the command was aborted or timed out. **The command may or may not have been
+    /// executed.**
     Transport,
     /// Not sent, because the deadline had passed before it could be issued.
     Stale,
@@ -265,19 +266,21 @@ pub type PrOutcome = Result<PrReply, PrError>;
 
 /// Probes whether the target supports PREEMPT AND ABORT. Sent before anything is registered.
 ///
-/// The probe is a PREEMPT AND ABORT in which both keys are the one that this incarnation *will* register. No nexus has that key yet. A target that
-/// supports the service action must answer RESERVATION CONFLICT, because the sender is not registered with the key (SPC-4 5.13.11.2.6);
-/// others answer ILLEGAL REQUEST. Even a target that checks nothing could only remove a key that nobody has. If an earlier boot left a
-/// registration of this nexus, it has another incarnation, and the answer is the same.
+/// The probe is a PREEMPT AND ABORT in which both keys are the one that this incarnation *will* register. No nexus has
+/// that key yet. A target that supports the service action must answer RESERVATION CONFLICT, because the sender is not
+/// registered with the key (SPC-4 5.13.11.2.6); others answer ILLEGAL REQUEST. Even a target that checks nothing could
+/// only remove a key that nobody has. If an earlier boot left a registration of this nexus, it has another incarnation,
+/// and the answer is the same.
 ///
-/// It gives a wrong result for a target that checks the registration before the service action. Such a target passes, and answers the first
-/// real fence with ILLEGAL REQUEST. Nothing is fenced then, and the caller must report that.
+/// It gives a wrong result for a target that checks the registration before the service action. Such a target passes,
+/// and answers the first real fence with ILLEGAL REQUEST. Nothing is fenced then, and the caller must report that.
 pub const fn abort_probe(own: PrKey) -> PrCommand {
     PrCommand::PreemptAbort { own, victim: own }
 }
 
-/// Evaluates the answer to `abort_probe`: `Some(true)` if supported, `Some(false)` if not, `None` if unknown: ask again or refuse the disk.
-/// GOOD also means unknown: the target executed a command of an unregistered nexus, so its reservations protect nothing.
+/// Evaluates the answer to `abort_probe`: `Some(true)` if supported, `Some(false)` if not, `None` if unknown: ask again
+/// or refuse the disk. GOOD also means unknown: the target executed a command of an unregistered nexus, so its
+/// reservations protect nothing.
 pub const fn knows_abort(outcome: &PrOutcome) -> Option<bool> {
     match outcome {
         Err(PrError::ReservationConflict) => Some(true),

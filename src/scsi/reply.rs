@@ -1,7 +1,7 @@
 //! Decodes the data of PR IN commands.
 //!
-//! The data come from another machine, so all lengths are checked and nothing here panics. A truncated answer is an error and never a
-//! shorter list, because a node resets itself if its key is missing.
+//! The data come from another machine, so all lengths are checked and nothing here panics. A truncated answer is an
+//! error and never a shorter list, because a node resets itself if its key is missing.
 
 use core::fmt;
 
@@ -16,8 +16,8 @@ use crate::base::limits::KEYS_MAX;
 
 /// READ KEYS (SPC-4 6.15.2): PRGENERATION, ADDITIONAL LENGTH, keys of 8 bytes.
 ///
-/// More than `KEYS_MAX` keys are an `Overflow`, even if a part of them arrived. A zero key is `Malformed`: it cannot be registered, so the
-/// target did not fill that part of the buffer.
+/// More than `KEYS_MAX` keys are an `Overflow`, even if a part of them arrived. A zero key is `Malformed`: it cannot be
+/// registered, so the target did not fill that part of the buffer.
 pub fn keys(data: &[u8]) -> PrOutcome {
     let (generation, list_bytes) = header(data)?;
     if list_bytes > KEYS_MAX * KEY_BYTES {
@@ -41,7 +41,8 @@ pub fn keys(data: &[u8]) -> PrOutcome {
 
 /// READ RESERVATION (SPC-4 6.15.3): only the header if there is no reservation, otherwise one descriptor of 16 bytes.
 ///
-/// An unknown type or a scope other than the logical unit is `Malformed`, because we would not know which nodes the reservation blocks.
+/// An unknown type or a scope other than the logical unit is `Malformed`, because we would not know which nodes the
+/// reservation blocks.
 pub fn reservation(data: &[u8]) -> PrOutcome {
     let (generation, descriptor_bytes) = header(data)?;
     if descriptor_bytes == 0 {
@@ -59,7 +60,8 @@ pub fn reservation(data: &[u8]) -> PrOutcome {
     Ok(PrReply::Reservation { generation, held: Some(Held { key, kind }) })
 }
 
-/// READ FULL STATUS (SPC-4 6.15.5): the header, then a descriptor for each registration, which ends with a TransportID of variable length.
+/// READ FULL STATUS (SPC-4 6.15.5): the header, then a descriptor for each registration, which ends with a TransportID
+/// of variable length.
 pub fn registrants(data: &[u8]) -> PrOutcome {
     let mut all = Vec::new();
     each_registrant(data, |key, id| all.push(Registrant { key, port: id.port()? }).map_err(|_| PrError::Overflow))?;

@@ -32,8 +32,8 @@ const LOGICAL_UNIT_NOT_SUPPORTED: u8 = 0x25;
 
 /// Linux host byte for success.
 const DID_OK: u16 = 0;
-/// Linux driver byte `DRIVER_SENSE`: there are sense data. Kernels from 5.14 on derive it from the sense data. The upper four bits were
-/// suggestions and are ignored.
+/// Linux driver byte `DRIVER_SENSE`: there are sense data. Kernels from 5.14 on derive it from the sense data. The
+/// upper four bits were suggestions and are ignored.
 const DRIVER_SENSE: u16 = 0x08;
 
 /// The relevant fields of sense data.
@@ -50,8 +50,8 @@ pub struct Sense {
 }
 
 impl Sense {
-    /// Parses fixed (70h, 71h; SPC-4 4.5.3) and descriptor format (72h, 73h; 4.5.2). `None` for other formats or if truncated before the
-    /// sense key. Missing fields after that are 0, "no further information".
+    /// Parses fixed (70h, 71h; SPC-4 4.5.3) and descriptor format (72h, 73h; 4.5.2). `None` for other formats or if
+    /// truncated before the sense key. Missing fields after that are 0, "no further information".
     pub fn parse(sense: &[u8]) -> Option<Sense> {
         let byte = |at: usize| sense.get(at).copied();
         let response = byte(0)? & 0x7f;
@@ -72,17 +72,18 @@ impl Sense {
     }
 }
 
-/// The result of a command, from everything that Linux's SG_IO returns: SCSI status, host and driver byte, the received sense bytes and the
-/// received data.
+/// The result of a command, from everything that Linux's SG_IO returns: SCSI status, host and driver byte, the received
+/// sense bytes and the received data.
 ///
-/// **A status other than GOOD takes precedence over the host byte** (`DID_*` in include/scsi/scsi_status.h). The target sent that status,
-/// and some drivers set a host error in addition. hv_storvsc reports a RESERVATION CONFLICT with DID_ERROR; lpfc, qla2xxx and libiscsi do
-/// so with any status if the data have an unexpected length; kernels before 6.1 repeat a conflict as DID_NEXUS_FAILURE. (Some drivers
-/// generate a CHECK CONDITION themselves, but only for protected reads and writes.)
+/// **A status other than GOOD takes precedence over the host byte** (`DID_*` in include/scsi/scsi_status.h). The target
+/// sent that status, and some drivers set a host error in addition. hv_storvsc reports a RESERVATION CONFLICT with
+/// DID_ERROR; lpfc, qla2xxx and libiscsi do so with any status if the data have an unexpected length; kernels before
+/// 6.1 repeat a conflict as DID_NEXUS_FAILURE. (Some drivers generate a CHECK CONDITION themselves, but only for
+/// protected reads and writes.)
 ///
-/// The status byte is also GOOD if no status was received. With a host error it therefore means that the path failed, and the command may
-/// have been executed. That includes errors like DID_NO_CONNECT, after which the kernel probably never sent the command, because "probably"
-/// is not enough to register a second time.
+/// The status byte is also GOOD if no status was received. With a host error it therefore means that the path failed,
+/// and the command may have been executed. That includes errors like DID_NO_CONNECT, after which the kernel probably
+/// never sent the command, because "probably" is not enough to register a second time.
 pub fn outcome(
     command: &PrCommand,
     scsi_status: u8,
@@ -129,9 +130,10 @@ fn check_condition(command: &PrCommand, sense: &[u8], data: &[u8]) -> PrOutcome 
     let Some(Sense { key, asc, ascq, deferred }) = Sense::parse(sense) else {
         return Err(PrError::Malformed);
     };
-    // SPC-4 4.5.7: a deferred error belongs to an earlier command, possibly of the file system on the same path, and the current command
-    // was not executed. Its sense key must not be interpreted as usual, because a deferred UNIT ATTENTION or ILLEGAL REQUEST says nothing
-    // about *our* command. `Other` treats the result as unknown, so that a REGISTER is not repeated if a target violates this rule.
+    // SPC-4 4.5.7: a deferred error belongs to an earlier command, possibly of the file system on the same path, and
+    // the current command was not executed. Its sense key must not be interpreted as usual, because a deferred UNIT
+    // ATTENTION or ILLEGAL REQUEST says nothing about *our* command. `Other` treats the result as unknown, so that a
+    // REGISTER is not repeated if a target violates this rule.
     if deferred {
         return Err(PrError::Other { status: status::CHECK_CONDITION, sense_key: key });
     }

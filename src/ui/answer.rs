@@ -22,7 +22,8 @@ use crate::cluster::status::NodeStatus;
 use crate::config::show;
 use crate::disk::NodeFlags;
 
-/// Writes the answer to a query, for both consoles and socket clients. Writes nothing for an invalid line: the caller reports the error.
+/// Writes the answer to a query, for both consoles and socket clients. Writes nothing for an invalid line: the caller
+/// reports the error.
 pub fn text(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let (Query::Do(request) | Query::May(request)) = query else { return render::query(query, snapshot, out) };
     let mut out = Wrap::new(out, 0);
@@ -175,7 +176,8 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let low = snapshot.status.nodes.iter().filter(low).map(|row| row.id).chain([snapshot.status.node]);
     writeln!(
         out,
-        "With configuration {}, the score of {} is too low to count the quorum disk. Nodes that may fail without its votes: {}. \
+        "With configuration {}, the score of {} is too low to count the quorum disk. Nodes that may fail without its \
+         votes: {}. \
          Correct the heuristics and apply them with a higher version.",
         snapshot.status.config,
         WithNames(snapshot, low.collect::<NodeSet>()),

@@ -24,7 +24,8 @@ pub struct Date {
 impl Date {
     /// Converts a Unix timestamp to a date.
     pub fn of(seconds: u64) -> Date {
-        // Days to civil date: H. Hinnant, "chrono-compatible low-level date algorithms". Years begin on the first of March.
+        // Days to civil date: H. Hinnant, "chrono-compatible low-level date algorithms". Years begin on the first of
+        // March.
         let since_1970 = (seconds / 86_400).min(u64::from(u32::MAX));
         let days = since_1970 + 719_468;
         let (era, day_of_era) = (days / 146_097, days % 146_097);

@@ -1,7 +1,8 @@
 //! Commands of other cluster managers that do not exist here, each with the reason and the alternative.
 
 /// Setting votes at run time.
-pub const VOTES: &str = "Votes are part of the configuration, so that all nodes count the same. Change them there and apply it \
+pub const VOTES: &str = "Votes are part of the configuration, so that all nodes count the same. Change them there and \
+    apply it \
                          with `config apply`: all nodes switch to it, and none restarts.";
 
 /// `cman_tool version -r`.
@@ -11,7 +12,8 @@ pub(super) const REREAD: &str =
 pub(super) const JOIN: &str =
     "A node joins by itself when its agent starts. One that has left joins again after `reboot`.";
 /// `cman_tool wait`.
-pub(super) const WAIT: &str = "A console does not wait: `watch status` shows the status until a key is pressed. Scripts use `quorate wait --quorate`.";
+pub(super) const WAIT: &str = "A console does not wait: `watch status` shows the status until a key is pressed. \
+    Scripts use `quorate wait --quorate`.";
 /// `cman_tool debug`.
 pub(super) const DEBUG: &str = "There are no debug masks here; `events` shows what happened.";
 /// `clusvcadm -l`, `-u` and `-S`.
@@ -21,7 +23,8 @@ pub(super) const LOCK: &str = "There is no lock on all services: `service freeze
 pub(super) const MIGRATE: &str =
     "A service is stopped and started as a whole: `clusvcadm -r` moves it, and `-R` restarts it.";
 
-const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven fenced. \
+const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven \
+    fenced. \
                     `status` shows what it is waiting for; `leave` shuts it.";
 
 const SHELL: &str = "That command needs a shell. If this machine has none, run it on another machine that has quorate \
@@ -29,7 +32,8 @@ const SHELL: &str = "That command needs a shell. If this machine has none, run i
 const LOCAL_SHELL: &str =
     "That command needs a shell on this machine. After `reboot` all configured file systems are mounted again.";
 
-/// Explains why a command rejects an argument that other cluster managers accept, as in `votes 3`. `None` for any other line.
+/// Explains why a command rejects an argument that other cluster managers accept, as in `votes 3`. `None` for any other
+/// line.
 pub(super) fn sentence<'a>(first: &str, mut rest: impl Iterator<Item = &'a str>) -> Option<&'static str> {
     match (first, rest.next()) {
         ("votes", Some(number)) if number.parse::<u32>().is_ok() => Some(VOTES),

@@ -157,7 +157,8 @@ pub struct Memory {
 pub struct Pace {
     /// Duration of each turn, excluding idle time.
     pub turns: Durations,
-    /// Wakeup latency: the delay from a deadline to the loop iteration that handles it. Heartbeats are late by the same amount.
+    /// Wakeup latency: the delay from a deadline to the loop iteration that handles it. Heartbeats are late by the same
+    /// amount.
     pub lateness: Durations,
 }
 
@@ -381,7 +382,8 @@ impl<'a> Snapshot<'a> {
         self.status.nodes.iter().filter(|node| !heard(node)).map(|node| node.id).collect()
     }
 
-    /// Whether a silent peer is still writing to the quorum disk, which means that only its network connection can have failed.
+    /// Whether a silent peer is still writing to the quorum disk, which means that only its network connection can have
+    /// failed.
     pub fn is_on_qdisk(&self, node: &NodeStatus) -> bool {
         let timing = &self.facts.cluster.timing;
         let interval_ms = u64::from(timing.disk_interval_ms);

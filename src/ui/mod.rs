@@ -1,5 +1,5 @@
-//! L4: the user interface: what an agent shows, and what it can be asked. A console and the socket ask for the same nouns and get
-//! the same text.
+//! L4: the user interface: what an agent shows, and what it can be asked. A console and the socket ask for the same
+//! nouns and get the same text.
 
 pub mod answer;
 pub mod console;

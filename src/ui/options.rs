@@ -37,8 +37,8 @@ pub struct AgentCommand {
     /// neither mount nor start anything when the gate opens
     #[argh(switch)]
     pub no_workload: bool,
-    /// for an initramfs and for units: find this machine's agent, or start one that survives the switch to the real root;
-    /// it gives the network interface its addresses, logs to the kernel log, and implies --no-workload
+    /// for an initramfs and for units: find this machine's agent, or start one that survives the switch to the real
+    /// root; it gives the network interface its addresses, logs to the kernel log, and implies --no-workload
     #[argh(switch)]
     pub early: bool,
     /// exit with the process that started the agent (for test harnesses)

@@ -1,5 +1,5 @@
-//! Whether an operator's request is refused. A refusal has a reason and a remedy; an accepted request has consequences, which are shown
-//! first.
+//! Whether an operator's request is refused. A refusal has a reason and a remedy; an accepted request has consequences,
+//! which are shown first.
 
 use core::fmt::{self, Display, Formatter};
 
@@ -117,7 +117,8 @@ impl Display for Consequences<'_> {
             ),
             Request::ConfirmOff(name) => write!(
                 f,
-                "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still running, both sides write \
+                "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still \
+                 running, both sides write \
                  and the file system is destroyed. Make sure that it is off before you type yes.",
                 node(name)
             ),
@@ -129,7 +130,8 @@ impl Display for Consequences<'_> {
             }
             Request::Admit(name) => write!(
                 f,
-                "{} joins at once. If it fails again, the others pause for another recovery, and it is kept out for longer.",
+                "{} joins at once. If it fails again, the others pause for another recovery, and it is kept out for \
+                 longer.",
                 node(name)
             ),
             Request::Leave | Request::LeaveNow => {
@@ -145,7 +147,8 @@ impl Display for Consequences<'_> {
                 )
             }
             Request::Apply(_) => f.write_str(
-                "The running cluster switches to that configuration, without a restart, as soon as all members have it.",
+                "The running cluster switches to that configuration, without a restart, as soon as all members have \
+                 it.",
             ),
             Request::Reboot | Request::Poweroff => shutdown(request, snapshot, f),
             Request::Reset => {
@@ -234,23 +237,36 @@ pub enum Refusal {
 impl Display for Refusal {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Busy => {
-                f.write_str("another request was just accepted. Check its result, then retry.")
-            }
+            Refusal::Busy => f.write_str("another request was just accepted. Check its result, then retry."),
             Refusal::Emulated => {
                 f.write_str("this agent is emulated and has no machine to reset. Stop its process instead.")
             }
-            Refusal::WatchdogFences => f.write_str("this cluster fences by watchdogs, and a pause may outlast them. Use `leave` before it."),
+            Refusal::WatchdogFences => f.write_str(
+                "this cluster fences by watchdogs, and a pause may outlast them. \
+                Use `leave` before it.",
+            ),
             Refusal::NotInit => f.write_str(
                 "the operating system shuts this machine down: use `systemctl reboot` or `systemctl poweroff` in a \
                  shell. `reboot now` on this console resets it, as by a power cut.",
             ),
             // No name is suggested: the nearest one may be that of a healthy node.
             Refusal::NoNode => f.write_str("the configuration has no such node; `nodes` lists them."),
-            Refusal::SlotIsLost => f.write_str("that node's slot on the quorum disk is damaged; see `replace-slot` first."),
-            Refusal::OnlyServicesWait => f.write_str("that node is fenced, and only its services wait for it; see `take-over`."),
-            Refusal::SlotIsNotLost => f.write_str("that node's slot is intact, or the cluster repairs it by itself; see `qdisk`."),
-            Refusal::NoServiceWaits => f.write_str("no service waits for that node, or it is not fenced yet; see `services` and `status`."),
+            Refusal::SlotIsLost => f.write_str(
+                "that node's slot on the quorum disk is damaged; see `replace-slot` \
+                first.",
+            ),
+            Refusal::OnlyServicesWait => f.write_str(
+                "that node is fenced, and only its services wait for it; see \
+                `take-over`.",
+            ),
+            Refusal::SlotIsNotLost => f.write_str(
+                "that node's slot is intact, or the cluster repairs it by itself; \
+                see `qdisk`.",
+            ),
+            Refusal::NoServiceWaits => f.write_str(
+                "no service waits for that node, or it is not fenced yet; see \
+                `services` and `status`.",
+            ),
             Refusal::Alone => f.write_str(
                 "no other node is a member, so the cluster ends when this one leaves. `leave now` leaves anyway.",
             ),
@@ -260,7 +276,8 @@ impl Display for Refusal {
             ),
             Refusal::Stays(RequestRefused::Votes { have, need }) => write!(
                 f,
-                "without this node the others have {}, need {need}, and would stop. Start another node first, or `leave now`.",
+                "without this node the others have {}, need {need}, and would stop. Start another node first, or \
+                 `leave now`.",
                 Count(*have as usize, "vote")
             ),
             Refusal::Service(_) => f.write_str("see `services`."),
@@ -285,14 +302,17 @@ impl Display for Refusal {
                 RequestRefused::Leaving => f.write_str("this node is already leaving."),
                 RequestRefused::Pending(node) => write!(
                     f,
-                    "this node already has a request pending to fence node {node} (see `fences`). Retry when it is done."
+                    "this node already has a request pending to fence node {node} (see `fences`). Retry when it is \
+                     done."
                 ),
                 RequestRefused::NotCoordinator(_) => f.write_str("no coordinator is waiting for that node."),
                 RequestRefused::NotKeptOut => f.write_str(
-                    "that node is not kept out. If it does not join, `status` on that node shows what it is waiting for.",
+                    "that node is not kept out. If it does not join, `status` on that node shows what it is waiting \
+                     for.",
                 ),
                 RequestRefused::Runs => f.write_str(
-                    "that node is running: this one hears it, with a different configuration. Give both the same one (see `nodes`).",
+                    "that node is running: this one hears it, with a different configuration. Give both the same one \
+                     (see `nodes`).",
                 ),
                 RequestRefused::NotAwaited => f.write_str(
                     "the cluster is not waiting for confirmation about that node: a disk proves that it is fenced, or \

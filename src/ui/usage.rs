@@ -88,7 +88,8 @@ pub static WORDS: [Usage; 38] = [
     row(
         Kind::Show,
         "cman_tool",
-        "status | nodes [-af] [-n NODE] [-F id,name,type,addr,votes,exp,state] | version | expected | votes | services | \
+        "status | nodes [-af] [-n NODE] [-F id,name,type,addr,votes,exp,state] | version | expected | votes | \
+         services | \
          kill -n NODE | leave [force]",
         "status, nodes, version, votes, kill, leave and more, as in RHCS",
         &["status", "nodes", "version", "expected", "votes", "services", "kill", "leave"],
@@ -231,7 +232,8 @@ mod tests {
             ("poweroff now", "Usage: poweroff, without arguments."),
             (
                 "terminal dum",
-                "Usage: terminal length LINES | dumb | ansi; LINES are 0 (no pause) to 65535; did you mean `terminal dumb`?",
+                "Usage: terminal length LINES | dumb | ansi; LINES are 0 (no pause) to 65535; did you mean `terminal \
+                 dumb`?",
             ),
         ] {
             let usage = of(line.split(' ').next().unwrap()).unwrap();

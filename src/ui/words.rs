@@ -19,7 +19,8 @@ use crate::scsi::PrError;
 #[derive(Clone, Copy)]
 pub struct WithNames<'a, T>(pub &'a Snapshot<'a>, pub T);
 
-/// A value whose text contains no names. It has its own type, because these values already have a shorter `Display` for traces.
+/// A value whose text contains no names. It has its own type, because these values already have a shorter `Display` for
+/// traces.
 #[derive(Clone, Copy)]
 pub struct Plain<T>(pub T);
 
@@ -72,7 +73,8 @@ impl Display for Now<'_> {
     }
 }
 
-/// A time on the event log's clock: `03:12:45`, with the date unless it is today, or `9.3 s ago` if the clock is not set.
+/// A time on the event log's clock: `03:12:45`, with the date unless it is today, or `9.3 s ago` if the clock is not
+/// set.
 #[derive(Clone, Copy)]
 pub struct When<'a>(pub &'a Snapshot<'a>, pub u64);
 
@@ -256,12 +258,14 @@ impl Display for WithNames<'_, Waiting> {
         match waiting {
             Waiting::Nothing => f.write_str("nothing"),
             Waiting::Startup => f.write_str(
-                "the first reads of the disks and the first heartbeats. If this persists, a disk does not answer: see `qdisk` \
+                "the first reads of the disks and the first heartbeats. If this persists, a disk does not answer: see \
+                 `qdisk` \
                  and `keys`",
             ),
             Waiting::Clock => f.write_str(
                 "the machine's clock, which is not set, or a quorum disk that it can read and write: one of them must \
-                 distinguish this boot from earlier ones. Set the clock (RTC, time sync of the host) or repair the quorum disk",
+                 distinguish this boot from earlier ones. Set the clock (RTC, time sync of the host) or repair the \
+                 quorum disk",
             ),
             Waiting::Votes { have, need } => {
                 write!(f, "votes: {have} present, {need} needed. ")?;
@@ -299,15 +303,22 @@ impl Display for WithNames<'_, Waiting> {
             ),
             Waiting::Coordinator(node) if node == snapshot.status.node => f.write_str("a new view to be agreed"),
             Waiting::Coordinator(node) if snapshot.status.stage == Stage::Committed => {
-                write!(f, "{} to complete the new view. If this persists, see `status` there", WithNames(snapshot, node))
+                write!(
+                    f,
+                    "{} to complete the new view. If this persists, see `status` \
+                    there",
+                    WithNames(snapshot, node)
+                )
             }
             Waiting::Coordinator(node) => {
                 write!(f, "{} to admit this node. If this persists, see `status` there", WithNames(snapshot, node))
             }
             Waiting::Config(config) => write!(
                 f,
-                "configuration {config}, with which the last view was agreed. This node gets it from a node that has it, from `quorate config apply`, \
-                 or from an image of that version or a later one. If this node was removed from the cluster, switch it off"
+                "configuration {config}, with which the last view was agreed. This node gets it from a node that has \
+                 it, from `quorate config apply`, \
+                 or from an image of that version or a later one. If this node was removed from the cluster, switch \
+                 it off"
             ),
             Waiting::Removed(config) => write!(
                 f,
@@ -316,7 +327,8 @@ impl Display for WithNames<'_, Waiting> {
             ),
             Waiting::OtherConfig { node, theirs, ours } => write!(
                 f,
-                "the same configuration on all nodes: {} runs version {theirs}, this node {ours}. Nodes that count votes \
+                "the same configuration on all nodes: {} runs version {theirs}, this node {ours}. Nodes that count \
+                 votes \
                  differently do not vote together; boot them with the same image",
                 WithNames(snapshot, node)
             ),
@@ -360,12 +372,14 @@ impl Display for WithNames<'_, Waiting> {
             }
             Waiting::Watchdogs { victims, left_ms: None } => write!(
                 f,
-                "the eviction of {} to be written to the quorum disk. If this persists, the coordinator cannot write there",
+                "the eviction of {} to be written to the quorum disk. If this persists, the coordinator cannot write \
+                 there",
                 WithNames(snapshot, victims)
             ),
             Waiting::EarlierKey { disk: index } => write!(
                 f,
-                "another node to take over the reservation of {}, which this node held before its last boot. LIO accepts that only \
+                "another node to take over the reservation of {}, which this node held before its last boot. LIO \
+                 accepts that only \
                  from another machine: start one more node",
                 disk(index)
             ),
@@ -408,7 +422,8 @@ impl Display for WithNames<'_, RemoveKey> {
         let status = snapshot.status;
         write!(
             f,
-            "First find out whose it is, since another cluster may be using this disk: `quorate pr initiators {device}` names \
+            "First find out whose it is, since another cluster may be using this disk: `quorate pr initiators \
+             {device}` names \
              the machine. If it is not needed, "
         )?;
         if status.disks.get(usize::from(disk)).is_some_and(|disk| disk.registered) {
@@ -437,7 +452,8 @@ impl Display for Plain<TargetRefusal> {
                  new UUID into /etc/nvme/hostid and /etc/nvme/hostnqn, rebuild the initramfs, and reboot",
             ),
             TargetRefusal::NoPersistence => f.write_str(
-                "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a target \
+                "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a \
+                 target \
                  that keeps them, or accept that with fencing.persist = \"preferred\"",
             ),
             TargetRefusal::Multipath => f.write_str(
@@ -523,10 +539,12 @@ pub struct SlotRefused {
 impl Display for SlotRefused {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(if self.shares_lun {
-            "the LUN's reservation refuses this node, which has no key there. A running cluster admits it; without one, \
+            "the LUN's reservation refuses this node, which has no key there. A running cluster admits it; without \
+             one, \
              it registers by itself"
         } else {
-            "a reservation refuses this node's writes, so the quorum disk shares a LUN with data. Give it a LUN of its own, or \
+            "a reservation refuses this node's writes, so the quorum disk shares a LUN with data. Give it a LUN of \
+             its own, or \
              configure both as partitions, like lun:0-part1 and lun:0-part2"
         })
     }
@@ -540,7 +558,8 @@ impl Display for Plain<HeaderFault> {
             ),
             HeaderFault::Corrupt => f.write_str("its header is damaged. Reformat it with `quorate qdisk format`"),
             HeaderFault::Unsigned => f.write_str(
-                "nothing on it is signed with this node's qdisk.signing_key. If other nodes use the disk, they have a different key: give this node their \
+                "nothing on it is signed with this node's qdisk.signing_key. If other nodes use the disk, they have a \
+                 different key: give this node their \
                  configuration. Otherwise format it with `quorate qdisk format`",
             ),
             HeaderFault::Version(version) => {
@@ -582,12 +601,14 @@ pub fn qdisk_trouble<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a
                     write!(f, "NOT usable: {}. Check the disk, and the host's path to it", Plain(error))
                 }
                 (None, None, _) if qdisk.usable => f.write_str(
-                    "NOT counted: the cluster has not adopted this disk yet. It does so once the nodes alone have quorum: \
+                    "NOT counted: the cluster has not adopted this disk yet. It does so once the nodes alone have \
+                     quorum: \
                      start the missing ones",
                 ),
                 (None, None, Some(age)) => write!(
                     f,
-                    "NOT usable: too slow, the last good cycle was {} ago and took {}. Check the host's path to the disk",
+                    "NOT usable: too slow, the last good cycle was {} ago and took {}. Check the host's path to the \
+                     disk",
                     Age(age),
                     Age(qdisk.cycle_ms)
                 ),
@@ -650,7 +671,8 @@ impl Display for WithNames<'_, SelfFence> {
     }
 }
 
-/// The line that is repeated on consoles until the gate is open: why nothing is mounted yet. `None` if there is nothing to report.
+/// The line that is repeated on consoles until the gate is open: why nothing is mounted yet. `None` if there is nothing
+/// to report.
 pub fn gate_line<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a> {
     struct Line<'a>(&'a Snapshot<'a>);
     impl Display for Line<'_> {

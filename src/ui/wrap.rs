@@ -9,8 +9,8 @@ use super::printable::printable;
 /// Columns of the narrowest supported terminal.
 pub const COLUMNS: usize = 80;
 
-/// Breaks lines between words after at most 80 columns, and indents the continuation. A longer word, like a device path, stays whole so
-/// that it can be copied. Control characters are replaced.
+/// Breaks lines between words after at most 80 columns, and indents the continuation. A longer word, like a device
+/// path, stays whole so that it can be copied. Control characters are replaced.
 pub struct Wrap<'a> {
     out: &'a mut dyn Write,
     indent: usize,

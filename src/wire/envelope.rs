@@ -45,7 +45,8 @@ pub struct Envelope {
     pub incarnation: Incarnation,
     /// The sender's nonce.
     pub nonce: Nonce,
-    /// The receiver's nonce as known to the sender, 0 if unknown. The frame is valid only for the incarnation with this nonce.
+    /// The receiver's nonce as known to the sender, 0 if unknown. The frame is valid only for the incarnation with this
+    /// nonce.
     pub to_nonce: Nonce,
     /// Increases by one with every frame from this sender to this receiver, see [`Sequences`].
     pub sequence: u64,
@@ -70,7 +71,8 @@ const _: () = assert!(size_of::<HeadBytes>() == HEAD_BYTES);
 /// Encodes and signs a frame; returns its length. Send the same bytes on every network: the receiver drops duplicates.
 ///
 /// # Panics
-/// If the message does not fit. No message of this format is that large (tests/it/protocol/frames.rs seals the largest).
+/// If the message does not fit. No message of this format is that large (tests/it/protocol/frames.rs seals the
+/// largest).
 pub fn seal(key: &Key, envelope: &Envelope, message: &Message, frame: &mut [u8; FRAME_BYTES_MAX]) -> usize {
     let head = HeadBytes {
         magic: *MAGIC,
@@ -103,8 +105,8 @@ pub fn sender(frame: &[u8]) -> Option<NodeId> {
     NodeId::new(head.from).filter(|_| head.magic == *MAGIC)
 }
 
-/// The next sequence number for each receiver. Receivers track a window of 64 numbers. With one counter for all receivers, 63 frames to
-/// other nodes would push a delayed frame out of that window.
+/// The next sequence number for each receiver. Receivers track a window of 64 numbers. With one counter for all
+/// receivers, 63 frames to other nodes would push a delayed frame out of that window.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sequences([u64; NODES_MAX]);
 

@@ -1,8 +1,9 @@
 //! Selects the key for each peer while the cluster changes its key.
 //!
-//! A frame is valid if signed with the current key, the previous one, or that of the staged configuration. Which key a peer can verify
-//! depends on its configuration. A peer that has ours, active or staged, has the current key. Other peers are sent the key that they used
-//! last. Peers that have not been heard yet or for a while get all keys in turn, because they may have booted from another image.
+//! A frame is valid if signed with the current key, the previous one, or that of the staged configuration. Which key a
+//! peer can verify depends on its configuration. A peer that has ours, active or staged, has the current key. Other
+//! peers are sent the key that they used last. Peers that have not been heard yet or for a while get all keys in turn,
+//! because they may have booted from another image.
 
 use crate::base::limits::NODES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};

@@ -78,7 +78,8 @@ pub enum Message {
         /// Identifies the report; the answer echoes it.
         nonce: Nonce,
     },
-    /// Lets the receiver open its gate. Sent after a leadership check and a READ KEYS that both began after its report had arrived.
+    /// Lets the receiver open its gate. Sent after a leadership check and a READ KEYS that both began after its report
+    /// had arrived.
     JoinAnswer {
         /// The active view.
         id: ViewId,
@@ -113,8 +114,8 @@ pub enum Message {
         /// The last batch of answers received.
         heard: u32,
     },
-    /// From the coordinator: answers to POSIX lock requests. Repeated until acknowledged. Without answers it announces that the sender is now the
-    /// lock server.
+    /// From the coordinator: answers to POSIX lock requests. Repeated until acknowledged. Without answers it announces
+    /// that the sender is now the lock server.
     PlockAnswers {
         /// The term under which the sender is coordinator.
         term: Term,
@@ -235,8 +236,8 @@ pub struct LockspaceReport {
 pub enum LockspaceOrder {
     /// Stop granting locks.
     Stop,
-    /// All members have stopped, and all failed nodes are proven fenced: start with these members. A node that stopped for this change and
-    /// is not listed has left the lockspace.
+    /// All members have stopped, and all failed nodes are proven fenced: start with these members. A node that stopped
+    /// for this change and is not listed has left the lockspace.
     Start {
         /// The members, in the incarnations that the view admitted.
         members: NodeSet,

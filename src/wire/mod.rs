@@ -1,8 +1,8 @@
 //! L1: the messages between nodes.
 //!
-//! A [`Message`] travels in an [`Envelope`], one per UDP datagram. [`seal`] encodes a frame and a [`Verifier`] decodes it. Frames that the
-//! verifier accepts were sent by a configured peer with the cluster key to this incarnation of this node, and have not been received
-//! before.
+//! A [`Message`] travels in an [`Envelope`], one per UDP datagram. [`seal`] encodes a frame and a [`Verifier`] decodes
+//! it. Frames that the verifier accepts were sent by a configured peer with the cluster key to this incarnation of this
+//! node, and have not been received before.
 
 pub mod envelope;
 pub mod keys;

@@ -14,11 +14,12 @@
 //! refused than accepted.
 //!
 //! # Sessions and replays
-//! A session is a peer's (incarnation, nonce) with a window over its sequence numbers. A node's incarnation only increases, so frames from
-//! a lower incarnation are old, and a higher one replaces the session. A different nonce under the *same* incarnation is never accepted: it
-//! is a replay from an agent that was restarted within the incarnation, or a copy of the machine. A peer that really chose the same
-//! incarnation again is not locked out for good: the caller is told (`Unheard::clone`), and if the other instance is silent, the greeting
-//! asks the peer to choose a higher incarnation.
+//! A session is a peer's (incarnation, nonce) with a window over its sequence numbers. A node's incarnation only
+//! increases, so frames from a lower incarnation are old, and a higher one replaces the session. A different nonce
+//! under the *same* incarnation is never accepted: it is a replay from an agent that was restarted within the
+//! incarnation, or a copy of the machine. A peer that really chose the same incarnation again is not locked out for
+//! good: the caller is told (`Unheard::clone`), and if the other instance is silent, the greeting asks the peer to
+//! choose a higher incarnation.
 
 use core::fmt;
 
@@ -51,8 +52,8 @@ pub struct Unheard {
     pub nonce: Nonce,
     /// After `Refusal::Clone`: the incarnation that the sender claims.
     pub clone: Option<Incarnation>,
-    /// The sender knows our nonce but has no incarnation yet, and asks which of its incarnations are known. Only nodes with an incarnation
-    /// answer that.
+    /// The sender knows our nonce but has no incarnation yet, and asks which of its incarnations are known. Only nodes
+    /// with an incarnation answer that.
     pub asks: bool,
     /// The sender is not configured any more. It booted from an older image and must be told that it was removed.
     pub removed: bool,
@@ -242,8 +243,8 @@ impl Verifier {
         }
     }
 
-    /// Sets the configured nodes. Frames of all others are refused. Sessions of removed nodes are kept, so that their old frames stay
-    /// invalid if they are added again.
+    /// Sets the configured nodes. Frames of all others are refused. Sessions of removed nodes are kept, so that their
+    /// old frames stay invalid if they are added again.
     pub fn admit(&mut self, peers: NodeSet) {
         self.peers = peers;
     }
@@ -258,8 +259,8 @@ impl Verifier {
         opened
     }
 
-    /// True if a frame from an address that is not its sender's may be verified now. Ten per second are allowed for all senders together,
-    /// which is enough to notice a removed machine.
+    /// True if a frame from an address that is not its sender's may be verified now. Ten per second are allowed for all
+    /// senders together, which is enough to notice a removed machine.
     pub fn admits_foreign_address(&mut self, now_ms: u64) -> bool {
         let admits = now_ms >= self.foreign_ms;
         if admits {
@@ -270,8 +271,8 @@ impl Verifier {
         admits
     }
 
-    /// Call this after each batch of frames. True if there was a flood; the caller should then pause, so that it does not wake up for every
-    /// single frame.
+    /// Call this after each batch of frames. True if there was a flood; the caller should then pause, so that it does
+    /// not wake up for every single frame.
     pub fn take_flood(&mut self) -> bool {
         let flooded = self.is_flooded();
         if flooded {
@@ -364,8 +365,8 @@ impl Verifier {
         let session = match self.sessions[from.index()] {
             None => Session::begin(incarnation, nonce, sequence),
             Some(session) => session.after(incarnation, nonce, sequence).inspect_err(|refusal| {
-                // The sender must learn that there is a later incarnation. Greetings are not answered, or two nodes could exchange them
-                // forever, unless the sender has no incarnation yet.
+                // The sender must learn that there is a later incarnation. Greetings are not answered, or two nodes
+                // could exchange them forever, unless the sender has no incarnation yet.
                 let greeting = matches!(message, Message::Greeting { .. });
                 let asks = greeting && incarnation == Incarnation::NONE;
                 if *refusal != Refusal::Replay && (asks || !greeting) && !self.is_flooded() {

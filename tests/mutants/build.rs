@@ -273,7 +273,8 @@ fn list(mutants: &[Mutant]) -> String {
         );
         writeln!(
             text,
-            "Mutant {{ name: {name:?}, rule: {rule:?}, says: {says:?}, redundant: {redundant:?}, also: &{also:?}, watchdog: {watchdog}, applies: {applies}, random_policy: {random_policy} }},"
+            "Mutant {{ name: {name:?}, rule: {rule:?}, says: {says:?}, redundant: {redundant:?}, also: &{also:?}, \
+             watchdog: {watchdog}, applies: {applies}, random_policy: {random_policy} }},"
         )
         .expect("strings take everything");
     }

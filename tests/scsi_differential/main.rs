@@ -367,7 +367,8 @@ fn the_model_matches_a_real_target() {
     }
     let by_name: Vec<String> = listed.iter().map(|(name, times)| format!("{name} {times}")).collect();
     println!(
-        "{name}: {rounds} commands, {} comparisons, {restarts} restarts; unlisted differences: {} kinds, {}; listed: {}",
+        "{name}: {rounds} commands, {} comparisons, {restarts} restarts; unlisted differences: {} kinds, {}; listed: \
+         {}",
         // Attentions, answer, keys, reservation and generation.
         5 * rounds,
         unlisted.len(),

@@ -138,7 +138,8 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation {
         target: "lio",
         name: "order of checks",
-        spc: "a nonexistent type is refused with 24h/00h if a reservation would be made; the order of checks is not specified",
+        spc: "a nonexistent type is refused with 24h/00h if a reservation would be made; the order of checks is not \
+            specified",
         does: "checks the type before registration and key, and in PREEMPT even if no reservation would be made",
         core: "uses only type 5",
         unfit: false,
@@ -207,7 +208,8 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation {
         target: "tgt",
         name: "order of checks",
-        spc: "a nonexistent type is refused with 24h/00h if a reservation would be made; the order of checks is not specified",
+        spc: "a nonexistent type is refused with 24h/00h if a reservation would be made; the order of checks is not \
+            specified",
         does: "checks the type of a RESERVE before the registration, and that of a PREEMPT never",
         core: "uses only type 5",
         unfit: false,
@@ -219,8 +221,10 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation {
         target: "tgt",
         name: "attentions",
-        spc: "2Ah/05h for an I_T nexus whose registration was preempted; 2Ah/04h for registrants that lose a shared reservation",
-        does: "reports 2Ah/03h instead of 05h, and 04h also for types 1 and 3, twice, or not at all when a holder unregisters",
+        spc: "2Ah/05h for an I_T nexus whose registration was preempted; 2Ah/04h for registrants that lose a shared \
+            reservation",
+        does: "reports 2Ah/03h instead of 05h, and 04h also for types 1 and 3, twice, or not at all when a holder \
+            unregisters",
         core: "reads keys and reservation twice a second, and does not depend on unit attentions",
         unfit: false,
         is: |seen| {
@@ -271,7 +275,8 @@ pub const DEVIATIONS: &[Deviation] = &[
         target: "lio",
         name: "all registrants have one holder",
         spc: "with types 7 and 8 every registrant holds the reservation, and only PREEMPT of key 0 removes it",
-        does: "remembers which registrant reserved: PREEMPT of that key takes over the reservation, and its sender stays registered",
+        does: "remembers which registrant reserved: PREEMPT of that key takes over the reservation, and its sender \
+            stays registered",
         core: "makes no such reservation, and accepts no proof on a disk that has one",
         unfit: false,
         is: |seen| {
@@ -309,7 +314,8 @@ pub const DEVIATIONS: &[Deviation] = &[
         target: "istgt",
         name: "another's registration",
         spc: "REGISTER changes the sender's registration, PREEMPT removes those with the named key",
-        does: "changes or removes registrations of other initiators, so READ KEYS does not list the keys that may write",
+        does: "changes or removes registrations of other initiators, so READ KEYS does not list the keys that may \
+            write",
         core: "cannot prove any fence, and a member whose key is missing resets",
         unfit: true,
         is: |seen| matches!(&seen.difference, Difference::State { real, model } if real.keys != model.keys),
@@ -327,7 +333,8 @@ pub const DEVIATIONS: &[Deviation] = &[
         target: "istgt",
         name: "keys are not checked",
         spc: "a key that is not the sender's, or not registered, is refused",
-        does: "answers GOOD to RESERVE, CLEAR and PREEMPT, and refuses RELEASE with 26h/04h if the sender is not the holder",
+        does: "answers GOOD to RESERVE, CLEAR and PREEMPT, and refuses RELEASE with 26h/04h if the sender is not the \
+            holder",
         core: "reads the keys after a PREEMPT, whatever the status was",
         unfit: false,
         is: |seen| {

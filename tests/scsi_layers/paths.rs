@@ -1,5 +1,5 @@
-//! `scsi::paths` on a fake disk, one rule at a time. tests/data/tables/paths.txt explains the notation. Whatever the table says,
-//! a fenced node must not write, fence, or see its key.
+//! `scsi::paths` on a fake disk, one rule at a time. tests/data/tables/paths.txt explains the notation. Whatever the
+//! table says, a fenced node must not write, fence, or see its key.
 
 use quorate::base::PrKey;
 use quorate::scsi::paths::{Job, Output, POLL_MS, Paths};

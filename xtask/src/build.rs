@@ -33,8 +33,9 @@ pub fn cargo(words: &[&str]) -> Command {
     command
 }
 
-/// Builds the binary for agents on this machine. It is the static one wherever the C compiler finds a static C library, which
-/// Debian has in libc6-dev and other distributions in a package of its own; elsewhere a dynamic one does the same.
+/// Builds the binary for agents on this machine. It is the static one wherever the C compiler finds a static C library,
+/// which Debian has in libc6-dev and other distributions in a package of its own; elsewhere a dynamic one does the
+/// same.
 pub fn local() -> Result<PathBuf> {
     let library = process::output(Command::new("cc").arg("-print-file-name=libc.a")).unwrap_or_default();
     // The compiler answers with the bare name if it finds none.
@@ -45,15 +46,17 @@ pub fn local() -> Result<PathBuf> {
     Ok(paths::target().join("release/quorate"))
 }
 
-/// Links the binary from the library that was compiled for xtask itself, which takes seconds where a release takes minutes.
+/// Links the binary from the library that was compiled for xtask itself, which takes seconds where a release takes
+/// minutes.
 pub fn quick() -> Result<PathBuf> {
     // Without xtask among the packages, shared crates would get other features and be compiled again.
     process::run(&mut cargo(&["build", "--quiet", "--package", "xtask", "--package", "quorate", "--bin", "quorate"]))?;
     Ok(paths::target().join("debug/quorate"))
 }
 
-/// Linker options of the static binary, for lld, which rustc uses here. They pack the relocations of the position-independent
-/// binary, and leave out the tables for unwinding and their index (static.ld; the linker runs in the root of the workspace).
+/// Linker options of the static binary, for lld, which rustc uses here. They pack the relocations of the
+/// position-independent binary, and leave out the tables for unwinding and their index (static.ld; the linker runs in
+/// the root of the workspace).
 const FLAGS: &str = "-C target-feature=+crt-static -C link-arg=-Wl,--pack-dyn-relocs=relr \
                      -C link-arg=-Wl,--no-eh-frame-hdr -C link-arg=-Txtask/src/static.ld";
 
@@ -64,8 +67,8 @@ pub fn binary() -> Result<PathBuf> {
 
 /// The simulators' packages, for cargo.
 ///
-/// Each call names all of them, whichever it is about: cargo chooses the features of shared crates by the packages that it is given, and would
-/// compile those crates, the core among them, once more for each simulator.
+/// Each call names all of them, whichever it is about: cargo chooses the features of shared crates by the packages that
+/// it is given, and would compile those crates, the core among them, once more for each simulator.
 pub const SIMULATORS: [&str; 8] =
     ["--profile", "sim", "--package", "quorate-sim", "--package", "quorate-mutants", "--package", "quorate-model"];
 

@@ -73,7 +73,8 @@ impl Image {
         }
         if self.without_config && formats.contains(&Format::Initramfs) {
             bail!(
-                "an initramfs always contains its configuration; --without-config needs --format uki, raw, qcow2 or vhdx"
+                "an initramfs always contains its configuration; --without-config needs --format uki, raw, qcow2 or \
+                 vhdx"
             );
         }
         let kernel = Kernel::fetch(&board.kernel.package, board.kernel.suite.as_deref())?;

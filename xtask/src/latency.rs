@@ -58,7 +58,8 @@ fn measure(cluster: &mut Cluster, time: Duration, clients: u8) -> Result<()> {
     cluster.wait_active(&ids)?;
     let sockets: Vec<Socket> = ids.iter().map(|&id| cluster.agent(id).socket.clone()).collect();
     println!(
-        "{NODES} agents with default timing, each queried every 100 ms. Times in us; turns and lateness are rounded up to the"
+        "{NODES} agents with default timing, each queried every 100 ms. Times in us; turns and lateness are rounded \
+         up to the"
     );
     println!(
         "next power of two. Lateness: the time from the deadline that the loop waits for to the start of its turn."

@@ -1,5 +1,5 @@
-//! Manual pages and shell completions, generated from the definitions of the command line and the configuration: argh's description
-//! of every command, the table of exit codes, the keys of the schema and docs/configuration.md.
+//! Manual pages and shell completions, generated from the definitions of the command line and the configuration: argh's
+//! description of every command, the table of exit codes, the keys of the schema and docs/configuration.md.
 
 mod completion;
 mod markdown;
@@ -163,7 +163,8 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("CONSOLE");
     page.paragraph(
         "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
-         \"Status\" and \"Services\", `fence`, `confirm-off`, `leave`, `reboot`, `poweroff`, `config show`, `config status`, \
+         \"Status\" and \"Services\", `fence`, `confirm-off`, `leave`, `reboot`, `poweroff`, `config show`, `config \
+         status`, \
          `clustat`, `clusvcadm` and `cman_tool`. \
          Line editing works as in bash. Tab completes keywords and names; `help` lists everything.",
     );
@@ -220,7 +221,8 @@ fn closing(page: &mut Page) {
         ),
         (
             "Reconfigure a running cluster:",
-            "quorate config check new.toml --after /etc/quorate/config\nquorate config apply new.toml\nquorate config status",
+            "quorate config check new.toml --after /etc/quorate/config\nquorate config apply new.toml\nquorate config \
+             status",
         ),
         ("Fence node my-vm3, whether or not it is running:", "quorate fence my-vm3"),
         ("Move the service web to my-vm2:", "quorate service move web my-vm2"),
@@ -317,7 +319,8 @@ fn configuration_page() -> Result<String> {
         page.paragraph(paragraph);
     }
     page.literal(
-        "my-cluster.toml:33:1: node[2].votes: 70000 is not between 0 and 65535; write a number in this range, or remove the line to get the default, 1",
+        "my-cluster.toml:33:1: node[2].votes: 70000 is not between 0 and 65535; write a number in this range, or \
+         remove the line to get the default, 1",
     );
     page.paragraph("Lists are numbered from 1 in file order: `node[2]` is the second `[[node]]`.");
     let headings: Vec<&str> = document.lines().filter(|line| line.starts_with("## [")).collect();

@@ -1,5 +1,5 @@
-//! Mutation tests of the safety rules outside the core, with cargo-mutants. tests/mutants/outside.toml says which code is
-//! changed, which tests have to notice, and why some mutants may survive.
+//! Mutation tests of the safety rules outside the core, with cargo-mutants. tests/mutants/outside.toml says which code
+//! is changed, which tests have to notice, and why some mutants may survive.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use crate::{build, paths, process};
 const PLAN: &str = "tests/mutants/outside.toml";
 /// The version whose names of mutants the plan uses.
 const VERSION: &str = "27.1.0";
-/// A mutant may really try to reset the machine, spin at real-time priority, or kill every process that it sees. So each
-/// test program is a child of this script, the first process of namespaces where none of that reaches the machine or
-/// cargo-mutants. Its files vanish with them, and cannot fail the tests of the next mutant.
+/// A mutant may really try to reset the machine, spin at real-time priority, or kill every process that it sees. So
+/// each test program is a child of this script, the first process of namespaces where none of that reaches the machine
+/// or cargo-mutants. Its files vanish with them, and cannot fail the tests of the next mutant.
 const SANDBOX: &str = "set -e; ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir -m 1777 /run/tmp
     mkdir -p \"$CARGO_TARGET_DIR/tmp\"; mount -t tmpfs none \"$CARGO_TARGET_DIR/tmp\"
     for file in /proc/sysrq-trigger /dev/watchdog*; do [ ! -e $file ] || mount --bind /dev/null $file; done

@@ -183,7 +183,8 @@ impl Disk {
         // otherwise lock a disk that others write. report: QEMU would mistake an out-of-range block for a full disk and
         // stop the machine.
         let disk = format!(
-            "scsi-block,id=disk-{name},drive={name},bus=shared.0,scsi-id={id},lun={guest_lun},share-rw=on,rerror=report,werror=report"
+            "scsi-block,id=disk-{name},drive={name},bus=shared.0,scsi-id={id},lun={guest_lun},\
+             share-rw=on,rerror=report,werror=report"
         );
         vm.add(&["-device", &disk]);
     }
@@ -206,8 +207,8 @@ impl Disk {
         vm.qmp(
             "device_add",
             json!({
-                "driver": "scsi-block", "id": format!("disk-{name}"), "bus": "shared.0", "scsi-id": id, "lun": guest_lun,
-                "drive": back_end, "share-rw": true, "rerror": "report", "werror": "report"
+                "driver": "scsi-block", "id": format!("disk-{name}"), "bus": "shared.0", "scsi-id": id,
+                "lun": guest_lun, "drive": back_end, "share-rw": true, "rerror": "report", "werror": "report"
             }),
         )
         .map(drop)

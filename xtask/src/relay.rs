@@ -2,8 +2,8 @@
 //! cut, and made to fail.
 //!
 //! It understands only the necessary parts of iSCSI (RFC 7143): the length of a PDU, the LUN and block in a SCSI
-//! command, and the status of a write or a PREEMPT. The relay does not fabricate errors. It changes the command to name a
-//! nonexistent block or LUN, and the target itself refuses it.
+//! command, and the status of a write or a PREEMPT. The relay does not fabricate errors. It changes the command to name
+//! a nonexistent block or LUN, and the target itself refuses it.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -157,8 +157,8 @@ impl Relay {
         self.shared.state().preempts.clone()
     }
 
-    /// Gives all further sessions the ISID of the last one, so that they are the same I_T nexus. This fakes an initiator
-    /// that keeps its ISID, as open-iscsi does.
+    /// Gives all further sessions the ISID of the last one, so that they are the same I_T nexus. This fakes an
+    /// initiator that keeps its ISID, as open-iscsi does.
     pub fn keep_isid(&self) {
         self.shared.state().keeps_isid = true;
     }

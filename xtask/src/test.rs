@@ -35,7 +35,8 @@ const MODELS: [&str; 11] = [
 #[derive(FromArgs)]
 #[argh(subcommand, name = "test")]
 pub struct Test {
-    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, policy, model, binary, loopback, page, play, vm)
+    /// only these parts (packages, format, lint, no_std, unit, sim, explore, mutants, policy, model, binary, loopback,
+    /// page, play, vm)
     #[argh(positional)]
     parts: Vec<String>,
 }
@@ -63,7 +64,8 @@ const PARTS: [Part; 15] = [
     Part { name: "play", what: "cargo xtask demo --play, from a pipe", run: demo::script::test },
     Part {
         name: "vm",
-        what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short, lio-queued, lio-restart)",
+        what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short, lio-queued, \
+            lio-restart)",
         run: vm,
     },
 ];
@@ -130,7 +132,8 @@ fn no_std() -> Result<()> {
     Ok(())
 }
 
-/// The simulators' own tests belong to the part `sim`: they run faster with its optimisation, and are built there with what they test.
+/// The simulators' own tests belong to the part `sim`: they run faster with its optimisation, and are built there with
+/// what they test.
 fn unit() -> Result<()> {
     cargo(&["test", "--quiet", "--workspace", "--exclude", "quorate-sim", "--exclude", "quorate-model"])
 }
@@ -141,7 +144,8 @@ fn sim() -> Result<()> {
     this(&["sim", "--seeds", SEEDS, "--from", &from])
 }
 
-/// Made of the commit, so that each one is tried with seeds of its own, and the same ones whenever it is tried again. 1 without git.
+/// Made of the commit, so that each one is tried with seeds of its own, and the same ones whenever it is tried again. 1
+/// without git.
 fn first_seed() -> u64 {
     let mut git = Command::new("git");
     let commit = process::output(git.current_dir(paths::workspace()).args(["rev-parse", "--short=8", "HEAD"]));

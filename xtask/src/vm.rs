@@ -109,10 +109,12 @@ struct Scenario {
     /// leave the VMs running afterwards, and accept commands
     #[argh(switch)]
     keep: bool,
-    /// qdisk, gfs2, lio-queued, lio-restart, operations, services and services-pacemaker only: run only this trial; can be repeated
+    /// qdisk, gfs2, lio-queued, lio-restart, operations, services and services-pacemaker only: run only this trial; can
+    /// be repeated
     #[argh(option)]
     only: Vec<String>,
-    /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2: number of rounds (default: 10)
+    /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2:
+    /// number of rounds (default: 10)
     #[argh(option, default = "10")]
     rounds: u32,
     /// gfs2 only: number of nodes, 3 to 5 (default: 5)

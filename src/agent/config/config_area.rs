@@ -1,7 +1,8 @@
-//! Stores configurations on the quorum disk. The coordinator keeps the active one there, and a node that lacks a configuration named by a
-//! view reads it.
+//! Stores configurations on the quorum disk. The coordinator keeps the active one there, and a node that lacks a
+//! configuration named by a view reads it.
 //!
-//! This uses a separate thread, so that a hanging disk blocks nothing else. Late writes are harmless, see `disk::config_area`.
+//! This uses a separate thread, so that a hanging disk blocks nothing else. Late writes are harmless, see
+//! `disk::config_area`.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -15,7 +16,8 @@ use crate::cluster::Node;
 use crate::drv::disk::config_area::{AreaError, copy_memory};
 use crate::wire::keys::KEYS;
 
-/// Delay between the activation of a view and storing its configuration. There is no hurry, and a fence may be in progress.
+/// Delay between the activation of a view and storing its configuration. There is no hurry, and a fence may be in
+/// progress.
 const KEEP_AFTER_MS: u64 = 2_000;
 /// Delay after a disk error.
 const RETRY_MS: u64 = 30_000;
@@ -112,8 +114,8 @@ impl ConfigArea {
         self.thread.poll_done(cx)
     }
 
-    /// Collects the finished job and, unless this node is leaving, submits the next. Returns a configuration that was read, with its
-    /// secrets still encrypted.
+    /// Collects the finished job and, unless this node is leaving, submits the next. Returns a configuration that was
+    /// read, with its secrets still encrypted.
     pub fn turn(
         &mut self,
         now_ms: u64,
@@ -165,8 +167,9 @@ impl ConfigArea {
         }
     }
 
-    /// Stores the active configuration if this node coordinates an active view that uses it. Writes the previous-key copy first, which
-    /// nodes with older images need, and finishes by erasing the previous-key copy in the alternate location.
+    /// Stores the active configuration if this node coordinates an active view that uses it. Writes the previous-key
+    /// copy first, which nodes with older images need, and finishes by erasing the previous-key copy in the alternate
+    /// location.
     fn keep(&mut self, now_ms: u64, node: &Node, configs: &mut Configs) {
         let (config, _) = node.configs_of(node.id());
         let leads = node.coordinator() == Some(node.id())

@@ -1,4 +1,5 @@
-//! Reads a configuration file named by an operator on a console. This uses a separate thread, because the file may be on a hanging disk.
+//! Reads a configuration file named by an operator on a console. This uses a separate thread, because the file may be
+//! on a hanging disk.
 
 use std::fs::OpenOptions;
 use std::io::{self, Read};

@@ -1,7 +1,9 @@
-//! Restricts the programs in configurations that arrive at run time. They may only name programs that the machine's administrator has
-//! installed for this purpose, or that the agent already runs. Otherwise anyone with the cluster key could run any program as root.
+//! Restricts the programs in configurations that arrive at run time. They may only name programs that the machine's
+//! administrator has installed for this purpose, or that the agent already runs. Otherwise anyone with the cluster key
+//! could run any program as root.
 //!
-//! Only heuristics and services are affected, because a node keeps the hooks, workload and mounts with which it was started.
+//! Only heuristics and services are affected, because a node keeps the hooks, workload and mounts with which it was
+//! started.
 
 use std::fs::{File, Metadata};
 use std::io::Read;
@@ -164,7 +166,8 @@ mod tests {
         let running = with_resources("{ kind = 'program', program = '/bin/x' }");
         let check = |next: &Cluster| check_services(&running, next, &folder, &file);
         let free = with_resources(&format!(
-            "{{ kind = 'lvm', group = 'g' }}, {{ kind = 'port', port = 1 }}, {{ kind = 'address', address = '10.0.0.9/8' }}, \
+            "{{ kind = 'lvm', group = 'g' }}, {{ kind = 'port', port = 1 }}, {{ kind = 'address', address = \
+             '10.0.0.9/8' }}, \
              {{ kind = 'program', program = '/bin/x', stop_ms = 999 }}, {{ kind = 'program', program = {installed:?} }}"
         ));
         assert_eq!(check(&free), Ok(()));

@@ -1,6 +1,7 @@
 //! Receives configurations from operators and peers, passes them on to peers, and switches the agent to a new one.
 //!
-//! The core only knows the stamps and settings of configurations. The blobs with names, addresses and heuristics are kept here.
+//! The core only knows the stamps and settings of configurations. The blobs with names, addresses and heuristics are
+//! kept here.
 
 use super::programs;
 use super::refusal::{Refusal, because};
@@ -184,7 +185,8 @@ impl Configs {
         self.take(now_ms, expected, keys, node, running)
     }
 
-    /// A recently refused configuration and the reason. It is still reported while the configuration is fetched and examined again.
+    /// A recently refused configuration and the reason. It is still reported while the configuration is fetched and
+    /// examined again.
     pub fn refused(&self, now_ms: u64) -> Option<(ConfigStamp, &str)> {
         let (config, again_ms, why) = self.refused.as_ref()?;
         (now_ms < again_ms + REFUSED_MS).then_some((*config, why))
@@ -195,7 +197,8 @@ impl Configs {
         self.refused.as_ref().is_none_or(|(refused, again_ms, _)| *refused != config || now_ms >= *again_ms)
     }
 
-    /// Encodes the active configuration for the quorum disk. Copy 0 is encrypted with its own key, copy 1 with its previous key.
+    /// Encodes the active configuration for the quorum disk. Copy 0 is encrypted with its own key, copy 1 with its
+    /// previous key.
     pub fn cover_running(&self, copy: usize, into: &mut Blob) -> Option<Key> {
         let mut cluster = blob::decode(&self.running.1).ok()?;
         let key = [Some(cluster.key), cluster.previous_key].get(copy).copied().flatten()?;

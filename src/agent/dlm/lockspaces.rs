@@ -1,5 +1,6 @@
-//! Lockspaces of the kernel's DLM. One thread executes the core's commands, and another one listens to the kernel. Both can block: stopping
-//! a lockspace waits until all lock requests have left the kernel's code, and mounting and unmounting wait there too.
+//! Lockspaces of the kernel's DLM. One thread executes the core's commands, and another one listens to the kernel. Both
+//! can block: stopping a lockspace waits until all lock requests have left the kernel's code, and mounting and
+//! unmounting wait there too.
 
 use std::io;
 use std::net::IpAddr;
@@ -164,7 +165,8 @@ impl Lockspaces {
         Ok(())
     }
 
-    /// Submits a command to disconnect from all nodes except these incarnations. EBUSY while another command is in progress.
+    /// Submits a command to disconnect from all nodes except these incarnations. EBUSY while another command is in
+    /// progress.
     pub fn disconnect(&mut self, op: u64, cluster: NodeSet, incarnations: Incarnations) -> Result<(), LockspaceError> {
         let submitted = self.commands.submit(Job { op, asked: Asked::Disconnect(cluster, incarnations) });
         submitted.map_err(|_| LockspaceError::Errno(Errno::BUSY.raw_os_error()))
@@ -275,8 +277,8 @@ struct Listener {
 
 impl Listener {
     fn run(&mut self) {
-        // Use the main loop's priority, because the loop may have to wait while this thread holds the lock. If this fails, the main thread
-        // has already logged the same error.
+        // Use the main loop's priority, because the loop may have to wait while this thread holds the lock. If this
+        // fails, the main thread has already logged the same error.
         let _ = process::raise_priority();
         let mut scan_ms = 0;
         while !self.shared.closed.load(Ordering::SeqCst) {
@@ -341,7 +343,8 @@ impl Listener {
     }
 }
 
-/// Drains the uevent socket. A leaving lockspace is already in the table. A joining one may not be, and is returned for the next scan.
+/// Drains the uevent socket. A leaving lockspace is already in the table. A joining one may not be, and is returned for
+/// the next scan.
 fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Events {
     let mut events = Events { any: false, entering: heapless::Vec::new() };
     while let Some(event) = next() {
@@ -380,8 +383,8 @@ fn scan(
     }
     let known: heapless::Vec<LockspaceName, ENTRIES_MAX> =
         shared.heard().table.entries().iter().map(|entry| entry.name).collect();
-    // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs that it is leaving
-    // before another one with the same name can be created, so no line is attributed to a successor.
+    // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs
+    // that it is leaving before another one with the same name can be created, so no line is attributed to a successor.
     let mut leaving = heapless::Vec::<LockspaceName, ENTRIES_MAX>::new();
     files.kernel_log(&mut |line| {
         if let Some(name) = known.iter().find(|&&name| dlm::is_leaving(name, line)) {
@@ -390,8 +393,9 @@ fn scan(
             shared.heard().table.leaves(name, true);
         }
     });
-    // Check for a withdrawn GFS2 after reading the log: the log does not say why a lockspace is leaving, and the withdrawal precedes the
-    // log line. Do not wait for the lockspace to leave: the kernel may hang while holding locks that all other nodes need.
+    // Check for a withdrawn GFS2 after reading the log: the log does not say why a lockspace is leaving, and the
+    // withdrawal precedes the log line. Do not wait for the lockspace to leave: the kernel may hang while holding locks
+    // that all other nodes need.
     dlm::journals_left(files, &mut |name| shared.heard().table.leaves(name, true));
     let mut no_room = heapless::Vec::<LockspaceName, SEEN_MAX>::new();
     let mut heard = shared.heard();

@@ -1,10 +1,11 @@
-//! Runs the agent on a machine with another PID 1. The agent is started in the initramfs of a distribution, survives the switch to the real
-//! root file system, and becomes the daemon of the running system.
+//! Runs the agent on a machine with another PID 1. The agent is started in the initramfs of a distribution, survives
+//! the switch to the real root file system, and becomes the daemon of the running system.
 //!
-//! The initramfs calls `quorate agent --early`. The running system calls it again, which finds that agent or starts one. The process
-//! re-executes itself under a name that begins with `@`, because systemd spares such processes when it kills all others before leaving the
-//! initramfs and at shutdown (ROOT_STORAGE_DAEMONS). Nothing of the old root is needed later: the binary is static and locked in memory,
-//! children are started from /proc/self/exe, and the socket is in /run, which is moved.
+//! The initramfs calls `quorate agent --early`. The running system calls it again, which finds that agent or starts
+//! one. The process re-executes itself under a name that begins with `@`, because systemd spares such processes when it
+//! kills all others before leaving the initramfs and at shutdown (ROOT_STORAGE_DAEMONS). Nothing of the old root is
+//! needed later: the binary is static and locked in memory, children are started from /proc/self/exe, and the socket is
+//! in /run, which is moved.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -21,8 +22,8 @@ use crate::ui::query::{Goal, SocketQuery};
 const NAME: &str = "@quorate";
 /// Polling interval while the agent starts.
 const POLL: Duration = Duration::from_millis(50);
-/// Start-up timeout. By then the agent is either running or blocked on something the caller need not wait for. The agent itself waits at
-/// most 20 s per device.
+/// Start-up timeout. By then the agent is either running or blocked on something the caller need not wait for. The
+/// agent itself waits at most 20 s per device.
 const STARTS_WITHIN: Duration = Duration::from_secs(120);
 /// Interval between checks for the real root.
 const ROOT_POLL: Duration = Duration::from_millis(200);
@@ -41,8 +42,8 @@ pub fn start(options: &AgentCommand) -> Exit {
         }
         return exit;
     }
-    // If the lock is taken, another process is starting the agent. In the initramfs start-up blocks for as long as another machine is
-    // using our address.
+    // If the lock is taken, another process is starting the agent. In the initramfs start-up blocks for as long as
+    // another machine is using our address.
     let mut child = None;
     let started = Instant::now();
     while started.elapsed() < STARTS_WITHIN {
@@ -72,8 +73,8 @@ pub fn start(options: &AgentCommand) -> Exit {
     Exit::Timeout
 }
 
-/// Takes the start-up lock. The agent holds the locked file as its standard input until it detaches. `None` if another agent
-/// holds the lock.
+/// Takes the start-up lock. The agent holds the locked file as its standard input until it detaches. `None` if another
+/// agent holds the lock.
 fn lock(name: &str) -> Option<Stdio> {
     match lock_file::take(&socket::path(name).with_added_extension("starting")) {
         Ok(file) => file.map(Stdio::from),

@@ -1,16 +1,16 @@
 //! The memory of the process: a fixed arena that is sealed before the first decision.
 //!
-//! If an allocation fails before that, the process ends with a message, since nothing has been decided yet. Afterwards no caller could
-//! handle the failure, so the machine is reset, as after any bug.
+//! If an allocation fails before that, the process ends with a message, since nothing has been decided yet. Afterwards
+//! no caller could handle the failure, so the machine is reset, as after any bug.
 
 use crate::api::Exit;
 use crate::drv::arena::{CHUNK_BYTES, Usage};
 use crate::drv::os::reset;
 use crate::drv::sys::Arena;
 
-/// Size of the arena: 2.5 MiB in chunks. Unused pages cost no memory. A node uses about 1.3 MiB, and 4 KiB more for each
-/// path of a multipath device. The C library needs 32 KiB
-/// for each directory being read, which several threads may do at the same time.
+/// Size of the arena: 2.5 MiB in chunks. Unused pages cost no memory. A node uses about 1.3 MiB, and 4 KiB more for
+/// each path of a multipath device. The C library needs 32 KiB for each directory being read, which several threads may
+/// do at the same time.
 pub const ARENA_CHUNKS: usize = 1280;
 const _: () = assert!(ARENA_CHUNKS * CHUNK_BYTES == 5 << 19);
 

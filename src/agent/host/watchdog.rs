@@ -96,7 +96,8 @@ pub fn outlast_suspicion(cluster: &Cluster, pause_s: u32) {
     }
 }
 
-/// Sets the watchdog timeout. If the configuration fences by watchdog, other nodes rely on it, so it must not be longer than configured.
+/// Sets the watchdog timeout. If the configuration fences by watchdog, other nodes rely on it, so it must not be longer
+/// than configured.
 pub fn suit(cluster: &Cluster) -> Result<(), String> {
     let Some(wanted) = cluster.fencing.watchdog else {
         outlast_suspicion(cluster, 0);

@@ -118,8 +118,8 @@ impl Peers {
         }
     }
 
-    /// Greets the sender of a refused frame from this network. A removed node is answered at its source address, because the configuration
-    /// has no address for it.
+    /// Greets the sender of a refused frame from this network. A removed node is answered at its source address,
+    /// because the configuration has no address for it.
     pub fn greet(&mut self, network: usize, unheard: &Unheard, incarnation: Incarnation, greeting: &Message) {
         let envelope = Envelope { to_nonce: unheard.nonce, ..self.envelope(unheard.node, incarnation) };
         let length = seal(self.verifier.key_of(unheard), &envelope, greeting, &mut self.sealed);
@@ -155,7 +155,8 @@ impl Peers {
         self.sent += 1;
     }
 
-    /// Receives and verifies one datagram from a network. `None`: there is none; `Some(None)`: it was refused and counted.
+    /// Receives and verifies one datagram from a network. `None`: there is none; `Some(None)`: it was refused and
+    /// counted.
     pub fn receive(&mut self, network: usize, now_ms: u64) -> Option<Option<Opened>> {
         let (length, ip) = self.sockets.get_mut(network)?.receive(&mut self.received)?;
         self.arrived += 1;

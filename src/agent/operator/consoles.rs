@@ -1,5 +1,5 @@
-//! The consoles of the machine: sends log lines to all of them and reads commands from each. `ui::console` implements the console itself;
-//! this module connects it to its device.
+//! The consoles of the machine: sends log lines to all of them and reads commands from each. `ui::console` implements
+//! the console itself; this module connects it to its device.
 
 use core::task::Context;
 use std::io;

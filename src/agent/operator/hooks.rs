@@ -1,8 +1,8 @@
-//! Runs hooks: programs that are notified of events. Each hook has its own thread and queue, so one that hangs delays neither the main loop
-//! nor other hooks. Each is notified of events in order.
+//! Runs hooks: programs that are notified of events. Each hook has its own thread and queue, so one that hangs delays
+//! neither the main loop nor other hooks. Each is notified of events in order.
 //!
-//! Most events come directly from the event log. Nodes that joined, left or were fenced are found by comparing each view with the previous
-//! one.
+//! Most events come directly from the event log. Nodes that joined, left or were fenced are found by comparing each
+//! view with the previous one.
 
 use std::fmt::{self, Write};
 use std::io;
@@ -166,7 +166,8 @@ impl Hooks {
         }
     }
 
-    /// Notifies hooks of incarnations that are in the earlier view but not in the later one. `over`: their fencing is complete.
+    /// Notifies hooks of incarnations that are in the earlier view but not in the later one. `over`: their fencing is
+    /// complete.
     fn notify_of_fences(&mut self, snapshot: &Snapshot<'_>, before: Option<&View>, view: &View, over: bool) {
         let Some(before) = before else { return };
         for (node, incarnation) in gone(before, view) {
@@ -321,8 +322,8 @@ fn service_of(event: ServiceEvent) -> Option<ServiceId> {
     }
 }
 
-/// Incarnations that are in the later view but not in the earlier one. If there is no earlier view, yields only this node, because the
-/// others may have joined long ago.
+/// Incarnations that are in the later view but not in the earlier one. If there is no earlier view, yields only this
+/// node, because the others may have joined long ago.
 fn came<'a>(before: Option<&'a View>, view: &'a View, me: NodeId) -> impl Iterator<Item = (NodeId, Incarnation)> + 'a {
     let incarnations = view.members.iter().map(|node| (node, view.incarnations.of(node)));
     incarnations

@@ -117,8 +117,8 @@ impl Journal {
         }
     }
 
-    /// Copies new entries of the core's log. Call this after every step, so that agent events caused by the step are logged after the
-    /// core's.
+    /// Copies new entries of the core's log. Call this after every step, so that agent events caused by the step are
+    /// logged after the core's.
     pub fn take_over(&mut self, traces: &Ring<Trace>, departures: &[Departure], now_ms: u64) {
         let (from, known) = self.taken.unwrap_or((0, 0));
         for entry in traces.since(from) {

@@ -1,4 +1,5 @@
-//! The logger. The `log` macros may be used on any thread. The lines wait in a fixed buffer until the main loop sends them to the consoles.
+//! The logger. The `log` macros may be used on any thread. The lines wait in a fixed buffer until the main loop sends
+//! them to the consoles.
 
 use std::fmt::{Display, Write};
 use std::sync::{Mutex, PoisonError};

@@ -1,5 +1,5 @@
-//! Verifies passwords typed on serial consoles. Hashing is deliberately slow, so a separate thread does it, one password at a time for all
-//! consoles.
+//! Verifies passwords typed on serial consoles. Hashing is deliberately slow, so a separate thread does it, one
+//! password at a time for all consoles.
 
 use std::io;
 use std::task::Context;

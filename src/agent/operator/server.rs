@@ -1,8 +1,9 @@
 //! The agent's local socket (`api::socket`). Each connection is one request line and a text answer.
 //!
-//! A client is answered as soon as its request arrives. Until then it sits in an idle list, which drops its oldest entry when full, so idle
-//! clients delay nobody. Every client has a timeout. The socket's file mode admits root, the agent's own user and one group. Clients are
-//! identified by peer credentials. Group members are read-only and never displace privileged clients.
+//! A client is answered as soon as its request arrives. Until then it sits in an idle list, which drops its oldest
+//! entry when full, so idle clients delay nobody. Every client has a timeout. The socket's file mode admits root, the
+//! agent's own user and one group. Clients are identified by peer credentials. Group members are read-only and never
+//! displace privileged clients.
 
 use core::fmt;
 use std::fs::{self, File, Permissions};
@@ -49,7 +50,8 @@ pub struct Server {
     paused_until_ms: Option<u64>,
     /// Held until this process ends.
     _lock: File,
-    /// The client that has not received all of its answer yet. There is a single buffer for answers, so the others wait for it.
+    /// The client that has not received all of its answer yet. There is a single buffer for answers, so the others wait
+    /// for it.
     receiving: Option<Client>,
     /// Clients that have not sent their request yet, oldest first.
     idle: heapless::Vec<Client, IDLE_MAX>,
@@ -121,8 +123,8 @@ impl Server {
         }
     }
 
-    /// Parks a client until it sends its request. If the list is full, drops the oldest read-only client, or failing that the oldest client.
-    /// A read-only client never displaces a privileged one.
+    /// Parks a client until it sends its request. If the list is full, drops the oldest read-only client, or failing
+    /// that the oldest client. A read-only client never displaces a privileged one.
     fn set_aside(&mut self, client: Client) {
         if self.idle.is_full() {
             let oldest = self.idle.iter().position(|idle| idle.access == Access::Read);
@@ -173,7 +175,8 @@ impl Client {
     /// Serves the client. True if it is finished, for whatever reason.
     fn is_over(&mut self, now_ms: u64, answer: &mut Answer, ask: &mut Ask<'_>) -> bool {
         let over = now_ms >= self.until_ms || self.advance(answer, ask);
-        // The socket normally accepts the whole answer at once. If not, a read-only client is dropped instead of waited for.
+        // The socket normally accepts the whole answer at once. If not, a read-only client is dropped instead of waited
+        // for.
         over || (self.access == Access::Read && self.sent.is_some())
     }
 
@@ -234,7 +237,8 @@ impl Client {
     }
 }
 
-/// The rights of a client. The file mode admits only root, the agent's user and members of `read_group`, who may only read.
+/// The rights of a client. The file mode admits only root, the agent's user and members of `read_group`, who may only
+/// read.
 fn access(stream: &UnixStream) -> Access {
     let own = getuid().as_raw();
     match socket_peercred(stream) {

@@ -1,5 +1,5 @@
-//! The main loop. Each event goes to the core, and all resulting actions are executed before the next one; then the loop waits.
-//! Configurations, operator requests, POSIX locks, consoles and clients are handled in submodules.
+//! The main loop. Each event goes to the core, and all resulting actions are executed before the next one; then the
+//! loop waits. Configurations, operator requests, POSIX locks, consoles and clients are handled in submodules.
 
 mod configs;
 mod plocks;
@@ -64,8 +64,8 @@ const GATE_LINE_MS: u64 = 5_000;
 /// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
 
-/// Interval between reads of the sockets during a flood of invalid frames. Each turn has a cost, and the sockets buffer what arrives in
-/// between.
+/// Interval between reads of the sockets during a flood of invalid frames. Each turn has a cost, and the sockets buffer
+/// what arrives in between.
 const FLOOD_PAUSE_MS: u64 = 2;
 
 /// The parameters of an agent.
@@ -444,7 +444,8 @@ impl Agent {
         }
     }
 
-    /// Greets the sender of a refused frame, if it needs our nonce, has to learn of a later incarnation, or was removed.
+    /// Greets the sender of a refused frame, if it needs our nonce, has to learn of a later incarnation, or was
+    /// removed.
     fn greet(&mut self, network: usize) {
         let Some(unheard) = self.machine.peers.take_unheard() else { return };
         if let Some(incarnation) = unheard.clone {
@@ -467,8 +468,8 @@ impl Agent {
             }
             match done.image {
                 Some(image) => {
-                    // A read requested during this step would find no buffer, be refused as stale and be retried. That does not happen,
-                    // because the core waits for each result.
+                    // A read requested during this step would find no buffer, be refused as stale and be retried. That
+                    // does not happen, because the core waits for each result.
                     self.step(Event::QdiskRead { op: done.op, result: done.result.map(|()| &*image) });
                     self.machine.image = Some(image);
                 }
@@ -496,8 +497,8 @@ impl Agent {
         }
     }
 
-    /// Tells the core about operations that were not started. Handles only those already queued, because each report may queue
-    /// another.
+    /// Tells the core about operations that were not started. Handles only those already queued, because each report
+    /// may queue another.
     fn take_refused(&mut self) {
         for _ in 0..self.machine.refused.len() {
             match self.machine.refused.pop_front() {
@@ -524,7 +525,8 @@ fn empty_slot(cluster: &Cluster, node: NodeId) -> Box<crate::disk::Slot> {
     Box::new(crate::disk::Slot::blank(cluster.id, node))
 }
 
-/// Starts the kernel's DLM, if there is one. A node without it is a normal member but cannot mount file systems that need it.
+/// Starts the kernel's DLM, if there is one. A node without it is a normal member but cannot mount file systems that
+/// need it.
 fn start_lockspaces(cluster: &Cluster, node: NodeId, emulated: bool) -> Option<Lockspaces> {
     if emulated {
         return None;

@@ -77,7 +77,8 @@ impl Agent {
             log::warn!("the watchdog will reset this machine, because the other nodes rely on it for fencing");
         }
         if self.machine.mark_boot {
-            // If this fails, the marker of the open gate remains, and the next start resets the machine, which is safe too.
+            // If this fails, the marker of the open gate remains, and the next start resets the machine, which is safe
+            // too.
             let _ = gate::mark_left(self.machine.boot_id);
         }
         // In a single-node cluster there is no peer to ask, and none to fence us.

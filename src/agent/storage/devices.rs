@@ -235,8 +235,8 @@ pub fn target_opener(
     }))
 }
 
-/// Finds the quorum disk by label among the disks of this machine, or in emulation among the files in the directory. Data disks are
-/// skipped: they are not the quorum disk, and the search must not block if one of them hangs.
+/// Finds the quorum disk by label among the disks of this machine, or in emulation among the files in the directory.
+/// Data disks are skipped: they are not the quorum disk, and the search must not block if one of them hangs.
 fn labelled<N: AsRef<str>>(expect: &Expect, data: &[N], folder: Option<&Path>) -> io::Result<PathBuf> {
     let path_of_data = |name: &N| match folder.and_then(Path::to_str) {
         Some(folder) => Ok(emulated_path(folder, name.as_ref())),
@@ -260,8 +260,8 @@ fn nexus_of(node: NodeId) -> u32 {
     u32::from(node.get())
 }
 
-/// The file that emulates a device. It is always below the directory, so that a configuration with real device paths never touches them
-/// in emulation.
+/// The file that emulates a device. It is always below the directory, so that a configuration with real device paths
+/// never touches them in emulation.
 pub fn emulated_path(folder: &str, device: &str) -> PathBuf {
     Path::new(folder).join(device.trim_start_matches('/'))
 }

@@ -1,7 +1,7 @@
 //! Disk threads: one for the quorum disk and one for each data disk.
 //!
-//! A command whose deadline has passed is never sent: the thread reads the clock right before the system call. A missing device is reopened
-//! with every command, so a disk that appears late is used without further action.
+//! A command whose deadline has passed is never sent: the thread reads the clock right before the system call. A
+//! missing device is reopened with every command, so a disk that appears late is used without further action.
 
 use std::io;
 
@@ -139,7 +139,8 @@ fn run_qdisk(
     };
     let other_disk = image.as_ref().is_some_and(|image| result.is_ok() && image.header.is_err());
     if other_disk || matches!(result, Err(DiskError::Io | DiskError::Absent)) {
-        // The disk may appear under another device name, so reopen it next time. No command is in flight on this descriptor.
+        // The disk may appear under another device name, so reopen it next time. No command is in flight on this
+        // descriptor.
         *device = None;
     }
     QdiskDone { op, result, slot, image }

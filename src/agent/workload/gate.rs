@@ -1,9 +1,10 @@
 //! The gate keeps the operating system off the shared storage until this node may use it.
 //!
-//! The gate opens once per boot of the machine, since each boot has exactly one incarnation. Before it opens, a marker with the boot id is
-//! written. If an agent finds that marker at start, or a lockspace or cluster file system in use, it would be a second incarnation in the
-//! same boot. It resets the machine instead of joining, because its writes would be indistinguishable from those of its predecessor.
-//! All that is also true of a healthy member, so an agent first takes a lock that shows that no other one is alive.
+//! The gate opens once per boot of the machine, since each boot has exactly one incarnation. Before it opens, a marker
+//! with the boot id is written. If an agent finds that marker at start, or a lockspace or cluster file system in use,
+//! it would be a second incarnation in the same boot. It resets the machine instead of joining, because its writes
+//! would be indistinguishable from those of its predecessor. All that is also true of a healthy member, so an agent
+//! first takes a lock that shows that no other one is alive.
 
 use std::fmt;
 use std::fs;
@@ -105,8 +106,8 @@ pub fn start_writer(device: &str, node: NodeId, incarnation: Incarnation, emulat
     command.stdout(Stdio::null()).spawn()
 }
 
-/// Starts the workload's program in its own process group, and returns it with a pipe for its output. The program is started through this
-/// binary, which first applies settings that only the process itself can change.
+/// Starts the workload's program in its own process group, and returns it with a pipe for its output. The program is
+/// started through this binary, which first applies settings that only the process itself can change.
 pub fn start_program<'a>(words: impl Iterator<Item = &'a str>) -> io::Result<(Child, PipeReader)> {
     let (pipe, theirs) = io::pipe()?;
     ioctl_fionbio(&pipe, true)?;

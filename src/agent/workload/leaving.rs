@@ -1,8 +1,8 @@
-//! Leaving the cluster: the workload is stopped first, then the other members are asked to remove this node, and then the agent
-//! exits.
+//! Leaving the cluster: the workload is stopped first, then the other members are asked to remove this node, and then
+//! the agent exits.
 //!
-//! By the time the others are asked, this machine no longer writes to the shared disks. So it may also exit without an answer, and
-//! the others fence it like any node that is silent.
+//! By the time the others are asked, this machine no longer writes to the shared disks. So it may also exit without an
+//! answer, and the others fence it like any node that is silent.
 
 use std::fmt;
 
@@ -60,8 +60,9 @@ pub enum End {
 }
 
 impl End {
-    /// True if the watchdog may be disarmed. With watchdog fencing it must stay armed. The other nodes consider this node harmless once
-    /// its watchdog must have fired, and no reservation would block a file system that an admin has mounted without the agent.
+    /// True if the watchdog may be disarmed. With watchdog fencing it must stay armed. The other nodes consider this
+    /// node harmless once its watchdog must have fired, and no reservation would block a file system that an admin has
+    /// mounted without the agent.
     pub fn disarms(self, cluster: &Cluster) -> bool {
         cluster.fencing.watchdog.is_none()
     }
@@ -78,13 +79,14 @@ impl fmt::Display for End {
 }
 
 impl Leaving {
-    /// Starts leaving. With `asks`, the other members are asked to remove this node before it exits. Otherwise they fence
-    /// it.
+    /// Starts leaving. With `asks`, the other members are asked to remove this node before it exits. Otherwise they
+    /// fence it.
     pub fn begin(&mut self, now_ms: u64, asks: bool) {
         *self = Leaving::Closing { since_ms: now_ms, asks };
     }
 
-    /// Returns the next action. `closed`: the workload has been stopped. `left`: a view without this node was committed.
+    /// Returns the next action. `closed`: the workload has been stopped. `left`: a view without this node was
+    /// committed.
     pub fn turn(&mut self, now_ms: u64, closed: bool, left: bool, fence_ms: u64) -> Next {
         match *self {
             Leaving::No | Leaving::Gone => Next::Wait,

@@ -68,7 +68,8 @@ enum ProgramKind {
 }
 
 impl Workload {
-    /// The workload as configured. With `wanted` = false nothing is mounted or started, because another system does that.
+    /// The workload as configured. With `wanted` = false nothing is mounted or started, because another system does
+    /// that.
     pub fn new(cluster: &Cluster, emulate: Option<String>, wanted: bool, now_ms: u64) -> io::Result<Workload> {
         let mounts = Mounts::new(cluster, emulate.as_deref(), !wanted, now_ms)?;
         let kind = match &cluster.workload {

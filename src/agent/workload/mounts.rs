@@ -1,5 +1,5 @@
-//! Mounts the configured file systems one after the other once the gate is open. mount(2) may block until the cluster agrees, so each call
-//! is made in a separate process whose reports the main loop reads.
+//! Mounts the configured file systems one after the other once the gate is open. mount(2) may block until the cluster
+//! agrees, so each call is made in a separate process whose reports the main loop reads.
 
 use std::io;
 
@@ -234,8 +234,8 @@ fn pid_of(helper: &Helper) -> Option<Pid> {
 /// Decides what to mount and unmount next. Pure: it gets reports, the contents of the mount table and the time.
 struct Plan {
     facts: heapless::Vec<MountFacts, MOUNTS_MAX>,
-    /// The configured directory appears in the mount table. A path through a symbolic link is listed under another name, so we cannot
-    /// tell whether it is still mounted.
+    /// The configured directory appears in the mount table. A path through a symbolic link is listed under another
+    /// name, so we cannot tell whether it is still mounted.
     listed: [bool; MOUNTS_MAX],
     open: bool,
     by_hand: bool,

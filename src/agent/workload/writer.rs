@@ -1,5 +1,6 @@
-//! The built-in test workload. It writes stamps to the node's region of the first data disk as fast as the disk accepts them. It is a
-//! separate process, so that hanging I/O cannot affect the agent, with normal priority, so that it cannot delay the agent.
+//! The built-in test workload. It writes stamps to the node's region of the first data disk as fast as the disk accepts
+//! them. It is a separate process, so that hanging I/O cannot affect the agent, with normal priority, so that it cannot
+//! delay the agent.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -23,8 +24,8 @@ const RETRY: Duration = Duration::from_millis(300);
 /// Interval between log lines with the number of acknowledged writes.
 const REPORT_MS: u64 = 10_000;
 
-/// Minimum duration of a write to an emulated disk. Otherwise the writers of several nodes on the same machine would use all the CPU time
-/// that their agents need.
+/// Minimum duration of a write to an emulated disk. Otherwise the writers of several nodes on the same machine would
+/// use all the CPU time that their agents need.
 const EMULATED_WRITE: Duration = Duration::from_millis(1);
 
 /// A buffer aligned for O_DIRECT.
@@ -69,7 +70,8 @@ impl Disk {
     }
 }
 
-/// Refuses a disk that holds other data, which the writer would destroy. A quorum disk is allowed, since it uses a separate area.
+/// Refuses a disk that holds other data, which the writer would destroy. A quorum disk is allowed, since it uses a
+/// separate area.
 fn refuse_content(path: &Path) -> io::Result<()> {
     let mut head = Vec::with_capacity(PROBE_BYTES);
     File::open(path)?.take(PROBE_BYTES as u64).read_to_end(&mut head)?;

@@ -153,7 +153,8 @@ impl Apply {
             }
             if now >= until {
                 print_error(
-                    "Gave up waiting. The agents continue: the configuration comes into force as soon as all members have it. If one \
+                    "Gave up waiting. The agents continue: the configuration comes into force as soon as all members \
+                     have it. If one \
                      refuses it, `quorate config status` on that node shows why.",
                 );
                 return Ok(Exit::Timeout);

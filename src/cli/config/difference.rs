@@ -45,8 +45,8 @@ fn flat(cluster: &Cluster) -> Flat {
     flat
 }
 
-/// One line for each key that differs. Nodes are matched by their ids, services by their names, and all other tables by their positions. For
-/// secrets it only says whether they differ.
+/// One line for each key that differs. Nodes are matched by their ids, services by their names, and all other tables by
+/// their positions. For secrets it only says whether they differ.
 pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
     let (old, new) = (flat(before), flat(after));
     let mut found = Vec::new();

@@ -17,9 +17,11 @@ pub(super) fn all(cluster: &Cluster, warn: &mut Warn<'_>) {
         if let Some([reason, way_out]) = device::doubt(name) {
             warn(refuse!("{place}"; "{reason}"; "{way_out}"));
         } else if needs_udev(name) && !Path::new(name).exists() {
-            warn(
-                refuse!("{place}"; "{name} does not exist on this machine, and never in an image without udev"; "write the disk's wwid: or lun: name, unless all nodes have this path"),
-            );
+            warn(refuse!(
+                "{place}";
+                "{name} does not exist on this machine, and never in an image without udev";
+                "write the disk's wwid: or lun: name, unless all nodes have this path"
+            ));
         }
     });
     for (at, service) in (1..).zip(cluster.services.iter()) {
@@ -40,9 +42,11 @@ pub fn unfit_for_image(cluster: &Cluster) -> Vec<CheckError> {
     subnets(cluster, &mut note);
     each_device(cluster, &mut |place, name| {
         if needs_udev(name) {
-            note(
-                refuse!("{place}"; "an image has no udev, and therefore no {name}"; "write the disk's wwid: or lun: name"),
-            );
+            note(refuse!(
+                "{place}";
+                "an image has no udev, and therefore no {name}";
+                "write the disk's wwid: or lun: name"
+            ));
         }
     });
     found
@@ -71,13 +75,17 @@ fn identities(cluster: &Cluster, warn: &mut Warn<'_>) {
             continue;
         }
         if cluster.nodes.iter().all(|node| node.mac.is_none()) {
-            return warn(
-                refuse!("node[{at}].mac"; "no node has this key, so no machine can tell which node it is"; "add mac = \"...\" from `ip link` to each [[node]], or boot each with quorate.node=ID"),
-            );
+            return warn(refuse!(
+                "node[{at}].mac";
+                "no node has this key, so no machine can tell which node it is";
+                "add mac = \"...\" from `ip link` to each [[node]], or boot each with quorate.node=ID"
+            ));
         }
-        warn(
-            refuse!("node[{at}].mac"; "without this key the machine cannot tell which node it is"; "add mac = \"...\" from `ip link`, or boot it with quorate.node=ID"),
-        );
+        warn(refuse!(
+            "node[{at}].mac";
+            "without this key the machine cannot tell which node it is";
+            "add mac = \"...\" from `ip link`, or boot it with quorate.node=ID"
+        ));
     }
 }
 
@@ -92,9 +100,12 @@ fn subnets(cluster: &Cluster, warn: &mut Warn<'_>) {
         let Some((other, usual)) = all().min_by_key(|(_, address)| outside(**address).count()) else { return };
         for (at, Address { ip, prefix, .. }) in outside(*usual) {
             let (which, Address { ip: theirs, prefix: bits, .. }) = (index + 1, usual);
-            warn(
-                refuse!("node[{at}].addresses[{which}]"; "{ip}/{prefix} and {theirs}/{bits} of node[{other}] are in different subnets, and the agent sets no route"; "correct the address or the prefix, unless the nodes' own systems route between them"),
-            );
+            warn(refuse!(
+                "node[{at}].addresses[{which}]";
+                "{ip}/{prefix} and {theirs}/{bits} of node[{other}] are in different subnets, and the agent sets \
+                 no route";
+                "correct the address or the prefix, unless the nodes' own systems route between them"
+            ));
         }
     }
 }

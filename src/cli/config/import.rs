@@ -63,8 +63,8 @@ pub fn import(source: &mut dyn BufRead, given: &Given<'_>) -> Result<Imported, F
     Ok(Imported { toml, notes, refused })
 }
 
-/// Keeps the notes on unconverted elements short, since a cluster.conf may hold hundreds of them: only the first of each
-/// name is kept, with a count, and none of their children except cluster file systems.
+/// Keeps the notes on unconverted elements short, since a cluster.conf may hold hundreds of them: only the first of
+/// each name is kept, with a count, and none of their children except cluster file systems.
 fn keep(found: &mut Vec<Element>, mut element: Element) -> usize {
     if element.name != "clusterfs" {
         let ancestors = || std::iter::successors(element.parent, |&index| found[index].parent);
@@ -130,8 +130,8 @@ impl Node<'_> {
     }
 }
 
-/// The quorum disk's votes, and whether they differ from cluster.conf. The qdiskd manual recommended one vote per node, and a disk used only
-/// for scoring had none. `config::check` rejects both.
+/// The quorum disk's votes, and whether they differ from cluster.conf. The qdiskd manual recommended one vote per node,
+/// and a disk used only for scoring had none. `config::check` rejects both.
 fn qdisk_votes(disk: &Element, nodes: &[Node<'_>]) -> (i64, bool) {
     let all: i64 = nodes.iter().map(|node| i64::from(node.votes())).sum();
     let votes = disk.get("votes").and_then(|votes| votes.parse().ok());
@@ -319,7 +319,8 @@ impl<'a> Import<'a> {
             let (votes, others) = qdisk_votes(disk, nodes);
             if others {
                 let why = format!(
-                    "the disk must have at least one vote, and fewer than all nodes together; it gets {votes}, with which the last node continues alone"
+                    "the disk must have at least one vote, and fewer than all nodes together; it gets {votes}, with \
+                     which the last node continues alone"
                 );
                 self.left(disk, "votes", &why);
             }
@@ -335,7 +336,8 @@ impl<'a> Import<'a> {
             Some("0" | "no") => {}
             Some(_) => self.key("reboot_on_low_score", &true),
             None => self.notes.push(
-                "Not converted: the default of quorumd to reboot a node when its score falls, because one silent router would reset all \
+                "Not converted: the default of quorumd to reboot a node when its score falls, because one silent \
+                 router would reset all \
                  nodes; reboot_on_low_score = true restores it."
                     .into(),
             ),
@@ -368,7 +370,8 @@ impl<'a> Import<'a> {
                 self.text_key("target", program);
                 self.key("shell", &true);
                 self.notes.push(format!(
-                    "Heuristic {} (line {}) is run by /bin/sh of the image, which must contain everything that it calls.",
+                    "Heuristic {} (line {}) is run by /bin/sh of the image, which must contain everything that it \
+                     calls.",
                     Text(program),
                     heuristic.line
                 ));
@@ -435,7 +438,10 @@ impl<'a> Import<'a> {
             }
         }
         if seen.is_empty() {
-            self.line("\n# The disks that carry reservations: up to eight, the first decides.\n# [[data]]\n# device = \"lun:0\"");
+            self.line(
+                "\n# The disks that carry reservations: up to eight, the first decides.\n# [[data]]\n# device = \
+                \"lun:0\"",
+            );
             self.blank.push("[[data]] (--data DEVICE)".into());
         }
     }
@@ -477,7 +483,8 @@ impl<'a> Import<'a> {
         let max_pause_ms = token.clamp(150, 45_000);
         self.number_key("max_pause_ms", Some(max_pause_ms));
         self.notes.push(format!(
-            "totem token=\"{token}\" (line {}) became max_pause_ms = {max_pause_ms}; if it was only raised for qdiskd, remove it.",
+            "totem token=\"{token}\" (line {}) became max_pause_ms = {max_pause_ms}; if it was only raised for \
+             qdiskd, remove it.",
             totem.line
         ));
     }

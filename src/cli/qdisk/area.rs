@@ -1,5 +1,5 @@
-//! The contents of a quorum disk of any kind: its head and its records. The bytes between the records are left out, so that a disk with
-//! large sectors is decoded like one with small ones.
+//! The contents of a quorum disk of any kind: its head and its records. The bytes between the records are left out, so
+//! that a disk with large sectors is decoded like one with small ones.
 
 use crate::base::{ClusterId, ConfigStamp, NodeId, NodeSet};
 use crate::disk::config_area::{self, COPIES_OF_ALL};
@@ -24,8 +24,9 @@ pub struct Area {
     pub disk_bytes: u64,
     /// The first [`HEAD_BYTES`].
     pub head: Vec<u8>,
-    /// For a quorate disk, with or without a header: [`UNITS`] records of [`RECORD_BYTES`], then the headers of the stored
-    /// configurations if the disk has room for them. For other formats: the first bytes of each block. Empty if only the head was read.
+    /// For a quorate disk, with or without a header: [`UNITS`] records of [`RECORD_BYTES`], then the headers of the
+    /// stored configurations if the disk has room for them. For other formats: the first bytes of each block. Empty if
+    /// only the head was read.
     pub records: Vec<u8>,
 }
 

@@ -46,8 +46,8 @@ impl fmt::Display for FindError {
 
 impl std::error::Error for FindError {}
 
-/// The path of a disk: `name` is a path, `wwid:ID`, `lun:N`, `label:LABEL` or `uuid:UUID`. Labels and uuids are looked for on the disks
-/// `among`, or on all disks of this machine if that is empty.
+/// The path of a disk: `name` is a path, `wwid:ID`, `lun:N`, `label:LABEL` or `uuid:UUID`. Labels and uuids are looked
+/// for on the disks `among`, or on all disks of this machine if that is empty.
 pub fn find(name: &str, among: &[PathBuf], patience: Duration) -> Result<PathBuf, FindError> {
     let absent = |why: String| FindError::Absent(name.into(), why);
     let wanted: Box<dyn Fn(&Kind) -> bool> = match (DeviceName::of(name), name.strip_prefix("uuid:")) {

@@ -384,7 +384,8 @@ fn verify(wanted: &Wanted, file: &BlockFile, unit: Unit) -> Result<(), FormatErr
         let records = [unit.slot_offset(*node, 0), unit.slot_offset(*node, 1)];
         records.iter().all(|&at| record::is_blank(first_record(&area.records[at..])))
     };
-    // After a forced format, running nodes write valid slots until they read the new header. Any other record is an error.
+    // After a forced format, running nodes write valid slots until they read the new header. Any other record is an
+    // error.
     let running = |node: &crate::base::NodeId| matches!(image.slots[node.index()], SlotRead::Valid(_)) && wanted.force;
     let odd: NodeSet = NodeSet(u64::MAX).iter().filter(|node| !blank(node)).filter(|node| !running(node)).collect();
     if odd.is_empty() { Ok(()) } else { Err(fail(format!("records of nodes {odd} are not empty"))) }

@@ -23,7 +23,8 @@ pub struct FormatCommand {
     /// configuration, TOML or blob: the file that was built into the image
     #[argh(option)]
     pub config: PathBuf,
-    /// in place of qdisk.device: block device or file, wwid:ID, lun:N, or an existing quorum disk's label:LABEL or uuid:UUID
+    /// in place of qdisk.device: block device or file, wwid:ID, lun:N, or an existing quorum disk's label:LABEL or
+    /// uuid:UUID
     #[argh(option)]
     pub device: Option<String>,
     /// in place of qdisk.label: up to 64 printable characters without spaces
@@ -73,7 +74,8 @@ pub struct ListCommand {
     pub timeout: Option<u64>,
 }
 
-/// Show a quorum disk with every node's slot: when it was last written, promised term, accepted view, phase, score, flags.
+/// Show a quorum disk with every node's slot: when it was last written, promised term, accepted view, phase, score,
+/// flags.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
     subcommand,
@@ -83,8 +85,8 @@ pub struct ListCommand {
     error_code(7, "a disk did not answer in time")
 )]
 pub struct ShowCommand {
-    /// devices, files or directories, wwid:ID, lun:N, label:LABEL or uuid:UUID; every quorum disk of this machine if none is
-    /// named
+    /// devices, files or directories, wwid:ID, lun:N, label:LABEL or uuid:UUID; every quorum disk of this machine if
+    /// none is named
     #[argh(positional)]
     pub devices: Vec<String>,
     /// as JSON

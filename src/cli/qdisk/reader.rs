@@ -1,5 +1,5 @@
-//! Reads disks that may never answer. A process whose read hangs in the kernel cannot be killed, so each disk is read by a separate
-//! process, which is abandoned on timeout.
+//! Reads disks that may never answer. A process whose read hangs in the kernel cannot be killed, so each disk is read
+//! by a separate process, which is abandoned on timeout.
 
 use std::fmt;
 use std::io::{self, Write};

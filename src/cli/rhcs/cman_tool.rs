@@ -42,7 +42,8 @@ services           Show the lockspaces
 ";
 
 /// The hint for changing votes.
-const CONFIGURED: &str = "votes are part of the configuration, so that all nodes count the same; change them there and use \
+const CONFIGURED: &str = "votes are part of the configuration, so that all nodes count the same; change them there \
+    and use \
                           `quorate config apply FILE` (docs/configuration.md)";
 
 pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
@@ -106,8 +107,8 @@ fn wait(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     }
 }
 
-/// A single node is evicted without waiting, as in RHCS. A node handles one request at a time, so with several, each must be
-/// fenced before the next can be evicted.
+/// A single node is evicted without waiting, as in RHCS. A node handles one request at a time, so with several, each
+/// must be fenced before the next can be evicted.
 fn kill(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
     let given = options.given.iter().filter(|(letter, _)| *letter == 'n').map(|(_, node)| *node);
     let nodes: Vec<&str> = given.collect();

@@ -96,7 +96,8 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
         }
         if machine.all("virtual").contains(card) {
             plan.warn(format!(
-                "{name} has {ip} on {card}, which is no network interface. At boot the agent starts before bridges, bonds \
+                "{name} has {ip} on {card}, which is no network interface. At boot the agent starts before bridges, \
+                 bonds \
                  and VLANs exist: choose the network of a plain interface with --network."
             ));
         }
@@ -142,7 +143,8 @@ pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Pla
     let lacks = |machine: &Survey| choices.gfs2.is_some() && (machine.has("lacks gfs2") || machine.has("lacks dlm"));
     for kernel in machines.iter().filter(|machine| lacks(machine)).map(|machine| machine.one("kernel")) {
         plan.refuse(format!(
-            "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install linux-image-amd64 in place of a cloud kernel \
+            "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install linux-image-amd64 in place of a cloud \
+             kernel \
              (on Ubuntu: linux-modules-extra-{kernel}), and reboot.",
             names(machines, &|machine| lacks(machine) && machine.one("kernel") == kernel).unwrap_or_default()
         ));
@@ -193,7 +195,8 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             // With other disks it is another cluster of the same name.
             if machine.has("member") || installed.as_ref().is_some_and(|theirs| theirs.data != cluster.data) {
                 plan.refuse(format!(
-                    "{name} is in a cluster with a different key than {SOURCE} has. Use that cluster's file; to change its \
+                    "{name} is in a cluster with a different key than {SOURCE} has. Use that cluster's file; to \
+                     change its \
                      key, keep the old one as previous_key. To take {name} out of it, {RELEASE}."
                 ));
             } else {

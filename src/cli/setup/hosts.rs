@@ -125,7 +125,8 @@ impl Hosts {
         let is_same = |old: &Survey| ["boot", "name", "mac"].iter().all(|fact| old.all(fact) == new.all(fact));
         if let Some(at) = self.surveys.iter().position(is_same) {
             return Err(format!(
-                "{} and {} are the same machine, {}. Name each machine once. If there should be two, they have the same \
+                "{} and {} are the same machine, {}. Name each machine once. If there should be two, they have the \
+                 same \
                  address: give each its own.",
                 link.name(),
                 self.links[at].name(),

@@ -8,7 +8,8 @@ use argh::{ArgsInfo, FromArgs};
 #[argh(
     subcommand,
     name = "setup",
-    example = "quorate setup node2 node3\nquorate setup anna@node2 anna@node3 --name shop --gfs2 /srv/shop --dry-run\nquorate setup",
+    example = "quorate setup node2 node3\nquorate setup anna@node2 anna@node3 --name shop --gfs2 /srv/shop \
+        --dry-run\nquorate setup",
     error_code(1, "a problem was found, the plan was not confirmed, or a step failed"),
     error_code(5, "the configuration file is refused")
 )]

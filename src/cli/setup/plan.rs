@@ -193,7 +193,8 @@ impl Planner<'_> {
         }
         let command = format!(
             "cat >/run/quorate.deb\ndpkg --force-confold -i /run/quorate.deb; rm /run/quorate.deb\n\
-             quorate version | grep -qx 'quorate {VERSION}' ||\n  {{ echo 'The package is not version {VERSION}.'; false; }}"
+             quorate version | grep -qx 'quorate {VERSION}' ||\n  {{ echo 'The package is not version {VERSION}.'; \
+             false; }}"
         );
         let action = Action::Send(given.unwrap_or(REPACKED).into());
         plan.on_each(self.machines, "Install quorate", action, &|machine| needs(machine).then(|| command.clone()));
@@ -306,8 +307,10 @@ impl Planner<'_> {
             let command = format!("gfs2_jadd -j {missing} -J {mib} {directory}; sync -f {directory}");
             plan.on(at, "Add a journal for each new node", Action::Run, command);
             plan.warn(format!(
-                "A kernel knows only the journals that existed when it mounted. Afterwards unmount and mount {directory} \
-                 on each of the present nodes, one at a time. Until then a failure of a new node blocks the file system."
+                "A kernel knows only the journals that existed when it mounted. Afterwards unmount and mount \
+                 {directory} \
+                 on each of the present nodes, one at a time. Until then a failure of a new node blocks the file \
+                 system."
             ));
         }
         let options = "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-active.target";

@@ -80,7 +80,8 @@ async fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String
                 probers.iter().filter(|other| !is_heard(&other.ip)).map(|other| other.machine.name()).collect();
             if !unheard.is_empty() {
                 let text = format!(
-                    "{} cannot reach {port}. Open it in the firewall: see `nft list ruleset` on these machines, and the \
+                    "{} cannot reach {port}. Open it in the firewall: see `nft list ruleset` on these machines, and \
+                     the \
                      rules of the hypervisor.",
                     unheard.join(", ")
                 );

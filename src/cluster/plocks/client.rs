@@ -64,8 +64,8 @@ pub struct Client {
     refusals: u32,
     /// Lockspaces that this node has left without the server knowing yet.
     left_lockspaces: Vec<u32, LOCKSPACES_MAX>,
-    /// If a signal interrupts a wait for a lock, the kernel reports that by an unlock with `closes`. Kernels before Linux
-    /// 6.6 do so; newer ones send `Cancel`.
+    /// If a signal interrupts a wait for a lock, the kernel reports that by an unlock with `closes`. Kernels before
+    /// Linux 6.6 do so; newer ones send `Cancel`.
     pub closes_interrupt: bool,
 }
 

@@ -112,7 +112,8 @@ impl Overview<'_> {
         self.holders(service).union(self.unsure(service))
     }
 
-    /// Rule V3: why a node that cannot stop the service is not reset without `--force`, even if another could take over.
+    /// Rule V3: why a node that cannot stop the service is not reset without `--force`, even if another could take
+    /// over.
     pub fn spared(&self, service: usize, node: NodeId) -> Option<StuckNotReset> {
         let has = |service, flags| self.directive(service).flags.intersects(flags);
         let is_fault = |obstacle| matches!(obstacle, Obstacle::NoDisk | Obstacle::Failed(_));

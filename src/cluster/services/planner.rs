@@ -7,7 +7,8 @@ use crate::base::limits::SERVICES_MAX;
 use crate::base::service::{Obstacle, OnStuck, Order, Plan, State};
 use crate::base::{Directives, NodeId, NodeSet};
 
-/// When a cluster starts, the first node that is up waits this long for the others. It would get all services otherwise.
+/// When a cluster starts, the first node that is up waits this long for the others. It would get all services
+/// otherwise.
 const BOOT_WAIT_MS: u64 = 15_000;
 /// A reset for a service is forgotten after a view has lasted this long.
 const RESET_FORGOTTEN_MS: u64 = 24 * 60 * 60 * 1000;
@@ -81,7 +82,8 @@ impl Planner {
             let may_run =
                 !withdraws(before.orders[service], wanted) && record_owner(wanted, &mut directive, service, &overview);
             orders[service] = if may_run || wanted == Order::Stop { wanted } else { Order::Keep };
-            // The next services see the new owner. They also see one whose order is withdrawn, since it may still begin.
+            // The next services see the new owner. They also see one whose order is withdrawn, since it may still
+            // begin.
             if matches!(orders[service], Order::Run(_)) {
                 overview.plan.orders[service] = orders[service];
             }

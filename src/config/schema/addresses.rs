@@ -6,19 +6,23 @@ use crate::config::refusal::{Report, refuse};
 use crate::config::service::Kind;
 use crate::config::{Address, Cluster};
 
-/// Refuses addresses over which a node cannot reach the others. Applies only to TOML input: a cluster that already runs with
-/// such a configuration must still boot.
+/// Refuses addresses over which a node cannot reach the others. Applies only to TOML input: a cluster that already runs
+/// with such a configuration must still boot.
 pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     let mut first =
         cluster.nodes.first().and_then(|node| node.addresses.first()).filter(|_| report.trusts(&"node[1].addresses"));
     for (at, node) in (1..).zip(&cluster.nodes) {
         for (which, Address { ip, prefix, .. }) in (1..).zip(&node.addresses) {
             if let Some(kind) = reserved(*ip, *prefix) {
-                report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is the {kind} address of a /{prefix} network, not that of a machine"; "write the address of this node's network interface, or, if the network is larger, its prefix too, as in \"10.0.1.0/16\""));
+                report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} is the {kind} address of a /{prefix} \
+                    network, not that of a machine"; "write the address of this node's network interface, or, if the \
+                        network is larger, its prefix too, as in \"10.0.1.0/16\""));
             }
             // Reported once, since the first node may be the odd one.
             if let Some(Address { ip: other, .. }) = first.take_if(|first| ip.is_loopback() != first.ip.is_loopback()) {
-                report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] cannot reach each other: one is a loopback address, local to its machine"; "write the addresses of the network interfaces for all nodes"));
+                report.note(refuse!("node[{at}].addresses[{which}]"; "{ip} and {other} of node[1] cannot reach each \
+                    other: one is a loopback address, local to its machine"; "write the addresses of the network \
+                        interfaces for all nodes"));
             }
         }
     }
@@ -27,7 +31,8 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
             if let Kind::Address { address, prefix, .. } = resource
                 && let Some(kind) = reserved(*address, *prefix)
             {
-                report.note(refuse!("service[{at}].resource[{which}].address"; "{address} is the {kind} address of a /{prefix} network"; "write a free address in that network"));
+                report.note(refuse!("service[{at}].resource[{which}].address"; "{address} is the {kind} address of a \
+                    /{prefix} network"; "write a free address in that network"));
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Turns TOML text into entries. `toml_parser` gets one statement at a time, a header or a key with its value, so that a
-//! syntax error does not affect the lines after it.
+//! Turns TOML text into entries. `toml_parser` gets one statement at a time, a header or a key with its value, so that
+//! a syntax error does not affect the lines after it.
 
 use std::borrow::Cow;
 use std::format;

@@ -37,7 +37,11 @@ impl Read for Services {
         for element in at.elements() {
             if Service::read(&element)?.is_some_and(|service| !services.push(&service)) {
                 let place = &element.place;
-                return refuse!("{place}"; "with this one the services take more than {SERVICES_BYTES_MAX} bytes"; "use shorter paths, or move long arguments and parameters into scripts");
+                return refuse!(
+                    "{place}";
+                    "with this one the services take more than {SERVICES_BYTES_MAX} bytes";
+                    "use shorter paths, or move long arguments and parameters into scripts"
+                );
             }
         }
         Ok(Some(services))
@@ -82,7 +86,11 @@ impl Read for Kind {
         let kind = kind.needed()?;
         for (other, keys) in KEYS.iter().filter(|(other, _)| *other != kind) {
             if let Some(At { place, .. }) = keys.iter().map(|key| at.part(key)).find(At::is_written) {
-                return refuse!("{place}"; "this key belongs to kind = {other:?}, and kind is {kind:?}"; "remove it, or give it a [[service.resource]] of its own");
+                return refuse!(
+                    "{place}";
+                    "this key belongs to kind = {other:?}, and kind is {kind:?}";
+                    "remove it, or give it a [[service.resource]] of its own"
+                );
             }
         }
         Ok(Some(match kind {
@@ -120,7 +128,11 @@ fn address(at: &At<'_>, interface: &At<'_>) -> Result<Kind, CheckError> {
     match written.split_once('/').map(|(ip, prefix)| (ip.parse(), prefix.parse())) {
         Some((Ok(address), Ok(prefix))) => Ok(Kind::Address { address, prefix, interface: Read::read(interface)? }),
         _ => {
-            refuse!("{place}"; "{written:?} is not an IP address with a prefix length"; "write ip/prefix, e.g. \"10.0.0.50/24\" or \"fd00::50/64\"")
+            refuse!(
+                "{place}";
+                "{written:?} is not an IP address with a prefix length";
+                "write ip/prefix, e.g. \"10.0.0.50/24\" or \"fd00::50/64\""
+            )
         }
     }
 }

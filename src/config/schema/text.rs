@@ -84,7 +84,8 @@ pub fn review(text: &str, more: &dyn Fn(&Cluster, &mut Findings)) -> Review {
 fn unreadable(text: &str) -> Option<String> {
     if text.trim_start().starts_with('<') {
         return Some(String::from(
-            "this is XML, not TOML; convert an RHCS cluster.conf with `quorate config import cluster.conf -o my-cluster.toml`",
+            "this is XML, not TOML; convert an RHCS cluster.conf with `quorate config import cluster.conf -o \
+             my-cluster.toml`",
         ));
     }
     (text.len() > TEXT_BYTES_MAX)

@@ -23,7 +23,9 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
         for (index, Resource { kind, trust_stop, .. }) in service.resources.iter().enumerate() {
             let place = format_args!("service[{at}].resource[{}]", index + 1);
             if *trust_stop && !matches!(kind, Kind::Agent { .. } | Kind::Program(_)) {
-                report.note(refuse!("{place}.trust_stop"; "only an agent or a program has a stop action that could be trusted"; "remove it"));
+                report
+                    .note(refuse!("{place}.trust_stop"; "only an agent or a program has a stop action that could be \
+                    trusted"; "remove it"));
             }
             report.note(overlap::with_cluster(&place, kind, cluster));
             let outcome = resource(&place, kind, cluster, report);
@@ -50,14 +52,22 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
 fn name(at: usize, service: &Service, cluster: &Cluster) -> Result<(), CheckError> {
     let name = &service.name;
     if !is_word(name, "-_.") {
-        return refuse!("service[{at}].name"; "{name:?} is not a valid name"; "use letters, digits, '-', '_' and '.', and begin with a letter or a digit");
+        return refuse!(
+            "service[{at}].name";
+            "{name:?} is not a valid name";
+            "use letters, digits, '-', '_' and '.', and begin with a letter or a digit"
+        );
     }
     match (1..at).zip(cluster.services.iter()).find(|(_, other)| other.id() == service.id()) {
         Some((earlier, other)) if other.name == *name => {
             refuse!("service[{at}].name"; "service[{earlier}] already has the name {name:?}"; "write another name")
         }
         Some((_, Service { name: other, .. })) => {
-            refuse!("service[{at}].name"; "{name:?} and {other:?} happen to have the same checksum, by which nodes identify a service"; "change a letter in the name of the newer service")
+            refuse!(
+                "service[{at}].name";
+                "{name:?} and {other:?} happen to have the same checksum, by which nodes identify a service";
+                "change a letter in the name of the newer service"
+            )
         }
         None => Ok(()),
     }
@@ -74,7 +84,8 @@ fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn R
         }
     }
     if service.failback && service.nodes.is_empty() && report.trusts(&format_args!("service[{at}].nodes")) {
-        report.note(refuse!("service[{at}].failback"; "it has no effect without preferred nodes"; "remove it, or add nodes = [\"...\"] with the preferred node first"));
+        report.note(refuse!("service[{at}].failback"; "it has no effect without preferred nodes"; "remove it, or add \
+            nodes = [\"...\"] with the preferred node first"));
     }
     let count = cluster.services.iter().count();
     if service.apart_from.iter().any(|index| index + 1 == at || index >= count) {
@@ -88,39 +99,67 @@ fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn R
 fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dyn Report) -> Result<(), CheckError> {
     match kind {
         Kind::Lvm(_) | Kind::Mount { .. } if cluster.workload == Workload::Writer => {
-            refuse!("workload.program"; "the writer would overwrite the data of {place}"; "remove [workload], or name another program")
+            refuse!(
+                "workload.program";
+                "the writer would overwrite the data of {place}";
+                "remove [workload], or name another program"
+            )
         }
         Kind::Lvm(group) if !is_word(group, "-_.+") => {
-            refuse!("{place}.group"; "{group:?} is not the name of a volume group"; "write a name that `vgs` shows, without /dev and without a volume")
+            refuse!(
+                "{place}.group";
+                "{group:?} is not the name of a volume group";
+                "write a name that `vgs` shows, without /dev and without a volume"
+            )
         }
         Kind::Mount { device, directory, file_system, options, remove } => {
             report.note(mount::disk(place, device, report.trusts(&"data"), cluster));
             if device.starts_with('-') || !mount::is_plain(device.strip_prefix('/').unwrap_or(device)) {
-                report.note(refuse!("{place}.device"; "{device:?} is not a path in its shortest form"; "write it like \"/dev/my-vg1/www\""));
+                report
+                    .note(refuse!("{place}.device"; "{device:?} is not a path in its shortest form"; "write it like \
+                    \"/dev/my-vg1/www\""));
             }
             report.note(mount::directory(place, directory));
             report.note(mount::common_options(place, options));
             if !file_system.is_empty() && (!is_word(file_system, "-_.") || file_system == "auto") {
-                report.note(refuse!("{place}.type"; "{file_system:?} is not a type of file system"; "write one such as \"ext4\", or remove the line to have it detected"));
+                report.note(refuse!("{place}.type"; "{file_system:?} is not a type of file system"; "write one such \
+                    as \"ext4\", or remove the line to have it detected"));
             }
             match words(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
                 Some(path) => {
-                    refuse!("{place}.remove"; "{path:?} is not a path below {directory}"; "write it like \"main/postmaster.pid\": in ASCII, without \".\", \"..\" or a slash at either end")
+                    refuse!(
+                        "{place}.remove";
+                        "{path:?} is not a path below {directory}";
+                        "write it like \"main/postmaster.pid\": in ASCII, without \".\", \"..\" or a slash at either \
+                         end"
+                    )
                 }
                 None => Ok(()),
             }
         }
         Kind::Address { address, .. } if !is_unicast(*address) || address.to_canonical() != *address => {
-            refuse!("{place}.address"; "{address} cannot be given to a network interface"; "write a free unicast address in the clients' network")
+            refuse!(
+                "{place}.address";
+                "{address} cannot be given to a network interface";
+                "write a free unicast address in the clients' network"
+            )
         }
         Kind::Address { address, prefix, interface } => {
             let bits = if address.is_ipv4() { 32 } else { 128 };
             if !(1..=bits).contains(prefix) {
-                return refuse!("{place}.address"; "/{prefix} is not a prefix length for {address}"; "write one from 1 to {bits}");
+                return refuse!(
+                    "{place}.address";
+                    "/{prefix} is not a prefix length for {address}";
+                    "write one from 1 to {bits}"
+                );
             }
             match interface {
                 Some(name) if !is_word(name, "-_.") => {
-                    refuse!("{place}.interface"; "{name:?} is not the name of a network interface"; "write a name that `ip link` shows, e.g. \"eth0\"")
+                    refuse!(
+                        "{place}.interface";
+                        "{name:?} is not the name of a network interface";
+                        "write a name that `ip link` shows, e.g. \"eth0\""
+                    )
                 }
                 _ => Ok(()),
             }
@@ -135,7 +174,11 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dy
 fn unit(place: &dyn Display, name: &str) -> Result<(), CheckError> {
     let (stem, suffix) = name.rsplit_once('.').unwrap_or_default();
     if !is_word(stem, "-_.:@\\") || stem.ends_with('@') || !UNIT_TYPES.contains(&suffix) {
-        return refuse!("{place}.unit"; "{name:?} is not the full name of a unit that can be started"; "write it as `systemctl list-units` shows it, e.g. \"apache2.service\"");
+        return refuse!(
+            "{place}.unit";
+            "{name:?} is not the full name of a unit that can be started";
+            "write it as `systemctl list-units` shows it, e.g. \"apache2.service\""
+        );
     }
     if matches!(stem, "quorate" | "quorate-active" | "quorate-services") {
         return refuse!("{place}.unit"; "{name} must run on every node"; "write the unit of the application");
@@ -145,13 +188,21 @@ fn unit(place: &dyn Display, name: &str) -> Result<(), CheckError> {
 
 fn agent(place: &dyn Display, name: &str, parameters: &str) -> Result<(), CheckError> {
     if !name.split_once(':').is_some_and(|(provider, kind)| is_word(provider, "-_.") && is_word(kind, "-_.")) {
-        return refuse!("{place}.agent"; "{name:?} is not the name of a resource agent"; "write provider:type, e.g. \"heartbeat:apache\" for /usr/lib/ocf/resource.d/heartbeat/apache");
+        return refuse!(
+            "{place}.agent";
+            "{name:?} is not the name of a resource agent";
+            "write provider:type, e.g. \"heartbeat:apache\" for /usr/lib/ocf/resource.d/heartbeat/apache"
+        );
     }
     let names = || words(parameters).map(|pair| pair.split_once('=').filter(|_| printable(pair)).unwrap_or_default().0);
     for (at, name) in (1..).zip(names()) {
         // The value is not quoted, since it may be a password.
         if bad_name(name).is_some() {
-            return refuse!("{place}.parameters[{at}]"; "this is not name=value in printable ASCII"; "write it like \"port=80\", without spaces around the =");
+            return refuse!(
+                "{place}.parameters[{at}]";
+                "this is not name=value in printable ASCII";
+                "write it like \"port=80\", without spaces around the ="
+            );
         }
         if names().take(at - 1).any(|earlier| earlier == name) {
             return refuse!("{place}.parameters[{at}]"; "{name} is listed twice"; "remove one");

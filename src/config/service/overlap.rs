@@ -17,12 +17,20 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
         Kind::Lvm(group) => {
             let data = cluster.data.iter().map(|disk| &disk.device);
             if let Some(device) = shared.chain(data).find(|device| is_in_group(device, group)) {
-                return refuse!("{place}.group"; "the group would be active on one node, and every node needs {device}"; "give the service a volume group of its own");
+                return refuse!(
+                    "{place}.group";
+                    "the group would be active on one node, and every node needs {device}";
+                    "give the service a volume group of its own"
+                );
             }
         }
         Kind::Mount { device, directory, .. } => {
             if let Some(other) = shared.find(|other| overlap(device, other)) {
-                return refuse!("{place}.device"; "every node uses {other}, as quorum disk or [[mount]]"; "give the service a disk, partition or volume of its own");
+                return refuse!(
+                    "{place}.device";
+                    "every node uses {other}, as quorum disk or [[mount]]";
+                    "give the service a disk, partition or volume of its own"
+                );
             }
             if let Some(other) = cluster
                 .mounts
@@ -30,13 +38,21 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
                 .map(|mount| &mount.directory)
                 .find(|other| other.starts_with('/') && nest(directory, other))
             {
-                return refuse!("{place}.directory"; "it overlaps {other}, which every node mounts"; "write a directory that is neither above nor below it");
+                return refuse!(
+                    "{place}.directory";
+                    "it overlaps {other}, which every node mounts";
+                    "write a directory that is neither above nor below it"
+                );
             }
         }
         Kind::Address { address, .. } => {
             if let Some(node) = cluster.nodes.iter().find(|node| node.addresses.iter().any(|own| own.ip == *address)) {
                 let name = &node.name;
-                return refuse!("{place}.address"; "{address} is the address of node {name}"; "write an address that no machine has");
+                return refuse!(
+                    "{place}.address";
+                    "{address} is the address of node {name}";
+                    "write an address that no machine has"
+                );
             }
         }
         _ => {}
@@ -48,10 +64,18 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
 pub(super) fn within_service(place: &dyn Display, kind: &Kind, earlier: &[Resource]) -> Result<(), CheckError> {
     for (at, other) in (1..).zip(earlier) {
         if let Some(key) = same(kind, &other.kind) {
-            return refuse!("{place}.{key}"; "resource[{at}] of this service already uses this {key}"; "remove one of the two");
+            return refuse!(
+                "{place}.{key}";
+                "resource[{at}] of this service already uses this {key}";
+                "remove one of the two"
+            );
         }
         if let Some(inner) = contains(kind, &other.kind) {
-            return refuse!("{place}"; "it contains {inner}, which resource[{at}] mounts before it"; "move this [[service.resource]] before the other one");
+            return refuse!(
+                "{place}";
+                "it contains {inner}, which resource[{at}] mounts before it";
+                "move this [[service.resource]] before the other one"
+            );
         }
     }
     Ok(())
@@ -63,10 +87,18 @@ pub(super) fn between_services(at: usize, service: &Service, other: &Service) ->
     for (number, ours) in (1..).zip(service.kinds()) {
         for theirs in other.kinds() {
             if let Some(key) = same(ours, theirs) {
-                return refuse!("service[{at}].resource[{number}].{key}"; "service {name} already uses this {key}, so it could be active on two nodes"; "give each service its own, or merge the two services");
+                return refuse!(
+                    "service[{at}].resource[{number}].{key}";
+                    "service {name} already uses this {key}, so it could be active on two nodes";
+                    "give each service its own, or merge the two services"
+                );
             }
             if let Some(inner) = contains(ours, theirs).or_else(|| contains(theirs, ours)) {
-                return refuse!("service[{at}].resource[{number}]"; "{inner} would depend both on this service and on service {name}, which move separately"; "give each service its own volume group and directories, or merge the two services");
+                return refuse!(
+                    "service[{at}].resource[{number}]";
+                    "{inner} would depend both on this service and on service {name}, which move separately";
+                    "give each service its own volume group and directories, or merge the two services"
+                );
             }
         }
     }

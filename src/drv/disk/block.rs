@@ -1,7 +1,7 @@
 //! Reads and writes a disk, or a disk image file, without the page cache.
 //!
-//! `O_DIRECT` is needed because data from other nodes must be read from the disk, and `O_DSYNC` because a completed write must be on it.
-//! Both require aligned memory, offsets and lengths; [`AlignedBuf`] provides the memory.
+//! `O_DIRECT` is needed because data from other nodes must be read from the disk, and `O_DSYNC` because a completed
+//! write must be on it. Both require aligned memory, offsets and lengths; [`AlignedBuf`] provides the memory.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -55,8 +55,8 @@ pub enum Access {
     Read,
     /// Read and write.
     Write,
-    /// Read and write. A block device is also claimed exclusively: this fails as busy if it is mounted or part of a multipath, LVM or md
-    /// device.
+    /// Read and write. A block device is also claimed exclusively: this fails as busy if it is mounted or part of a
+    /// multipath, LVM or md device.
     Exclusive,
 }
 
@@ -191,8 +191,8 @@ pub struct BlockFile {
 impl BlockFile {
     /// Opens a block device or a regular file.
     ///
-    /// Some file systems refuse `O_DIRECT` (tmpfs before Linux 6.6, some FUSE). Regular files there are opened without it, see
-    /// [`BlockFile::is_direct`]. Devices never are, because their page cache may be outdated.
+    /// Some file systems refuse `O_DIRECT` (tmpfs before Linux 6.6, some FUSE). Regular files there are opened without
+    /// it, see [`BlockFile::is_direct`]. Devices never are, because their page cache may be outdated.
     pub fn open(path: &Path, access: Access) -> Result<BlockFile, BlockError> {
         BlockFile::open_with_sector(path, access, 512)
     }
@@ -266,7 +266,8 @@ impl BlockFile {
     }
 }
 
-/// True if the file system supports direct I/O with 1024-byte records. With 4096-byte sectors the open succeeds but reads fail.
+/// True if the file system supports direct I/O with 1024-byte records. With 4096-byte sectors the open succeeds but
+/// reads fail.
 fn takes_direct(file: &File) -> bool {
     let mut record = AlignedBuf::zeroed(Unit::SMALLEST.bytes());
     match file.read_at(&mut record, Unit::SMALLEST.bytes() as u64) {

@@ -1,4 +1,5 @@
-//! Reads and writes the configuration area of the quorum disk. Calls block as long as the disk does, so the agent uses a separate thread.
+//! Reads and writes the configuration area of the quorum disk. Calls block as long as the disk does, so the agent uses
+//! a separate thread.
 
 use std::fmt;
 use std::path::Path;
@@ -72,8 +73,8 @@ impl ConfigArea {
         Ok(())
     }
 
-    /// Ensures that this copy of the configuration is stored, with its blob signed by this key. An identical copy is not rewritten, because
-    /// a torn write would destroy it.
+    /// Ensures that this copy of the configuration is stored, with its blob signed by this key. An identical copy is
+    /// not rewritten, because a torn write would destroy it.
     pub fn write(
         &self,
         config: ConfigStamp,

@@ -1,19 +1,22 @@
 //! An **emulated** data disk in a file, for demos and tests on one machine. Never use it for valuable data.
 //!
-//! The file holds the blocks. `<file>.pr` holds the state of the modelled target (`scsi::Target`) as text, so `cat` shows the
-//! registrations. Every process that opens the file with its own nexus number is an initiator of the same target.
+//! The file holds the blocks. `<file>.pr` holds the state of the modelled target (`scsi::Target`) as text, so `cat`
+//! shows the registrations. Every process that opens the file with its own nexus number is an initiator of the same
+//! target.
 //!
-//! - Each operation takes an exclusive flock on the data file, reads the state, executes, and writes the state back if it has changed. The
-//!   state file is replaced by rename, so that nobody reads a partial state.
-//! - A write checks the reservation **and** writes under the same lock. After a PREEMPT has returned, no write of the victim is in progress
-//!   or can start, like after PREEMPT AND ABORT on a real target.
+//! - Each operation takes an exclusive flock on the data file, reads the state, executes, and writes the state back if
+//!   it has changed. The state file is replaced by rename, so that nobody reads a partial state.
+//! - A write checks the reservation **and** writes under the same lock. After a PREEMPT has returned, no write of the
+//!   victim is in progress or can start, like after PREEMPT AND ABORT on a real target.
 //!
-//! A quorum disk on the same LUN has a file of its own. Its writes go through [`EmuDisk::guarded`] and thus respect the reservation.
+//! A quorum disk on the same LUN has a file of its own. Its writes go through [`EmuDisk::guarded`] and thus respect the
+//! reservation.
 //!
 //! The target behaves like the platform named in its state (`scsi::target::Personality`), or like SPC-4 if none is.
 //!
-//! Differences from a real disk: a process that is stopped (SIGSTOP) while it holds the lock stops the target for all, and others get BUSY
-//! after `LOCK_WAIT_MS_MAX`. Nothing is synced, so the state survives a process exit but not a machine crash.
+//! Differences from a real disk: a process that is stopped (SIGSTOP) while it holds the lock stops the target for all,
+//! and others get BUSY after `LOCK_WAIT_MS_MAX`. Nothing is synced, so the state survives a process exit but not a
+//! machine crash.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -79,16 +82,17 @@ impl EmuDisk {
         }
     }
 
-    /// Writes if the reservation allows it, under the lock that a PREEMPT needs too. A reservation conflict is EBADE, as from the kernel's
-    /// block layer. Unit attentions stay pending, because the kernel handles them itself and does not report them to writers.
+    /// Writes if the reservation allows it, under the lock that a PREEMPT needs too. A reservation conflict is EBADE,
+    /// as from the kernel's block layer. Unit attentions stay pending, because the kernel handles them itself and does
+    /// not report them to writers.
     pub fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let locked = self.lock()?;
         self.check(&locked.target, Access::Write)?;
         locked.file.write_all_at(bytes, offset)
     }
 
-    /// Calls `act` atomically if the reservation allows this nexus to write. Used for writes to another file that represents a partition of
-    /// the same LUN.
+    /// Calls `act` atomically if the reservation allows this nexus to write. Used for writes to another file that
+    /// represents a partition of the same LUN.
     pub fn guarded<R>(&self, act: impl FnOnce() -> R) -> io::Result<R> {
         let locked = self.lock()?;
         self.check(&locked.target, Access::Write)?;

@@ -1,12 +1,12 @@
-//! Persistent reservations through the kernel's ioctls (linux/pr.h). They are for disks that are neither SCSI nor NVMe, and for dm-multipath,
-//! where the kernel sends a registration down every path.
+//! Persistent reservations through the kernel's ioctls (linux/pr.h). They are for disks that are neither SCSI nor NVMe,
+//! and for dm-multipath, where the kernel sends a registration down every path.
 //!
-//! Two requests are refused, because the kernel does something else (Linux 6.1 to 7.3, drivers/md/dm.c and drivers/nvme/host/pr.c). On a
-//! mapped device "preempt and abort" does not abort, since `dm_pr_preempt` drops the flag. On NVMe a new key of 0 does not unregister,
-//! since `nvme_pr_register` sends "replace".
+//! Two requests are refused, because the kernel does something else (Linux 6.1 to 7.3, drivers/md/dm.c and
+//! drivers/nvme/host/pr.c). On a mapped device "preempt and abort" does not abort, since `dm_pr_preempt` drops the
+//! flag. On NVMe a new key of 0 does not unregister, since `nvme_pr_register` sends "replace".
 //!
-//! The ioctls offer less than SG_IO: no capabilities, only the six SPC-4 types, and always APTPL. Reading keys and the reservation needs
-//! Linux 6.19.
+//! The ioctls offer less than SG_IO: no capabilities, only the six SPC-4 types, and always APTPL. Reading keys and the
+//! reservation needs Linux 6.19.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -116,8 +116,8 @@ impl MadeOf {
 }
 
 impl PrDevice {
-    /// Opens the device for reading: see `drv::disk::sg` for the reason. With CAP_SYS_ADMIN the ioctls work on a read-only
-    /// descriptor.
+    /// Opens the device for reading: see `drv::disk::sg` for the reason. With CAP_SYS_ADMIN the ioctls work on a
+    /// read-only descriptor.
     pub fn open(path: &Path) -> io::Result<PrDevice> {
         let flags = (OFlags::NONBLOCK | OFlags::CLOEXEC).bits() as i32;
         let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;

@@ -9,7 +9,8 @@ use crate::base::NodeSet;
 use crate::disk::layout::RECORD_BYTES;
 use crate::disk::{Expect, Header, Image, Slot, Unit, decode_image, header, record, slot};
 
-/// With more unreadable records than this, the path is considered broken. Each further read could take the full command timeout.
+/// With more unreadable records than this, the path is considered broken. Each further read could take the full command
+/// timeout.
 const BAD_RECORDS_MAX: u32 = 3;
 /// Fill byte for an unreadable sector. Decodes as neither a valid nor a blank record.
 const UNREADABLE: u8 = 0xff;
@@ -44,8 +45,8 @@ impl Qdisk {
         &self.file
     }
 
-    /// Writes a slot to the copy selected by its sequence number. After an error the data may or may not be on the disk. Retry with the
-    /// same sequence number, because the next one would overwrite the copy that is still valid.
+    /// Writes a slot to the copy selected by its sequence number. After an error the data may or may not be on the
+    /// disk. Retry with the same sequence number, because the next one would overwrite the copy that is still valid.
     ///
     /// # Panics
     /// If the slot belongs to another cluster.
@@ -90,9 +91,9 @@ impl Qdisk {
         Ok(())
     }
 
-    /// Rereads record by record, because one bad sector fails the whole read while the other records are fine. Drives replace a bad sector
-    /// when it is written again. With more than a few bad records the path is at fault, and `error`, the result of the original read, is
-    /// returned.
+    /// Rereads record by record, because one bad sector fails the whole read while the other records are fine. Drives
+    /// replace a bad sector when it is written again. With more than a few bad records the path is at fault, and
+    /// `error`, the result of the original read, is returned.
     fn read_around_bad_sectors(&mut self, error: BlockError) -> Result<(), BlockError> {
         let mut bad = 0;
         for (at, record) in (0..).step_by(self.unit.bytes()).zip(self.area.chunks_exact_mut(self.unit.bytes())) {

@@ -12,7 +12,8 @@ use crate::disk::{Expect, Header, header};
 /// Contains a directory for every disk and partition.
 const BLOCK: &str = "/sys/class/block";
 
-/// All disks and partitions of this machine, except those that are part of another device (multipath, LVM, md), which is listed instead.
+/// All disks and partitions of this machine, except those that are part of another device (multipath, LVM, md), which
+/// is listed instead.
 pub fn disks() -> Vec<PathBuf> {
     let text = fs::read_to_string("/proc/partitions").unwrap_or_default();
     partitions(&text)
@@ -71,7 +72,8 @@ impl fmt::Display for TwoDisks {
 
 impl std::error::Error for TwoDisks {}
 
-/// Selects the only disk among those found. Several paths to it count as one disk. `what` is a description such as "the label `x`".
+/// Selects the only disk among those found. Several paths to it count as one disk. `what` is a description such as "the
+/// label `x`".
 pub fn only_one(what: &str, found: &[Carrier]) -> Result<Option<PathBuf>, TwoDisks> {
     let Some((first, others)) = found.split_first() else { return Ok(None) };
     match others.iter().find(|other| other.uuid != first.uuid || !same_disk(&first.path, &other.path)) {
@@ -112,8 +114,8 @@ fn read_header(path: &Path) -> Option<Header> {
     header::decode(first_record(&record), unit).ok()
 }
 
-/// True if both paths lead to the same disk. Only the kernel's or the target's identification counts, because a copy has identical
-/// contents.
+/// True if both paths lead to the same disk. Only the kernel's or the target's identification counts, because a copy
+/// has identical contents.
 pub fn same_disk(a: &Path, b: &Path) -> bool {
     let (Ok(one), Ok(other)) = (fs::metadata(a), fs::metadata(b)) else { return false };
     if one.file_type().is_block_device() != other.file_type().is_block_device() {
@@ -135,7 +137,8 @@ pub fn overlap(a: &Path, b: &Path) -> bool {
     same_disk(a, b) || folder(a).zip(folder(b)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
 }
 
-/// True if both are on the same logical unit: the same disk, its partitions, or multipath and other mapped devices on it.
+/// True if both are on the same logical unit: the same disk, its partitions, or multipath and other mapped devices on
+/// it.
 pub fn same_unit(a: &Path, b: &Path) -> bool {
     let (one, other) = (units(a), units(b));
     same_disk(a, b) || one.iter().any(|unit| other.contains(unit))
@@ -185,8 +188,8 @@ fn below(device: &Path, depth: usize, found: &mut Vec<PathBuf>) {
     found.push(whole);
 }
 
-/// The disk's WWID, with the partition number. Identifiers that a vendor derives from model and serial number (t10) are ignored, because
-/// disks without a serial number share them.
+/// The disk's WWID, with the partition number. Identifiers that a vendor derives from model and serial number (t10) are
+/// ignored, because disks without a serial number share them.
 fn wwid(path: &Path) -> Option<String> {
     super::wwid::of(path)
         .filter(|name| ["wwid:naa.", "wwid:eui.", "wwid:uuid."].iter().any(|kind| name.starts_with(kind)))

@@ -1,17 +1,18 @@
 //! Sends SCSI commands to a data disk with `SG_IO`. It works with disks (/dev/sdX), their partitions and sg nodes.
 //!
-//! On a dm-multipath device a command uses only one path. That is sufficient for reading and preempting but not for registering, so agents
-//! open each path (`drv::disk::multipath`).
+//! On a dm-multipath device a command uses only one path. That is sufficient for reading and preempting but not for
+//! registering, so agents open each path (`drv::disk::multipath`).
 //!
-//! The device is opened once, and read-only. A read-write open of a block device makes udev probe it on every close, which can keep it
-//! busy. A read-only open suffices: the kernel's command filter (`scsi_cmd_allowed`, before 5.15 `blk_verify_command`) allows any command
-//! with CAP_SYS_RAWIO regardless of the open mode, and PERSISTENT RESERVE is not allowed without. So PR OUT works for root with
-//! CAP_SYS_RAWIO and fails with EPERM for all others. Tested on Linux 6.1 with its own target, tests/scsi_differential/main.rs. (The pr_ops
-//! ioctls are stricter: newer kernels require CAP_SYS_ADMIN or a file opened for writing.)
+//! The device is opened once, and read-only. A read-write open of a block device makes udev probe it on every close,
+//! which can keep it busy. A read-only open suffices: the kernel's command filter (`scsi_cmd_allowed`, before 5.15
+//! `blk_verify_command`) allows any command with CAP_SYS_RAWIO regardless of the open mode, and PERSISTENT RESERVE is
+//! not allowed without. So PR OUT works for root with CAP_SYS_RAWIO and fails with EPERM for all others. Tested on
+//! Linux 6.1 with its own target, tests/scsi_differential/main.rs. (The pr_ops ioctls are stricter: newer kernels
+//! require CAP_SYS_ADMIN or a file opened for writing.)
 //!
-//! A command sent to a partition goes to its whole logical unit. For partitions the kernel requires CAP_SYS_RAWIO before it looks at the
-//! command (`sd_ioctl`). Without that the ioctl fails with ENOTTY, and so does `open`. Tested on Linux 6.1 with `cargo xtask vm run
-//! same-lun`.
+//! A command sent to a partition goes to its whole logical unit. For partitions the kernel requires CAP_SYS_RAWIO
+//! before it looks at the command (`sd_ioctl`). Without that the ioctl fails with ENOTTY, and so does `open`. Tested on
+//! Linux 6.1 with `cargo xtask vm run same-lun`.
 //!
 //! Prefer a block device to an sg node, because signals cannot interrupt a command there.
 
@@ -45,11 +46,12 @@ impl SgDisk {
         Ok(SgDisk { file })
     }
 
-    /// Sends one command and waits for the result. This takes at most `timeout_ms` plus the time of the kernel's error handling.
+    /// Sends one command and waits for the result. This takes at most `timeout_ms` plus the time of the kernel's error
+    /// handling.
     ///
-    /// Needs CAP_SYS_RAWIO. A failed ioctl is `Transport`, "may have been executed", even if the errno means that the kernel refused it.
-    /// That is harmless, because such a disk has refused the preceding TEST UNIT READY already. The kernel does not retry passed-through
-    /// commands, so one call is at most one execution.
+    /// Needs CAP_SYS_RAWIO. A failed ioctl is `Transport`, "may have been executed", even if the errno means that the
+    /// kernel refused it. That is harmless, because such a disk has refused the preceding TEST UNIT READY already. The
+    /// kernel does not retry passed-through commands, so one call is at most one execution.
     pub fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
         self.send(&Cdb::new(command), command, timeout_ms)
     }

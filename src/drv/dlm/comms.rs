@@ -1,7 +1,8 @@
 //! The nodes that the kernel's DLM may connect to: configfs `comms/<node>`.
 //!
-//! Each entry is a connection. The kernel numbers entries when they are created. It distinguishes a failed member from one that left by
-//! checking whether its entry has been removed or recreated since it joined (fs/dlm/member.c dlm_lsop_recover_slot).
+//! Each entry is a connection. The kernel numbers entries when they are created. It distinguishes a failed member from
+//! one that left by checking whether its entry has been removed or recreated since it joined (fs/dlm/member.c
+//! dlm_lsop_recover_slot).
 
 use core::fmt::Write;
 use core::net::IpAddr;
@@ -38,8 +39,8 @@ impl Comms {
         self.addresses = addresses;
     }
 
-    /// Creates the entry of this node, which tells the kernel its node id. It is never removed: without it the DLM would have no id, and
-    /// the kernel does not check for that.
+    /// Creates the entry of this node, which tells the kernel its node id. It is never removed: without it the DLM
+    /// would have no id, and the kernel does not check for that.
     pub fn make_own(&self, files: &mut impl Files) -> Result<(), FileError> {
         self.make(files, self.node)?;
         let local = path(&[&folder(self.node), "/local"]);
@@ -70,8 +71,8 @@ impl Comms {
         Ok(kept)
     }
 
-    /// Makes the entries match the current cluster members. Outdated entries are removed first, because failed nodes must be gone before a
-    /// recovery begins.
+    /// Makes the entries match the current cluster members. Outdated entries are removed first, because failed nodes
+    /// must be gone before a recovery begins.
     pub fn set(
         &mut self,
         files: &mut impl Files,

@@ -1,5 +1,5 @@
-//! Access to the kernel's configfs and sysfs files: one system call sequence per file, no open descriptors, no heap. Tests replace the
-//! kernel with a simulated one.
+//! Access to the kernel's configfs and sysfs files: one system call sequence per file, no open descriptors, no heap.
+//! Tests replace the kernel with a simulated one.
 
 use core::fmt;
 use std::mem::MaybeUninit;

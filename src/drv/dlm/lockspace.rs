@@ -59,8 +59,8 @@ impl Members {
         rmdir(files, &self.folder())
     }
 
-    /// Makes the entries match the roster. An entry for another incarnation or join generation is replaced, because the kernel treats a
-    /// member with a new entry as having left and rejoined (fs/dlm/member.c dlm_recover_members).
+    /// Makes the entries match the roster. An entry for another incarnation or join generation is replaced, because the
+    /// kernel treats a member with a new entry as having left and rejoined (fs/dlm/member.c dlm_recover_members).
     pub fn set(&mut self, files: &mut impl Files, roster: &Roster) -> Result<(), FileError> {
         mkdir(files, &self.folder())?;
         let nodes = self.nodes();
@@ -78,8 +78,8 @@ impl Members {
         for node in roster.members.without(kept).iter() {
             let folder = self.node(node);
             mkdir_new(files, &folder)?;
-            // Writing the id also links the member to its connection, so `comms` must be set first. Newer kernels take the id from the
-            // directory name.
+            // Writing the id also links the member to its connection, so `comms` must be set first. Newer kernels take
+            // the id from the directory name.
             if let Err(error) = write(files, &path(&[&folder, "/nodeid"]), &number(node)) {
                 // Remove the entry, or the kernel would see a member without an id.
                 let _ = rmdir(files, &folder);
@@ -121,8 +121,8 @@ pub fn event_done(files: &mut impl Files, name: LockspaceName, result: i32) -> R
     write(files, &file(name, "event_done"), &number(result))
 }
 
-/// Checks that the lockspace is stopped; otherwise the kernel would ignore a start. The status is 0 for both a new and a
-/// stopped lockspace (fs/dlm/member.c dlm_ls_stop).
+/// Checks that the lockspace is stopped; otherwise the kernel would ignore a start. The status is 0 for both a new and
+/// a stopped lockspace (fs/dlm/member.c dlm_ls_stop).
 pub fn must_be_stopped(files: &mut impl Files, name: LockspaceName) -> Result<(), FileError> {
     match progress(files, name)?.status {
         0 => Ok(()),
@@ -130,8 +130,8 @@ pub fn must_be_stopped(files: &mut impl Files, name: LockspaceName) -> Result<()
     }
 }
 
-/// Starts the lockspace and verifies that recovery has begun. The status changes only after all other members have answered; before that,
-/// only the kernel log shows it.
+/// Starts the lockspace and verifies that recovery has begun. The status changes only after all other members have
+/// answered; before that, only the kernel log shows it.
 pub fn start(files: &mut impl Files, name: LockspaceName) -> Result<(), FileError> {
     files.kernel_log(&mut |_| {});
     control(files, name, "1")?;
@@ -155,8 +155,8 @@ pub fn start(files: &mut impl Files, name: LockspaceName) -> Result<(), FileErro
     Err(FileError::ignored("start", &file(name, "control"), "recovery did not begin; see dmesg"))
 }
 
-/// Evaluates a line of the kernel log: true if the lockspace was started (fs/dlm/recoverd.c ls_recover), false if that failed
-/// (fs/dlm/member.c dlm_ls_start, fs/dlm/config.c dlm_config_nodes).
+/// Evaluates a line of the kernel log: true if the lockspace was started (fs/dlm/recoverd.c ls_recover), false if that
+/// failed (fs/dlm/member.c dlm_ls_start, fs/dlm/config.c dlm_config_nodes).
 fn start_said(name: LockspaceName, line: &str) -> Option<bool> {
     if line == "dlm: zero members_count" {
         return Some(false);

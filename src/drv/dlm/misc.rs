@@ -14,8 +14,8 @@ const LIST_BYTES_MAX: usize = 4096;
 /// Major number of misc devices (linux/major.h MISC_MAJOR).
 const MAJOR: u32 = 10;
 
-/// Opens a device by its kernel name. If neither devtmpfs nor udev has created a node, this creates one in /dev, because other directories
-/// are often mounted with `nodev`.
+/// Opens a device by its kernel name. If neither devtmpfs nor udev has created a node, this creates one in /dev,
+/// because other directories are often mounted with `nodev`.
 pub fn open_device(name: &str, flags: OFlags) -> Result<OwnedFd, FileError> {
     let mut list = [0; LIST_BYTES_MAX];
     let length = read_list(&mut list).map_err(|errno| FileError::errno("read", LIST, errno))?;

@@ -1,10 +1,12 @@
-//! Controls the kernel's DLM in place of dlm_controld: members are set in configfs, and lockspaces are stopped and started in sysfs.
+//! Controls the kernel's DLM in place of dlm_controld: members are set in configfs, and lockspaces are stopped and
+//! started in sysfs.
 //!
-//! The protocol is that of dlm_controld (dlm_controld/action.c in the dlm userland; fs/dlm/config.c and lockspace.c in the kernel). A
-//! lockspace is stopped on all nodes before any of them gets new members, all nodes get the same members, and failed nodes are removed from
-//! `comms` first. The callers decide who is a member and when.
+//! The protocol is that of dlm_controld (dlm_controld/action.c in the dlm userland; fs/dlm/config.c and lockspace.c in
+//! the kernel). A lockspace is stopped on all nodes before any of them gets new members, all nodes get the same
+//! members, and failed nodes are removed from `comms` first. The callers decide who is a member and when.
 //!
-//! The kernel reports few errors. Writing to start a lockspace succeeds even if the start fails, so results are read back.
+//! The kernel reports few errors. Writing to start a lockspace succeeds even if the start fails, so results are read
+//! back.
 
 pub mod comms;
 pub mod files;
@@ -42,7 +44,8 @@ const CONFIGFS: &str = "/sys/kernel/config";
 const CONFIG: &str = "/sys/kernel/config/dlm";
 /// The only cluster of this kernel. dlm_controld uses the same name.
 const CLUSTER: &str = "/sys/kernel/config/dlm/cluster";
-/// While this device is open, the kernel assumes that a control daemon is running. When it is closed, all lockspaces stop.
+/// While this device is open, the kernel assumes that a control daemon is running. When it is closed, all lockspaces
+/// stop.
 const MONITOR: &str = "dlm-monitor";
 /// Bit of `recover_status` (fs/dlm/dlm_internal.h): this node has completed its part of the recovery.
 const RS_DONE: u32 = 0x40;
@@ -105,7 +108,8 @@ impl Dlm {
 }
 
 impl<F: Files> Dlm<F> {
-    /// Initializes the DLM in the order of dlm_controld: remove old entries, then set the name, the monitor device and this node.
+    /// Initializes the DLM in the order of dlm_controld: remove old entries, then set the name, the monitor device and
+    /// this node.
     pub fn open_with(mut files: F, setup: &Setup<'_>) -> Result<Dlm<F>, OpenError> {
         let mut in_use = Path::new();
         let listed = files.folders(LOCKSPACES, &mut |name, _| {
@@ -139,8 +143,8 @@ impl<F: Files> Dlm<F> {
         if read(&mut files, &name, &mut [0; 80])? != setup.cluster {
             return Err(FileError::ignored("write", &name, "the kernel uses another name").into());
         }
-        // The kernel then logs when a lockspace is waiting to leave, in case the uevent is lost. Kernels without this file either always
-        // log that or never do.
+        // The kernel then logs when a lockspace is waiting to leave, in case the uevent is lost. Kernels without this
+        // file either always log that or never do.
         match write(&mut files, &file("log_info"), "1") {
             Err(error) if !error.is_absent() => return Err(error.into()),
             _ => {}
@@ -168,8 +172,8 @@ impl<F: Files> Dlm<F> {
         }
     }
 
-    /// Closes the connections to all nodes except these incarnations. When a kernel leaves its last lockspace, it waits for a reply from
-    /// every node with an entry (fs/dlm/midcomms.c dlm_midcomms_shutdown).
+    /// Closes the connections to all nodes except these incarnations. When a kernel leaves its last lockspace, it waits
+    /// for a reply from every node with an entry (fs/dlm/midcomms.c dlm_midcomms_shutdown).
     pub fn disconnect(&mut self, cluster: NodeSet, incarnations: &Incarnations) -> Result<(), FileError> {
         self.comms.keep(&mut self.files, cluster, incarnations).map(|_| ())
     }
@@ -214,8 +218,8 @@ impl<F: Files> Dlm<F> {
         Ok(())
     }
 
-    /// Removes a lockspace's members and completes the kernel's request to leave. If the lockspace no longer exists, its members are
-    /// removed too before the error is returned.
+    /// Removes a lockspace's members and completes the kernel's request to leave. If the lockspace no longer exists,
+    /// its members are removed too before the error is returned.
     pub fn leave(&mut self, name: LockspaceName) -> Result<(), FileError> {
         let stopped = lockspace::control(&mut self.files, name, "0");
         if stopped.as_ref().is_err_and(|error| !error.is_absent()) {

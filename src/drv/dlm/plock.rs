@@ -129,7 +129,8 @@ impl Info {
     }
 }
 
-/// True if this kernel cancels an interrupted request explicitly, as Linux 6.6 and later do. Older kernels unlock with `FL_CLOSE`.
+/// True if this kernel cancels an interrupted request explicitly, as Linux 6.6 and later do. Older kernels unlock with
+/// `FL_CLOSE`.
 pub fn kernel_cancels() -> bool {
     let name = rustix::system::uname();
     let release = name.release().to_string_lossy();

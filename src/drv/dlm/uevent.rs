@@ -1,4 +1,5 @@
-//! Receives kernel uevents: a lockspace that is waiting to join or leave, and a GFS2 that withdraws or has recovered a journal.
+//! Receives kernel uevents: a lockspace that is waiting to join or leave, and a GFS2 that withdraws or has recovered a
+//! journal.
 //!
 //! Uevents can be lost. The kernel does not wait for readers, and drops what does not fit the socket buffer.
 
@@ -28,8 +29,8 @@ pub enum Uevent {
     Offline {
         /// The lockspace.
         name: LockspaceName,
-        /// Treat it as if this node had failed (RELEASE_RECOVER=1 of newer kernels). A withdrawn GFS2 has left a journal that nobody has
-        /// replayed.
+        /// Treat it as if this node had failed (RELEASE_RECOVER=1 of newer kernels). A withdrawn GFS2 has left a
+        /// journal that nobody has replayed.
         failed: bool,
     },
     /// A GFS2 is withdrawing and waits for an acknowledgement.
@@ -87,7 +88,8 @@ impl AsFd for Uevents {
     }
 }
 
-/// Parses an event: `action@path`, then `NAME=value`, each with a final NUL (lib/kobject_uevent.c). `None` if invalid or irrelevant.
+/// Parses an event: `action@path`, then `NAME=value`, each with a final NUL (lib/kobject_uevent.c). `None` if invalid
+/// or irrelevant.
 pub fn parse(event: &[u8]) -> Option<Uevent> {
     let mut parts = event.split(|&byte| byte == 0);
     // The header only repeats values that follow.

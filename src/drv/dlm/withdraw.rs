@@ -1,7 +1,8 @@
-//! Acknowledges GFS2 withdrawals. After an error a GFS2 leaves the cluster by itself, but first waits for an acknowledgement.
+//! Acknowledges GFS2 withdrawals. After an error a GFS2 leaves the cluster by itself, but first waits for an
+//! acknowledgement.
 //!
-//! On Debian 12 it waits forever, on newer kernels for some seconds. Where udev is running, it starts gfs2_withdraw_helper of gfs2-utils
-//! for this.
+//! On Debian 12 it waits forever, on newer kernels for some seconds. Where udev is running, it starts
+//! gfs2_withdraw_helper of gfs2-utils for this.
 
 use super::files::{Files, read, write};
 use crate::base::LockspaceName;
@@ -24,8 +25,8 @@ impl Withdrawals {
         Withdrawals { answered: heapless::Vec::new() }
     }
 
-    /// Acknowledges every file system that has begun to withdraw, and reports it to `tell`. This checks the file systems instead of relying
-    /// on the uevent, which may be lost.
+    /// Acknowledges every file system that has begun to withdraw, and reports it to `tell`. This checks the file
+    /// systems instead of relying on the uevent, which may be lost.
     pub fn answer(&mut self, files: &mut impl Files, tell: &mut dyn FnMut(&str, Result<(), FileError>)) {
         let found = withdrawn(files);
         self.answered.retain(|answered| found.iter().any(|(_, inode)| inode == answered));
@@ -33,7 +34,8 @@ impl Withdrawals {
             if self.answered.contains(inode) {
                 continue;
             }
-            // 1 tells newer kernels that the device may still execute writes. That is true, because nobody has revoked its access.
+            // 1 tells newer kernels that the device may still execute writes. That is true, because nobody has revoked
+            // its access.
             let answered = write(files, &path(&[GFS2_FOLDER, "/", name, "/lock_module/withdraw"]), "1");
             if answered.is_ok() {
                 let _ = self.answered.push(*inode);
@@ -45,8 +47,8 @@ impl Withdrawals {
 
 /// Lists the lockspaces of all file systems that are withdrawing and leave a dirty journal for other nodes to replay.
 ///
-/// GFS2 has done this since Linux 6.19, which also added the acknowledgement timeout and its sysfs file (fs/gfs2/sys.c). Earlier
-/// versions made the other nodes replay the journal themselves.
+/// GFS2 has done this since Linux 6.19, which also added the acknowledgement timeout and its sysfs file
+/// (fs/gfs2/sys.c). Earlier versions made the other nodes replay the journal themselves.
 pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(LockspaceName)) {
     for (table, _) in withdrawn(files) {
         let mut buffer = [0; 32];
@@ -61,8 +63,8 @@ pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(LockspaceName)
 
 /// The lockspace of a withdrawing GFS2 whose journal nobody has replayed, if this line of the kernel log says so.
 ///
-/// Before Linux 6.19 GFS2 asks the other kernels for the replay, and leaves all the same if none answers (fs/gfs2/util.c
-/// signal_our_withdraw). Later kernels never answer.
+/// Before Linux 6.19 GFS2 asks the other kernels for the replay, and leaves all the same if none answers
+/// (fs/gfs2/util.c signal_our_withdraw). Later kernels never answer.
 pub fn replay_skipped(line: &str) -> Option<LockspaceName> {
     let (fsid, _) = line.strip_prefix("gfs2: fsid=")?.split_once(": Journal recovery skipped ")?;
     // It is `cluster:lockspace.journal`, with `s` for a spectator, which has no journal.

@@ -1,6 +1,6 @@
-//! Checks whether another machine uses an address before this one takes it: ARP probes for IPv4 (RFC 5227, 2.1.1), and the solicitations of
-//! duplicate address detection for IPv6 (RFC 4862, 5.4.2). The kernel's own detection would delay the address for one or two seconds, and
-//! does not retry.
+//! Checks whether another machine uses an address before this one takes it: ARP probes for IPv4 (RFC 5227, 2.1.1), and
+//! the solicitations of duplicate address detection for IPv6 (RFC 4862, 5.4.2). The kernel's own detection would delay
+//! the address for one or two seconds, and does not retry.
 
 use std::cell::Cell;
 use std::io;
@@ -25,8 +25,8 @@ const FRAME_BYTES_MAX: usize = 96;
 /// Maximum frames read per call: more than a socket buffers, but bounded so that a flood cannot stall the thread.
 const FRAMES_PER_LOOK: usize = 1000;
 /// Azure's virtual network answers with this MAC address for every IP address, because there is no Ethernet below it:
-/// <https://www.untangled.eu/2017/07/networking-in-microsoft-azure-part-1/>. It is not documented whether that includes the sender's own
-/// address. Windows probes too and boots there, but no node should depend on that.
+/// <https://www.untangled.eu/2017/07/networking-in-microsoft-azure-part-1/>. It is not documented whether that includes
+/// the sender's own address. Windows probes too and boots there, but no node should depend on that.
 const AZURE: [u8; 6] = [0x12, 0x34, 0x56, 0x78, 0x9a, 0xbc];
 
 /// An IP address that an interface is about to get.
@@ -67,8 +67,8 @@ impl Claim {
         match self.ip {
             IpAddr::V4(ip) => {
                 self.send(&arp(self.card.mac, self.card.mac, Ipv4Addr::UNSPECIFIED, ip));
-                // A clone of the machine may have the same MAC address. No switch would forward the original's answer to this port unless
-                // it is a broadcast, and Linux answers to the address named in the request.
+                // A clone of the machine may have the same MAC address. No switch would forward the original's answer
+                // to this port unless it is a broadcast, and Linux answers to the address named in the request.
                 self.send(&arp(self.card.mac, EVERYBODY, Ipv4Addr::UNSPECIFIED, ip));
             }
             IpAddr::V6(ip) => self.send(&solicitation(self.card.mac, ip)),
@@ -83,7 +83,8 @@ impl Claim {
         });
     }
 
-    /// The MAC address of another machine that claimed the address since the last call. `cards` are the interfaces of this machine.
+    /// The MAC address of another machine that claimed the address since the last call. `cards` are the interfaces of
+    /// this machine.
     pub fn owner(&self, cards: &[Interface]) -> Option<[u8; 6]> {
         let mut frame = [0; FRAME_BYTES_MAX];
         let mut clone = None;
@@ -105,8 +106,8 @@ impl Claim {
     }
 }
 
-/// The MAC address of the machine that claims the address in this frame. Probes are not claims: some switches send them constantly to
-/// find active machines.
+/// The MAC address of the machine that claims the address in this frame. Probes are not claims: some switches send them
+/// constantly to find active machines.
 fn owner_in(frame: &[u8], ip: IpAddr) -> Option<[u8; 6]> {
     let has = |at: usize, bytes: &[u8]| frame.get(at..at + bytes.len()) == Some(bytes);
     let mac_at = match ip {

@@ -1,7 +1,8 @@
 //! Sends ICMP echo requests over a raw socket, or over a ping socket if raw sockets are not permitted.
 //!
-//! A raw socket receives the replies to all processes. So a reply must have our identifier, our sequence number and the random number of
-//! this request. RFC 792 and RFC 4443 define the layout: type, code, checksum, identifier, sequence number, data.
+//! A raw socket receives the replies to all processes. So a reply must have our identifier, our sequence number and the
+//! random number of this request. RFC 792 and RFC 4443 define the layout: type, code, checksum, identifier, sequence
+//! number, data.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
@@ -23,8 +24,8 @@ const ECHO_BYTES: usize = HEADER_BYTES + 8;
 /// An IPv4 header with all options, and an echo. Longer packets are truncated and cannot be ours.
 const PACKET_BYTES_MAX: usize = 60 + ECHO_BYTES;
 
-/// Interval between requests, as in ping(8). A single lost packet must not fail the check, nor must a reply dropped because other replies
-/// filled the socket buffer.
+/// Interval between requests, as in ping(8). A single lost packet must not fail the check, nor must a reply dropped
+/// because other replies filled the socket buffer.
 const ECHO_AGAIN: Duration = Duration::from_secs(1);
 
 /// The packet format of a socket.

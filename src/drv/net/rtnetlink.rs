@@ -58,7 +58,8 @@ pub fn add_address(index: u32, ip: IpAddr, prefix: u8) -> io::Result<()> {
 /// Adds an address or renews it. The kernel removes it after `valid_s`. `routes`: add the route to its network too.
 pub fn lease_address(index: u32, ip: IpAddr, prefix: u8, valid_s: u32, routes: bool) -> io::Result<()> {
     let mut request = address_request(index, ip, prefix);
-    // A deprecated IPv6 address is not chosen as the source of new connections (RFC 6724, 5). With IPv4 it is only a mark.
+    // A deprecated IPv6 address is not chosen as the source of new connections (RFC 6724, 5). With IPv4 it is only a
+    // mark.
     attribute(&mut request, IFA_CACHEINFO, [0, valid_s, 0, 0].map(u32::to_ne_bytes).as_flattened());
     let flags = u32::from(IFA_F_NODAD) | if routes { 0 } else { IFA_F_NOPREFIXROUTE };
     attribute(&mut request, IFA_FLAGS, &flags.to_ne_bytes());

@@ -12,8 +12,8 @@ pub struct Socket {
     family_v4: bool,
     /// Source of the last datagram.
     from: Option<SocketAddr>,
-    /// Datagrams that the kernel refused, for example because of a full queue or a missing route. The protocol retransmits all
-    /// messages.
+    /// Datagrams that the kernel refused, for example because of a full queue or a missing route. The protocol
+    /// retransmits all messages.
     pub send_errors: u64,
 }
 
@@ -44,10 +44,11 @@ impl Socket {
         }
     }
 
-    /// Receives one datagram if there is one, and returns its length and source. A datagram longer than the buffer is truncated and fails
-    /// verification.
+    /// Receives one datagram if there is one, and returns its length and source. A datagram longer than the buffer is
+    /// truncated and fails verification.
     pub fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, IpAddr)> {
-        // A pending ICMP error, such as a closed port of a peer, is reported here once. It is not an error of this socket.
+        // A pending ICMP error, such as a closed port of a peer, is reported here once. It is not an error of this
+        // socket.
         for _ in 0..2 {
             match self.inner.recv_from(buffer) {
                 Ok((length, from)) => {

@@ -37,8 +37,8 @@ pub fn mount_all(tell: &mut dyn FnMut(std::fmt::Arguments<'_>)) {
     }
 }
 
-/// Loads all modules of a directory in alphabetical order and returns their number. Because that may not be dependency order, failed ones
-/// are retried once at the end. Those that fail again are reported to `tell`.
+/// Loads all modules of a directory in alphabetical order and returns their number. Because that may not be dependency
+/// order, failed ones are retried once at the end. Those that fail again are reported to `tell`.
 pub fn load_modules(folder: &str, tell: &mut dyn FnMut(std::fmt::Arguments<'_>)) -> usize {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|path| is_module(path)).collect();
@@ -130,7 +130,8 @@ pub enum DeviceName<'a> {
     Path(&'a str),
     /// `lun:N` or `lun:N-partM`: the SCSI disk with this logical unit number, or a partition of it.
     Lun(&'a str, Option<&'a str>),
-    /// `wwid:ID` or `wwid:ID-partM`: the name of the whole disk with its prefix, see `drv::disk::wwid`, and the partition.
+    /// `wwid:ID` or `wwid:ID-partM`: the name of the whole disk with its prefix, see `drv::disk::wwid`, and the
+    /// partition.
     Wwid(&'a str, Option<&'a str>),
     /// `label:LABEL`: the quorum disk with this label, see `drv::disk::scan`.
     Label(&'a str),
@@ -162,8 +163,8 @@ impl DeviceName<'_> {
     }
 }
 
-/// The path of a device named by path, LUN or WWID. `None` if there is no such disk yet. An error if there are several, and for labels, because
-/// finding those requires reading disks.
+/// The path of a device named by path, LUN or WWID. `None` if there is no such disk yet. An error if there are several,
+/// and for labels, because finding those requires reading disks.
 pub fn resolve_device(name: &str) -> io::Result<Option<PathBuf>> {
     match DeviceName::of(name) {
         DeviceName::Path(path) => Ok(Some(PathBuf::from(path))),

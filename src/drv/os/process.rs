@@ -1,5 +1,5 @@
-//! Settings that keep this process running on an overloaded machine. Each may be denied, in which case the error describes
-//! the consequence.
+//! Settings that keep this process running on an overloaded machine. Each may be denied, in which case the error
+//! describes the consequence.
 
 use std::fmt;
 use std::fs;
@@ -40,7 +40,8 @@ impl fmt::Display for Refused {
 /// Upper bound on an agent's total mappings. With MCL_FUTURE each mapping is charged in full, even if untouched.
 const MAPPED_BYTES_MAX: u64 = 256 << 20;
 
-/// Locks pages into memory when they are first used. Unused pages of .bss and stacks cost nothing, and used ones are never swapped out.
+/// Locks pages into memory when they are first used. Unused pages of .bss and stacks cost nothing, and used ones are
+/// never swapped out.
 pub fn lock_memory() -> Result<(), Refused> {
     let refused = |errno: Errno| Refused {
         what: "mlockall",
@@ -56,9 +57,9 @@ pub fn lock_memory() -> Result<(), Refused> {
     mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT).map_err(refused)
 }
 
-/// Touches this much of the calling thread's stack, so that later calls never wait for a page fault. This also avoids a bug of QEMU 7.2
-/// without KVM: if a SETcc is the first write to a page, it stores the wrong value, which can turn an absent `Option` into a present one
-/// (docs/targets.md).
+/// Touches this much of the calling thread's stack, so that later calls never wait for a page fault. This also avoids a
+/// bug of QEMU 7.2 without KVM: if a SETcc is the first write to a page, it stores the wrong value, which can turn an
+/// absent `Option` into a present one (docs/targets.md).
 ///
 /// Does nothing if the stack limit is less than four times `BYTES`.
 pub fn touch_stack<const BYTES: usize>() {
@@ -133,10 +134,12 @@ pub fn new_session() -> std::io::Result<()> {
     Ok(rustix::process::chdir("/")?)
 }
 
-/// Standard error in non-blocking mode. It is reopened if possible, so that other processes keep their mode. Sockets (from a service
-/// manager) and pipes of other users cannot be reopened; their mode changes for all processes that share them.
+/// Standard error in non-blocking mode. It is reopened if possible, so that other processes keep their mode. Sockets
+/// (from a service manager) and pipes of other users cannot be reopened; their mode changes for all processes that
+/// share them.
 pub fn standard_error() -> std::io::Result<OwnedFd> {
-    // A reopened file would have its own offset, and other writers would overwrite our lines. Files have no non-blocking mode.
+    // A reopened file would have its own offset, and other writers would overwrite our lines. Files have no
+    // non-blocking mode.
     if rustix::fs::FileType::from_raw_mode(rustix::fs::fstat(stderr())?.st_mode).is_file() {
         return Ok(fcntl_dupfd_cloexec(stderr(), 3)?);
     }

@@ -1,6 +1,7 @@
 //! Runs programs, each in its own process group and with a deadline. No process of the group survives the run.
 //!
-//! The calling thread blocks. If a killed process cannot exit, for example because it is stuck on a hung disk, the thread keeps waiting.
+//! The calling thread blocks. If a killed process cannot exit, for example because it is stuck on a hung disk, the
+//! thread keeps waiting.
 
 use std::io::{self, PipeReader, Read};
 use std::os::fd::{AsFd, OwnedFd};
@@ -28,8 +29,8 @@ const PLACES: usize = HEURISTICS_MAX + HOOKS_MAX;
 /// PATH of programs with a minimal environment.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Process ids of running programs by slot: 0 if none, `STARTING` if not known yet. PID 1 also reaps orphans, and must leave these
-/// children to the threads that wait for them.
+/// Process ids of running programs by slot: 0 if none, `STARTING` if not known yet. PID 1 also reaps orphans, and must
+/// leave these children to the threads that wait for them.
 static AWAITED: [AtomicU32; PLACES] = [const { AtomicU32::new(0) }; PLACES];
 const STARTING: u32 = u32::MAX;
 
@@ -39,8 +40,8 @@ fn is_awaited(child: Pid) -> bool {
     AWAITED.iter().map(|place| place.load(Ordering::SeqCst)).any(|awaited| awaited == child || awaited == STARTING)
 }
 
-/// Reaps one exited child, including adopted orphans. True if there may be more. Returns false without reaping if another thread
-/// is waiting for the first child found, or `kept` returns true for it; retry later in that case.
+/// Reaps one exited child, including adopted orphans. True if there may be more. Returns false without reaping if
+/// another thread is waiting for the first child found, or `kept` returns true for it; retry later in that case.
 pub fn reap_one(kept: impl FnOnce(Pid) -> bool) -> bool {
     let pid = sys::ended_child().and_then(|pid| Pid::from_raw(pid as i32));
     pid.is_some_and(|pid| !is_awaited(pid) && !kept(pid) && process::reap(pid).is_some())
@@ -55,14 +56,14 @@ impl Drop for Place {
     }
 }
 
-/// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `place` is a slot index
-/// below `HEURISTICS_MAX` that no other thread uses.
+/// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `place` is a slot
+/// index below `HEURISTICS_MAX` that no other thread uses.
 pub fn run<'a>(place: usize, words: impl Iterator<Item = &'a str>, timeout: Duration) -> (Outcome, Output) {
     run_command(place, command(words), timeout)
 }
 
-/// Runs the program of hook number `hook`, with only these environment variables and PATH. The agent's own environment may be arbitrarily
-/// large, and copying it would take the agent's memory.
+/// Runs the program of hook number `hook`, with only these environment variables and PATH. The agent's own environment
+/// may be arbitrarily large, and copying it would take the agent's memory.
 pub fn tell(hook: usize, words: &str, environment: &[(&str, &str)], timeout: Duration) -> (Outcome, Output) {
     let mut command = command(words.split('\0'));
     command.env_clear().env("PATH", PATH).envs(environment.iter().copied());

@@ -1,8 +1,8 @@
 //! Resets the machine immediately, without syncing, even if other parts hang.
 //!
-//! The steps are, each as a fallback for the previous one: shorten the watchdog timeout (the main loop no longer feeds it), write the
-//! reason to the kernel log, write `b` to sysrq-trigger through a descriptor opened in advance, and call reboot(2). If this thread gets
-//! stuck, a helper thread calls reboot(2) too.
+//! The steps are, each as a fallback for the previous one: shorten the watchdog timeout (the main loop no longer feeds
+//! it), write the reason to the kernel log, write `b` to sysrq-trigger through a descriptor opened in advance, and call
+//! reboot(2). If this thread gets stuck, a helper thread calls reboot(2) too.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};

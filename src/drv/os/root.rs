@@ -17,8 +17,8 @@ pub fn is_initramfs() -> io::Result<bool> {
 
 /// Enters the root file system mounted over the current one. False if there is none yet.
 ///
-/// switch_root changes the root of PID 1 only. For other processes `/` remains the initramfs, which is empty by then, and only `/..` leads
-/// to the file system mounted on top.
+/// switch_root changes the root of PID 1 only. For other processes `/` remains the initramfs, which is empty by then,
+/// and only `/..` leads to the file system mounted on top.
 pub fn follow() -> io::Result<bool> {
     let (own, upper) = (stat("/")?, stat("/..")?);
     if (own.st_dev, own.st_ino) == (upper.st_dev, upper.st_ino) {

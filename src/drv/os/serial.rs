@@ -1,5 +1,5 @@
-//! A console device: a tty, or any file that accepts text. Never blocks. Output that does not fit is dropped and counted, because the main
-//! loop must not wait for it.
+//! A console device: a tty, or any file that accepts text. Never blocks. Output that does not fit is dropped and
+//! counted, because the main loop must not wait for it.
 
 use std::io;
 use std::os::fd::OwnedFd;

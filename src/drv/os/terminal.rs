@@ -1,5 +1,5 @@
-//! Switches the terminal of a command to raw mode while an interactive console runs. The old settings are restored when the value is
-//! dropped, when a signal asks the process to end, and before a panic message is printed.
+//! Switches the terminal of a command to raw mode while an interactive console runs. The old settings are restored when
+//! the value is dropped, when a signal asks the process to end, and before a panic message is printed.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -39,8 +39,8 @@ impl Watchdog {
         Ok(watchdog)
     }
 
-    /// An emulated watchdog that calls `fire` from a thread of this process. If the process is stopped, so is the watchdog, like that of a
-    /// paused VM.
+    /// An emulated watchdog that calls `fire` from a thread of this process. If the process is stopped, so is the
+    /// watchdog, like that of a paused VM.
     pub fn emulated(timeout_s: u32, now_ms: u64, fire: impl FnOnce() + Send + 'static) -> io::Result<Watchdog> {
         let fires_ms = Arc::new(AtomicU64::new(now_ms + u64::from(timeout_s) * 1000));
         let watched = fires_ms.clone();

@@ -1,8 +1,9 @@
 //! The C library's allocator, replaced by the arena.
 //!
-//! glibc calls malloc for thread storage, for reading a directory and for resolving a path. Its own allocator would take that
-//! memory from the kernel, outside the arena and without a limit. The glibc manual ("Replacing malloc") names the
-//! functions that a program may define in its place; these four are the required ones. Each block carries its size in a header.
+//! glibc calls malloc for thread storage, for reading a directory and for resolving a path. Its own allocator would
+//! take that memory from the kernel, outside the arena and without a limit. The glibc manual ("Replacing malloc") names
+//! the functions that a program may define in its place; these four are the required ones. Each block carries its size
+//! in a header.
 
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::ffi::c_void;
@@ -18,8 +19,8 @@ fn layout(bytes: usize) -> Option<Layout> {
 /// Allocates a block of `bytes`; null with errno set to ENOMEM if the size overflows or the arena is full.
 fn take(bytes: Option<usize>, get: unsafe fn(Layout) -> *mut u8) -> *mut c_void {
     // JUSTIFICATION: C's allocator returns pointers, and std cannot set errno.
-    // SAFETY: the layout has at least the header's bytes, so it is not empty. The header is written at the start of the block,
-    // which is aligned for a usize. __errno_location returns the address of the calling thread's errno.
+    // SAFETY: the layout has at least the header's bytes, so it is not empty. The header is written at the start of the
+    // block, which is aligned for a usize. __errno_location returns the address of the calling thread's errno.
     unsafe {
         let found = bytes.and_then(|bytes| Some((bytes, get(layout(bytes)?))));
         let Some((bytes, block)) = found.filter(|(_, block)| !block.is_null()) else {

@@ -9,7 +9,8 @@ use std::ptr::null_mut;
 pub fn end_signals() -> io::Result<OwnedFd> {
     let mut set = MaybeUninit::<libc::sigset_t>::uninit();
     // JUSTIFICATION: rustix leaves signals to the C library, and a signal handler would be harder to get right.
-    // SAFETY: sigemptyset initializes the set before it is read. The calls keep no pointers. The descriptor is new and has no other owner.
+    // SAFETY: sigemptyset initializes the set before it is read. The calls keep no pointers. The descriptor is new and
+    // has no other owner.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
         for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM] {

@@ -1,8 +1,9 @@
 //! Replaces the C compiler's unwinder in the static binary.
 //!
-//! The static binary aborts on a panic and has no unwind tables (xtask/src/static.ld), so libgcc's unwinder could only fail. It would also
-//! pull in everything that std needs to symbolize a backtrace, a DWARF reader, a decompressor and a demangler, which is a tenth of the
-//! binary. These functions return what an unwinder without tables returns. Panic messages and locations remain; backtraces are empty.
+//! The static binary aborts on a panic and has no unwind tables (xtask/src/static.ld), so libgcc's unwinder could only
+//! fail. It would also pull in everything that std needs to symbolize a backtrace, a DWARF reader, a decompressor and a
+//! demangler, which is a tenth of the binary. These functions return what an unwinder without tables returns. Panic
+//! messages and locations remain; backtraces are empty.
 
 use std::ffi::{c_int, c_void};
 
@@ -23,8 +24,8 @@ macro_rules! ends {
 macro_rules! never_called {
     ($($name:ident),*) => { $(
         // JUSTIFICATION: as in `ends`.
-        // SAFETY: ignores its arguments and does not return. Its callers hold a frame or an exception in flight, and nothing here creates
-        // either.
+        // SAFETY: ignores its arguments and does not return. Its callers hold a frame or an exception in flight, and
+        // nothing here creates either.
         #[unsafe(no_mangle)]
         extern "C" fn $name() -> ! {
             std::process::abort()

@@ -1,16 +1,17 @@
 //! A pure model of how a SCSI target handles persistent reservations (SPC-4 5.13).
 //!
-//! The simulator and the emulated data disk use this model, so it follows SPC-4 rather than the needs of the product: all six reservation
-//! types, all service actions except REGISTER AND MOVE, and unit attentions for every nexus. A [`Personality`] describes how a real
-//! platform differs. tests/data/tables/scsi_target.txt is the specification, one rule per case.
+//! The simulator and the emulated data disk use this model, so it follows SPC-4 rather than the needs of the product:
+//! all six reservation types, all service actions except REGISTER AND MOVE, and unit attentions for every nexus. A
+//! [`Personality`] describes how a real platform differs. tests/data/tables/scsi_target.txt is the specification, one
+//! rule per case.
 //!
-//! Terms: a *nexus* is the path from one initiator port to this logical unit (one VM). The lower half of its number identifies the
-//! initiator, the upper half the session, which matters for LIO only. A *registrant* is a nexus with a key. The *holder* of a reservation
-//! is one nexus, or all registrants for the two All Registrants types.
+//! Terms: a *nexus* is the path from one initiator port to this logical unit (one VM). The lower half of its number
+//! identifies the initiator, the upper half the session, which matters for LIO only. A *registrant* is a nexus with a
+//! key. The *holder* of a reservation is one nexus, or all registrants for the two All Registrants types.
 //!
-//! The model has no queued commands and executes them one at a time. So PREEMPT AND ABORT differs from PREEMPT only in whether the target
-//! supports it. A caller that models writes in flight must drop those of a nexus for which `is_registered` is false after a successful
-//! PREEMPT AND ABORT.
+//! The model has no queued commands and executes them one at a time. So PREEMPT AND ABORT differs from PREEMPT only in
+//! whether the target supports it. A caller that models writes in flight must drop those of a nexus for which
+//! `is_registered` is false after a successful PREEMPT AND ABORT.
 
 mod attention;
 mod nvme;
@@ -79,9 +80,9 @@ pub struct Target {
 impl Target {
     /// A target after its first power on, without registrations.
     ///
-    /// `abort`: PREEMPT AND ABORT is supported; otherwise the answer is ILLEGAL REQUEST 24h/00h. `capabilities`: the answer to REPORT
-    /// CAPABILITIES; `None` is ILLEGAL REQUEST 24h/00h. PTPL_A is ignored there and follows the last registration. Without PTPL_C, a
-    /// registration with APTPL is refused with 26h/00h.
+    /// `abort`: PREEMPT AND ABORT is supported; otherwise the answer is ILLEGAL REQUEST 24h/00h. `capabilities`: the
+    /// answer to REPORT CAPABILITIES; `None` is ILLEGAL REQUEST 24h/00h. PTPL_A is ignored there and follows the last
+    /// registration. Without PTPL_C, a registration with APTPL is refused with 26h/00h.
     pub const fn new(abort: bool, capabilities: Option<Capabilities>) -> Target {
         Target {
             nexuses: Vec::new(),
@@ -96,8 +97,8 @@ impl Target {
 
     /// Executes one command of a nexus.
     ///
-    /// A pending unit attention is reported first, even before a reservation conflict (SAM-5 5.3.2), and the command is not executed. A
-    /// command that fails changes nothing except the reported unit attention.
+    /// A pending unit attention is reported first, even before a reservation conflict (SAM-5 5.3.2), and the command is
+    /// not executed. A command that fails changes nothing except the reported unit attention.
     pub fn execute(&mut self, nexus: u32, request: impl Into<Request>) -> PrOutcome {
         let request = request.into();
         // INQUIRY neither reports a unit attention nor clears it (SAM-5 5.14.4).
@@ -120,7 +121,8 @@ impl Target {
         if self.may(nexus, access) { Ok(()) } else { Err(PrError::ReservationConflict) }
     }
 
-    /// True if the reservation allows this nexus to read or write (SPC-4 5.13.1, table 65), regardless of unit attentions.
+    /// True if the reservation allows this nexus to read or write (SPC-4 5.13.1, table 65), regardless of unit
+    /// attentions.
     pub fn may(&self, nexus: u32, access: Access) -> bool {
         let Some(Reservation { holder, kind }) = self.reservation else { return true };
         let inside = match kind {
@@ -159,9 +161,9 @@ impl Target {
         self.generation
     }
 
-    /// Simulates a power cycle. With `keep` the target honours APTPL: registrations and reservation survive if the last registration asked
-    /// for that (SPC-4 5.13.5). Otherwise they are lost, as on a target that ignores APTPL. PRGENERATION restarts at 0 in both cases
-    /// (6.15.2.2), and every nexus gets 29h/00h.
+    /// Simulates a power cycle. With `keep` the target honours APTPL: registrations and reservation survive if the last
+    /// registration asked for that (SPC-4 5.13.5). Otherwise they are lost, as on a target that ignores APTPL.
+    /// PRGENERATION restarts at 0 in both cases (6.15.2.2), and every nexus gets 29h/00h.
     pub fn power_cycle(&mut self, keep: bool) {
         if !(keep && self.aptpl) {
             self.reservation = None;
@@ -180,7 +182,8 @@ impl Target {
         self.nexuses.iter_mut().for_each(|nexus| nexus.has_access = nexus.key.is_some());
     }
 
-    /// LOGICAL UNIT RESET: commands are aborted, registrations and reservation remain (SPC-4 5.13.5), and every known nexus gets 29h/03h.
+    /// LOGICAL UNIT RESET: commands are aborted, registrations and reservation remain (SPC-4 5.13.5), and every known
+    /// nexus gets 29h/03h.
     pub fn reset(&mut self) {
         self.nexuses.iter_mut().for_each(|nexus| nexus.attentions |= Attention::Reset.bit());
     }
@@ -315,8 +318,8 @@ impl Target {
         self.check_key(nexus, key)
     }
 
-    /// The entry of a nexus, created if necessary. If the list is full, an entry without registration and unit attentions is replaced;
-    /// `None` if there is none.
+    /// The entry of a nexus, created if necessary. If the list is full, an entry without registration and unit
+    /// attentions is replaced; `None` if there is none.
     fn entry(&mut self, id: u32) -> Option<&mut Nexus> {
         let at = match self.nexuses.binary_search_by_key(&id, |known| known.id) {
             Ok(at) => at,
@@ -347,9 +350,10 @@ impl Target {
     /// True if the target treats this nexus as a registrant.
     ///
     /// LIO records this per initiator and not per session (`DEF_PR_REG_ACTIVE`, `core_scsi3_pr_seq_non_holder` and
-    /// `target_scsi3_pr_reservation_check` in drivers/target/target_core_pr.c, Linux 6.1). So removing the key of an earlier session also
-    /// revokes the access of the current one, although its key is still listed. While another session of the same initiator holds the
-    /// reservation, the current one has no access either. Only the holder itself is never refused.
+    /// `target_scsi3_pr_reservation_check` in drivers/target/target_core_pr.c, Linux 6.1). So removing the key of an
+    /// earlier session also revokes the access of the current one, although its key is still listed. While another
+    /// session of the same initiator holds the reservation, the current one has no access either. Only the holder
+    /// itself is never refused.
     fn may_access(&self, nexus: u32) -> bool {
         if self.personality != Personality::Lio {
             return self.is_registered(nexus);

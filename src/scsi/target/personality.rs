@@ -1,8 +1,9 @@
-//! Platforms that deviate from SPC-4, as seen by their virtual machines. docs/targets.md has the same information as a table.
+//! Platforms that deviate from SPC-4, as seen by their virtual machines. docs/targets.md has the same information as a
+//! table.
 //!
-//! A personality has two parts. Differences of the target are part of the model, which checks `self.personality`. Differences of the
-//! initiator's kernel driver, which may change an answer, are in [`Personality::driver`]. [`Target::ask`] combines both: it encodes every
-//! error and decodes it with `sense::outcome`, like a real answer.
+//! A personality has two parts. Differences of the target are part of the model, which checks `self.personality`.
+//! Differences of the initiator's kernel driver, which may change an answer, are in [`Personality::driver`].
+//! [`Target::ask`] combines both: it encodes every error and decodes it with `sense::outcome`, like a real answer.
 
 use core::fmt;
 use core::str::FromStr;
@@ -29,8 +30,8 @@ pub enum Personality {
     /// A shared VHDX or VHD Set with hv_storvsc. The driver model is based on the driver's source; the target was never
     /// measured.
     Hyperv,
-    /// An Azure shared disk with hv_storvsc. Azure documents only PREEMPT, so this one supports neither PREEMPT AND ABORT nor REPORT
-    /// CAPABILITIES, and its host refuses both without sense data. Never measured.
+    /// An Azure shared disk with hv_storvsc. Azure documents only PREEMPT, so this one supports neither PREEMPT AND
+    /// ABORT nor REPORT CAPABILITIES, and its host refuses both without sense data. Never measured.
     Azure,
     /// tgt, a target in user space (Debian 12, measured): no PREEMPT AND ABORT, no persistence through power loss.
     Tgt,
@@ -94,8 +95,9 @@ impl Personality {
 
     /// The answer as returned by SG_IO: SCSI status, host byte and remaining sense data.
     ///
-    /// `storvsc_handle_error` (drivers/scsi/storvsc_drv.c, Linux 6.1) sets DID_ERROR in addition to any status that the host reports as an
-    /// error without sense data, including RESERVATION CONFLICT. If the host itself rejects a request, there is no status at all.
+    /// `storvsc_handle_error` (drivers/scsi/storvsc_drv.c, Linux 6.1) sets DID_ERROR in addition to any status that the
+    /// host reports as an error without sense data, including RESERVATION CONFLICT. If the host itself rejects a
+    /// request, there is no status at all.
     pub fn driver(self, status: u8, sense: &[u8]) -> (u8, u16, &[u8]) {
         let illegal = sense::Sense::parse(sense).is_some_and(|sense| sense.key == key::ILLEGAL_REQUEST);
         match self {
@@ -146,7 +148,8 @@ impl Target {
         Target { personality, ..self }
     }
 
-    /// Executes one command like [`Target::execute`], and returns its result as decoded by the product on this platform.
+    /// Executes one command like [`Target::execute`], and returns its result as decoded by the product on this
+    /// platform.
     pub fn ask(&mut self, nexus: u32, request: impl Into<Request>) -> PrOutcome {
         let request = request.into();
         if self.personality.is_nvme() {

@@ -6,9 +6,10 @@ use crate::scsi::{PrError, PrOutcome, PrReply, is_type};
 
 impl Target {
     /// SPC-4 5.13.11.4, 5.13.11.5 and figure 9. The effect depends on whom the victim's key belongs to.
-    /// - The holder of the reservation (or the key is 0 with an All Registrants type): the sender takes over the reservation with the type
-    ///   it names, and all other registrations with that key are removed.
-    /// - Other registrations: they are removed, including the sender's own if it names its own key. The reservation stays.
+    /// - The holder of the reservation (or the key is 0 with an All Registrants type): the sender takes over the
+    ///   reservation with the type it names, and all other registrations with that key are removed.
+    /// - Other registrations: they are removed, including the sender's own if it names its own key. The reservation
+    ///   stays.
     /// - Nobody: RESERVATION CONFLICT, as for a sender that is not registered.
     pub(super) fn preempt(&mut self, nexus: u32, own: PrKey, victim: PrKey, kind: u8, abort: bool) -> PrOutcome {
         // Targets decode the service action before they check keys. The abort probe depends on that.

@@ -1,4 +1,5 @@
-//! The text form of a target. Test tables show it, and the emulated disk stores its state in it, so that `cat` can display it.
+//! The text form of a target. Test tables show it, and the emulated disk stores its state in it, so that `cat` can
+//! display it.
 //!
 //! ```text
 //! emulated persistent reservations, version 1

@@ -1,12 +1,13 @@
-//! The shell of a serial console, or of the terminal of `quorate console`. It does no I/O: bytes and the time go in, and bytes go out
-//! into a fixed ring. It never blocks: output that does not fit because nobody reads it is dropped, and a marker reports how much.
+//! The shell of a serial console, or of the terminal of `quorate console`. It does no I/O: bytes and the time go in,
+//! and bytes go out into a fixed ring. It never blocks: output that does not fit because nobody reads it is dropped,
+//! and a marker reports how much.
 //!
 //! ```text
 //! port -> feed() -> keys -> editor -> Query -> answer() -> ring, pager -> pending()/sent() -> port
 //! ```
 //!
-//! A disruptive request is first passed to the caller as a dry run ([`Query::May`]); the request itself follows only after the user
-//! types `yes`. Until login, a password-protected console passes on nothing but the password.
+//! A disruptive request is first passed to the caller as a dry run ([`Query::May`]); the request itself follows only
+//! after the user types `yes`. Until login, a password-protected console passes on nothing but the password.
 
 mod builtin;
 mod editor;
@@ -169,8 +170,8 @@ impl Console {
         shell_ms.into_iter().chain(self.login.as_ref().and_then(Login::deadline_ms)).min()
     }
 
-    /// Processes typed bytes up to the end of a line. Returns the number of bytes consumed and the query parsed from the line. The
-    /// rest must be fed after the answer.
+    /// Processes typed bytes up to the end of a line. Returns the number of bytes consumed and the query parsed from
+    /// the line. The rest must be fed after the answer.
     pub fn feed(&mut self, bytes: &[u8]) -> (usize, Option<Query>) {
         for (position, &byte) in bytes.iter().enumerate() {
             if let Some(request) = self.keys.take(byte).and_then(|key| self.key(key)) {
@@ -394,8 +395,8 @@ impl Console {
         self.output.sent(count);
     }
 
-    /// Moves bytes in both directions as far as the port is ready. `answer` is called with every query, and answers it with
-    /// [`Console::answer`].
+    /// Moves bytes in both directions as far as the port is ready. `answer` is called with every query, and answers it
+    /// with [`Console::answer`].
     pub fn pump<P>(
         &mut self,
         now_ms: u64,

@@ -1,5 +1,5 @@
-//! The ring of bytes to send, with the pager. A long answer stays in the ring and is released one screenful at a time, so the pager needs
-//! no memory of its own, and later output waits behind the answer.
+//! The ring of bytes to send, with the pager. A long answer stays in the ring and is released one screenful at a time,
+//! so the pager needs no memory of its own, and later output waits behind the answer.
 
 use core::fmt::{self, Write};
 
@@ -131,8 +131,8 @@ impl Output {
         }
     }
 
-    /// Discards the rest of the answer, but not the output after it. `read`: the user asked for this. Call only while the
-    /// pager is waiting for a key.
+    /// Discards the rest of the answer, but not the output after it. `read`: the user asked for this. Call only while
+    /// the pager is waiting for a key.
     pub(super) fn give_up(&mut self, read: bool) {
         if let Some(page) = self.page.take() {
             self.skip(page.left);

@@ -60,8 +60,8 @@ fn subject(snapshot: &Snapshot<'_>, what: Happening) -> Option<NodeId> {
     }
 }
 
-/// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks the
-/// time after an activation, which the next view or request ends.
+/// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks
+/// the time after an activation, which the next view or request ends.
 fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &mut u64) -> Option<&'static str> {
     let departures = snapshot.facts.departures;
     let failed = |gone: &Departure| gone.reason != DepartureReason::Left;
@@ -135,14 +135,16 @@ impl Display for WithNames<'_, Happening> {
             Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
             Happening::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),
             Happening::Remark(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),
-            Happening::ExampleKey => f.write_str(
-                "ALARM: this cluster accepts the public example key. `status` says what to do.",
-            ),
-            Happening::PlockRefused { unlocks: false } => {
-                f.write_str("The POSIX lock table is full: fcntl fails with ENOLCK. `plocks` shows who holds the locks.")
+            Happening::ExampleKey => {
+                f.write_str("ALARM: this cluster accepts the public example key. `status` says what to do.")
             }
+            Happening::PlockRefused { unlocks: false } => f.write_str(
+                "The POSIX lock table is full: fcntl fails with ENOLCK. `plocks` shows who holds the \
+                    locks.",
+            ),
             Happening::PlockRefused { unlocks: true } => f.write_str(
-                "The POSIX lock table is full: an unlock failed with ENOLCK. Its range stays locked until the process closes the \
+                "The POSIX lock table is full: an unlock failed with ENOLCK. Its range stays locked until the process \
+                 closes the \
                  file.",
             ),
         }

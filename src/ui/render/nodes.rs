@@ -121,7 +121,11 @@ pub(super) fn silent(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result
     let silent = snapshot.status.nodes.iter().filter_map(|node| Some((node.id, snapshot.paused_ms(node)?)));
     silent.take(NAMED_MAX).try_for_each(|(node, ms)| {
         let (name, time) = (snapshot.name(node), Age(ms));
-        writeln!(out, "Silent: {name} for {time}. Its locks, joins and the fences of other nodes wait for it; `fence {name}` ends the wait")
+        writeln!(
+            out,
+            "Silent: {name} for {time}. Its locks, joins and the fences of other nodes wait for it; `fence \
+            {name}` ends the wait"
+        )
     })
 }
 

@@ -1,4 +1,5 @@
-//! `plocks`: POSIX locks of cluster file systems. The coordinator knows those of all nodes, any other node only its own.
+//! `plocks`: POSIX locks of cluster file systems. The coordinator knows those of all nodes, any other node only its
+//! own.
 
 use core::fmt::{self, Display, Formatter, Write};
 
@@ -82,7 +83,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     }
     if plocks.server.is_overfull() {
         out.write_str(
-            "The nodes hold more locks than this node has room for: none are granted until another node is coordinator.\n",
+            "The nodes hold more locks than this node has room for: none are granted until another node is \
+             coordinator.\n",
         )?;
     } else if plocks.server.is_full() {
         out.write_str("The table is full: new locks fail with ENOLCK.\n")?;

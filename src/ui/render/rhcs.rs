@@ -20,7 +20,8 @@ const NAME_COLUMNS: usize = 40;
 const SERVICE_COLUMNS: usize = 30;
 /// Version of the XML of clustat 3.
 const CLUSTAT_XML: &str = "4.1.1";
-/// Incarnations from this value up are start times in seconds since 1970. Lower ones come from nodes whose clock was not set.
+/// Incarnations from this value up are start times in seconds since 1970. Lower ones come from nodes whose clock was
+/// not set.
 const JOINED_S_MIN: u32 = 1_000_000_000;
 
 /// Whether the answer is negative, which sets the command's exit code.

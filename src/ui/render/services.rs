@@ -28,7 +28,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if !snapshot.status.quorate {
         writeln!(
             out,
-            "No quorum: this node starts nothing, and does not know what runs on other nodes. `status` shows what it waits for."
+            "No quorum: this node starts nothing, and does not know what runs on other nodes. `status` shows what it \
+             waits for."
         )?;
     }
     rows(snapshot).try_for_each(|row| notes::write(&row, out))?;

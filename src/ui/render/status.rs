@@ -1,4 +1,5 @@
-//! `status`: first the summary and whatever needs attention, then the details. The votes are written as by `cman_tool status`.
+//! `status`: first the summary and whatever needs attention, then the details. The votes are written as by `cman_tool
+//! status`.
 
 use core::fmt::{self, Write};
 
@@ -186,7 +187,8 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
         if let Some(&key) = foreign {
             let disk = index as u8;
             tell(format_args!(
-                "{} has the key {key} of another cluster. If a node fails now, the others may have to wait until this key is gone. {}",
+                "{} has the key {key} of another cluster. If a node fails now, the others may have to wait until this \
+                 key is gone. {}",
                 WithNames(snapshot, Disk(disk)),
                 WithNames(snapshot, RemoveKey { disk, key })
             ))?;
@@ -233,7 +235,8 @@ fn warnings(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) ->
         }
         if fencing.persist == Demand::Preferred && disk.persist == Some(false) {
             tell(format_args!(
-                "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then write \
+                "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then \
+                 write \
                  until the disk is reserved again"
             ))?;
         }

@@ -144,11 +144,13 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
             Fate::Stays(why) => tell(format_args!("{on} is not reset, because {why}.")),
             Fate::Asks(why) if outdated => tell(format_args!("{on} keeps trying, and is not reset, because {why}.")),
             Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => tell(format_args!(
-                "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets the machine {on}; \
+                "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets the \
+                 machine {on}; \
                  `undrain {on}`, then `service start {name}` calls the stop off."
             )),
             Fate::Asks(why) => tell(format_args!(
-                "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets the machine {on}; \
+                "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets the machine \
+                 {on}; \
                  `service start {name}` calls the stop off.",
                 if row.has(Flags::STOPPED) { "stop" } else { "restart" }
             )),

@@ -97,7 +97,8 @@ pub fn consequences(command: &ServiceCommand, snapshot: &Snapshot<'_>, f: &mut F
         _ if !snapshot.status.quorate => {
             return write!(
                 f,
-                "This node has no quorum: {name} will be stopped here at once, and on the other nodes when quorum returns."
+                "This node has no quorum: {name} will be stopped here at once, and on the other nodes when quorum \
+                 returns."
             );
         }
         (Verb::Stop, _) if holders.is_empty() => write!(f, "No node starts {name} until `service start {name}`."),

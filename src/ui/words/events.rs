@@ -77,7 +77,8 @@ impl Display for WithNames<'_, Trace> {
             }
             Trace::QdiskSlotUnrecoverable(owner) => write!(
                 f,
-                "ALARM: the slot of {} on the quorum disk is damaged, and no running node knows its content. See `status`.",
+                "ALARM: the slot of {} on the quorum disk is damaged, and no running node knows its content. See \
+                 `status`.",
                 node(owner)
             ),
             Trace::QdiskHung => f.write_str("The quorum disk has not answered in time."),
@@ -104,7 +105,8 @@ impl Display for WithNames<'_, Trace> {
             Trace::ConfigMissing(config) => {
                 write!(
                     f,
-                    "A view was agreed with configuration {config}, which this node does not have. It joins no view without it."
+                    "A view was agreed with configuration {config}, which this node does not have. It joins no view \
+                     without it."
                 )
             }
             Trace::Removed(config) => {
@@ -125,7 +127,8 @@ impl Display for WithNames<'_, Trace> {
             Trace::LockspaceRefused(name) => {
                 write!(
                     f,
-                    "Refused lockspace {name}: the limit is {LOCKSPACES_MAX}. Unmount a file system or stop a volume group."
+                    "Refused lockspace {name}: the limit is {LOCKSPACES_MAX}. Unmount a file system or stop a volume \
+                     group."
                 )
             }
             Trace::LockspaceStopping(name) => write!(f, "Stopping the locks of lockspace {name}."),

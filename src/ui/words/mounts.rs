@@ -75,7 +75,8 @@ impl Trouble<'_> {
             ),
             libc::EACCES if uses_dlm(kind) => write!(
                 f,
-                "refused; see `events`. It must be on [[data]] disks, and at most {LOCKSPACES_MAX} lockspaces can be in use"
+                "refused; see `events`. It must be on [[data]] disks, and at most {LOCKSPACES_MAX} lockspaces can be \
+                 in use"
             ),
             libc::EINVAL => {
                 write!(f, "wrong file system, or an option that {kind} does not know; see the kernel log")
@@ -85,7 +86,10 @@ impl Trouble<'_> {
                 "its lock table names another cluster. Correct it: tunegfs2 -o locktable={cluster}:NAME, while it is \
                  not mounted anywhere"
             ),
-            libc::EUSERS if gfs2 => f.write_str("it has too few journals for one more node. Add one with gfs2_jadd -j 1, then unmount and mount it on the other nodes"),
+            libc::EUSERS if gfs2 => f.write_str(
+                "it has too few journals for one more node. Add one with gfs2_jadd -j \
+                1, then unmount and mount it on the other nodes",
+            ),
             libc::EUNATCH if uses_dlm(kind) => f.write_str(
                 "the agent does not control the kernel's DLM here. Load its modules before the agent starts",
             ),

@@ -152,16 +152,19 @@ impl Display for WithNames<'_, (ServiceId, NodeSet, Obstacle)> {
             Obstacle::NotListed => "not among the service's `nodes` in the configuration",
             Obstacle::NotMember => "not a member; start or reconnect it",
             Obstacle::Drained => {
-let first = nodes.first().map_or("", |node| snapshot.name(node));
-return write!(f, "drained until `undrain {first}`");
-}
+                let first = nodes.first().map_or("", |node| snapshot.name(node));
+                return write!(f, "drained until `undrain {first}`");
+            }
             Obstacle::Apart(rival) => {
                 let rival = WithNames(snapshot, rival);
                 return write!(f, "`apart_from` keeps it away from {rival}; move or stop {rival}");
             }
             Obstacle::Booting => "still booting; if this persists, see `status` and quorate-services.service there",
             Obstacle::ShuttingDown => "shutting down or leaving, or quorate-services.service was stopped",
-            Obstacle::OldConfig => "a service of the previous configuration is still active; see `events` there, thaw it if it is frozen, or `fence` that node if it is stuck",
+            Obstacle::OldConfig => {
+                "a service of the previous configuration is still active; see `events` there, thaw \
+                it if it is frozen, or `fence` that node if it is stuck"
+            }
             Obstacle::StoppedHere => "stopped there by an operator while it had no quorum",
             Obstacle::NoDisk => "a data disk does not answer; see `keys` there",
             Obstacle::Failed(failure) => {

@@ -123,9 +123,8 @@ fn a_hanging_hook_is_killed_and_delays_no_other() {
     at("hook[2] (/bin/sh): gate-open done in ");
     at("hook[3] (/bin/sh): quorate failed with exit code 3 after ");
     assert!(at("hook[3]: no mail") < at("hook[3]: Quorum reached."));
-    at(
-        "hook[4] (/nonexistent/program): cannot run the program for quorate: No such file or directory (os error 2); check",
-    );
+    at("hook[4] (/nonexistent/program): cannot run the program for quorate: No such file or directory (os error 2); \
+         check");
     at("hook[5] (/bin/sh): quorate killed by signal 11 after ");
     at("hook[6]: ,/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin");
 }

@@ -1,5 +1,5 @@
-//! The drivers of the heuristics, with addresses, ports, interfaces, files and programs of this machine, and with interfaces in
-//! network namespaces. These tests need root for raw sockets and namespaces.
+//! The drivers of the heuristics, with addresses, ports, interfaces, files and programs of this machine, and with
+//! interfaces in network namespaces. These tests need root for raw sockets and namespaces.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::Path;

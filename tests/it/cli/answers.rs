@@ -1,5 +1,5 @@
-//! The output of the status commands, in golden files (`tests/data/golden`). `REWRITE=1 cargo test` regenerates them; review
-//! the difference.
+//! The output of the status commands, in golden files (`tests/data/golden`). `REWRITE=1 cargo test` regenerates them;
+//! review the difference.
 
 use std::fmt::Write as _;
 
@@ -751,7 +751,8 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
     assert!(state("my-vm3").ends_with(" Alive on qdisk only") && state("my-vm4").ends_with(" Offline"), "{shown}");
 }
 
-/// The snapshot does not reflect a pending request yet, so another one cannot be checked. A leaving node evicts no other.
+/// The snapshot does not reflect a pending request yet, so another one cannot be checked. A leaving node evicts no
+/// other.
 #[test]
 fn a_pending_request_or_departure_refuses_others() {
     with(&active(), &cluster(), |snapshot| {

@@ -64,7 +64,10 @@ impl Rig {
         self.keys().is_empty()
             && matches!(self.third.execute(PrCommand::ReadReservation), Ok(PrReply::Reservation { held: None, .. }))
             // On NVMe persistence is never turned off again.
-            && !matches!(self.third.execute(PrCommand::ReportCapabilities), Ok(PrReply::Capabilities(c)) if c.ptpl_active && c.slow_abort.is_none())
+            && !matches!(
+                self.third.execute(PrCommand::ReportCapabilities),
+                Ok(PrReply::Capabilities(c)) if c.ptpl_active && c.slow_abort.is_none()
+            )
             && fs::read(self.folder.join("disk")).unwrap() == self.data
     }
 }

@@ -71,7 +71,10 @@ impl World {
                 *answer.pointer_mut("/active/digest").unwrap() = digest.into();
                 let answer = serde_json::json!({ "cluster": answer["cluster"], "active": answer["active"] });
                 self.change(&format!("* +agent {answer}"));
-                self.change_all("* +gate {\"gate_open\":\"1/1.1\"}; * +gate-was-open; * +busy sdb /storage; * +mounted /storage gfs2");
+                self.change_all(
+                    "* +gate {\"gate_open\":\"1/1.1\"}; * +gate-was-open; * +busy sdb /storage; * \
+                    +mounted /storage gfs2",
+                );
                 self.change("* +journals /storage 3");
             }
             ("edit", edit) => {
@@ -130,7 +133,8 @@ fn files_and_commands_are_as_recorded() {
     for (changes, arguments) in [
         ("23 -quorate; * +lacks mkfs.gfs2; * +router 10.0.0.254; * +hypervisor microsoft", ""),
         (
-            "running; off; fresh; fresh; formatted; edit id = 3 -> id = 6; 3 -mac; 3 +address 10.0.0.3/24 eth0 52:54:00:00:00:99 static",
+            "running; off; fresh; fresh; formatted; edit id = 3 -> id = 6; 3 -mac; 3 +address 10.0.0.3/24 eth0 \
+             52:54:00:00:00:99 static",
             "n4",
         ),
     ] {

@@ -69,13 +69,16 @@ fn unusual_toml_is_read_like_by_crate_toml() {
     let rest = format!("key = '{LAB_KEY}'\n");
     for written in [
         format!(
-            "\u{feff}node = [{{ id = 1, name = \"a\", addresses = [\"10.0.0.1\"] }}]\r\ndata = [{{ device = \"/dev/sda\" }}]\r\n[cluster]\r\nname = 'c'\r\n{rest}"
+            "\u{feff}node = [{{ id = 1, name = \"a\", addresses = [\"10.0.0.1\"] }}]\r\ndata = [{{ device = \
+             \"/dev/sda\" }}]\r\n[cluster]\r\nname = 'c'\r\n{rest}"
         ),
         format!(
-            "cluster.name = \"c\"\ncluster.id = 0x63_d2\n\"cluster\".{rest}data = [\n  {{ device = \"lun:0\" }}, # one\n]\nnode = [\n{{ id = 0b1, name = \"\\u0061\", \"addresses\" = [ '10.0.0.1', ] }} ]\n"
+            "cluster.name = \"c\"\ncluster.id = 0x63_d2\n\"cluster\".{rest}data = [\n  {{ device = \"lun:0\" }}, # \
+             one\n]\nnode = [\n{{ id = 0b1, name = \"\\u0061\", \"addresses\" = [ '10.0.0.1', ] }} ]\n"
         ),
         format!(
-            "[[node]]\nid = 1\nname = \"\"\"\na\"\"\"\naddresses = [\"10.0.0.1\"]\n[[data]]\ndevice = \"lun:0\"\n[cluster]\nname = \"c\"\n{rest}"
+            "[[node]]\nid = 1\nname = \"\"\"\na\"\"\"\naddresses = [\"10.0.0.1\"]\n[[data]]\ndevice = \
+             \"lun:0\"\n[cluster]\nname = \"c\"\n{rest}"
         ),
     ] {
         assert!(both_agree(&written), "{written}");
@@ -185,7 +188,8 @@ fn differences_are_listed_by_key() {
         )
         .replace(
             "[[data]]",
-            "[fencing]\nmethod = \"watchdog\"\n[[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\nprogram = \"/bin/tell\"\n[[data]]",
+            "[fencing]\nmethod = \"watchdog\"\n[[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\nprogram = \
+             \"/bin/tell\"\n[[data]]",
         )
         .replace("[timing]", "[timing]\nfence_timeout_ms = 30000");
     let new = text::cluster(&new).unwrap();
@@ -324,7 +328,8 @@ fn an_imported_quorum_disk_gets_valid_votes() {
 fn fence_devices_may_be_configured_per_node() {
     let node = |name: &str, fence: &str, unfence: &str| {
         format!(
-            "<clusternode name=\"{name}\"><fence><method name=\"m\"><device name=\"pr\" {fence}/><device name=\"ipmi\" devices=\"x\"/></method>\
+            "<clusternode name=\"{name}\"><fence><method name=\"m\"><device name=\"pr\" {fence}/><device \
+             name=\"ipmi\" devices=\"x\"/></method>\
              </fence><unfence><device name=\"pr\" action=\"on\" {unfence}/></unfence></clusternode>"
         )
     };
@@ -347,15 +352,22 @@ fn fence_devices_may_be_configured_per_node() {
     }
 }
 
-/// A cluster.conf of 900 KiB with 2000 services, of which 16 are converted. A gfs2 among their resources becomes a mount.
+/// A cluster.conf of 900 KiB with 2000 services, of which 16 are converted. A gfs2 among their resources becomes a
+/// mount.
 #[test]
 fn surplus_services_are_reported_in_one_line() {
     let service = |n: usize| {
         let disks: String = (0..5)
-            .map(|disk| format!("<fs name=\"f{n}-{disk}\" device=\"/dev/vg{n}/lv{disk}\" mountpoint=\"/m/{n}/{disk}\" fstype=\"ext4\"/>\n"))
+            .map(|disk| {
+                format!(
+                    "<fs name=\"f{n}-{disk}\" device=\"/dev/vg{n}/lv{disk}\" mountpoint=\"/m/{n}/{disk}\" \
+                fstype=\"ext4\"/>\n"
+                )
+            })
             .collect();
         format!(
-            "<service name=\"s{n}\" autostart=\"1\" recovery=\"relocate\"><ip address=\"fd00::{n}:1\">{disks}</ip></service>\n"
+            "<service name=\"s{n}\" autostart=\"1\" recovery=\"relocate\"><ip \
+             address=\"fd00::{n}:1\">{disks}</ip></service>\n"
         )
     };
     let services: String = (0..2000).map(service).collect();

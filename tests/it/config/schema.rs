@@ -106,7 +106,8 @@ fn the_largest_configuration_can_be_encoded() {
     for _ in 0..HEURISTICS_MAX {
         let line = "x".repeat(COMMAND_BYTES_MAX);
         text.push_str(&format!(
-            "[[qdisk.heuristic]]\nkind = \"program\"\nshell = true\ntarget = \"{line}\"\nscore = 4000\ninterval_ms = 60000\ntko = 100\n"
+            "[[qdisk.heuristic]]\nkind = \"program\"\nshell = true\ntarget = \"{line}\"\nscore = 4000\ninterval_ms = \
+             60000\ntko = 100\n"
         ));
     }
     for n in 1..=4 {
@@ -114,7 +115,8 @@ fn the_largest_configuration_can_be_encoded() {
     }
     for n in 1..=64 {
         text.push_str(&format!(
-            "[[node]]\nid = {n}\nname = \"{}{n:02}\"\nvotes = 500\naddresses = [\"[fd00::{n:x}]:65535\", \"[fd01::{n:x}]:65535\"]\nmac = \"52:54:00:ff:ff:{n:02x}\"\n",
+            "[[node]]\nid = {n}\nname = \"{}{n:02}\"\nvotes = 500\naddresses = [\"[fd00::{n:x}]:65535\", \
+             \"[fd01::{n:x}]:65535\"]\nmac = \"52:54:00:ff:ff:{n:02x}\"\n",
             "n".repeat(30)
         ));
     }
@@ -230,7 +232,8 @@ fn a_blob_is_checked_by_the_rules_of_the_present_version() {
 fn hooks_are_encoded_but_not_in_the_stamp() {
     let plain = check(&five_node()).unwrap();
     let hooks = "[[hook]]\nprogram = \"/bin/tell\"\n\
-        [[hook]]\non = [\"alarm\", \"quorate\"]\nprogram = \"/bin/mail\"\narguments = [\"-s\", \"\"]\ntimeout_ms = 500\n[[node]]";
+        [[hook]]\non = [\"alarm\", \"quorate\"]\nprogram = \"/bin/mail\"\narguments = [\"-s\", \"\"]\ntimeout_ms = \
+        500\n[[node]]";
     let cluster = check(&five_node().replacen("[[node]]", hooks, 1)).unwrap();
     let hook = |on: Kinds, command: &str, timeout_ms| Hook { on, command: command.try_into().unwrap(), timeout_ms };
     let some = Kinds::NONE.with(Kind::Quorate).with(Kind::Alarm);
@@ -382,9 +385,12 @@ fn the_documentation_has_every_key() {
 #[test]
 fn documented_defaults_are_in_use() {
     let least = "[cluster]\nname = \"c\"\nkey = \"KEY\"\n[[data]]\ndevice = \"lun:0\"\n\
-        [qdisk]\ndevice = \"lun:1\"\nlabel = \"q\"\nsigning_key = \"SIGNING\"\n[[qdisk.heuristic]]\nkind = \"link\"\ntarget = \"eth0\"\n\
-        [[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\nprogram = \"/bin/tell\"\n[console]\npassword = \"PASSWORD\"\n\
-        [[node]]\nid = 1\nname = \"a\"\naddresses = [\"10.0.0.1\"]\n[[node]]\nid = 2\nname = \"b\"\naddresses = [\"10.0.0.2\"]\n";
+        [qdisk]\ndevice = \"lun:1\"\nlabel = \"q\"\nsigning_key = \"SIGNING\"\n[[qdisk.heuristic]]\nkind = \
+        \"link\"\ntarget = \"eth0\"\n\
+        [[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\nprogram = \"/bin/tell\"\n[console]\npassword = \
+        \"PASSWORD\"\n\
+        [[node]]\nid = 1\nname = \"a\"\naddresses = [\"10.0.0.1\"]\n[[node]]\nid = 2\nname = \"b\"\naddresses = \
+        [\"10.0.0.2\"]\n";
     let password = format!("pbkdf2-sha256$10000${}${}", "0f".repeat(16), "a5".repeat(32));
     let cluster = check(
         &least.replace("KEY", &"5a".repeat(32)).replace("SIGNING", &"6b".repeat(32)).replace("PASSWORD", &password),

@@ -12,12 +12,14 @@ use crate::support::folder::Folder;
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::text::unwrapped;
 
-const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']\nfailback = true\napart_from = ['db']\n\
+const EVERY_KEY: &str = "[[service]]\nname = 'web'\nnodes = ['my-vm2', 'my-vm1']\nfailback = true\napart_from = \
+    ['db']\n\
     outside = true\nrestarts = 0\nrestart_window_ms = 5000\nresource = [{ kind = 'lvm', group = 'g' },\
     { kind = 'mount', device = '/dev/g/w', directory = '/w', type = 'xfs', options = 'ro', remove = ['a/b', 'c'] },\
     { kind = 'address', address = 'fd00::50/64', interface = 'eth1' }, { kind = 'unit', unit = 'a@b.service' },\
     { kind = 'agent', agent = 'p:t', parameters = ['a=\"b c\"', 'd='] }, { kind = 'port', port = 80, stop_ms = 700 }]\n\
-    [[service]]\nname = 'db'\nresource = [{ kind = 'program', program = '/bin/db', arguments = ['-v'], trust_stop = true }]\n";
+    [[service]]\nname = 'db'\nresource = [{ kind = 'program', program = '/bin/db', arguments = ['-v'], trust_stop = \
+    true }]\n";
 
 fn file(nodes: usize, services: &str) -> String {
     let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));
@@ -187,7 +189,8 @@ fn likely_mistakes_get_a_warning() {
 
 #[test]
 fn the_preview_names_every_start_stop_and_move() {
-    let json = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false},{"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
+    let json = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false},
+        {"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
     let told = |second: &str, json: &str| {
         let with = |second: &str| cluster(&(service("a", 1, "") + second));
         preview(&with(&service("b", 2, "")), &with(second), &serde_json::from_str(json).unwrap()).join(" ")

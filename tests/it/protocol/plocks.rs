@@ -490,7 +490,8 @@ fn no_two_processes_hold_conflicting_locks() {
     }
     let [granted, refused, no_room, terms, cancelled] = sums;
     println!(
-        "{seeds} worlds: {granted} locks granted, {refused} refused, {no_room} without room, {terms} terms, {cancelled} cancelled"
+        "{seeds} worlds: {granted} locks granted, {refused} refused, {no_room} without room, {terms} terms, \
+         {cancelled} cancelled"
     );
     assert!(granted > seeds * 50 && refused > seeds && terms > seeds * 3, "too little activity for a meaningful test");
     assert!(no_room > seeds, "no table was full");

@@ -1,4 +1,5 @@
-//! The layers of ARCHITECTURE.md, the absence of import cycles, and that of std and heap in the core, checked in the source files.
+//! The layers of ARCHITECTURE.md, the absence of import cycles, and that of std and heap in the core, checked in the
+//! source files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -228,5 +229,18 @@ fn one_place_opens_the_gate() {
 fn every_field_is_encoded() {
     for (path, code) in CORE.into_iter().flat_map(code_of) {
         assert!(!code.contains("serde(skip"), "{path} leaves a field out of its encoding");
+    }
+}
+
+/// rustfmt wraps neither comments nor strings, and gives up on an expression with a line that is too long.
+#[test]
+fn no_line_is_wider_than_rustfmt_allows() {
+    let settings: toml::Table = fs::read_to_string("rustfmt.toml").unwrap().parse().unwrap();
+    let (width, mut files) = (settings["max_width"].as_integer().unwrap() as usize, Vec::new());
+    ["src", "tests", "xtask"].iter().for_each(|directory| sources(Path::new(directory), &mut files));
+    let is_ours = |path: &&PathBuf| path.extension() == Some("rs".as_ref()) && path.iter().all(|name| name != "target");
+    for path in files.iter().filter(is_ours) {
+        let too_wide = fs::read_to_string(path).unwrap().lines().position(|line| line.chars().count() > width);
+        assert_eq!(too_wide.map(|index| index + 1), None, "a line of {}", path.display());
     }
 }

@@ -12,7 +12,8 @@ use quorate::ui::query::Query;
 use quorate::ui::usage;
 
 /// First words in the agent's messages that are keys of the configuration, arguments, or other programs.
-const NO_COMMANDS: &str = "ansi apart_from dlm dlm_tool dmesg dumb json length lsblk options outside port previous_key systemctl type vgchange";
+const NO_COMMANDS: &str = "ansi apart_from dlm dlm_tool dmesg dumb json length lsblk options outside port \
+    previous_key systemctl type vgchange";
 /// Files whose messages are about the console only.
 const CONSOLE_FILES: [&str; 2] = ["src/ui/usage.rs", "src/ui/console/"];
 
@@ -49,7 +50,7 @@ fn exists(file: &str, text: &str) -> bool {
     let words =
         text.split_whitespace().map(|word| if word.contains('{') { "1" } else { word.split('|').next().unwrap() });
     let words: Vec<&str> = words.collect();
-    let of_agent = (file.starts_with("src/ui/") || file.starts_with("src/agent/"));
+    let of_agent = file.starts_with("src/ui/") || file.starts_with("src/agent/");
     match words[..] {
         // The message repeats what was typed.
         [] | ["1", ..] | ["quorate"] | ["quorate", "1", ..] | ["quorate", "pr", "1"] => true,

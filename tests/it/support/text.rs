@@ -1,6 +1,7 @@
 //! Texts that commands print: their golden files, their width, and their contents without line breaks.
 
-/// Compares the text with a file of tests/data/golden; `REWRITE=1` writes it. Panics with the whole text if they differ.
+/// Compares the text with a file of tests/data/golden; `REWRITE=1` writes it. Panics with the whole text if they
+/// differ.
 pub fn golden(name: &str, text: &str) {
     let path = format!("tests/data/golden/{name}");
     if std::env::var_os("REWRITE").is_some() {

@@ -6,8 +6,8 @@ use crate::rules::Rule;
 use crate::state::{cycle, lead, phase};
 
 impl Steps<'_> {
-    /// `election::should_prepare`, without its waiting rules: any node may try at any time, unless the model searches for
-    /// traps.
+    /// `election::should_prepare`, without its waiting rules: any node may try at any time, unless the model searches
+    /// for traps.
     pub fn prepare(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if n.committed != 0 && self.lore.get(n.committed).evicts(node, n.incarnation) {

@@ -179,7 +179,8 @@ pub struct Disk {
     pub keys: [u8; NODES],
     /// The index of the holder plus 1; 0 if there is no reservation.
     pub holder: u8,
-    /// For each node, incarnations with a REGISTER in flight: bit `incarnation`, and bit `4 + incarnation` for a repeated one.
+    /// For each node, incarnations with a REGISTER in flight: bit `incarnation`, and bit `4 + incarnation` for a
+    /// repeated one.
     pub flying: [u8; NODES],
     /// If the qdisk is on this LUN: the nodes whose last slot write the reservation has refused.
     pub refused: u8,

@@ -106,7 +106,8 @@ struct Arguments {
     #[argh(switch)]
     services: bool,
     /// switch these off: services, lockspaces, applies, same-lun, votes, timing, paths, slow-writes, lost-answers,
-    /// stale-keys, second-network, loss, damage, duplicates, replays, delays, slow-disks, spikes, pauses, last-split, drift, manners
+    /// stale-keys, second-network, loss, damage, duplicates, replays, delays, slow-disks, spikes, pauses, last-split,
+    /// drift, manners
     #[argh(option, from_str_fn(parse_without))]
     without: Option<Vec<Nuisance>>,
     /// draw the events of the run from this seed, and the world from --seed
@@ -321,7 +322,8 @@ mod tests {
     /// The replay command of a failing run creates the same world.
     #[test]
     fn the_replay_command_repeats_every_override() {
-        let given = "--chance 7 --only-safety --accident copy --watchdog --target lio --paths 2 --applies --services --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
+        let given = "--chance 7 --only-safety --accident copy --watchdog --target lio --paths 2 --applies --services \
+            --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
         let words: Vec<&str> = given.split_whitespace().collect();
         let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");

@@ -59,7 +59,8 @@ pub fn coordinator(binary: &Path, directory: &Path, id: u8) -> Result<u8> {
     Ok(answer["view"]["coordinator"].as_u64().with_context(|| format!("node {id} has no coordinator"))? as u8)
 }
 
-/// Makes the coordinator admit a node that failed repeatedly. It refuses if the node is not kept out, which is no error here.
+/// Makes the coordinator admit a node that failed repeatedly. It refuses if the node is not kept out, which is no error
+/// here.
 pub fn admit(binary: &Path, directory: &Path, coordinator: u8, joiner: u8) -> Result<()> {
     with_socket(binary, "admit", directory, coordinator).args(["--yes", &joiner.to_string()]).output()?;
     Ok(())

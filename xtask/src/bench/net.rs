@@ -41,7 +41,8 @@ impl Net {
         ip(&[], &outside)?;
         for id in 1..=nodes {
             let mut inside = format!("link set lo up\naddress add {}/24 dev eth0\n{}", address(id), up("eth0"));
-            // All namespaces share a limit of 1024 learned neighbours, and 64 nodes need 4032. Permanent ones are exempt.
+            // All namespaces share a limit of 1024 learned neighbours, and 64 nodes need 4032. Permanent ones are
+            // exempt.
             for peer in (1..=nodes).filter(|peer| *peer != id) {
                 inside += &format!("neighbour add {} lladdr {} dev eth0 nud permanent\n", address(peer), mac(peer));
             }

@@ -18,7 +18,8 @@ pub struct Node {
     pub events: Vec<(i64, Event)>,
     /// The size of the view that the running daemon last activated; 0 while it changes views.
     pub members: usize,
-    /// Set until the gate opens. A starting agent also logs views of which it is no member, so only the last one counts.
+    /// Set until the gate opens. A starting agent also logs views of which it is no member, so only the last one
+    /// counts.
     held_views: Option<Vec<(i64, Event)>>,
     command: Command,
     process: Option<Process>,

@@ -54,7 +54,8 @@ impl Screen {
         }
     }
 
-    /// Waits briefly for a signal or a keypress, and leaves it for [`Screen::read`]. The rest of a script does not count.
+    /// Waits briefly for a signal or a keypress, and leaves it for [`Screen::read`]. The rest of a script does not
+    /// count.
     pub fn is_interrupted(&self) -> Result<bool> {
         Ok(self.poll(self.is_terminal())?.contains(&true))
     }

@@ -184,7 +184,8 @@ impl Cluster {
     }
 
     /// The least and the most bytes in use of a node's arena, over several samples. The use of an idle agent varies in
-    /// both directions, because threads and timers allocate and free, so it has grown only if two ranges do not overlap.
+    /// both directions, because threads and timers allocate and free, so it has grown only if two ranges do not
+    /// overlap.
     pub fn memory_used(&self, id: u8) -> Result<(u64, u64)> {
         let look = |_| {
             std::thread::sleep(MEMORY_LOOK_EVERY);

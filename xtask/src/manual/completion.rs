@@ -246,7 +246,8 @@ pub fn fish(commands: &Commands) -> String {
         let words = words.join(" ");
         let _ = writeln!(
             text,
-            "complete -c quorate -n '__fish_seen_subcommand_from {name}; and not __fish_seen_subcommand_from {words}' -a '{words}'"
+            "complete -c quorate -n '__fish_seen_subcommand_from {name}; and not __fish_seen_subcommand_from {words}' \
+             -a '{words}'"
         );
     }
     for (path, command) in commands.leaves() {

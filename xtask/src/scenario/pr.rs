@@ -1,5 +1,5 @@
-//! Compares the target model with a real target: runs tests/scsi_differential/main.rs in a guest with four I_T nexuses to
-//! one disk.
+//! Compares the target model with a real target: runs tests/scsi_differential/main.rs in a guest with four I_T nexuses
+//! to one disk.
 
 use std::time::Duration;
 

@@ -50,7 +50,8 @@ pub fn run(story: &mut Story, watch: &Watch<'_>, rounds: u32) -> Result<()> {
     if let (Some(least), Some(most)) = (took.first(), took.last()) {
         let twos = took.len() - threes;
         println!(
-            "the three survived {threes} times, the two {twos} times; activated after {least} to {most} ms, median {} ms",
+            "the three survived {threes} times, the two {twos} times; activated after {least} to {most} ms, median {} \
+             ms",
             took[took.len() / 2]
         );
     }

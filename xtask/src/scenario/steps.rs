@@ -50,7 +50,8 @@ pub fn form(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     }
     let votes = watch.votes(ids.len());
     story.saw(format_args!(
-        "on every console `Nodes: {0} of {0} online`, `Expected votes: {votes}`, `Total votes: {votes}`, `Quorum: {1}`; {0} nodes and \
+        "on every console `Nodes: {0} of {0} online`, `Expected votes: {votes}`, `Total votes: {votes}`, `Quorum: \
+         {1}`; {0} nodes and \
          the quorum disk Online",
         ids.len(),
         votes / 2 + 1
@@ -170,7 +171,8 @@ pub fn comes_back(
     watch.keys_of(&members)?;
     last.check()?;
     story.saw(format_args!(
-        "it has rejoined as incarnation {}, with {} keys on the disk; the last write of incarnation {incarnation} is number {}",
+        "it has rejoined as incarnation {}, with {} keys on the disk; the last write of incarnation {incarnation} is \
+         number {}",
         members[&node],
         members.len(),
         last.counter()

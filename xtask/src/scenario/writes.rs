@@ -51,7 +51,8 @@ impl LastWrite {
         let now = highest(&self.file, self.node)?.get(&self.incarnation).copied().unwrap_or(0);
         ensure!(
             now <= self.counter,
-            "LATE WRITE: node {} incarnation {} had written {} when the view that evicted it was activated, and now {now} is on the disk",
+            "LATE WRITE: node {} incarnation {} had written {} when the view that evicted it was activated, and now \
+             {now} is on the disk",
             self.node,
             self.incarnation,
             self.counter

@@ -31,7 +31,8 @@ ip link set $card up; ip addr add 10.0.2.15/24 dev $card
 count=0
 for host in ${hosts//,/ }; do
     id=$(printf 00000000-0000-4000-8000-%012d $host)
-    echo transport=tcp,traddr=10.0.2.2,trsvcid=$port,nqn=nqn.2016-01.test.quorate,hostnqn=nqn.2016-01.test:$host,hostid=$id,reconnect_delay=1 > /dev/nvme-fabrics
+    target=transport=tcp,traddr=10.0.2.2,trsvcid=$port,nqn=nqn.2016-01.test.quorate
+    echo $target,hostnqn=nqn.2016-01.test:$host,hostid=$id,reconnect_delay=1 > /dev/nvme-fabrics
     until [ -b /dev/nvme${count}n1 ]; do usleep 10000; done
     count=$((count + 1))
 done

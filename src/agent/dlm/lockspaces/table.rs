@@ -1,8 +1,8 @@
 //! The lockspaces of the kernel, their states, and what has been reported to the core.
 //!
-//! There is no event queue. Pending events are the difference between the actual state and the reported one, so none can be lost or
-//! reported twice. A lockspace is identified by its name and the inode number of its directory, because one that leaves can be
-//! followed immediately by another one with the same name.
+//! There is no event queue. Pending events are the difference between the actual state and the reported one, so none
+//! can be lost or reported twice. A lockspace is identified by its name and the inode number of its directory, because
+//! one that leaves can be followed immediately by another one with the same name.
 
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{LockspaceError, LockspaceName};
@@ -191,7 +191,8 @@ impl Table {
         self.entries.iter().any(|entry| Some(entry.name) != but && entry.owed().is_some())
     }
 
-    /// The next event for a lockspace other than `but`. Events of a lockspace are held back while a command for it is in progress.
+    /// The next event for a lockspace other than `but`. Events of a lockspace are held back while a command for it is
+    /// in progress.
     pub fn tell(&mut self, but: Option<LockspaceName>) -> Option<Happened> {
         let index = self.entries.iter().position(|entry| Some(entry.name) != but && entry.owed().is_some())?;
         let entry = &mut self.entries[index];

@@ -192,7 +192,10 @@ impl<'a> Import<'a> {
                 )
             }
             "mysql" => {
-                self.note_once("heartbeat:mysql overrides datadir in my.cnf; add the parameter datadir unless it is /var/lib/mysql.");
+                self.note_once(
+                    "heartbeat:mysql overrides datadir in my.cnf; add the parameter datadir unless it is \
+                    /var/lib/mysql.",
+                );
                 self.agent(
                     "mysql",
                     &[("config", Some(file("/etc/my.cnf"))), ("additional_parameters", get("mysqld_options"))],

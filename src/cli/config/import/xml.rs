@@ -65,8 +65,8 @@ impl BufRead for Lines<'_> {
     }
 }
 
-/// Parses a document. `keep` appends or skips each element, and returns the index to use as the parent of its children. Text
-/// between elements is ignored. Errors carry the line number and the reason.
+/// Parses a document. `keep` appends or skips each element, and returns the index to use as the parent of its children.
+/// Text between elements is ignored. Errors carry the line number and the reason.
 pub fn elements(
     source: &mut dyn BufRead,
     keep: fn(&mut Vec<Element>, Element) -> usize,

@@ -1,6 +1,6 @@
-//! A few nodes with one lockspace: the core's own `LocalLockspaces` and `LockspaceCoordinator`, kernels that execute their
-//! commands, and views that change as docs/PROTOCOL.md permits. The last few messages from one node to another may
-//! arrive, in any order and any number of times.
+//! A few nodes with one lockspace: the core's own `LocalLockspaces` and `LockspaceCoordinator`, kernels that execute
+//! their commands, and views that change as docs/PROTOCOL.md permits. The last few messages from one node to another
+//! may arrive, in any order and any number of times.
 //!
 //! A node follows views in their order. A view is active once all members follow it and all other nodes are fenced;
 //! later actions of a fenced node are harmless and ignored. A node may pause between any two of its steps, so each is a
@@ -131,8 +131,8 @@ pub struct World {
     window: usize,
     book: Book,
     now_ms: u64,
-    /// JoinGenerations that ended with a clean leave, and the numbers by which the core knows each stay: (node, incarnation,
-    /// stay).
+    /// JoinGenerations that ended with a clean leave, and the numbers by which the core knows each stay: (node,
+    /// incarnation, stay).
     left: BTreeSet<u8>,
     named: BTreeSet<(usize, u32, u16, u8)>,
     generations: u8,

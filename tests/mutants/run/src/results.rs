@@ -10,7 +10,8 @@ use crate::play::{Kill, Test};
 
 /// Relative to the workspace, in which `cargo xtask` starts this program.
 pub const KILLERS: &str = "tests/mutants/killers.txt";
-const KILLERS_HEAD: &str = "# The seed or directed scenario that killed each mutant. It is tried first, and others only if it passes.\n\
+const KILLERS_HEAD: &str = "# The seed or directed scenario that killed each mutant. It is tried first, and others \
+    only if it passes.\n\
                             # Written by `REWRITE=1 cargo xtask sim --mutants`.\n";
 
 /// The header of the table.

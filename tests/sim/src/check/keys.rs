@@ -322,7 +322,8 @@ impl Checker {
             // activation long after its proof.
             let opened = self.incarnations.get(&who).and_then(|entry| entry.gate);
             let registered = who == coordinator || opened.is_some_and(|(at, _)| at <= *keys_at);
-            // With all nodes present the ports do not matter, and READ KEYS is a proof without a later READ FULL STATUS.
+            // With all nodes present the ports do not matter, and READ KEYS is a proof without a later READ FULL
+            // STATUS.
             let key = PrKey::new(self.settings.cluster, who.0, who.1);
             let (listed_at, listed) = &proof.listed;
             let was_read = keys.contains(&key) || (has_all && *listed_at >= committed && listed.contains(&key));

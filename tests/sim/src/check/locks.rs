@@ -69,7 +69,8 @@ impl Checker {
         for (other, space, writes) in others.iter().filter(|(_, _, writes)| *writes) {
             if space.running && space.roster != Some(*roster) {
                 let text = format!(
-                    "{} (incarnation {}) starts {name} with [{}] while {} (incarnation {}) grants locks with [{}] and can write ({writes})",
+                    "{} (incarnation {}) starts {name} with [{}] while {} (incarnation {}) grants locks with [{}] and \
+                     can write ({writes})",
                     who.0,
                     who.1,
                     roster.members,

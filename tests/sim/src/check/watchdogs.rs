@@ -53,8 +53,8 @@ impl Checker {
     }
 
     /// Whether the active view had to fence this incarnation, whose gate opened under the view `under`. An
-    /// incarnation that a newer view admitted does not count, whether that view was activated before (then this activation
-    /// is ignored) or after.
+    /// incarnation that a newer view admitted does not count, whether that view was activated before (then this
+    /// activation is ignored) or after.
     fn is_outside(&self, position: usize, who: IncarnationId, under: ViewId) -> bool {
         let known = &self.views[&self.active[position].1];
         let newer = self.views.get(&under).is_some_and(|under| under.is_after(known));

@@ -1,6 +1,7 @@
 //! V6: the requests that bind a node. They are derived from the history of its view, not from the flags in that view.
 //!
-//! A history ends where a quorum has forgotten its views (B4), and that of a service also at a configuration without it.
+//! A history ends where a quorum has forgotten its views (B4), and that of a service also at a configuration without
+//! it.
 
 use quorate::base::directives::Verb;
 use quorate::base::{NodeId, ServiceId, ViewId};

@@ -51,8 +51,8 @@ impl Checker {
         }
     }
 
-    /// A superseded coordinator may announce an activation after a newer view was activated. All nodes ignore it, so it does
-    /// not bar members of the newer view from writing.
+    /// A superseded coordinator may announce an activation after a newer view was activated. All nodes ignore it, so it
+    /// does not bar members of the newer view from writing.
     pub(super) fn readmitted(&self, position: usize, who: IncarnationId) -> bool {
         let late = &self.views[&self.active[position].1];
         self.active[..position].iter().any(|(_, other)| {

@@ -18,14 +18,14 @@ use crate::world::World;
 /// |---|---|---|
 /// | N | detection: nothing arrives for `Timing::silence_ms`; and one heartbeat that tells the others | 1250 |
 /// | E | a node that is still heard is lost only after the suspect time, which is longer by | 950 |
-/// | P | waiting for the promises of lost nodes until their loss is detected: at most half a suspect time after that of the first | 1000 |
-/// | R | an earlier candidate that cannot propose, or a coordinator that is heard but has no quorum: one suspect time | 2000 |
+/// | P | promises of lost nodes, until they are detected: at most half a suspect time after the first | 1000 |
+/// | R | an earlier candidate that cannot propose, or a coordinator without quorum: one suspect time | 2000 |
 /// | H | the fencing delay in favour of the stronger side: four disk intervals | 2000 |
 /// | F | an unchanged slot counts as alive for two and a half disk intervals, and is read one interval later | 1750 |
-/// | I | a side with fewer votes than all others together may itself be the isolated one, behind a dead switch: `HOLD_DOWN_MS`, and `RETURN_MS` | 18000 |
+/// | I | a minority may itself be isolated, behind a dead switch: `HOLD_DOWN_MS`, and `RETURN_MS` | 18000 |
 /// | O | after an outage of all, the other nodes may recover later: `HOLD_DOWN_MS` | 15000 |
 /// | T | a coordinator that cannot prove its view yields: `fence_timeout_ms` | 10000 |
-/// | D | the disks' share, to commit, fence, prove and activate: some twenty commands of at most 4 ms in each direction | 300 |
+/// | D | commit, fence, proof and activation: some twenty disk commands of at most 4 ms in each direction | 300 |
 fn bound(terms: &str) -> Micros {
     let ms = |term| match term {
         "N" => 1250,

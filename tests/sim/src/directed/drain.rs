@@ -192,8 +192,8 @@ pub(super) fn i4_own_earlier_incarnation_is_waited_for() {
     check_wait(&mut world, 6 * S, &[leader, others[0]]);
 }
 
-/// The coordinator reboots while it evicts the other member. Whether its view was only accepted, or is committed and all
-/// keys are gone, it cannot know which aborts are running.
+/// The coordinator reboots while it evicts the other member. Whether its view was only accepted, or is committed and
+/// all keys are gone, it cannot know which aborts are running.
 pub(super) fn i4_base_that_was_not_active_costs_a_wait() {
     for phase in [Phase::Accepted, Phase::Committed] {
         let (mut world, leader, others) = all_in(Options::calm(2, true));
@@ -211,8 +211,8 @@ pub(super) fn i4_base_that_was_not_active_costs_a_wait() {
     }
 }
 
-/// No node knows a view. Keys on the disk may be those of a fence whose abort still runs, and on LIO a disk without keys
-/// may have accepted anybody's writes.
+/// No node knows a view. Keys on the disk may be those of a fence whose abort still runs, and on LIO a disk without
+/// keys may have accepted anybody's writes.
 pub(super) fn i4_first_view_without_a_history_costs_a_wait() {
     let both = [node(1), node(2)];
     let (mut world, ..) = all_in(Options::calm(2, false));

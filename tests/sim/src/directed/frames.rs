@@ -296,8 +296,8 @@ pub(super) fn t3_node_without_disks_still_votes() {
     check_recovery(world);
 }
 
-/// A machine is restored from a snapshot of its earlier incarnation, and cannot reach a disk. Its frames are addressed to
-/// the right nonces, so only the refusal of their incarnation can make the others tell it of the later one.
+/// A machine is restored from a snapshot of its earlier incarnation, and cannot reach a disk. Its frames are addressed
+/// to the right nonces, so only the refusal of their incarnation can make the others tell it of the later one.
 pub(super) fn t1_restored_earlier_incarnation_is_told() {
     let (mut world, _, others) = all_in(Options { faults_for: 1_000 * S, ..Options::calm(3, false) });
     let (restored, earlier) = (others[0], world.key_of(others[0]));

@@ -160,7 +160,8 @@ fn register_again(world: &mut World, id: NodeId, earlier: PrKey) {
     world.run_to(world.now() + 100 * MS);
 }
 
-/// F65: the answer vouches for a registration that the joiner has given up since. A fence in between would go unnoticed.
+/// F65: the answer vouches for a registration that the joiner has given up since. A fence in between would go
+/// unnoticed.
 pub(super) fn f65_answer_to_an_earlier_report_opens_no_gate() {
     let (mut world, leader, others) = all_in(Options { timing: TIMING, ..Options::calm(2, true) }.on(Personality::Lio));
     let (joiner, earlier) = (others[0], world.key_of(others[0]));
@@ -175,8 +176,8 @@ pub(super) fn f65_answer_to_an_earlier_report_opens_no_gate() {
     check_recovery(world);
 }
 
-/// F65: the same for the coordinator, whose gate stays shut at the activation because its last slot write was refused. No
-/// check follows its new REGISTER under that view.
+/// F65: the same for the coordinator, whose gate stays shut at the activation because its last slot write was refused.
+/// No check follows its new REGISTER under that view.
 pub(super) fn f65_coordinator_that_registers_again_needs_a_new_view() {
     let lio = Options { timing: TIMING, shares_lun: true, ..Options::calm(2, true) }.on(Personality::Lio);
     let ((mut world, ..), all) = (all_in(lio), set(&[1, 2]));

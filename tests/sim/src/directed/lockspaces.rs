@@ -98,8 +98,8 @@ pub(super) fn locks_start_waits_for_the_activation() {
     );
 }
 
-/// After a loss of quorum only a new change starts the lockspace again. The coordinator would wait for ever for a kernel
-/// that is reported as stopped for the change that has started it.
+/// After a loss of quorum only a new change starts the lockspace again. The coordinator would wait for ever for a
+/// kernel that is reported as stopped for the change that has started it.
 pub(super) fn locks_repeated_start_is_ignored() {
     play(
         "mount

@@ -688,8 +688,8 @@ fn c3_only_evicted_keys_are_preempted() {
         reach(&mut world, "node 1 registered", |world| {
             world.status_of(node(1)).is_some_and(|status| status.flags.contains(NodeFlags::REGISTERED))
         });
-        // The leadership check is a write of the node's own slot, already in flight, and a read of all slots. The node is
-        // paused right after it.
+        // The leadership check is a write of the node's own slot, already in flight, and a read of all slots. The node
+        // is paused right after it.
         stop(&mut world, node(1), |action| matches!(action, Action::QdiskRead { .. }));
         world.pause_before(node(1), |action| matches!(action, Action::Pr { command: PrCommand::ReadKeys, .. }));
         reach(&mut world, "node 1 paused before it reads the keys", |world| world.is_paused(node(1)));

@@ -530,8 +530,8 @@ pub(super) fn c2_lost_reservation_is_taken_again() {
     assert!(world.counters.self_fences.is_empty(), "a node was reset");
 }
 
-/// The coordinator is cut off as it proposes a change of the votes. With the quorum disk it has a quorum by the old ones
-/// or by the new ones, but needs both.
+/// The coordinator is cut off as it proposes a change of the votes. With the quorum disk it has a quorum by the old
+/// ones or by the new ones, but needs both.
 pub(super) fn config_change_needs_both_quorums() {
     for (old, new) in [(3, 1), (1, 3)] {
         let options = Options { votes: vec![old, 1, 1], qdisk_votes: Some(1), ..Options::calm(3, true) };

@@ -77,8 +77,8 @@ pub(super) fn f4_reserve_refused_as_not_ready_reads_keys() {
     check_recovery(world);
 }
 
-/// F5: the qdisk is formatted while a view that counts it waits for its activation. The new disk cannot confirm that view,
-/// and the coordinator waited for it forever. The nodes have a quorum for a view without the disk.
+/// F5: the qdisk is formatted while a view that counts it waits for its activation. The new disk cannot confirm that
+/// view, and the coordinator waited for it forever. The nodes have a quorum for a view without the disk.
 pub(super) fn f5_qdisk_replaced_before_activation_is_dropped() {
     let mut world = World::new(Options { trace: true, ..Options::calm(2, true) });
     reach(&mut world, "the proof is complete", |world| world.story().iter().any(|line| line.contains("Proven")));
@@ -87,8 +87,8 @@ pub(super) fn f5_qdisk_replaced_before_activation_is_dropped() {
     check_recovery(world);
 }
 
-/// F52, F55: the qdisk is formatted under a running cluster, and the sectors of a member's slot are bad. That member does
-/// not write there before a view without the disk is committed, and no node proposed such a view.
+/// F52, F55: the qdisk is formatted under a running cluster, and the sectors of a member's slot are bad. That member
+/// does not write there before a view without the disk is committed, and no node proposed such a view.
 pub(super) fn f52_new_qdisk_with_bad_slot_is_dropped() {
     [node(1), node(2)].into_iter().for_each(new_qdisk_with_bad_slot);
 }

@@ -142,8 +142,8 @@ pub(super) fn i4_earlier_key_stays_until_its_member_is_evicted() {
     }
 }
 
-/// The earlier key of a member comes back, and goes together with the reservation. Behind an open gate the member must not
-/// register again: a fence between its two keys would go unnoticed.
+/// The earlier key of a member comes back, and goes together with the reservation. Behind an open gate the member must
+/// not register again: a fence between its two keys would go unnoticed.
 pub(super) fn i5_member_with_an_open_gate_never_unregisters() {
     let (mut world, leader, others, earlier) = after_a_reboot();
     [leader, others[1], others[2]].into_iter().for_each(|id| world.hold(id, |_| true));

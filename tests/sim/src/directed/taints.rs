@@ -228,8 +228,8 @@ fn check_taint_lasts(world: &mut World, length: Micros) {
     arrives(world, 3);
 }
 
-/// The service is stopped early in a long outage. Its writes can arrive until the disk fault delay after the end of that,
-/// however short its restart window is.
+/// The service is stopped early in a long outage. Its writes can arrive until the disk fault delay after the end of
+/// that, however short its restart window is.
 pub(super) fn v7_taint_counts_from_the_end_of_the_outage() {
     let mut world = writing(DeadStop::Reports, &[ServiceSpec { restart_window_ms: 1000, ..web(&[2, 3]) }]);
     world.hang_disk(node(2), 0, world.now() + 60 * S);
@@ -357,7 +357,8 @@ pub(super) fn v7_services_are_not_held_up_by_two_taints() {
     assert_eq!(resets(&world), 1);
 }
 
-/// After an outage of all nodes the daemon dies, and its first restart fails. The next one takes long, as a recovery does.
+/// After an outage of all nodes the daemon dies, and its first restart fails. The next one takes long, as a recovery
+/// does.
 pub(super) fn v7_start_on_working_disks_gets_its_time() {
     let mut spec = patient(web(&[2, 3]));
     spec.resources.iter_mut().for_each(|resource| resource.start_ms = 80_000);

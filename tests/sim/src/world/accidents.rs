@@ -173,7 +173,8 @@ impl World {
             let after = self.rng.between(0, S);
             self.power_on(node, after);
         }
-        // Two forgeries may have hit both copies of an absent node's slot. That wait needs an operator (docs/limits.md).
+        // Two forgeries may have hit both copies of an absent node's slot. That wait needs an operator
+        // (docs/limits.md).
         let absent = self.settings.nodes.without(members);
         if let Some(owner) = absent.iter().find(|node| self.slot_read(*node) == SlotRead::Unreadable) {
             self.run_to(self.now + 30 * S);

@@ -110,8 +110,8 @@ impl World {
         if wall_s < WALL_S - 100_000 { 0 } else { u32::try_from(wall_s).unwrap_or(0) }
     }
 
-    /// Sets the clock wrong: back by seconds, minutes or a day, back to the sequence, or ahead by up to decades. The next
-    /// start reads it.
+    /// Sets the clock wrong: back by seconds, minutes or a day, back to the sequence, or ahead by up to decades. The
+    /// next start reads it.
     pub(super) fn set_wall_clock(&mut self, node: usize) {
         let wrong_s = match self.rng.below(6) {
             0 | 1 => -(self.rng.magnitude(1, 300) as i64),
@@ -159,7 +159,8 @@ impl World {
             return self.queue.push(self.now + 20 * MS, Due::AgentStart { node, boot });
         }
         if machine.marked {
-            // src/agent/workload/gate.rs leaves a marker when the gate opens, and refuses a second start in the same boot.
+            // src/agent/workload/gate.rs leaves a marker when the gate opens, and refuses a second start in the same
+            // boot.
             *self.counters.self_fences.entry("stale boot").or_default() += 1;
             return self.kill(node, "its gate was open in this boot");
         }

@@ -167,7 +167,10 @@ impl World {
         self.tell(|| {
             let (votes, key) = (&settings.votes[..machines], settings.key_check);
             let (nodes, qdisk) = (settings.nodes, settings.qdisk);
-            format!("*** configuration {config}: nodes {nodes}, votes {votes:?}, qdisk {qdisk:?}, key {key}, before {previous:?}")
+            format!(
+                "*** configuration {config}: nodes {nodes}, votes {votes:?}, qdisk {qdisk:?}, key {key}, before \
+                {previous:?}"
+            )
         });
         self.checker.configs.insert((config.version, config.digest), settings.clone());
         self.configs.known.push(Known::new(settings, previous));

@@ -69,8 +69,8 @@ impl World {
         self.tell(|| format!("   disk {disk}: foreign key {}", if there { "registered" } else { "gone" }));
     }
 
-    /// A key of another cluster that may remain on the disk after this node has fenced its victims, because only members
-    /// of its view use it to write.
+    /// A key of another cluster that may remain on the disk after this node has fenced its victims, because only
+    /// members of its view use it to write.
     pub(super) fn foreign_key_to_keep(&self, disk: usize, reader: usize) -> Option<PrKey> {
         let target = &self.disks[disk].target;
         let (_, key) = target.registrations().find(|(_, key)| key.owner(CLUSTER).is_none())?;

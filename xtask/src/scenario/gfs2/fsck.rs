@@ -36,7 +36,8 @@ pub fn run(stage: &Stage<'_>, disk: &Path) -> Result<String> {
         bail!("fsck.gfs2 -n after repairs by -y: {}\n{}", again.status, String::from_utf8_lossy(&again.stderr));
     }
     Ok(format!(
-        "fsck.gfs2 -n finds no errors except for the totals of df, which kernels changed {added} times in a recovery: {off}"
+        "fsck.gfs2 -n finds no errors except for the totals of df, which kernels changed {added} times in a recovery: \
+         {off}"
     ))
 }
 

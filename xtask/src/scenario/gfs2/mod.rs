@@ -117,7 +117,8 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     Ok(())
 }
 
-/// A short selection with three nodes: shared files, a volume outside the fence, a pause, and operator requests on serial consoles.
+/// A short selection with three nodes: shared files, a volume outside the fence, a pause, and operator requests on
+/// serial consoles.
 pub fn short(run: &Run, story: &mut Story) -> Result<()> {
     on_disk(run, story, 3, &[&FORM, &OUTSIDE, &PAUSE, &BY_HAND, &CONFIG])
 }

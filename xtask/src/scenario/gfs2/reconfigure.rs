@@ -63,7 +63,8 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.saw(format_args!("the quorum disk has configuration {}", five.version));
     stage.verify(story, &stage.ids())?;
     story.figure(format_args!(
-        "changed after {larger_ms} ms and {smaller_ms} ms; a node with the old image is back at work {works_ms} ms after its reset"
+        "changed after {larger_ms} ms and {smaller_ms} ms; a node with the old image is back at work {works_ms} ms \
+         after its reset"
     ));
     stage.work(&stage.ids())
 }
@@ -196,7 +197,8 @@ fn goes_over(
     }
     let (nodes, votes) = (next.nodes.len(), next.expected_votes());
     story.saw(format_args!(
-        "after {took} ms all nodes run version {} with {nodes} nodes and {votes} votes; all have kept their incarnations and are working",
+        "after {took} ms all nodes run version {} with {nodes} nodes and {votes} votes; all have kept their \
+         incarnations and are working",
         next.version
     ));
     Ok(took)
@@ -270,7 +272,8 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
     }
     let ms = |time: Duration| time.as_millis();
     story.saw(format_args!(
-        "node {id} boots after {} ms, has version {} after {} ms, is a member after {} ms, has mounted after {} ms, is working after {} ms",
+        "node {id} boots after {} ms, has version {} after {} ms, is a member after {} ms, has mounted after {} ms, \
+         is working after {} ms",
         ms(booted),
         now.version,
         ms(taken),

@@ -214,11 +214,13 @@ impl<'a> Stage<'a> {
             let Highest { own, shared } = first.writers.get(writer).copied().unwrap_or_default();
             ensure!(
                 own >= *counter && shared >= *counter,
-                "LOST RECORDS of {writer:?}: {counter} records were acknowledged, but its own file has {own} and the shared one {shared}"
+                "LOST RECORDS of {writer:?}: {counter} records were acknowledged, but its own file has {own} and the \
+                 shared one {shared}"
             );
         }
         story.saw(format_args!(
-            "{} records of {} workers, the same on nodes {ids:?}: each once, intact and in order; all {} acknowledged ones are present",
+            "{} records of {} workers, the same on nodes {ids:?}: each once, intact and in order; all {} acknowledged \
+             ones are present",
             first.records,
             first.writers.len(),
             acknowledged.values().sum::<u64>()

@@ -1,8 +1,8 @@
 //! The same web server on the same Debian under Pacemaker, Corosync and fence_scsi, and then under quorate.
 //!
 //! Where there is a choice, Pacemaker gets the faster one. It has no fencing delay, although two nodes need one against
-//! a fencing race. Corosync drops a node after `token` plus `consensus`, so that sum is set to our limit of silence, and not
-//! `token` alone.
+//! a fencing race. Corosync drops a node after `token` plus `consensus`, so that sum is set to our limit of silence,
+//! and not `token` alone.
 
 use std::time::{Duration, Instant};
 

@@ -117,6 +117,7 @@ fn shorten_initramfs_updates(admin: &mut Admin<'_>) -> Result<()> {
 
 /// The times of all files that setup writes, and the registrations, which change with any restart of an agent.
 fn fingerprints(admin: &mut Admin<'_>) -> Result<Vec<String>> {
-    let command = "stat -c '%n %z' /etc/quorate/* /etc/fstab /boot/* /var/lib/dpkg/status && quorate pr keys /dev/sda | grep node";
+    let command = "stat -c '%n %z' /etc/quorate/* /etc/fstab /boot/* /var/lib/dpkg/status && quorate pr keys /dev/sda \
+        | grep node";
     THREE.iter().map(|&id| admin.check(id, command)).collect()
 }

@@ -18,7 +18,8 @@ const FIRST: Which = Which::Data;
 const SPARE: Which = Which::Qdisk;
 /// Makes the first disk look like a new one, up to the backup of its partition table at the end.
 const ERASE: &str = "sg_turs $data; sg_persist -n -o -I -S 1 $data && sg_persist -n -o -C -K 1 $data && \
-                     dd if=/dev/zero of=$data bs=1M count=32 && dd if=/dev/zero of=$data bs=1M seek=159 count=1 conv=fsync";
+                     dd if=/dev/zero of=$data bs=1M count=32 && dd if=/dev/zero of=$data bs=1M seek=159 count=1 \
+                     conv=fsync";
 
 type Trial = fn(&mut Story, &mut Admin<'_>) -> Result<()>;
 

@@ -1,7 +1,7 @@
 //! Reads the commands of a page of the documentation, with the output that the page promises.
 //!
-//! A block marked `console` is a session: `node2# COMMAND` is typed on node 2, and the lines below are an excerpt of its
-//! output, including the answers to its questions. A block marked `diff` is an edit of the configuration on node 1.
+//! A block marked `console` is a session: `node2# COMMAND` is typed on node 2, and the lines below are an excerpt of
+//! its output, including the answers to its questions. A block marked `diff` is an edit of the configuration on node 1.
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
