@@ -119,6 +119,7 @@ impl Checker {
         let has_it = |known: &&Known| known.committed.is_some() && known.view.has_member(node, incarnation);
         let highest = self.views.values().filter(has_it).map(|known| known.view.id).max();
         let own = self.incarnations.get(&who).and_then(|entry| entry.learned).or(highest);
+        let own_lacks_qdisk = own.and_then(|own| self.views.get(&own)).is_some_and(|own| !own.view.holds_qdisk);
         self.views.values().any(|known| {
             let known_abandoned = known.abandoned && self.told_abandoned.contains(&(who, known.view.id));
             let counts = if surely { known.committed.is_some() } else { !known_abandoned };
@@ -127,7 +128,9 @@ impl Checker {
             // Without the qdisk, or with one that lost its contents, cold votes may start a second history (B4). A node
             // admitted by the lower view then learns of the higher one, which does not know it. That one may have been
             // active, so a still later view that admits the node again is no excuse until the node knows of it.
-            let other_history = (!known.view.holds_qdisk || known.given_up || self.clock_went_back || self.qdisk_lied)
+            // Either of the two views may be the one that was committed without the qdisk.
+            let without_qdisk = own_lacks_qdisk || !known.view.holds_qdisk;
+            let other_history = (without_qdisk || known.given_up || self.clock_went_back || self.qdisk_lied)
                 && !known.view.has_member(node, incarnation)
                 && own.is_some_and(|own| own < known.view.id);
             counts && (evicted || other_history)
