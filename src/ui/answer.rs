@@ -55,6 +55,10 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
             plain(out, |_| Ok(Done))
         }
         SocketQuery::Reached(goal) => plain(out, |text| reached(goal, snapshot, text)),
+        // These follow a request, and its client may be back before the loop has carried the request out.
+        SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left if snapshot.facts.request_pending => {
+            plain(out, |text| outcome(Waiting, "the request is accepted", text))
+        }
         SocketQuery::Fenced(node, ms) => plain(out, |text| fenced(&node, ms, snapshot, text)),
         SocketQuery::Answered(ms) => plain(out, |text| answered(ms, snapshot, text)),
         SocketQuery::Progress(command) => plain(out, |text| progress::answer(&command, snapshot, text)),

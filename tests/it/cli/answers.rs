@@ -777,6 +777,20 @@ fn a_pending_request_or_departure_refuses_others() {
     });
 }
 
+/// Otherwise `leave` would report that the node stays, just before it leaves.
+#[test]
+fn a_pending_request_has_no_outcome_yet() {
+    with(&active(), &cluster(), |snapshot| {
+        let state = |line: &str, request_pending| {
+            let facts = AgentFacts { request_pending, ..*snapshot.facts };
+            scene::reply::<serde_json::Value>(line, &Snapshot { facts: &facts, ..*snapshot }).state
+        };
+        for (line, outcome) in [("leaving", State::Failed), ("answered 99999", State::Done)] {
+            assert_eq!((state(line, true), state(line, false)), (State::Waiting, outcome), "{line}");
+        }
+    });
+}
+
 /// A file system that is mounted while the node leaves would still be mounted afterwards.
 #[test]
 fn a_leaving_node_permits_no_mount() {
