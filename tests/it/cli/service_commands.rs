@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
 
-use quorate::api::Client;
+use quorate::api::{Client, Exit};
 use quorate::config::hook::Kinds;
 use quorate::config::{Cluster, Hook, schema};
 use serde_json::Value;
@@ -211,7 +211,12 @@ fn start_rewording(lab: &Lab) -> String {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let mut line = String::new();
             BufReader::new(&stream).read_line(&mut line).unwrap();
-            let Ok((exit, body)) = Client::new(Some(&agent)).command(line.trim()) else { continue };
+            let (exit, body) = match Client::new(Some(&agent)).command(line.trim()) {
+                Ok(answer) => answer,
+                // The relay ends with its agent, for which `leave` waits.
+                Err((Exit::NoAgent, _)) => return,
+                Err(_) => continue,
+            };
             let body = match serde_json::from_str(&body) {
                 // Its text is TOML.
                 _ if line == "config running\n" => body,

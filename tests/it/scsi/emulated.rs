@@ -216,7 +216,7 @@ fn another_process_is_another_initiator() {
     good(&one, PrCommand::Reserve { key: key(1) });
     one.write(0, b"mine").expect("a registrant writes");
     let child = Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", "scsi_emu::another_process_is_another_initiator"])
+        .args(["--exact", "scsi::emulated::another_process_is_another_initiator"])
         .env(DISK, &scratch.0)
         .output()
         .expect("the child runs");
