@@ -137,10 +137,9 @@ fn command_page(commands: &Commands) -> Result<String> {
         let mut first = None;
         let below = |word| leaves.iter().filter(move |(path, _)| path.split(' ').next() == Some(word));
         for (path, command) in chapter.commands.iter().copied().flat_map(below) {
-            let same =
-                first.filter(|first: &&CommandInfoWithArgs| first.flags == command.flags).map(|first| first.name);
+            let (first_path, first) = *first.get_or_insert((path, command));
+            let same = (first_path != path && first.flags == command.flags).then_some(first_path.as_str());
             describe(&mut page, path, command, same.filter(|_| flags(command).count() > 1));
-            first = first.or(Some(*command));
             told += 1;
         }
         page.end_list();
@@ -380,16 +379,17 @@ mod tests {
         let page = file("quorate.8");
         let commands = Commands::new();
         assert!(commands.leaves().len() >= 28);
-        let status = page.find("\n.It \\fBstatus\\fP").unwrap();
-        let status_text = &page[status..status + page[status..].find("\n.It \\fBnodes\\fP").unwrap()];
-        for (path, command) in commands.leaves() {
+        let item = |path: &str| {
             let at = page
                 .find(&format!("\n.It \\fB{}\\fP", path.replace('-', "\\-")))
                 .unwrap_or_else(|| panic!("{path} is missing"));
             let end = page[at + 1..].find("\n.It \\fB").map_or(page.len(), |end| at + 1 + end);
-            let text = &page[at..end];
+            &page[at..end]
+        };
+        for (path, command) in commands.leaves() {
             // Shared options are listed once per chapter.
-            let text = if text.contains("Same options as \\fBstatus\\fP.") { status_text } else { text };
+            let same = item(&path).split_once("Same options as \\fB").and_then(|(_, rest)| rest.split_once("\\fP"));
+            let text = item(same.map_or(&path, |(other, _)| other));
             for flag in flags(command).filter(|_| rhcs::usage(&path).is_none()) {
                 assert!(text.contains(&option(flag)), "{path}: {} is missing", flag.long);
             }
