@@ -11,6 +11,9 @@ use crate::{paths, process};
 
 const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
+/// The limit for the stripped static binary: 3 MiB.
+pub const BINARY_BYTES_MAX: u64 = 3 << 20;
+
 /// Build the static binary and print its size.
 #[derive(FromArgs)]
 #[argh(subcommand, name = "build")]
@@ -78,6 +81,12 @@ pub fn simulator(name: &str) -> Result<Command> {
     let mut command = Command::new(paths::target().join("sim").join(name));
     command.current_dir(paths::workspace());
     Ok(command)
+}
+
+/// Builds a program of the lab, as a command. It has the name of its package.
+pub fn lab_program(package: &str) -> Result<Command> {
+    process::run(&mut cargo(&["build", "--quiet", "--package", package, "--bin", package]))?;
+    Ok(Command::new(paths::target().join("debug").join(package)))
 }
 
 /// Builds the guest's tool for the lab's images and says where it is.

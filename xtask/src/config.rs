@@ -12,17 +12,17 @@ use quorate::cli::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::check::{EXAMPLE_KEY, EXAMPLE_SIGNING_KEY};
 use quorate::config::schema::text;
-use quorate::config::{Cluster, Demand, TIMING, Timing, Workload, blob, check, defaults};
+use quorate::config::{Cluster, TIMING, Timing, Workload, blob, check, defaults};
 use quorate::drv::os::clock;
 
-use crate::target::{Kind, nvmet};
 use crate::{board, paths};
 
 /// A configuration with modifications for a trial.
 #[derive(Clone, Debug)]
 pub struct Config {
     path: PathBuf,
-    cluster: Cluster,
+    /// Not checked since its last change: see [`Config::cluster`].
+    pub cluster: Cluster,
     damaged: bool,
 }
 
@@ -168,32 +168,6 @@ impl Config {
         self
     }
 
-    /// Names the disks as the guests of this target know them.
-    pub fn with_names_of(mut self, target: Kind) -> Self {
-        let Cluster { data, qdisk, mounts, .. } = &mut self.cluster;
-        let disks = data.iter_mut().map(|disk| &mut disk.device).chain(qdisk.iter_mut().map(|disk| &mut disk.device));
-        for device in disks.chain(mounts.iter_mut().map(|mount| &mut mount.device)).filter(|_| target == Kind::Nvmet) {
-            *device = nvmet::device(device).as_str().try_into().expect("a device's name is short");
-        }
-        self
-    }
-
-    /// Relaxes the configuration to the capabilities of the target. Returns a description of each change.
-    pub fn suited_to(mut self, target: Kind) -> (Self, Vec<String>) {
-        self = self.with_names_of(target);
-        let mut given_up = Vec::new();
-        let fencing = &mut self.cluster.fencing;
-        if !target.can_persist() && fencing.persist != Demand::Preferred {
-            fencing.persist = Demand::Preferred;
-            given_up.push(format!("fencing.persist = \"preferred\": {target} loses registrations in a power loss"));
-        }
-        if !target.can_abort() && fencing.abort != Demand::Preferred {
-            fencing.abort = Demand::Preferred;
-            given_up.push(format!("fencing.abort = \"preferred\": {target} does not support PREEMPT AND ABORT"));
-        }
-        (self, given_up)
-    }
-
     /// Formats the quorum disk of this cluster in a file behind a LUN. With the option `--adopt`, nodes may count it
     /// from their first boot.
     pub fn format_qdisk(&self, file: &Path, options: &[&str]) -> Result<String> {
@@ -247,16 +221,6 @@ mod tests {
             assert_eq!(blob::decode(&config.blob().unwrap()).unwrap(), config.cluster().unwrap());
             secret_key(&config.cluster().unwrap()).unwrap();
         }
-    }
-
-    #[test]
-    fn only_missing_capabilities_are_relaxed() {
-        let config = Config::load("five-node").unwrap();
-        assert_eq!(config.clone().suited_to(Kind::Lio).1.len(), 0);
-        assert_eq!(config.clone().suited_to(Kind::Istgt).1.len(), 1);
-        let (suited, given_up) = config.suited_to(Kind::Tgt);
-        assert_eq!(given_up.len(), 2);
-        assert_eq!(suited.cluster().unwrap().fencing.abort, Demand::Preferred);
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub fn workspace() -> &'static Path {
     static PACKAGE: LazyLock<PathBuf> = LazyLock::new(|| {
         std::env::var_os("CARGO_MANIFEST_DIR").map_or(env!("CARGO_MANIFEST_DIR").into(), PathBuf::from)
     });
-    PACKAGE.parent().expect("xtask is inside the workspace")
+    PACKAGE.ancestors().find(|dir| dir.join("xtask/Cargo.toml").exists()).expect("the package is inside the workspace")
 }
 
 /// The directory cargo builds into.

@@ -7,9 +7,9 @@ use anyhow::{Result, bail, ensure};
 use argh::FromArgs;
 use fs_err as fs;
 
-use crate::size::BINARY_BYTES_MAX;
-use crate::target::Kind;
-use crate::{build, deb, debian, demo, paths, process};
+use crate::build::BINARY_BYTES_MAX;
+use crate::package::deb;
+use crate::{apt, build, paths, process};
 
 /// Simulated clusters: a minute or two on two cores.
 const SEEDS: &str = "300";
@@ -47,7 +47,7 @@ struct Part {
     run: fn() -> Result<()>,
 }
 
-const PARTS: [Part; 15] = [
+const PARTS: [Part; 14] = [
     Part { name: "packages", what: "the Debian packages that the tests need", run: packages },
     Part { name: "format", what: "rustfmt changes nothing", run: format },
     Part { name: "lint", what: "clippy finds nothing", run: lint },
@@ -61,7 +61,6 @@ const PARTS: [Part; 15] = [
     Part { name: "binary", what: "the size of the static binary; lintian on the packages", run: binary },
     Part { name: "loopback", what: "five agents on this machine (cargo xtask demo, apply, split)", run: loopback },
     Part { name: "page", what: "the Cockpit page in a browser (cargo xtask page)", run: page },
-    Part { name: "play", what: "cargo xtask demo --play, from a pipe", run: demo::script::test },
     Part {
         name: "vm",
         what: "VMs on a real SCSI target (cargo xtask vm run smoke, gfs2-short, services-short, lio-queued, \
@@ -104,10 +103,10 @@ impl Test {
 }
 
 fn packages() -> Result<()> {
-    debian::ensure_for_resources()?;
-    debian::ensure_for_packages()?;
-    debian::ensure_for_page()?;
-    debian::ensure_for_vms(Kind::Lio)
+    apt::ensure_for_resources()?;
+    apt::ensure_for_packages()?;
+    apt::ensure_for_page()?;
+    apt::ensure_for_vms()
 }
 
 fn format() -> Result<()> {
@@ -179,8 +178,7 @@ fn binary() -> Result<()> {
 
 fn loopback() -> Result<()> {
     this(&["demo", "--release"])?;
-    this(&["apply"])?;
-    this(&["split", "--rounds", SPLITS])
+    this(&["bench", "split", "--rounds", SPLITS])
 }
 
 fn page() -> Result<()> {

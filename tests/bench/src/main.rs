@@ -1,0 +1,36 @@
+//! `cargo xtask bench`: measurements. They are no tests, because their figures depend on the machine.
+
+mod compare;
+mod latency;
+mod size;
+
+use std::process::ExitCode;
+
+use argh::FromArgs;
+use quorate_lab::splits;
+use xtask::process;
+
+/// Measure agents on this machine, alone or beside corosync.
+#[derive(FromArgs)]
+struct Bench {
+    #[argh(subcommand)]
+    command: Command,
+}
+
+#[derive(FromArgs)]
+#[argh(subcommand)]
+enum Command {
+    Compare(compare::Compare),
+    Latency(latency::Latency),
+    Size(size::Size),
+    Split(splits::Split),
+}
+
+fn main() -> ExitCode {
+    process::exit_code(match argh::from_env::<Bench>().command {
+        Command::Compare(compare) => compare.run(),
+        Command::Latency(latency) => latency.run(),
+        Command::Size(size) => size.run(),
+        Command::Split(split) => split.run(),
+    })
+}

@@ -1,0 +1,79 @@
+//! `cargo xtask demo`: the acceptance run on this machine, which needs only Rust and a C linker.
+
+mod play;
+mod screen;
+mod steps;
+mod tell;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use argh::FromArgs;
+use quorate::drv::sys::end_signals;
+use quorate::scsi::target::Personality;
+use xtask::{build, process};
+
+use crate::local::{Cluster, Options};
+use screen::Screen;
+use tell::Table;
+
+/// The timeout of each condition, generous enough for a busy machine.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Demonstrate the complete failure behaviour on this machine: five agents on loopback, files as disks, EMULATED
+/// reservations.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "demo")]
+pub struct Demo {
+    /// keep the agents running and open a console, on which you can also kill, pause and cut off nodes
+    #[argh(switch)]
+    play: bool,
+    /// run the release binary, which takes minutes to build
+    #[argh(switch)]
+    release: bool,
+    /// keep disks, configurations and logs even if all steps succeed
+    #[argh(switch)]
+    keep: bool,
+    /// platform whose disks are emulated: spc4 (default), lio, hyperv, azure, tgt, nvme or nvmet
+    #[argh(option, default = "Personality::default()")]
+    personality: Personality,
+}
+
+impl Demo {
+    pub fn run(self) -> Result<()> {
+        process::be_quiet();
+        let binary = if self.release { build::local() } else { build::quick() }?;
+        println!("Five real agents on loopback UDP. The disks are files and their reservations are");
+        println!("EMULATED (like `{}` in docs/targets.md): nothing is actually fenced.", self.personality);
+        println!("A pause is SIGSTOP, and a reset is exit code 86.");
+        // Blocked before any thread starts: one that received a signal would end the process without cleanup.
+        let signals = self.play.then(end_signals).transpose()?;
+        let options = Options { binary: &binary, workload: !self.play, patience: PATIENCE };
+        let mut cluster = Cluster::prepare_on(self.personality, 5, &options)?;
+        println!("Files: {}", cluster.files().display());
+        let done = match signals {
+            Some(signals) => Screen::open(signals).and_then(|screen| play::run(&mut cluster, screen)),
+            None => tour(&mut cluster).context("the demo failed"),
+        };
+        // The files of a failed tour are evidence.
+        if !self.keep && (self.play || done.is_ok()) {
+            cluster.remove_files()?;
+        }
+        done?;
+        println!("\nNext:");
+        if !self.play {
+            println!("  cargo xtask demo --play   break this cluster yourself");
+        }
+        println!("  cargo xtask vm up         five VMs with real reservations and real resets");
+        println!("  docs/first-cluster.md     a cluster of your own machines");
+        Ok(())
+    }
+}
+
+/// Runs all steps, and prints the logs if one fails.
+fn tour(cluster: &mut Cluster) -> Result<()> {
+    let mut table = Table::new(Instant::now());
+    let done = steps::all(cluster, &mut table);
+    table.close();
+    done.inspect(|()| println!("All steps succeeded.")).inspect_err(|_| eprintln!("{}", cluster.log_tails()))
+}

@@ -1,0 +1,393 @@
+//! The whole loopback cluster, and the conditions that a run waits for.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use fs_err as fs;
+use quorate::base::PrKey;
+use quorate::base::limits::BLOB_BYTES_MAX;
+use quorate::config::build::Loopback;
+use quorate::config::{Address, Cluster as Config, Demand, blob};
+use quorate::scsi::target::Personality;
+use quorate::scsi::{abort_probe, knows_abort};
+use xtask::process;
+
+use super::agent::{Agent, SELF_FENCE};
+use super::disk::{self, DataDisk};
+use super::net::Net;
+use super::paths::Paths;
+use super::status::{Node, Socket, Status, View};
+use crate::wait;
+
+/// The id of the acceptance run's cluster.
+const CLUSTER_ID: u16 = 0x63d2;
+/// Keys in the sources are public and protect nothing.
+const KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
+/// The name of the quorum disk, in the directory of the disks and in that of each node's paths.
+const QDISK: &str = "qdisk.img";
+/// The name of the quorum disk if it is a partition of the first data disk.
+const QDISK_PARTITION: &str = "data1/disk-part1";
+const QDISK_BYTES: u64 = 1024 * 1024;
+/// The minimum drain time that a configuration accepts. An emulated disk has no queue.
+const DRAIN_MS: u32 = 1000;
+/// The number of samples of a node's memory. In almost all of them the disk threads are idle.
+const MEMORY_LOOKS: u32 = 50;
+/// The interval between samples. Together they span several heartbeats and disk cycles, and thus outlast temporary
+/// allocations.
+const MEMORY_LOOK_EVERY: Duration = Duration::from_millis(40);
+/// The number of lines of each log that are printed after a failure.
+const TAIL_LINES: usize = 12;
+
+/// The options of a cluster.
+pub struct Options<'a> {
+    pub binary: &'a Path,
+    /// Start workloads behind open gates.
+    pub workload: bool,
+    /// The timeout of each condition. It does not affect the measured times.
+    pub patience: Duration,
+}
+
+/// Agents, network and disks. Dropping it ends all processes.
+pub struct Cluster {
+    // Dropped in this order: the agents before their disks and networks.
+    agents: Vec<Agent>,
+    net: Net,
+    /// The data disks, in the order of the configuration. Workloads write to the first.
+    pub data: Vec<DataDisk>,
+    /// Nodes are fenced by reservations, not by their watchdogs.
+    reserves: bool,
+    patience: Duration,
+    files: PathBuf,
+}
+
+impl Cluster {
+    /// Prepares nodes 1 to `nodes` with one vote each, a data disk and a quorum disk. Starts no agent.
+    pub fn prepare(nodes: u8, options: &Options) -> Result<Cluster> {
+        Cluster::prepare_on(Personality::default(), nodes, options)
+    }
+
+    /// The same with the data disk of another platform. The configuration accepts its shortcomings.
+    pub fn prepare_on(personality: Personality, nodes: u8, options: &Options) -> Result<Cluster> {
+        let loopback = Loopback {
+            name: "my-cluster",
+            id: CLUSTER_ID,
+            nodes,
+            first_port: 1024,
+            key: KEY,
+            data: &device(0),
+            qdisk: Some(QDISK),
+        };
+        let mut config = loopback.cluster().map_err(|error| anyhow!("{error}"))?;
+        let probe = personality.target().execute(0, abort_probe(PrKey(1)));
+        if knows_abort(&probe) == Some(false) {
+            (config.fencing.abort, config.fencing.persist) = (Demand::Preferred, Demand::Preferred);
+        }
+        if personality == Personality::Lio || config.fencing.abort == Demand::Preferred {
+            config.fencing.drain_ms = Some(DRAIN_MS);
+        }
+        if personality == Personality::Nvmet {
+            config.fencing.persist = Demand::Preferred;
+        }
+        let cluster = Cluster::of(&config, options)?;
+        cluster.data.iter().try_for_each(|disk| disk.install(&personality.target()))?;
+        Ok(cluster)
+    }
+
+    /// Prepares disks, configurations and the network for any cluster. Starts no agent.
+    ///
+    /// Votes, timing and the specification of the quorum disk stay unchanged. Addresses become those of relays, disks
+    /// become files, and heuristics are removed because their targets do not exist here.
+    pub fn of(config: &Config, options: &Options) -> Result<Cluster> {
+        let config = &localized(config)?;
+        let files = tempfile::Builder::new().prefix("quorate-").tempdir_in(memory_folder())?.keep();
+        let nodes = config.nodes.len() as u8;
+        let net = Net::start(nodes)?;
+        let mut names: Vec<String> = (0..config.data.len()).map(folder).collect();
+        let data = names.iter().map(|name| DataDisk::create(&files.join(name), nodes)).collect::<Result<_>>()?;
+        let qdisk = qdisk_name(config);
+        if config.qdisk.is_some() {
+            fs::File::create(files.join(qdisk))?.set_len(QDISK_BYTES)?;
+        }
+        // A partition uses the paths of its disk.
+        if config.qdisk.is_some() && !config.shares_lun() {
+            names.push(qdisk.into());
+        }
+        let mut agents = Vec::new();
+        for id in config.nodes.iter().map(|node| node.id.get()) {
+            let blob = files.join(format!("node{id}.config"));
+            fs::write(&blob, blob_of(id, config, &net)?)?;
+            // The file contains the key, and an agent warns if others can read it.
+            fs::set_permissions(&blob, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+            let socket = Socket(utf8(&files.join(format!("node{id}.socket")))?.into());
+            let own = Paths::make(&files, id, &names)?;
+            let words = [
+                "agent",
+                "--config",
+                utf8(&blob)?,
+                "--node",
+                &id.to_string(),
+                "--emulate",
+                utf8(own.folder())?,
+                "--socket",
+                &socket.0,
+                "--die-with-parent",
+            ];
+            let mut words: Vec<String> = words.map(String::from).into();
+            if !options.workload {
+                words.push("--no-workload".into());
+            }
+            agents.push(Agent::new(id, options.binary, words, socket, files.join(format!("node{id}.log"))));
+        }
+        let reserves = config.fencing.watchdog.is_none();
+        let cluster = Cluster { agents, net, data, reserves, patience: options.patience, files };
+        if config.qdisk.is_none() {
+            return Ok(cluster);
+        }
+        let formatted = process::output(
+            Command::new(options.binary)
+                .args(["qdisk", "format", "--yes", "--adopt", "--config"])
+                .arg(cluster.files.join("node1.config"))
+                .arg("--device")
+                .arg(cluster.files.join(qdisk)),
+        );
+        formatted.context("cannot format the quorum disk")?;
+        Ok(cluster)
+    }
+
+    /// The directory of the disks and logs.
+    pub fn files(&self) -> &Path {
+        &self.files
+    }
+
+    /// Deletes all files after a successful run.
+    pub fn remove_files(self) -> Result<()> {
+        let files = self.files.clone();
+        drop(self);
+        Ok(fs::remove_dir_all(files)?)
+    }
+
+    /// The ids of all nodes.
+    pub fn ids(&self) -> Vec<u8> {
+        self.agents.iter().map(|agent| agent.id).collect()
+    }
+
+    /// The agent of a node.
+    pub fn agent(&mut self, id: u8) -> &mut Agent {
+        &mut self.agents[usize::from(id) - 1]
+    }
+
+    /// The status that a node reports.
+    pub fn status(&self, id: u8) -> Result<Status> {
+        self.agents[usize::from(id) - 1].socket.status()?.with_context(|| format!("node {id} does not respond"))
+    }
+
+    /// The least and the most bytes in use of a node's arena, over several samples. The use of an idle agent varies in
+    /// both directions, because threads and timers allocate and free, so it has grown only if two ranges do not
+    /// overlap.
+    pub fn memory_used(&self, id: u8) -> Result<(u64, u64)> {
+        let look = |_| {
+            std::thread::sleep(MEMORY_LOOK_EVERY);
+            Ok(self.status(id)?.memory.used)
+        };
+        let looks = (0..MEMORY_LOOKS).map(look).collect::<Result<Vec<_>>>()?;
+        looks.iter().copied().min().zip(looks.iter().copied().max()).context("no samples were taken")
+    }
+
+    /// The committed view of a node.
+    pub fn view(&self, id: u8) -> Result<Option<View>> {
+        self.agents[usize::from(id) - 1].socket.view()
+    }
+
+    /// The nodes as this node sees them, including the quorum disk.
+    pub fn nodes(&self, id: u8) -> Result<Vec<Node>> {
+        self.agents[usize::from(id) - 1].socket.nodes()?.with_context(|| format!("node {id} does not respond"))
+    }
+
+    /// Pauses a whole machine, agent and workload, while neither has a command to the target in progress. Returns the
+    /// time.
+    pub fn pause(&mut self, id: u8) -> Result<Instant> {
+        let Cluster { agents, data, .. } = self;
+        disk::between_commands(data, || agents[usize::from(id) - 1].stop())
+    }
+
+    /// Cuts a node's path to a data disk, while no command is in progress. Disks are numbered from 0 as in the
+    /// configuration.
+    pub fn cut_path(&self, id: u8, disk: usize) -> Result<()> {
+        disk::between_commands(&self.data, || Paths::of(&self.files, id).cut(&folder(disk)))
+    }
+
+    /// Restores that path.
+    pub fn mend_path(&self, id: u8, disk: usize) -> Result<()> {
+        Paths::of(&self.files, id).mend(&folder(disk))
+    }
+
+    /// Cuts a node off from all others, in both directions.
+    pub fn isolate(&self, id: u8) {
+        self.split(&[id]);
+    }
+
+    /// Cuts all links between these nodes and the others, in both directions.
+    pub fn split(&self, side: &[u8]) {
+        for &one in side {
+            for other in self.ids().into_iter().filter(|other| !side.contains(other)) {
+                self.net.cut(one, other);
+                self.net.cut(other, one);
+            }
+        }
+    }
+
+    /// Whether no link between these nodes is cut.
+    pub fn are_connected(&self, ids: &[u8]) -> bool {
+        self.net.connects(ids)
+    }
+
+    /// Restores all links.
+    pub fn heal(&self) {
+        self.net.heal();
+    }
+
+    /// Waits until exactly these nodes report the same active view with open gates, and exactly their keys are on
+    /// every data disk (none with watchdog fencing). Returns the time it took, and the view.
+    pub fn wait_active(&mut self, members: &[u8]) -> Result<(Duration, View)> {
+        let started = Instant::now();
+        let what = format!("an active view of nodes {}", list(members));
+        let view = self.wait_for(&what, |cluster| {
+            members.iter().try_for_each(|&id| cluster.agent(id).check_on())?;
+            cluster.is_active(members)
+        })?;
+        Ok((started.elapsed(), view))
+    }
+
+    /// The view, if all conditions of [`Cluster::wait_active`] hold now.
+    pub fn is_active(&self, members: &[u8]) -> Result<Option<View>> {
+        let mut agreed: Option<View> = None;
+        for &id in members {
+            let Some(view) = self.view(id)? else { return Ok(None) };
+            let same = agreed.as_ref().is_none_or(|agreed| agreed.id == view.id);
+            if !same || !view.is_active() || view.ids() != members {
+                return Ok(None);
+            }
+            agreed = Some(view);
+        }
+        for disk in &self.data {
+            let registrations = disk.registrations()?;
+            let holder_in = registrations.holder().is_some_and(|holder| members.contains(&holder));
+            if self.reserves && (registrations.nodes() != members || !holder_in) {
+                return Ok(None);
+            }
+            ensure!(
+                self.reserves || registrations.is_empty(),
+                "there is a key on a data disk, despite watchdog fencing"
+            );
+        }
+        for &id in members {
+            let status = self.agents[usize::from(id) - 1].socket.status()?;
+            if status.is_none_or(|status| status.gate_open.is_none()) {
+                return Ok(None);
+            }
+        }
+        Ok(agreed)
+    }
+
+    /// Waits until a node has fenced itself: its process exited with the code that stands in for a reset.
+    pub fn self_fenced(&mut self, id: u8) -> Result<Duration> {
+        let started = Instant::now();
+        let status = self.wait_for(&format!("node {id} to reset"), |cluster| cluster.agent(id).ended())?;
+        ensure!(status.code() == Some(SELF_FENCE), "node {id} exited with {status}, expected {SELF_FENCE}");
+        Ok(started.elapsed())
+    }
+
+    /// Waits for a condition, with the cluster's timeout.
+    pub fn wait_for<T>(&mut self, what: &str, mut look: impl FnMut(&mut Cluster) -> Result<Option<T>>) -> Result<T> {
+        let patience = self.patience;
+        wait::until(what, patience, || look(self))
+    }
+
+    /// The tails of all logs with their paths, for diagnosis.
+    pub fn log_tails(&self) -> String {
+        let mut text = String::new();
+        for agent in &self.agents {
+            text += &format!("--- node {}: tail of {}\n{}\n", agent.id, agent.log.display(), agent.tail(TAIL_LINES));
+        }
+        text
+    }
+}
+
+/// Formats node ids as a list.
+pub fn list(ids: &[u8]) -> String {
+    let words: Vec<String> = ids.iter().map(u8::to_string).collect();
+    words.join(", ")
+}
+
+/// The directory of a data disk, and of the paths to it.
+fn folder(disk: usize) -> String {
+    format!("data{}", disk + 1)
+}
+
+/// The file name of the quorum disk.
+fn qdisk_name(config: &Config) -> &'static str {
+    if config.shares_lun() { QDISK_PARTITION } else { QDISK }
+}
+
+/// The name of a data disk in the configuration.
+fn device(disk: usize) -> String {
+    format!("{}/{}", folder(disk), disk::FILE)
+}
+
+/// A RAM-backed directory, if this machine has one. On a real disk, other writes on this machine would delay the disks
+/// and logs of all nodes.
+fn memory_folder() -> PathBuf {
+    let memory = PathBuf::from("/dev/shm");
+    if memory.is_dir() { memory } else { std::env::temp_dir() }
+}
+
+/// Replaces the disks by files, and removes everything that cannot exist on loopback.
+fn localized(config: &Config) -> Result<Config> {
+    let mut config = config.clone();
+    let name = |name: &str| name.try_into().map_err(|_| anyhow!("{name} is too long for a device"));
+    // Their addresses, units and volume groups would be those of this machine.
+    config.services = quorate::config::service::Services::NONE;
+    let qdisk_name = qdisk_name(&config);
+    for (index, data) in config.data.iter_mut().enumerate() {
+        data.device = name(&device(index))?;
+    }
+    if let Some(qdisk) = &mut config.qdisk {
+        if !qdisk.device.starts_with("label:") {
+            qdisk.device = name(qdisk_name)?;
+        }
+        qdisk.heuristics.clear();
+        qdisk.min_score = 0;
+        qdisk.reboot_on_low_score = false;
+    }
+    for (node, expected) in config.nodes.iter_mut().zip(1..) {
+        ensure!(node.id.get() == expected, "the nodes of a loopback cluster must be numbered from 1 without gaps");
+        node.mac = None;
+        node.addresses.truncate(1);
+        for address in &mut node.addresses {
+            *address = Address { ip: Ipv4Addr::LOCALHOST.into(), port: 0, prefix: 8 };
+        }
+    }
+    Ok(config)
+}
+
+/// The configuration for one node. It differs from the others' only in the peers' ports, which belong to relays.
+fn blob_of(viewer: u8, config: &Config, net: &Net) -> Result<Vec<u8>> {
+    let mut config = config.clone();
+    for node in &mut config.nodes {
+        for address in &mut node.addresses {
+            address.port = net.port(viewer, node.id.get());
+        }
+    }
+    let mut buffer = vec![0; BLOB_BYTES_MAX];
+    match blob::encode(&config, &mut buffer) {
+        Ok(bytes) => Ok(bytes.to_vec()),
+        Err(error) => bail!("{error}"),
+    }
+}
+
+fn utf8(path: &Path) -> Result<&str> {
+    path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))
+}

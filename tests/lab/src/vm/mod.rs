@@ -1,0 +1,18 @@
+//! Clusters of VMs on real SCSI and NVMe targets.
+
+mod agent;
+pub mod command;
+pub mod console;
+pub mod control;
+pub mod distro;
+pub mod gateway;
+pub mod lab;
+pub mod line;
+pub mod node;
+pub mod qemu;
+mod qmp;
+pub mod relay;
+mod router;
+pub mod switch;
+pub mod target;
+pub mod toolbox;

@@ -1,0 +1,58 @@
+//! A VM for a target of the Linux kernel, so that no modules are loaded into the host's kernel.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::Place;
+use crate::vm::node::{Guest, Node};
+use crate::vm::qemu::Vm;
+use crate::vm::toolbox;
+
+pub const READY_WITHIN: Duration = Duration::from_secs(90);
+
+const PREPARE: &str = r#"set -e
+ip link set lo up
+ip link set eth0 up
+ip addr add 10.0.2.15/24 dev eth0
+mount -t configfs configfs /sys/kernel/config
+disk_with() { for disk in /sys/block/vd*; do
+    [ "$(cat $disk/serial)" = $1 ] && echo "/dev/${disk##*/}"
+done; }
+"#;
+
+/// Boots the VM, and waits until `script` has configured a target on the guest's port 3260. The script finds
+/// each of the `disks`, a name and a file, with `disk_with NAME`.
+pub fn start(
+    name: &str,
+    place: &Place<'_>,
+    port: u16,
+    disks: &[(&str, &Path)],
+    modules: &[&str],
+    script: &str,
+) -> Result<Node> {
+    let initrd = place.run.file(&format!("{name}.cpio"));
+    toolbox::initramfs(
+        place.board,
+        place.kernel,
+        &[&["virtio_blk"], modules].concat(),
+        &format!("{PREPARE}{script}set +e\n"),
+        &initrd,
+    )?;
+    let mut vm = Vm::describe(name, place.board, place.kernel, &initrd, &[], place.accelerator, place.run);
+    for (disk, file) in disks {
+        // cache=writeback: a completed write of the guest is in the host's page cache, where readers of the file see
+        // it.
+        let drive = format!("if=none,id={disk},format=raw,cache=writeback,file={}", file.display());
+        vm.add(&["-drive", &drive]);
+        vm.add(&["-device", &format!("virtio-blk-pci,drive={disk},serial={disk}")]);
+    }
+    // restrict=on: only the forwarded port reaches the guest, and the guest reaches nothing.
+    let network = format!("user,id=wire,restrict=on,hostfwd=tcp:127.0.0.1:{port}-:3260");
+    vm.add(&["-netdev", &network]);
+    place.board.network.device.iter().for_each(|device| vm.add(&["-device", &format!("{device},netdev=wire")]));
+    vm.boot()?;
+    vm.wait_console(toolbox::READY, READY_WITHIN).with_context(|| format!("the target {name} did not start"))?;
+    Ok(Node::new(vm, Guest::Toolbox))
+}

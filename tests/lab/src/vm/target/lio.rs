@@ -1,0 +1,141 @@
+//! LIO, the target of the Linux kernel.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde_json::json;
+use xtask::process;
+
+use super::{DiskFile, Lun, Place, in_vm, iqn};
+use crate::vm::lab::ANSWER_WITHIN;
+use crate::vm::node::Node;
+
+/// Without crc32c_generic every login fails: iscsi_target_mod requests it from the crypto layer, and there is no
+/// modprobe to load it.
+const MODULES: &[&str] = &["crc32c_generic", "target_core_iblock", "iscsi_target_mod", "ext4"];
+/// The size of the disk on which the machine keeps its APTPL files.
+const SYSTEM_BYTES: u64 = 16 << 20;
+
+/// The machine in which LIO runs.
+pub struct Lio<'a>(pub(super) &'a Node);
+
+impl Lio<'_> {
+    /// Limits the backing disk of the data LUN to this many writes a second; 0 lifts the limit.
+    pub fn limit_writes(&self, per_second: u32) -> Result<()> {
+        let limits = json!({
+            "device": "data", "bps": 0, "bps_rd": 0, "bps_wr": 0, "iops": 0, "iops_rd": 0, "iops_wr": per_second
+        });
+        self.0.qmp("block_set_io_throttle", limits).map(drop)
+    }
+
+    /// The number of writes that LIO has passed to the backing disk of the data LUN, and that are not complete.
+    pub fn queued_writes(&self) -> Result<usize> {
+        let said = self.0.command("cat /sys/block/$(basename $(disk_with data))/inflight", ANSWER_WITHIN)?;
+        // Reads come first, then writes. The kernel may have written to the console before.
+        let writes = said.split_whitespace().last().and_then(|writes| writes.parse().ok());
+        writes.with_context(|| format!("no number of writes in `{said}`"))
+    }
+
+    /// From the next boot on, each initiator that is logged in now has an ACL, as administrators make them. Otherwise
+    /// LIO makes one at each first login, which targetcli calls demo mode.
+    pub fn save_acls(&self) -> Result<()> {
+        self.shell("tr -d '\\0' < $group/dynamic_sessions | sort -u > /etc/target/acls; sync")
+    }
+
+    /// Writes the APTPL files to the disk. Nothing else does.
+    pub fn sync(&self) -> Result<()> {
+        self.shell("sync")
+    }
+
+    /// Keeps a copy of the APTPL files for `restore_aptpl_files`.
+    pub fn copy_aptpl_files(&self) -> Result<()> {
+        self.shell("cp -r /etc/target/pr /etc/target/old")
+    }
+
+    /// Leaves that copy on the disk, until the next reservation command.
+    pub fn restore_aptpl_files(&self) -> Result<()> {
+        self.shell("cp /etc/target/old/aptpl_* /etc/target/pr; sync")
+    }
+
+    /// Leaves empty APTPL files on the disk, until the next reservation command.
+    pub fn empty_aptpl_files(&self) -> Result<()> {
+        self.shell("truncate -s 0 /etc/target/pr/aptpl_*; sync")
+    }
+
+    /// Cuts the power. The disks keep all writes that they have completed.
+    pub fn kill(&self) {
+        self.0.kill();
+    }
+
+    /// Switches the machine on again, and waits until its target is configured.
+    pub fn boot(&self) -> Result<()> {
+        self.0.boot()?;
+        self.0.wait_ready(in_vm::READY_WITHIN)
+    }
+
+    fn shell(&self, line: &str) -> Result<()> {
+        self.0.command(line, ANSWER_WITHIN).map(drop)
+    }
+}
+
+/// Boots the VM, and waits until its target is configured.
+pub fn start(place: &Place<'_>, port: u16, luns: &[Lun]) -> Result<Node> {
+    let system = DiskFile::create(place.run.file("lio-system.disk"), SYSTEM_BYTES)?.path;
+    process::run(Command::new("/sbin/mke2fs").args(["-q", "-t", "ext4"]).arg(&system))?;
+    let disks: Vec<_> = luns.iter().map(Lun::disk).chain([("system", system.as_path())]).collect();
+    in_vm::start("lio", place, port, &disks, MODULES, &setup(luns))
+}
+
+/// The shell script that configures the target through configfs.
+fn setup(luns: &[Lun]) -> String {
+    let iqn = iqn();
+    let mut script = format!(
+        r#"
+# LIO keeps its APTPL files here, and never syncs them. By default ext4 would do that within 5 s. The long interval
+# lets a scenario decide whether a power cut comes before or after it.
+mkdir -p /etc/target
+mount -t ext4 -o commit=3600 $(disk_with system) /etc/target
+mkdir -p /etc/target/pr
+target=/sys/kernel/config/target
+echo /etc/target > $target/dbroot
+group=$target/iscsi/{iqn}/tpgt_1
+mkdir -p $target/iscsi/{iqn}
+mkdir -p $group
+"#
+    );
+    for lun in luns {
+        let Lun { name, number, .. } = lun;
+        let serial = lun.serial();
+        script += &format!(
+            r#"
+mkdir -p $target/core/iblock_{number}/{name}
+store=$target/core/iblock_{number}/{name}
+echo udev_path=$(disk_with {name}) > $store/control
+echo 1 > $store/enable
+echo {serial} > $store/wwn/vpd_unit_serial
+# As rtslib does for targetcli: each registration of the file is one write, its lines joined by commas.
+cat /etc/target/pr/aptpl_{serial} 2>/dev/null | while read -r line; do case $line in
+    PR_REG_START:*) fields=;;
+    PR_REG_END:*) echo -n "${{fields#,}}" > $store/pr/res_aptpl_metadata;;
+    *) fields=$fields,$line;;
+esac; done
+mkdir -p $group/lun/lun_{number}
+ln -s $store $group/lun/lun_{number}/store
+for initiator in $(cat /etc/target/acls 2>/dev/null); do
+    mkdir -p $group/acls/$initiator/lun_{number}
+    ln -s $group/lun/lun_{number} $group/acls/$initiator/lun_{number}/lun
+done
+"#
+        );
+    }
+    script += r#"
+# Any initiator may come, write, and is remembered with its registrations when it logs in again.
+echo 0 > $group/attrib/authentication
+echo 0 > $group/attrib/demo_mode_write_protect
+echo 1 > $group/attrib/generate_node_acls
+echo 1 > $group/attrib/cache_dynamic_acls
+mkdir $group/np/0.0.0.0:3260
+echo 1 > $group/enable
+"#;
+    script
+}

@@ -1,0 +1,343 @@
+//! Observes the cluster through its consoles, its disks, and another initiator.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+pub use quorate::api::report::Status;
+use quorate::config::{Cluster, defaults};
+
+use crate::acceptance::steps;
+use crate::vm::console;
+use crate::vm::lab::{ANSWER_WITHIN, Lab};
+use crate::wait;
+use crate::writes;
+
+/// The timeout for nodes to boot and form a view, on a busy host.
+pub const TOGETHER_WITHIN: Duration = Duration::from_secs(120);
+
+/// A node that does not reply within this time is still booting. The command is lost then, and has to be repeated.
+const GLANCE_WITHIN: Duration = Duration::from_secs(3);
+
+/// A lab and its configuration.
+pub struct Watch<'a> {
+    pub lab: &'a Lab,
+    pub cluster: Cluster,
+}
+
+/// The length of each console log at some moment.
+pub type Marks = BTreeMap<u8, u64>;
+/// Members and their incarnations.
+pub type Members = BTreeMap<u8, u32>;
+
+impl<'a> Watch<'a> {
+    pub fn new(lab: &'a Lab, cluster: Cluster) -> Self {
+        Self { lab, cluster }
+    }
+
+    /// The ids of all nodes.
+    pub fn ids(&self) -> Vec<u8> {
+        self.lab.nodes().map(|(id, _)| id).collect()
+    }
+
+    /// All nodes except for these.
+    pub fn but(&self, gone: &[u8]) -> Vec<u8> {
+        self.ids().into_iter().filter(|id| !gone.contains(id)).collect()
+    }
+
+    /// The votes of this many nodes and the quorum disk.
+    pub fn votes(&self, nodes: usize) -> u32 {
+        nodes as u32 + self.cluster.qdisk.as_ref().map_or(0, |qdisk| u32::from(qdisk.votes))
+    }
+
+    /// How long a fence waits for writes that the target does not abort.
+    pub fn drain(&self) -> Duration {
+        Duration::from_millis(self.cluster.fencing.drain_ms.unwrap_or(defaults::DRAIN_MS).into())
+    }
+
+    /// The status of a node.
+    pub fn status(&self, id: u8) -> Result<Status> {
+        self.status_within(id, ANSWER_WITHIN)
+    }
+
+    fn status_within(&self, id: u8, within: Duration) -> Result<Status> {
+        Ok(serde_json::from_value(self.lab.node(id)?.report("status", within)?)?)
+    }
+
+    /// The coordinator of the view that a node is in.
+    pub fn coordinator(&self, asked: u8) -> Result<u8> {
+        let report = self.lab.node(asked)?.report("view", ANSWER_WITHIN)?;
+        let id = report["view"]["coordinator"].as_u64().context("the view has no coordinator")?;
+        Ok(id.try_into()?)
+    }
+
+    /// The reply of a node to a command, with wrapped lines joined.
+    pub fn answer(&self, id: u8, command: &str) -> Result<String> {
+        Ok(self.lab.node(id)?.command(command, ANSWER_WITHIN)?.replace("\n    ", " "))
+    }
+
+    /// Waits until the reply of a node to a command contains these words. Returns the matching line.
+    pub fn answers(&self, id: u8, command: &str, words: &str, within: Duration) -> Result<String> {
+        let mut last = String::new();
+        let found = wait::until(&format!("`{words}` in the reply of node {id} to `{command}`"), within, || {
+            last = self.answer(id, command)?;
+            Ok(last.lines().find(|line| line.contains(words)).map(str::to_owned))
+        });
+        found.with_context(|| format!("the last reply was\n{last}"))
+    }
+
+    /// A table of the votes as a node sees them, similar to that of clustat.
+    pub fn votes_table(&self, asked: u8) -> Result<String> {
+        let node = self.lab.node(asked)?;
+        let status = self.status(asked)?;
+        let nodes = node.report("nodes", ANSWER_WITHIN)?;
+        let votes = node.report("votes", ANSWER_WITHIN)?;
+        let rows = |report: &serde_json::Value, key: &str| report[key].as_array().cloned().unwrap_or_default();
+        let counts = rows(&votes, "votes");
+        let mut table = format!(
+            "Expected votes: {}  Total votes: {}  Quorum: {}{}\n ID  Name     Votes  Counted  Status",
+            status.expected_votes,
+            status.total_votes,
+            status.quorum,
+            if status.quorate { "" } else { "  Activity blocked" }
+        );
+        for row in rows(&nodes, "nodes") {
+            let counted = counts.iter().any(|count| count["id"] == row["id"] && count["counted"] == true);
+            table += &format!(
+                "\n{:>3}  {:<8} {:>5}  {:<7}  {}",
+                row["id"].to_string(),
+                row["name"].as_str().unwrap_or("?"),
+                row["votes"].to_string(),
+                if counted { "yes" } else { "no" },
+                row["status"].as_str().unwrap_or("?")
+            );
+        }
+        Ok(table)
+    }
+
+    /// Waits until each of these nodes has been running for this time by its own clock. Determines how long a fault
+    /// lasts.
+    pub fn lasts(&self, ids: &[u8], time: Duration) -> Result<()> {
+        let mut until = Marks::new();
+        for &id in ids {
+            until.insert(id, self.status(id)?.uptime_ms + time.as_millis() as u64);
+        }
+        // The uptime of a node that was reset starts from 0 and does not get there in time.
+        wait::until(&format!("nodes {ids:?} to keep running for {time:?}"), time + ANSWER_WITHIN, || {
+            for (&id, &end) in &until {
+                if self.status(id)?.uptime_ms < end {
+                    return Ok(None);
+                }
+            }
+            Ok(Some(()))
+        })
+    }
+
+    /// Fails if any node except for these has been reset since the marks.
+    pub fn check_no_reset_except(&self, losers: &[u8], marks: &Marks) -> Result<()> {
+        for id in self.but(losers) {
+            let said = self.said(id, marks)?;
+            let reset = said.lines().find(|line| line.contains(steps::RESETS) || line.contains(steps::BOOTS));
+            ensure!(reset.is_none(), "NEEDLESS RESET of node {id}: {}", plain(reset.unwrap_or("")));
+        }
+        Ok(())
+    }
+
+    /// Fails if a view without any member of this side was activated since the marks.
+    pub fn one_side(&self, winners: &[u8], marks: &Marks) -> Result<()> {
+        for (node, names) in self.activations(marks)? {
+            let winner = winners.iter().any(|id| names.split(", ").any(|name| name == self.names(&[*id])));
+            ensure!(winner, "TWO SIDES: node {node} reports an active view of {names}");
+        }
+        Ok(())
+    }
+
+    /// The members of the view that a node is in; `None` before its first view.
+    fn members(&self, id: u8) -> Result<Option<Members>> {
+        let report = self.lab.node(id)?.report("view", ANSWER_WITHIN)?;
+        let Some(members) = report["view"]["members"].as_array() else { return Ok(None) };
+        let pair = |member: &serde_json::Value| -> Option<(u8, u32)> {
+            Some((member["id"].as_u64()?.try_into().ok()?, member["incarnation"].as_u64()?.try_into().ok()?))
+        };
+        Ok(Some(members.iter().filter_map(pair).collect()))
+    }
+
+    /// Waits until exactly these nodes are in one active view, with all their votes and open gates.
+    pub fn together(&self, ids: &[u8]) -> Result<Members> {
+        let mut last = String::new();
+        let found = wait::until(&format!("an active view of nodes {ids:?}"), TOGETHER_WITHIN, || {
+            let mut views = Vec::new();
+            for &id in ids {
+                let Ok(status) = self.status_within(id, GLANCE_WITHIN) else {
+                    last = format!("node {id} does not respond");
+                    return Ok(None);
+                };
+                let settled = status.nodes as usize == ids.len()
+                    && status.total_votes == self.votes(ids.len())
+                    && status.quorate
+                    && status.phase.as_deref() == Some("active")
+                    && status.gate_open.is_some();
+                if !settled {
+                    last = format!("node {id}: {status:?}");
+                    return Ok(None);
+                }
+                views.push(status.view);
+            }
+            views.dedup();
+            if views.len() > 1 {
+                last = format!("views differ: {views:?}");
+                return Ok(None);
+            }
+            let members = self.members(ids[0])?.context("an active view has members")?;
+            Ok(members.keys().eq(ids.iter()).then_some(members))
+        });
+        found.with_context(|| last)
+    }
+
+    /// The current lengths of the console logs.
+    pub fn marks(&self) -> Marks {
+        self.lab.nodes().map(|(id, node)| (id, node.console().length())).collect()
+    }
+
+    /// The console output of a node since the marks, with wrapped lines joined.
+    pub fn said(&self, id: u8, marks: &Marks) -> Result<String> {
+        let start = marks.get(&id).copied().unwrap_or(0);
+        Ok(console::text(&self.lab.node(id)?.console().since(start)?).replace("\n    ", " "))
+    }
+
+    /// Waits for these words on the console of a node. Returns the matching line.
+    pub fn heard(&self, id: u8, words: &str, marks: &Marks, within: Duration) -> Result<String> {
+        wait::until(&format!("`{words}` on the console of node {id}"), within, || {
+            let said = self.said(id, marks)?;
+            Ok(said.lines().find(|line| line.contains(words)).map(plain))
+        })
+    }
+
+    /// Waits until one of these nodes reports an active view of exactly these members. Returns the time since `since`,
+    /// and the line.
+    pub fn wait_active(
+        &self,
+        ids: &[u8],
+        marks: &Marks,
+        since: Instant,
+        within: Duration,
+    ) -> Result<(Duration, String)> {
+        let words = format!("is active: {}.", self.names(ids));
+        wait::until(&format!("`{words}`"), within, || {
+            for &id in ids {
+                let said = self.said(id, marks)?;
+                if let Some(line) = said.lines().find(|line| line.contains(&words)) {
+                    return Ok(Some((since.elapsed(), format!("node {id}: {}", plain(line)))));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// The members of every active view that was reported since the marks, with the reporting node.
+    pub fn activations(&self, marks: &Marks) -> Result<Vec<(u8, String)>> {
+        let mut found = Vec::new();
+        for id in self.ids() {
+            for line in self.said(id, marks)?.lines() {
+                // A line without a full stop is incomplete, and will be read again later.
+                let names = line.split_once("is active: ").and_then(|(_, names)| names.trim_end().strip_suffix('.'));
+                if let Some(names) = names {
+                    found.push((id, names.to_owned()));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The names of these nodes, as in `my-vm1, my-vm2`.
+    pub fn names(&self, ids: &[u8]) -> String {
+        let name = |id: &u8| self.cluster.nodes.iter().find(|node| node.id.get() == *id).map(|node| node.name.as_str());
+        ids.iter().filter_map(name).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The keys on the data disk by node, read with sg_persist.
+    pub fn keys(&self) -> Result<BTreeMap<u8, u64>> {
+        let listing = self.lab.listed_keys()?;
+        let keys = hex(&listing).into_iter().filter(|key| key >> 16 & 0xffff == u64::from(self.cluster.id.0));
+        Ok(keys.map(|key| ((key & 0xff) as u8, key)).collect())
+    }
+
+    /// Checks with sg_persist that exactly these incarnations have keys.
+    pub fn keys_of(&self, members: &Members) -> Result<()> {
+        let wanted: BTreeMap<u8, u64> =
+            members.iter().map(|(&id, &incarnation)| (id, self.key(id, incarnation))).collect();
+        let found = self.keys()?;
+        ensure!(found == wanted, "the keys on the disk are {found:#x?}, expected {wanted:#x?}");
+        Ok(())
+    }
+
+    /// The key of a node: incarnation, cluster id, node id.
+    pub fn key(&self, id: u8, incarnation: u32) -> u64 {
+        u64::from(incarnation) << 32 | u64::from(self.cluster.id.0) << 16 | u64::from(id)
+    }
+
+    /// The node that holds the reservation, read with sg_persist. Fails if the type is not ours.
+    pub fn holder(&self) -> Result<u8> {
+        let listing = self.lab.listed_reservation()?;
+        ensure!(
+            listing.contains("Write Exclusive, registrants only"),
+            "the reservation is not `Write Exclusive, registrants only`:\n{listing}"
+        );
+        let keys = hex(&listing);
+        let key = keys.iter().find(|key| **key >> 16 & 0xffff == u64::from(self.cluster.id.0));
+        Ok((key.with_context(|| format!("no key of the cluster in\n{listing}"))? & 0xff) as u8)
+    }
+
+    /// Waits until the workload of each of these nodes has written again.
+    pub fn writing(&self, members: &Members) -> Result<()> {
+        for (&id, incarnation) in members {
+            let count = || Ok::<_, anyhow::Error>(writes::highest(self.lab.data_file(), id)?.get(incarnation).copied());
+            let before = count()?;
+            wait::until(&format!("the workload on node {id} to write"), ANSWER_WITHIN, || {
+                Ok((count()? > before).then_some(()))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The largest resident memory and the highest use of an arena among these agents, in KiB.
+    pub fn memory(&self, ids: &[u8]) -> Result<(u64, u64)> {
+        let mut most = (0, 0);
+        for &id in ids {
+            let memory = self.status(id)?.memory;
+            let Some(resident) = memory.resident else { bail!("node {id} does not report its resident memory") };
+            ensure!(memory.high_water <= memory.arena, "node {id} has exceeded its arena");
+            most = (most.0.max(resident.div_ceil(1024)), most.1.max(memory.high_water.div_ceil(1024)));
+        }
+        Ok(most)
+    }
+}
+
+/// A console line without prompt and control characters.
+pub fn plain(line: &str) -> String {
+    let line = line.rsplit_once("\u{1b}[K").map_or(line, |(_, line)| line);
+    line.trim().to_owned()
+}
+
+/// All hexadecimal numbers in a listing.
+fn hex(listing: &str) -> Vec<u64> {
+    let words = listing.split(|c: char| c.is_whitespace() || c == '=' || c == ',');
+    words.filter_map(|word| word.strip_prefix("0x")).filter_map(|digits| u64::from_str_radix(digits, 16).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_found_in_the_output_of_sg_persist() {
+        let listing = "  PR generation=0x10, 1 registered reservation key follows:\n    0x6b031a3a63d20002\n";
+        assert_eq!(hex(listing), [0x10, 0x6b03_1a3a_63d2_0002]);
+        assert_eq!(hex("  Key=0x63d20001\n scope: LU_SCOPE"), [0x63d2_0001]);
+    }
+
+    #[test]
+    fn prompt_and_control_characters_are_removed() {
+        assert_eq!(plain("my-vm1> \u{1b}[K[ 1.2] quorate: Has quorum."), "[ 1.2] quorate: Has quorum.");
+    }
+}

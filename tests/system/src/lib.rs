@@ -1,0 +1,6 @@
+//! Scenarios on the clusters of the lab.
+
+#![allow(missing_docs, reason = "not published; an item whose name says it all has no comment")]
+
+pub mod local;
+pub mod vm;

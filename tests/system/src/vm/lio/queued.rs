@@ -1,0 +1,278 @@
+//! A node dies while its writes are queued in LIO, whose backing disk takes one write a second. None of them may land
+//! after the activation, and no other node may be harmed.
+//!
+//! The victim's initiator is really dead: its connections are neither read nor closed. That of a paused QEMU would go
+//! on answering the target, which hides that LIO's PREEMPT AND ABORT waits for such answers.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use quorate::config::Workload;
+use quorate_guest::line::Command;
+use quorate_lab::story::Story;
+use quorate_lab::vm::lab::{BOOT_WITHIN, Lab, LabOptions};
+use quorate_lab::vm::relay::Path;
+use quorate_lab::wait;
+use quorate_lab::watch::{Marks, TOGETHER_WITHIN, Watch};
+use xtask::image::extras::Extras;
+
+use super::{DISKS, NODES, set_paths};
+use crate::vm::Run;
+use crate::vm::qdisk::calm;
+
+/// The time at which the victim dies.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Death {
+    /// Network and disks go silent together. The queue shrinks until the others notice.
+    AtOnce,
+    /// The node loses its network, writes on, and dies when the PREEMPT is sent. The queue is full then.
+    AtPreempt,
+}
+
+/// The victim's part in the reservation.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Role {
+    Holder,
+    Member,
+}
+
+/// The trials, by their names for `--only`.
+pub const TRIALS: [(&str, (Death, Role)); 4] = [
+    ("dead-holder", (Death::AtOnce, Role::Holder)),
+    ("dead-member", (Death::AtOnce, Role::Member)),
+    ("cut-holder", (Death::AtPreempt, Role::Holder)),
+    ("cut-member", (Death::AtPreempt, Role::Member)),
+];
+
+/// Half of the commands that LIO accepts from a session, so that the victim's agent still reaches the disk.
+const WRITES_MAX: u8 = 32;
+/// The timeout for the activation. It is longer than LIO waits for a silent initiator, 45 s, and a reboot after that.
+const ACTIVE_WITHIN: Duration = Duration::from_secs(180);
+/// The timeout for the queue to fill or to empty, on a busy host.
+const QUEUE_WITHIN: Duration = Duration::from_secs(90);
+/// Part of the status of a coordinator that waits for `admit`.
+const KEPT_OUT: &str = "failed repeatedly";
+const SECTOR_BYTES: usize = 512;
+/// The number of sectors that each writer may fill.
+const SECTORS: usize = 256;
+/// Starts `$1` writers. Each has one write in flight, and fills its own `$2` sectors with zeros, one after the other.
+const WRITERS: &str = r#"#!/bin/busybox sh
+# The names of the disks depend on the order in which they were found.
+cd /sys/class/scsi_device/*:0:0:0/device/block/sd* || exit
+disk=/dev/${PWD##*/}
+for writer in $(/bin/busybox seq 0 $(($1 - 1))); do
+    /bin/busybox dd if=/dev/zero of=$disk bs=512 count=$2 seek=$((writer * $2)) oflag=direct conv=notrunc &
+done
+wait
+"#;
+
+/// The results of a round. Times count from the first fault.
+struct Figures {
+    /// The writes that LIO had passed to its backing disk just before the fault.
+    queued: usize,
+    preempt: Duration,
+    /// How long the PREEMPT took; `None` if its answer never came.
+    answer: Option<Duration>,
+    /// The number of writes that landed after the PREEMPT had reached LIO, which removes the key first.
+    after_key: usize,
+    last_write: Option<Duration>,
+    activation: Duration,
+    late: usize,
+    resets: usize,
+    lost_sessions: u32,
+}
+
+impl Figures {
+    const HEADER: [&str; 2] = [
+        "            queued PREEMPT  answer   writes  last activation   late  other     lost",
+        "trial       writes    at s after s after it  at s    at s writes resets sessions",
+    ];
+
+    fn row(&self, trial: &str) -> String {
+        let seconds = |time: Option<Duration>| time.map_or("-".into(), |time| format!("{:.1}", time.as_secs_f64()));
+        let [preempt, answer, last, activation] =
+            [Some(self.preempt), self.answer, self.last_write, Some(self.activation)].map(seconds);
+        let Self { queued, after_key, late, resets, lost_sessions, .. } = self;
+        format!(
+            "{trial:<12}{queued:>6}{preempt:>8}{answer:>8}{after_key:>9}{last:>6}{activation:>8}{late:>7}{resets:>7}\
+             {lost_sessions:>9}"
+        )
+    }
+
+    fn check(&self) -> Result<()> {
+        ensure!(self.late == 0, "LATE WRITE: {} writes of the victim landed after the activation", self.late);
+        ensure!(self.resets == 0, "NEEDLESS RESET of {} other nodes", self.resets);
+        ensure!(self.lost_sessions == 0, "the other nodes lost {} iSCSI sessions", self.lost_sessions);
+        ensure!(self.after_key > 0, "this proves nothing: no write was queued at the PREEMPT; raise --writes");
+        Ok(())
+    }
+}
+
+/// Runs the rounds of each chosen trial, and prints a table of them. It goes on after a round with bad figures.
+pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    ensure!((1..=WRITES_MAX).contains(&run.writes), "--writes must be 1 to {WRITES_MAX}");
+    let config = super::config(run)?.with_workload(Workload::Program("/bin/guest\0/dev/ttyS1".try_into()?));
+    let extras = Extras::default().with_program("bin/busybox", "/bin/busybox".as_ref()).with_script("writers", WRITERS);
+    let cluster = config.cluster()?;
+    let mut rounds = Vec::new();
+    let done = Lab::start(&LabOptions { extras, ..run.options(NODES, Some(config)) })?.run(|lab| {
+        let watch = Watch::new(lab, cluster);
+        for (name, trial) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
+            for number in 1..=run.rounds {
+                let title = format!("{name}, round {number} of {}", run.rounds);
+                let mut measured = false;
+                let held = story.step(&title, |story| {
+                    let figures = round(story, &watch, trial, run.writes)?;
+                    story.saw(format_args!("\n{}", figures.row(name)));
+                    let held = figures.check();
+                    rounds.push((name, figures));
+                    measured = true;
+                    held
+                });
+                match held {
+                    Err(error) if measured => println!("{:>11}  FAILED: {error:#}", ""),
+                    held => held?,
+                }
+            }
+        }
+        Ok(())
+    });
+    println!("\n{}", Figures::HEADER.join("\n"));
+    rounds.iter().for_each(|(name, figures)| println!("{}", figures.row(name)));
+    done?;
+    let failed = rounds.iter().filter(|(_, figures)| figures.check().is_err()).count();
+    ensure!(failed == 0, "{failed} of {} rounds failed", rounds.len());
+    Ok(())
+}
+
+fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes: u8) -> Result<Figures> {
+    let (lab, lio) = (watch.lab, watch.lab.lio()?);
+    watch.together(&watch.ids())?;
+    let (holder, coordinator) = (watch.holder()?, watch.coordinator(1)?);
+    let victim = if role == Role::Holder { holder } else { watch.but(&[holder, coordinator])[0] };
+    let others = watch.but(&[victim]);
+    story.saw(format_args!("node {holder} holds the reservation; node {coordinator} is the coordinator"));
+
+    let mut landings = Landings::prepare(lab, writes)?;
+    let queued = fill_queue(lab, victim, writes)?;
+    story.saw(format_args!("{queued} writes of node {victim} are queued in LIO"));
+    let (marks, sessions_before) = (watch.marks(), sessions(lab, &others)?);
+    landings.look()?;
+    let since = Instant::now();
+    lab.partition(&[&others]);
+    story.did(format_args!("cut the network of node {victim}"));
+    if death == Death::AtPreempt {
+        wait::until("a PREEMPT", ACTIVE_WITHIN, || landings.look().and_then(|()| lab.first_preempt(since)))?;
+    }
+    set_paths(lab, &[victim], Path::Hang)?;
+    // Otherwise its initiator would try to log in again.
+    lab.node(victim)?.freeze()?;
+    story.did(format_args!("silenced its connections to both disks, and stopped its host process"));
+
+    let active = wait::until("an active view without the victim", ACTIVE_WITHIN, || {
+        // In this order, a write that is found together with the activation counts as late.
+        let active = is_active(watch, victim, &marks)?.then(Instant::now);
+        landings.look()?;
+        Ok(active)
+    })?;
+    wait::until("LIO's queue to empty", QUEUE_WITHIN, || {
+        let empty = lio.queued_writes()? == 0;
+        landings.look()?;
+        Ok(empty.then_some(()))
+    })?;
+    lio.limit_writes(0)?;
+    // The victim stays silent until the PREEMPT has ended. Closing its connection would help an abort that hangs.
+    let (sender, preempt) = wait::until("the PREEMPT to end", ACTIVE_WITHIN, || {
+        let (sender, preempt) = lab.first_preempt(since)?.context("the view was activated without a PREEMPT")?;
+        let ended = preempt.answered.is_some() || sessions(lab, &others)? > sessions_before;
+        Ok(ended.then_some((sender, preempt)))
+    })?;
+    let (kind, end) = (if preempt.abort { " AND ABORT" } else { "" }, preempt.answered.map_or("lost", |_| "answered"));
+    story.saw(format_args!("the PREEMPT{kind} of node {sender} was {end}"));
+    ensure!(!watch.keys()?.contains_key(&victim), "the key of node {victim} is still on the disk");
+    bring_back(story, watch, victim)?;
+    landings.look()?;
+    Ok(Figures {
+        queued,
+        preempt: preempt.sent - since,
+        answer: preempt.answered.map(|answered| answered - preempt.sent),
+        after_key: landings.after(preempt.sent),
+        last_write: landings.times.last().and_then(|last| last.checked_duration_since(since)),
+        activation: active - since,
+        late: landings.after(active),
+        resets: others.iter().filter(|id| watch.check_no_reset_except(&watch.but(&[**id]), &marks).is_err()).count(),
+        lost_sessions: sessions(lab, &others)? - sessions_before,
+    })
+}
+
+/// Slows the backing disk down, and starts the victim's writers. Returns the number of writes that are queued then.
+fn fill_queue(lab: &Lab, victim: u8, writes: u8) -> Result<usize> {
+    let (lio, line) = (lab.lio()?, lab.node(victim)?.line()?);
+    // The guest tool starts a moment after the gate has opened, and misses what is sent before.
+    wait::until("the guest tool", BOOT_WITHIN, || Ok(line.ask(&Command::Hello, Duration::from_secs(2)).ok()))?;
+    lio.limit_writes(1)?;
+    line.tell(&Command::Run { program: "/writers".into(), arguments: vec![writes.to_string(), SECTORS.to_string()] })?;
+    wait::until(&format!("{writes} writes in LIO's queue"), QUEUE_WITHIN, || {
+        Ok(Some(lio.queued_writes()?).filter(|queued| *queued >= writes.into()))
+    })
+}
+
+/// Switches the victim off and on, and waits until all nodes are members.
+fn bring_back(story: &Story, watch: &Watch<'_>, victim: u8) -> Result<()> {
+    let (lab, other) = (watch.lab, watch.but(&[victim])[0]);
+    lab.node(victim)?.kill();
+    set_paths(lab, &[victim], Path::Cut)?;
+    calm(watch)?;
+    lab.node(victim)?.boot()?;
+    story.did(format_args!("switched node {victim} off and on"));
+    // After a few rounds the coordinator keeps the victim out for minutes.
+    let admit = || -> Result<bool> {
+        let coordinator = watch.coordinator(other)?;
+        if watch.answer(coordinator, "status")?.contains(KEPT_OUT) {
+            watch.answer(coordinator, &format!("admit {victim}\nyes"))?;
+        }
+        Ok(watch.status(coordinator)?.nodes == u32::from(NODES))
+    };
+    // A node that is booting does not answer.
+    wait::until(&format!("node {victim} to join"), TOGETHER_WITHIN, || Ok(admit().unwrap_or(false).then_some(())))?;
+    watch.together(&watch.ids()).map(drop)
+}
+
+/// Whether a node has reported an active view without the victim.
+fn is_active(watch: &Watch<'_>, victim: u8, marks: &Marks) -> Result<bool> {
+    let victim = watch.names(&[victim]);
+    Ok(watch.activations(marks)?.iter().any(|(_, names)| names.split(", ").all(|name| name != victim)))
+}
+
+/// The number of sessions that these nodes have had with both disks.
+fn sessions(lab: &Lab, nodes: &[u8]) -> Result<u32> {
+    nodes.iter().flat_map(|node| DISKS.map(|disk| lab.sessions(*node, disk))).sum()
+}
+
+/// Watches the victim's writes land in the file behind the data disk.
+struct Landings<'a> {
+    lab: &'a Lab,
+    region: Vec<u8>,
+    /// When each write was first seen there.
+    times: Vec<Instant>,
+}
+
+impl<'a> Landings<'a> {
+    /// Fills the sectors of this many writers with ones.
+    fn prepare(lab: &'a Lab, writers: u8) -> Result<Self> {
+        let region = vec![0xff; usize::from(writers) * SECTORS * SECTOR_BYTES];
+        lab.data_file().write(&region)?;
+        Ok(Self { lab, region, times: Vec::new() })
+    }
+
+    fn look(&mut self) -> Result<()> {
+        self.lab.data_file().read_at(&mut self.region, 0)?;
+        let written = self.region.iter().step_by(SECTOR_BYTES).filter(|byte| **byte == 0).count();
+        self.times.resize(written, Instant::now());
+        Ok(())
+    }
+
+    fn after(&self, time: Instant) -> usize {
+        self.times.iter().filter(|landed| **landed >= time).count()
+    }
+}

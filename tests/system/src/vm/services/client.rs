@@ -1,0 +1,89 @@
+//! A client that keeps asking, and records when it was answered.
+
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use quorate_lab::wait;
+
+use super::DONE_WITHIN;
+
+/// The text of the page. It exists only on the shared disk.
+pub const PAGE: &str = "Hello from the shared disk";
+/// The interval of requests, and thus the resolution of a gap. No request waits for an earlier one.
+const ASK_EVERY: Duration = Duration::from_millis(100);
+const PAGE_WITHIN: Duration = Duration::from_secs(5);
+
+/// A request that succeeded.
+struct Answer {
+    number: u64,
+    asked: Instant,
+    answered: Instant,
+}
+
+/// A running client. Dropping it ends its requests.
+pub struct Client {
+    answers: Arc<Mutex<Vec<Answer>>>,
+}
+
+impl Client {
+    /// Makes numbered requests, each in a thread of its own. `ask` returns whether its request succeeded.
+    pub fn start(ask: impl Fn(u64) -> bool + Send + Sync + 'static) -> Self {
+        let answers = Arc::new(Mutex::new(Vec::new()));
+        let (ask, record) = (Arc::new(ask), Arc::downgrade(&answers));
+        std::thread::spawn(move || {
+            for number in (1..).take_while(|_| record.strong_count() > 0) {
+                let (ask, record, asked) = (Arc::clone(&ask), record.clone(), Instant::now());
+                std::thread::spawn(move || {
+                    if ask(number)
+                        && let Some(answers) = record.upgrade()
+                    {
+                        lock(&answers).push(Answer { number, asked, answered: Instant::now() });
+                    }
+                });
+                std::thread::sleep(ASK_EVERY);
+            }
+        });
+        Self { answers }
+    }
+
+    /// Asks for the page.
+    pub fn of_page(server: SocketAddr) -> Self {
+        Self::start(move |_| get(server).is_ok_and(|response| response.contains(PAGE)))
+    }
+
+    /// Waits until a request that is made from now on succeeds.
+    pub fn wait_answer(&self) -> Result<()> {
+        let now = Instant::now();
+        wait::until("an answer to the client", DONE_WITHIN, || {
+            Ok(lock(&self.answers).last().is_some_and(|answer| answer.asked > now).then_some(()))
+        })
+    }
+
+    /// The longest time between two answers, of which the second came after `since`.
+    pub fn longest_gap(&self, since: Instant) -> Duration {
+        let answers = lock(&self.answers);
+        let pairs = answers.windows(2).filter(|pair| pair[1].answered > since);
+        pairs.map(|pair| pair[1].answered - pair[0].answered).max().unwrap_or_else(|| since.elapsed())
+    }
+
+    /// The numbers of the requests that have succeeded.
+    pub fn answered(&self) -> Vec<u64> {
+        lock(&self.answers).iter().map(|answer| answer.number).collect()
+    }
+}
+
+fn get(server: SocketAddr) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&server, PAGE_WITHIN)?;
+    stream.set_read_timeout(Some(PAGE_WITHIN))?;
+    stream.write_all(b"GET /index.html HTTP/1.0\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+fn lock(answers: &Mutex<Vec<Answer>>) -> MutexGuard<'_, Vec<Answer>> {
+    answers.lock().expect("the lock is not poisoned")
+}

@@ -1,0 +1,123 @@
+//! Machines with stock Debian and one empty shared disk become a cluster, by the commands of the documentation.
+
+mod admin;
+pub mod mistakes;
+pub mod operations;
+mod page;
+mod terminal;
+
+use anyhow::{Context, Result, ensure};
+use fs_err as fs;
+use quorate_lab::story::Story;
+use quorate_lab::vm::distro::{Installed, Tree};
+use quorate_lab::vm::lab::{Lab, LabOptions};
+use xtask::board::Board;
+use xtask::package::deb;
+use xtask::paths::RunDir;
+
+use super::Run;
+use admin::Admin;
+
+const BOARD: &str = "debian";
+const PAGE: &str = "first-cluster.md";
+/// The nodes of the first cluster.
+const THREE: [u8; 3] = [1, 2, 3];
+/// Two more machines stay off until a node is added or replaced.
+const MACHINES: u8 = 5;
+/// Small, because one procedure copies the disk.
+const DISK_BYTES: u64 = 160 << 20;
+
+/// Root may log in to every machine with a key, and has done so before.
+const PREPARE: &str = r#"set -e
+ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
+echo "* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" >/root/.ssh/known_hosts
+echo 127.0.0.1 localhost >/etc/hosts
+for n in 1 2 3 4; do echo 10.0.0.$n node$n; done >>/etc/hosts
+printf 'auto lo\niface lo inet loopback\n' >>/etc/network/interfaces
+rm /var/lib/dbus/machine-id
+truncate -s 0 /etc/machine-id /etc/resolv.conf
+echo 'Binary::apt::Dpkg::Progress-Fancy 0; Dpkg::Use-Pty 0; quiet 1;' >/etc/apt/apt.conf.d/lab
+apt-get -qq update
+"#;
+
+/// Boots three fresh machines, and runs a scenario on them.
+pub fn run(
+    run: &Run,
+    story: &mut Story,
+    scenario: impl FnOnce(&mut Story, &mut Admin<'_>) -> Result<()>,
+) -> Result<()> {
+    let files = RunDir::create()?;
+    let installed = Some(story.step("build the package and a disk with Debian", |_| stock_debian(&files))?);
+    let options = LabOptions { board: BOARD.into(), data_bytes: DISK_BYTES, installed, ..run.options(MACHINES, None) };
+    let mut lab = Lab::prepare(&options)?;
+    let done = lab.run(|lab| {
+        let mut admin = Admin::new(lab);
+        story.step("three machines boot, without quorate and gfs2-utils", |_| {
+            admin.install(&THREE)?;
+            admin.check(1, "! command -v quorate mkfs.gfs2 && mv /opt/*.deb .")
+        })?;
+        let done = scenario(story, &mut admin);
+        admin.outdated.iter().for_each(|line| println!("{line}"));
+        ensure!(done.is_err() || admin.outdated.is_empty(), "the pages show output that the commands do not print");
+        done
+    });
+    println!("consoles and disks: {}", lab.files().display());
+    if run.keep {
+        done.as_ref().err().iter().for_each(|error| println!("{error:#}"));
+        let gateway = lab.gateway("10.0.0.1:22".parse()?)?;
+        println!("ssh to node 1: {}, with its key /root/.ssh/id_ed25519", gateway.entrance);
+        quorate_lab::vm::control::serve(&mut lab)?;
+    }
+    done
+}
+
+fn stock_debian(files: &RunDir) -> Result<Installed> {
+    let package = deb::package()?;
+    let tree = Tree::extended("stock", include_str!("stock.sh"), files)?;
+    let name = package.file_name().context("the package is a file")?;
+    tree.add_file(&format!("opt/{}", name.display()), 0o644, fs::read(&package)?)?;
+    tree.add_unit("lab-terminal.service", terminal::UNIT)?;
+    tree.add_file("tmp/prepare", 0o644, PREPARE)?;
+    tree.run("sh /tmp/prepare")?;
+    tree.into_disk_with_grub(&Board::for_qemu(BOARD)?, files)
+}
+
+/// Follows docs/first-cluster.md.
+pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    create(story, admin)?;
+    let before = fingerprints(admin)?;
+    admin.follow(story, PAGE, "4. Run it again")?;
+    ensure!(fingerprints(admin)? == before, "the second run has changed a machine");
+    admin.follow(story, PAGE, "5. Reboot a node")?;
+    story.step("its agent ran in the initramfs, and its network is complete", |story| {
+        admin.check(2, "dmesg | sed /EXT4-fs/q | grep 'this is node 2' && ip route | grep default")?;
+        admin.check(2, "systemctl is-system-running --wait")?;
+        admin.share_storage(story, &THREE)
+    })?;
+    admin.machine(3)?.pause()?;
+    admin.until(1, "quorate fences | grep node3 && quorate gate")?;
+    admin.follow(story, PAGE, "6. Break something")?;
+    story.step("the paused node resumes, resets itself, and mounts again", |story| {
+        admin.expect_boot(3)?.resume()?;
+        admin.share_storage(story, &THREE)
+    })
+}
+
+/// Follows that page until the file system is in use.
+fn create(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    ["1. Install", "2. Set up", "3. Look at it"].iter().try_for_each(|heading| admin.follow(story, PAGE, heading))?;
+    admin.share_storage(story, &THREE)
+}
+
+/// From now on, an update of the initramfs only replaces the configuration in it.
+fn shorten_initramfs_updates(admin: &mut Admin<'_>) -> Result<()> {
+    THREE.iter().try_for_each(|&id| admin.write(id, "/usr/sbin/update-initramfs", include_str!("update-initramfs.sh")))
+}
+
+/// The times of all files that setup writes, and the registrations, which change with any restart of an agent.
+fn fingerprints(admin: &mut Admin<'_>) -> Result<Vec<String>> {
+    let command = "stat -c '%n %z' /etc/quorate/* /etc/fstab /boot/* /var/lib/dpkg/status && quorate pr keys /dev/sda \
+        | grep node";
+    THREE.iter().map(|&id| admin.check(id, command)).collect()
+}

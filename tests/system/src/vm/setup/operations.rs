@@ -1,0 +1,123 @@
+//! The procedures of docs/gfs2.md and docs/operations.md. The commands come from the pages. This file does the part
+//! of the hypervisor, causes the faults, and checks after each procedure that the cluster works and has its data.
+
+use anyhow::{Result, ensure};
+use quorate_lab::story::Story;
+use quorate_lab::vm::lab::Which;
+
+use super::admin::Admin;
+use super::{MACHINES, THREE};
+
+const PAGE: &str = "operations.md";
+const GFS2: &str = "gfs2.md";
+/// Checks the file that the reader of first-cluster.md writes.
+const HAS_DATA: &str = "grep hello /storage/greeting";
+/// The disk with which the cluster begins.
+const FIRST: Which = Which::Data;
+/// The larger disk that replaces it.
+const SPARE: Which = Which::Qdisk;
+/// Makes the first disk look like a new one, up to the backup of its partition table at the end.
+const ERASE: &str = "sg_turs $data; sg_persist -n -o -I -S 1 $data && sg_persist -n -o -C -K 1 $data && \
+                     dd if=/dev/zero of=$data bs=1M count=32 && dd if=/dev/zero of=$data bs=1M seek=159 count=1 \
+                     conv=fsync";
+
+type Trial = fn(&mut Story, &mut Admin<'_>) -> Result<()>;
+
+/// Each can run on a new cluster. The last one leaves a single node.
+pub const TRIALS: [(&str, Trial); 4] =
+    [("gfs2", file_system), ("nodes", nodes), ("replace", replace), ("disks", disks)];
+
+/// Makes the first cluster, and runs all trials or the named ones.
+pub fn run(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
+    super::create(story, admin)?;
+    super::shorten_initramfs_updates(admin)?;
+    trials(story, admin, only)
+}
+
+/// Runs all trials, or the named ones, on a new cluster.
+pub fn trials(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
+    let mut chosen = TRIALS.iter().filter(|(name, _)| only.is_empty() || only.iter().any(|wanted| wanted == name));
+    chosen.try_for_each(|(_, trial)| trial(story, admin))
+}
+
+fn file_system(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    for heading in ["How it is mounted", "Locks", "Journals", "Check and repair"] {
+        admin.follow(story, GFS2, heading)?;
+    }
+    works(story, admin, &THREE)
+}
+
+fn nodes(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    story.step("a fourth machine boots", |_| admin.install(&[4]))?;
+    admin.follow(story, PAGE, "Add a node")?;
+    works(story, admin, &[1, 2, 3, 4])?;
+    admin.follow(story, PAGE, "Remove a node")?;
+    admin.machine(4)?.kill();
+    works(story, admin, &THREE)
+}
+
+fn replace(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    story.step("node 3 is destroyed, and a fresh machine gets its name and address", |_| {
+        admin.machine(3)?.kill();
+        admin.vms[2] = MACHINES;
+        admin.install(&[3])
+    })?;
+    admin.follow(story, PAGE, "Replace a node")?;
+    works(story, admin, &THREE)
+}
+
+fn disks(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    admin.follow(story, PAGE, "Format the quorum disk again")?;
+    admin.until(1, "quorate qdisk status | grep ', counted'")?;
+
+    admin.follow(story, PAGE, "Stop the cluster")?;
+    attach(admin, SPARE)?;
+    admin.follow(story, PAGE, "Copy the data")?;
+    detach(admin, FIRST)?;
+    admin.follow(story, PAGE, "Change over")?;
+    works(story, admin, &THREE)?;
+    admin.follow(story, GFS2, "Grow")?;
+
+    admin.follow(story, PAGE, "Stop the cluster")?;
+    admin.lab.observe(ERASE)?;
+    attach(admin, FIRST)?;
+    admin.follow(story, PAGE, "Replace the quorum disk")?;
+    works(story, admin, &THREE)?;
+    admin.until(1, "quorate qdisk status | grep ', counted'")?;
+    disaster(story, admin)
+}
+
+fn disaster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
+    story.step("the quorum disk and two nodes are destroyed, and the last one is reset", |_| {
+        detach(admin, FIRST)?;
+        admin.machine(2)?.kill();
+        admin.machine(3)?.kill();
+        admin.until(1, "! quorate status")?;
+        admin.expect_boot(1)?.reset()
+    })?;
+    admin.follow(story, PAGE, "Most nodes are gone for good")?;
+    works(story, admin, &[1])
+}
+
+fn attach(admin: &mut Admin<'_>, disk: Which) -> Result<()> {
+    THREE.iter().try_for_each(|&id| admin.lab.plug_disk(admin.vm(id), disk))?;
+    await_disks(admin, 2)
+}
+
+fn detach(admin: &mut Admin<'_>, disk: Which) -> Result<()> {
+    THREE.iter().try_for_each(|&id| admin.lab.unplug_disk(admin.vm(id), disk))?;
+    await_disks(admin, 1)
+}
+
+fn await_disks(admin: &mut Admin<'_>, count: u8) -> Result<()> {
+    THREE.iter().try_for_each(|&id| admin.until(id, &format!("[ $(lsblk -nS | wc -l) = {count} ] && udevadm settle")))
+}
+
+fn works(story: &mut Story, admin: &mut Admin<'_>, ids: &[u8]) -> Result<()> {
+    story.step("the cluster works, and has its data", |story| {
+        admin.share_storage(story, ids)?;
+        let keys = admin.check(1, "quorate pr keys $(findmnt -no SOURCE /storage)")?;
+        ensure!(keys.matches(" of cluster ").count() == ids.len(), "only members may have keys:\n{keys}");
+        ids.iter().try_for_each(|&id| admin.check(id, HAS_DATA).map(drop))
+    })
+}

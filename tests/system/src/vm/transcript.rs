@@ -1,0 +1,76 @@
+//! Plays a file of commands on nodes with Debian.
+//!
+//! `== ` begins a step and `#` a comment. Any other line begins with the ids of its nodes, and goes on with:
+//!
+//! - `#` and a shell command, which must succeed on all of them;
+//! - `?` and a shell command that is repeated until it succeeds;
+//! - `:` and an action of the hypervisor.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use quorate_lab::story::Story;
+use quorate_lab::vm::lab::{Lab, Which};
+
+use super::{Run, shell};
+
+/// The timeout for one line, which may include a boot.
+const DONE_WITHIN: Duration = Duration::from_secs(300);
+
+/// The script that adds these packages to the smallest system.
+pub fn installing(packages: &str) -> String {
+    format!("packages='{packages}'\n{}", include_str!("packages.sh"))
+}
+
+/// Stops at the first line that fails.
+pub fn run(run: &Run, story: &mut Story, mut lab: Lab, steps: &str) -> Result<()> {
+    let done = lab.run(|lab| {
+        steps.split("\n== ").skip(1).try_for_each(|step| {
+            let mut lines = step.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+            story.step(lines.next().unwrap_or_default(), |story| lines.try_for_each(|line| play(story, lab, line)))
+        })
+    });
+    println!("consoles and disks: {}", lab.files().display());
+    if run.keep {
+        if let Err(error) = &done {
+            println!("{error:#}");
+        }
+        quorate_lab::vm::control::serve(&mut lab)?;
+    }
+    done
+}
+
+fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {
+    let (nodes, rest) = line.split_at(line.find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
+    let (how, command) =
+        rest.split_once(' ').filter(|_| !nodes.is_empty()).with_context(|| format!("bad line `{line}`"))?;
+    let mut ids = nodes.bytes().map(|digit| digit - b'0');
+    story.did(format_args!("node{line}"));
+    match (how, command) {
+        (":", "boot") => ids.try_for_each(|id| lab.node(id)?.boot()),
+        (":", "kill") => ids.try_for_each(|id| lab.node(id).map(|node| node.kill())),
+        (":", "pause") => ids.try_for_each(|id| lab.node(id)?.pause()),
+        (":", "resume") => ids.try_for_each(|id| lab.node(id)?.resume()),
+        (":", "unplug") => ids.try_for_each(|id| lab.unplug_disk(id, Which::Data)),
+        (":", "plug") => ids.try_for_each(|id| lab.plug_disk(id, Which::Data)),
+        ("?", _) => ids.try_for_each(|id| shell::wait_for(&shell::socket(lab, id), command, DONE_WITHIN)),
+        ("#", _) => run_on(story, lab, ids, command),
+        _ => bail!("bad line `{line}`"),
+    }
+}
+
+/// Runs a command on these nodes at the same time. It must succeed on all.
+fn run_on(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8>, command: &str) -> Result<()> {
+    std::thread::scope(|scope| {
+        let start = |id| {
+            let socket = shell::socket(lab, id);
+            (id, scope.spawn(move || shell::run(&socket, command, DONE_WITHIN)))
+        };
+        for (id, thread) in ids.map(start).collect::<Vec<_>>() {
+            let (succeeded, said) = thread.join().expect("a shell does not panic")?;
+            story.saw(said);
+            ensure!(succeeded, "`{command}` failed on node {id}");
+        }
+        Ok(())
+    })
+}

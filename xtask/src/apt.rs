@@ -1,0 +1,327 @@
+//! Debian packages that the lab needs: installed if we are root, and reported if not.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+use fs_err as fs;
+
+use crate::{paths, process};
+
+/// A program of the lab, and the package that provides it.
+struct Need {
+    path: &'static str,
+    package: &'static str,
+}
+
+/// Required to build kernel trees and images.
+const FOR_IMAGES: &[Need] =
+    &[need("/usr/sbin/depmod", "kmod"), need("/usr/bin/xz", "xz-utils"), need("/usr/bin/zstd", "zstd")];
+
+/// Required to run a cluster of VMs.
+const FOR_VMS: &[Need] = &[
+    need("/usr/bin/qemu-system-x86_64", "qemu-system-x86"),
+    need("/usr/lib/x86_64-linux-gnu/qemu/block-iscsi.so", "qemu-block-extra"),
+    need("/bin/busybox", "busybox-static"),
+    need("/usr/bin/sg_persist", "sg3-utils"),
+    need("/sbin/mke2fs", "e2fsprogs"),
+];
+
+/// Required for the disk formats that qemu-img converts to.
+const FOR_DISKS: &[Need] = &[need("/usr/bin/qemu-img", "qemu-utils")];
+
+/// The keys of Debian's archive, from the package debian-archive-keyring.
+const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
+
+/// Required to install a complete Debian, and for VMs with overlays on its disk.
+const FOR_SYSTEMS: &[Need] = &[
+    need("/usr/sbin/debootstrap", "debootstrap"),
+    need("/usr/sbin/mke2fs", "e2fsprogs"),
+    need("/usr/bin/qemu-img", "qemu-utils"),
+];
+
+/// Required by the tests of resources.
+const FOR_RESOURCES: &[Need] = &[
+    need("/usr/sbin/mke2fs", "e2fsprogs"),
+    need("/sbin/mkfs.xfs", "xfsprogs"),
+    need("/sbin/mkfs.btrfs", "btrfs-progs"),
+    need("/usr/bin/ip", "iproute2"),
+];
+
+/// Required by the test of the Cockpit page. cockpit-bridge starts no service, and brings Cockpit's libraries.
+const FOR_PAGE: &[Need] = &[
+    need("/usr/bin/chromedriver", "chromium-driver"),
+    need("/usr/lib/python3/dist-packages/selenium", "python3-selenium"),
+    need("/usr/lib/python3/dist-packages/PIL", "python3-pil"),
+    need("/usr/bin/cockpit-bridge", "cockpit-bridge"),
+    need("/usr/bin/ping", "iputils-ping"),
+    need("/usr/share/doc/libjson-glib-1.0-0", "libjson-glib-1.0-0"),
+    need("/usr/bin/ip", "iproute2"),
+];
+
+const fn need(path: &'static str, package: &'static str) -> Need {
+    Need { path, package }
+}
+
+/// Ensures that images can be built.
+pub fn ensure_for_images() -> Result<()> {
+    ensure(FOR_IMAGES)
+}
+
+/// Ensures that the tests of resources can run.
+pub fn ensure_for_resources() -> Result<()> {
+    ensure(FOR_RESOURCES)
+}
+
+/// Ensures that Debian packages can be checked.
+pub fn ensure_for_packages() -> Result<()> {
+    ensure(&[need("/usr/bin/lintian", "lintian")])
+}
+
+/// Ensures that the Cockpit page can be tested, which requires root.
+pub fn ensure_for_page() -> Result<()> {
+    ensure!(is_root()?, "the test of the page creates namespaces; run it as root");
+    ensure(FOR_PAGE)
+}
+
+/// Ensures that the benchmark can run, which requires root.
+pub fn ensure_for_bench() -> Result<()> {
+    ensure!(is_root()?, "the benchmark creates network namespaces; run it as root");
+    ensure(&[need("/usr/bin/ip", "iproute2")])
+}
+
+/// Ensures that this machine can be put under load.
+pub fn ensure_for_load() -> Result<()> {
+    ensure(&[need("/usr/bin/stress-ng", "stress-ng")])
+}
+
+/// Ensures that disks can be converted.
+pub fn ensure_for_disks() -> Result<()> {
+    ensure(FOR_DISKS)
+}
+
+/// Ensures that a complete Debian can be installed, which requires root.
+pub fn ensure_for_systems() -> Result<()> {
+    ensure(FOR_SYSTEMS)?;
+    if !is_root()? {
+        bail!("debootstrap requires root; run this as root, or as root in a container");
+    }
+    Ok(())
+}
+
+/// Ensures that images can be built and that VMs can run.
+pub fn ensure_for_vms() -> Result<()> {
+    ensure(FOR_IMAGES)?;
+    ensure(FOR_VMS)
+}
+
+/// Ensures that this program exists, which that package provides.
+pub fn ensure_program(path: &'static str, package: &'static str) -> Result<()> {
+    ensure(&[need(path, package)])
+}
+
+fn ensure(needs: &[Need]) -> Result<()> {
+    let missing: Vec<&str> =
+        needs.iter().filter(|need| !Path::new(need.path).exists()).map(|need| need.package).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    if !is_root()? {
+        bail!(
+            "these Debian packages are missing; install them and try again:\n    {}",
+            process::line(install(&missing).env_remove("DEBIAN_FRONTEND"))
+        );
+    }
+    update_if_no_lists()?;
+    eprintln!("installing {}", missing.join(" "));
+    process::run(&mut install(&missing))?;
+    if missing.contains(&"tgt") && has("/run/systemd/system") {
+        // The package starts a target that listens on all addresses of this machine. The lab starts its own daemon
+        // instead.
+        process::run(Command::new("systemctl").args(["disable", "--now", "tgt"]))?;
+    }
+    Ok(())
+}
+
+/// A single call of apt-get that installs `packages` without removing others.
+fn install(packages: &[&str]) -> Command {
+    let mut command = Command::new("apt-get");
+    command.env("DEBIAN_FRONTEND", "noninteractive");
+    command.args(["install", "-y", "--no-install-recommends"]);
+    command.args(packages);
+    // A newer qemu-utils (from backports) conflicts with this release's QEMU, and apt would remove it rather than
+    // replace it. Naming it in the same call, with QEMU's version, keeps qemu-img installed.
+    if packages.iter().any(|package| package.starts_with("qemu-")) && has("/usr/bin/qemu-img") {
+        command.arg("--allow-downgrades");
+        match candidate("qemu-system-x86") {
+            Some(version) => command.arg(format!("qemu-utils={version}")),
+            None => command.arg("qemu-utils"),
+        };
+    }
+    command
+}
+
+/// The version that apt would install.
+fn candidate(package: &str) -> Option<String> {
+    let policy = process::output(Command::new("apt-cache").args(["policy", package])).ok()?;
+    String::from_utf8_lossy(&policy)
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("Candidate: "))
+        .filter(|version| *version != "(none)")
+        .map(str::to_owned)
+}
+
+/// Downloads the kernel packages that the meta package `meta` depends on, unpacks them into one tree and prepares it,
+/// without installing them. `suite` selects another Debian suite than this machine's own.
+///
+/// The tree is kept in the cache for later calls.
+pub fn unpack_kernel(meta: &str, suite: Option<&str>, prepare: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let name = suite.map_or(meta.to_owned(), |suite| format!("{meta}-{suite}"));
+    if let Some(tree) = unpacked(&name)? {
+        return Ok(tree);
+    }
+    update_if_no_lists()?;
+    let lists = suite.map(Lists::of).transpose()?.unwrap_or_default();
+    let mut depends = lists.apt("apt-cache");
+    depends.args(["depends", "--recurse", "--important", "--no-conflicts", "--no-breaks", "--no-replaces", meta]);
+    let depends = process::output(&mut depends)?;
+    let depends = String::from_utf8_lossy(&depends);
+    // Lines without indentation are package names, and those of a kernel contain its release. Up to Linux 6 there is
+    // only one such package.
+    let release = |word: &str| word.starts_with(|letter: char| letter.is_ascii_digit());
+    let kernel = |line: &&str| line.starts_with("linux-") && line.split('-').any(release);
+    let packages: Vec<&str> = depends.lines().filter(kernel).collect();
+    ensure!(
+        !packages.is_empty(),
+        "apt cannot find the kernel that {meta} depends on; run `apt-get update` and look at `apt-cache depends {meta}`"
+    );
+    fetch(&name, &lists, &packages, prepare)
+}
+
+/// The package lists that apt uses.
+#[derive(Default)]
+struct Lists {
+    /// Options for every call of apt; none for the system's own lists.
+    options: Vec<String>,
+}
+
+impl Lists {
+    /// The lists of another suite, kept in a directory of the lab. The system's own lists are not changed.
+    fn of(suite: &str) -> Result<Self> {
+        let folder = paths::cache()?.join(format!("apt-{suite}"));
+        fs::create_dir_all(folder.join("lists/partial"))?;
+        fs::create_dir_all(folder.join("archives/partial"))?;
+        let sources = folder.join("sources.list");
+        fs::write(&sources, format!("deb [signed-by={KEYRING}] {} {suite} main\n", mirror()))?;
+        let folder = folder.display();
+        let options = [
+            format!("Dir::Etc::SourceList={}", sources.display()),
+            "Dir::Etc::SourceParts=/dev/null".into(),
+            format!("Dir::State::Lists={folder}/lists"),
+            format!("Dir::Cache={folder}"),
+            // Packages installed here must not affect the dependencies in another release.
+            "Dir::State::Status=/dev/null".into(),
+            "APT::Sandbox::User=root".into(),
+        ];
+        let lists = Self { options: options.into_iter().flat_map(|option| ["-o".into(), option]).collect() };
+        process::run(lists.apt("apt-get").arg("update"))?;
+        Ok(lists)
+    }
+
+    /// An apt program that uses these lists.
+    fn apt(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.args(&self.options);
+        command
+    }
+}
+
+/// This machine's suite, such as `bookworm`.
+pub fn suite() -> Result<String> {
+    let release = fs::read_to_string("/etc/os-release")?;
+    let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
+    Ok(suite.context("/etc/os-release has no VERSION_CODENAME; only Debian can install another Debian")?.into())
+}
+
+/// The Debian mirror that this machine uses.
+pub fn mirror() -> String {
+    let policy = process::output(Command::new("apt-cache").arg("policy")).unwrap_or_default();
+    let policy = String::from_utf8_lossy(&policy);
+    let words = policy.split_whitespace().find(|word| word.starts_with("http") && word.ends_with("/debian"));
+    words.unwrap_or("http://deb.debian.org/debian").to_owned()
+}
+
+/// Downloads packages and unpacks them into one tree, without installing them. The tree is kept in the cache under this
+/// name.
+pub fn unpack(name: &str, packages: &[&str]) -> Result<PathBuf> {
+    match unpacked(name)? {
+        Some(tree) => Ok(tree),
+        None => {
+            update_if_no_lists()?;
+            fetch(name, &Lists::default(), packages, |_| Ok(()))
+        }
+    }
+}
+
+/// Like `unpack`, with the packages of another suite.
+pub fn unpack_from(suite: &str, name: &str, packages: &[&str]) -> Result<PathBuf> {
+    let name = format!("{name}-{suite}");
+    unpacked(&name)?.map_or_else(|| fetch(&name, &Lists::of(suite)?, packages, |_| Ok(())), Ok)
+}
+
+fn unpacked(name: &str) -> Result<Option<PathBuf>> {
+    let tree = paths::cache()?.join(name);
+    Ok(tree.exists().then_some(tree))
+}
+
+fn fetch(name: &str, lists: &Lists, packages: &[&str], prepare: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let tree = paths::cache()?.join(name);
+    eprintln!("fetching {} (unpacked into the cache, not installed)", packages.join(" "));
+    let fetched = tempfile::tempdir_in(paths::cache()?)?;
+    process::run(
+        lists
+            .apt("apt-get")
+            // As root, apt would otherwise download as a user who cannot write here.
+            .args(["-o", "APT::Sandbox::User=root", "download"])
+            .args(packages)
+            // Our own standard output may be JSON.
+            .stdout(std::io::stderr())
+            .current_dir(fetched.path()),
+    )?;
+    let archives = fs::read_dir(fetched.path())?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    if archives.len() != packages.len() {
+        bail!("apt-get fetched {archives:?} for {}", packages.join(" "));
+    }
+    let unpacked = fetched.path().join("tree");
+    for archive in &archives {
+        process::run(Command::new("dpkg-deb").arg("--extract").arg(archive).arg(&unpacked))?;
+    }
+    prepare(&unpacked)?;
+    // Renamed only when complete, so an interrupted run leaves no partial tree. If another run was faster, its tree is
+    // used.
+    if let Err(error) = fs::rename(&unpacked, &tree)
+        && !tree.exists()
+    {
+        return Err(error.into());
+    }
+    Ok(tree)
+}
+
+/// A fresh container has no package lists at all. Outdated lists are left as they are.
+fn update_if_no_lists() -> Result<()> {
+    let have_lists = fs::read_dir("/var/lib/apt/lists").is_ok_and(|mut lists| {
+        lists.any(|list| list.is_ok_and(|list| list.file_name().to_string_lossy().contains("_Packages")))
+    });
+    if have_lists || !is_root()? {
+        return Ok(());
+    }
+    process::run(Command::new("apt-get").arg("update"))
+}
+
+fn is_root() -> Result<bool> {
+    Ok(process::output(Command::new("id").arg("-u"))?.trim_ascii() == b"0")
+}
+
+fn has(path: &str) -> bool {
+    Path::new(path).exists()
+}

@@ -1,0 +1,257 @@
+//! Builds the image of the nodes, the same for all of them: an initramfs, or a program or disk for UEFI firmware.
+//!
+//! For firmware, the configuration and key are in a file beside the kernel and not part of it: systemd's stub packs
+//! every `*.cred` file of the directory `IMAGE.extra.d` into another initramfs, where the agent finds them. Thus an
+//! image can be shared without its key, and the agent needs neither the boot disk nor a file system driver for it.
+
+pub mod cpio;
+mod esp;
+pub mod extras;
+pub mod kernel;
+mod uki;
+mod vhdx;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use argh::FromArgs;
+use fs_err as fs;
+use quorate::cli::config::unfit_for_image;
+
+use self::cpio::Archive;
+use self::extras::Extras;
+use self::kernel::Kernel;
+use crate::board::{Board, Format};
+use crate::config::Config;
+use crate::{apt, build, paths, process};
+
+/// The program that firmware starts by default.
+const BOOT: &str = "EFI/BOOT/BOOTX64.EFI";
+/// The configuration, in the stub's directory.
+const CREDENTIAL: &str = "quorate.cred";
+/// The suffix that the stub expects for its directory of credentials.
+const EXTRA: &str = "extra.d";
+
+/// Build an image for all nodes from the static binary, the cluster's configuration and the board's kernel modules.
+///
+/// A node finds its id by `quorate.node=N` on the kernel's command line or by its MAC address. The build is
+/// reproducible.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "image")]
+pub struct Image {
+    /// name of a board in boards/, or path of a board file
+    #[argh(option, default = "String::from(\"qemu-q35\")")]
+    board: String,
+    /// name of a cluster in configs/, or path of a configuration
+    #[argh(option)]
+    config: String,
+    /// initramfs, uki, raw, qcow2 or vhdx; can be repeated (default: all formats of the board)
+    #[argh(option)]
+    format: Vec<Format>,
+    /// leave the configuration and key out of a firmware image, so that it can be shared; the missing file is written
+    /// beside it
+    #[argh(switch)]
+    without_config: bool,
+    /// PATH=FILE: add FILE to the image as PATH, for example the workload's program; add the libraries of a dynamically
+    /// linked program too. Can be repeated
+    #[argh(option)]
+    add: Vec<String>,
+    /// output file, if only one image is built (default: in the lab's subdirectory of the target directory)
+    #[argh(option)]
+    out: Option<PathBuf>,
+}
+
+impl Image {
+    pub fn run(self) -> Result<()> {
+        let board = Board::load(&self.board)?;
+        let config = Config::load(&self.config)?;
+        let unfit: Vec<String> = unfit_for_image(&config.cluster()?).iter().map(ToString::to_string).collect();
+        if !unfit.is_empty() {
+            bail!("{} cannot work in an image:\n{}", self.config, unfit.join("\n"));
+        }
+        let formats = if self.format.is_empty() { &board.image.formats } else { &self.format };
+        for format in formats {
+            check_format(&board, *format)?;
+        }
+        if self.out.is_some() && formats.len() != 1 {
+            bail!("--out names a single image, but {} would be built; select one with --format", formats.len());
+        }
+        if self.without_config && formats.contains(&Format::Initramfs) {
+            bail!(
+                "an initramfs always contains its configuration; --without-config needs --format uki, raw, qcow2 or \
+                 vhdx"
+            );
+        }
+        let kernel = Kernel::fetch(&board.kernel.package, board.kernel.suite.as_deref())?;
+        let mut extras = Extras::default().with_needs_of(&config.cluster()?)?;
+        for add in &self.add {
+            let (path, file) = add.split_once('=').with_context(|| format!("`--add {add}` is not PATH=FILE"))?;
+            extras = extras.with_program(path.trim_start_matches('/'), Path::new(file));
+        }
+        let binary = build::binary()?;
+        println!("binary:    {} ({} bytes)", binary.display(), fs::metadata(&binary)?.len());
+        let bake = Bake { board: &board, kernel: &kernel, config: &config, extras: &extras };
+        for format in formats {
+            let started = Instant::now();
+            let out = match &self.out {
+                Some(out) => out.clone(),
+                None => default_out(&self.board, &self.config, *format),
+            };
+            match format {
+                Format::Initramfs => bake.initramfs(&out)?,
+                format => bake.bootable(*format, &out, !self.without_config)?,
+            }
+            let bytes = fs::metadata(&out)?.len();
+            println!(
+                "{:<10} {} ({bytes} bytes, {:.1?})",
+                format!("{}:", format.name()),
+                out.display(),
+                started.elapsed()
+            );
+        }
+        if formats.contains(&Format::Initramfs) {
+            println!("kernel:    {}", kernel.vmlinux.display());
+            println!("append:    {}", board.command_line(&["quorate.node=N".into()]));
+        }
+        Ok(())
+    }
+}
+
+fn check_format(board: &Board, format: Format) -> Result<()> {
+    let listed = &board.image.formats;
+    let names: Vec<&str> = listed.iter().map(|format| format.name()).collect();
+    ensure!(
+        listed.contains(&format),
+        "the board does not support the image format `{}`, only {}",
+        format.name(),
+        names.join(", ")
+    );
+    Ok(())
+}
+
+fn default_out(board: &str, config: &str, format: Format) -> PathBuf {
+    let stem = |name: &str| {
+        let stem = Path::new(name).file_stem().unwrap_or_default();
+        stem.to_string_lossy().into_owned()
+    };
+    paths::lab().join(format!("{}-{}.{}", stem(board), stem(config), format.extension()))
+}
+
+/// `PATH.extra.d`, the name that the stub expects.
+fn extra_folder(path: &Path) -> PathBuf {
+    path.with_added_extension(EXTRA)
+}
+
+/// The ingredients of an image.
+#[derive(Clone, Copy)]
+pub struct Bake<'a> {
+    pub board: &'a Board,
+    pub kernel: &'a Kernel,
+    pub config: &'a Config,
+    pub extras: &'a Extras,
+}
+
+impl Bake<'_> {
+    /// Builds the binary and writes an initramfs that contains the configuration.
+    pub fn initramfs(&self, out: &Path) -> Result<()> {
+        check_format(self.board, Format::Initramfs)?;
+        let config = self.config.blob()?;
+        self.archive(Some(&config))?.write(out, self.board.image.compression)
+    }
+
+    /// Builds the binary, writes an image for firmware, and verifies it by reading it back.
+    pub fn bootable(&self, format: Format, out: &Path, with_config: bool) -> Result<()> {
+        check_format(self.board, format)?;
+        // Firmware passes on the command line in the image, which is the same for all nodes.
+        let cluster = self.config.cluster()?;
+        if let Some(node) = cluster.nodes.iter().find(|node| node.mac.is_none()) {
+            bail!(
+                "node {} has no `mac`; a machine that boots this image can only be identified by its MAC address",
+                node.id
+            );
+        }
+        let initramfs = self.archive(None)?.pack(self.board.image.compression)?;
+        let image = uki::build(&self.board.command_line(&[]), &initramfs, &fs::read(&self.kernel.bzimage)?)?;
+        let config = self.config.blob()?;
+        let folder = extra_folder(Path::new(BOOT)).join(CREDENTIAL);
+        let folder = folder.to_string_lossy();
+        let mut files: Vec<esp::File<'_>> = vec![(BOOT, &image)];
+        if with_config {
+            files.push((&folder, &config));
+        }
+        if let Some(directory) = out.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        if format == Format::Uki || !with_config {
+            let folder = extra_folder(out);
+            fs::create_dir_all(&folder)?;
+            fs::write(folder.join(CREDENTIAL), &config)?;
+            println!("config:    {}", folder.join(CREDENTIAL).display());
+        }
+        match format {
+            Format::Uki => Ok(fs::write(out, &image)?),
+            Format::Raw => Ok(fs::write(out, esp::disk(&files)?)?),
+            Format::Qcow2 | Format::Vhdx => converted(format, out, &files),
+            Format::Initramfs => bail!("firmware cannot boot an initramfs"),
+        }
+    }
+
+    fn archive(&self, config: Option<&[u8]>) -> Result<Archive> {
+        let binary = build::binary()?;
+        let mut archive = Archive::new()?;
+        archive.file("init", 0o755, &fs::read(binary)?)?;
+        if let Some(config) = config {
+            archive.file("etc/quorate/config", 0o600, config)?;
+        }
+        self.extras.put(&mut archive)?;
+        let mut modules = self.board.modules();
+        modules.extend(self.extras.modules());
+        archive.modules(self.kernel, &modules)?;
+        Ok(archive)
+    }
+}
+
+/// Converts a disk with these files by qemu-img, then converts it back and compares.
+fn converted(format: Format, out: &Path, files: &[esp::File<'_>]) -> Result<()> {
+    apt::ensure_for_disks()?;
+    let disk = esp::disk(files)?;
+    let scratch =
+        tempfile::tempdir_in(out.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
+    let (raw, back) = (scratch.path().join("disk"), scratch.path().join("back"));
+    fs::write(&raw, &disk)?;
+    let convert = |from: &str, to: &str, source: &Path, result: &Path| {
+        let mut command = Command::new("qemu-img");
+        process::run(command.args(["convert", "-f", from, "-O", to]).arg(source).arg(result))
+    };
+    convert("raw", format.name(), &raw, out)?;
+    if format == Format::Vhdx {
+        let mut bytes = fs::read(out)?;
+        vhdx::settle(&mut bytes, &esp::identity(files))?;
+        fs::write(out, bytes)?;
+    }
+    process::run(Command::new("qemu-img").args(["check", "-q", "-f", format.name()]).arg(out))?;
+    convert(format.name(), "raw", out, &back)?;
+    let mut back = fs::read(back)?;
+    ensure!(back == disk, "{} differs from the original disk", out.display());
+    esp::check(&mut back, files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsupported_formats_are_refused() {
+        let board = Board::load("qemu-q35").unwrap();
+        let error = check_format(&board, Format::Vhdx).unwrap_err().to_string();
+        assert_eq!(error, "the board does not support the image format `vhdx`, only initramfs");
+        assert!(check_format(&Board::load("hyperv-gen2").unwrap(), Format::Vhdx).is_ok());
+    }
+
+    #[test]
+    fn the_stub_finds_the_configuration() {
+        assert_eq!(extra_folder(Path::new(BOOT)), Path::new("EFI/BOOT/BOOTX64.EFI.extra.d"));
+    }
+}

@@ -1,0 +1,14 @@
+//! Builds the binary, its images and its packages. The lab in tests/ uses this library too.
+
+#![allow(missing_docs, reason = "not published; an item whose name says it all has no comment")]
+
+pub mod apt;
+pub mod board;
+pub mod build;
+pub mod config;
+pub mod image;
+pub mod package;
+pub mod paths;
+pub mod process;
+pub mod test;
+pub mod tools;

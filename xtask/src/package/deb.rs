@@ -1,0 +1,216 @@
+//! Builds the Debian packages. quorate has the static binary, links with the names of RHCS commands, the hooks for
+//! initramfs-tools and dracut, and systemd units; cockpit-quorate has the web page. The files of dist/debian and
+//! dist/cockpit are copied unchanged; manual pages and completions are generated.
+
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use argh::FromArgs;
+use fs_err as fs;
+use quorate::cli::rhcs;
+
+use super::manual;
+use crate::{apt, build, paths, process};
+
+/// Build the Debian packages quorate and cockpit-quorate, and list their contents.
+///
+/// The build is reproducible.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "deb")]
+pub struct Deb {
+    /// output directory (default: the lab's subdirectory of the target directory)
+    #[argh(option)]
+    out: Option<PathBuf>,
+}
+
+/// The modification time of all files, fixed for reproducible packages.
+const TIME: &str = "1700000000";
+/// The path of the binary.
+const BINARY: &str = "usr/sbin/quorate";
+/// The path of the documentation.
+const DOCS: &str = "usr/share/doc/quorate";
+
+impl Deb {
+    pub fn run(self) -> Result<()> {
+        for deb in both(&self.out.unwrap_or_else(paths::lab))? {
+            print!("{}", listing(&deb)?);
+            println!("{}: {} bytes", deb.display(), fs::metadata(&deb)?.len());
+        }
+        Ok(())
+    }
+}
+
+/// Builds the binary and both packages. Returns their paths.
+fn both(folder: &Path) -> Result<[PathBuf; 2]> {
+    let path = |name: &str, machine: &str| folder.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
+    let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
+    write(&build::binary()?, &agent)?;
+    pack("cockpit-quorate", "cockpit", &page, |_| Ok(()))?;
+    Ok([agent, page])
+}
+
+/// Builds binary and packages. Returns the path of the package quorate.
+pub fn package() -> Result<PathBuf> {
+    both(&paths::lab()).map(|[agent, _]| agent)
+}
+
+/// Builds both packages, and fails if lintian finds an error in them.
+pub fn lint() -> Result<()> {
+    apt::ensure_for_packages()?;
+    process::run(Command::new("lintian").args(["--allow-root", "--fail-on", "error"]).args(both(&paths::lab())?))
+}
+
+/// Writes the package quorate with this binary.
+fn write(binary: &Path, out: &Path) -> Result<()> {
+    pack("quorate", "debian", out, |tree| {
+        put(binary, &tree.join(BINARY), 0o755)?;
+        copy(&paths::workspace().join("docs"), &tree.join(DOCS))?;
+        copy(&paths::workspace().join("configs"), &tree.join(DOCS).join("examples"))?;
+        manual::install(&mut |from, to| put(from, &tree.join(to), 0o644))?;
+        for tool in rhcs::TOOLS {
+            symlink("quorate", tree.join(BINARY).with_file_name(tool))?;
+            symlink("quorate.8.gz", tree.join(format!("usr/share/man/man8/{tool}.8.gz")))?;
+        }
+        Ok(())
+    })
+}
+
+/// Writes a package from a directory of dist, with the files that `add` puts into its tree.
+fn pack(name: &str, source: &str, out: &Path, add: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    if let Some(folder) = out.parent() {
+        fs::create_dir_all(folder)?;
+    }
+    let scratch = tempfile::tempdir()?;
+    let (tree, dist) = (scratch.path().join(name), paths::workspace().join("dist"));
+    copy(&dist.join(source).join("root"), &tree)?;
+    copy(&dist.join(source).join("DEBIAN"), &tree.join("DEBIAN"))?;
+    add(&tree)?;
+    let docs = tree.join("usr/share/doc").join(name);
+    for file in ["copyright", "changelog"] {
+        put(&dist.join(file), &docs.join(file), 0o644)?;
+    }
+    process::output(Command::new("gzip").args(["-9", "--no-name"]).arg(docs.join("changelog")))?;
+    let sums = "umask 022; find usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum >DEBIAN/md5sums";
+    process::output(Command::new("sh").args(["-c", sums]).current_dir(&tree))?;
+    let control = tree.join("DEBIAN/control");
+    let text = fs::read_to_string(&control)?;
+    let text = text.replace("@VERSION@", env!("CARGO_PKG_VERSION"));
+    fs::write(control, text.replace("@KIB@", &(kib(&tree)?).to_string()))?;
+    process::output(
+        Command::new("dpkg-deb")
+            .args(["--root-owner-group", "-Zxz", "--build"])
+            .arg(&tree)
+            .arg(out)
+            .env("SOURCE_DATE_EPOCH", TIME),
+    )
+    .map(drop)
+}
+
+/// Copies a tree. All files are world-readable, and executable if the original is.
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, to) = (entry.path(), to.join(entry.file_name()));
+        if path.is_dir() {
+            copy(&path, &to)?;
+        } else {
+            let runs = fs::metadata(&path)?.permissions().mode() & 0o100 != 0;
+            put(&path, &to, if runs { 0o755 } else { 0o644 })?;
+        }
+    }
+    Ok(())
+}
+
+fn put(from: &Path, to: &Path, mode: u32) -> Result<()> {
+    // Explicit modes, because a restrictive umask would end up in the package.
+    let mut missing: Vec<&Path> = to.ancestors().skip(1).take_while(|folder| !folder.exists()).collect();
+    while let Some(folder) = missing.pop() {
+        fs::create_dir(folder)?;
+        fs::set_permissions(folder, PermissionsExt::from_mode(0o755))?;
+    }
+    fs::write(to, fs::read(from)?)?;
+    fs::set_permissions(to, PermissionsExt::from_mode(mode))?;
+    Ok(())
+}
+
+/// The installed size in KiB.
+fn kib(tree: &Path) -> Result<u64> {
+    let mut sum = 0;
+    for entry in fs::read_dir(tree)? {
+        let entry = entry?;
+        let bytes = entry.metadata()?.len();
+        sum += if entry.path().is_dir() { kib(&entry.path())? } else { bytes.div_ceil(1024) };
+    }
+    Ok(sum)
+}
+
+/// All files with mode and owner, and the targets of links.
+fn listing(deb: &Path) -> Result<String> {
+    let said = process::output(Command::new("dpkg-deb").arg("--contents").arg(deb))?;
+    let said = String::from_utf8_lossy(&said);
+    let line = |line: &str| -> Option<String> {
+        let mut words = line.split_whitespace();
+        let (mode, owner, path) = (words.next()?, words.next()?, words.nth(3)?);
+        let target: String = words.flat_map(|word| [" ", word]).collect();
+        (!path.ends_with('/')).then(|| format!("{mode} {owner} {path}{target}\n"))
+    };
+    Ok(said.lines().filter_map(line).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_package_is_complete_and_reproducible() {
+        let folder = tempfile::tempdir().unwrap();
+        let (binary, one, two) = (folder.path().join("b"), folder.path().join("1.deb"), folder.path().join("2.deb"));
+        fs::write(&binary, "a binary").unwrap();
+        write(&binary, &one).unwrap();
+        write(&binary, &two).unwrap();
+        assert!(fs::read(&one).unwrap() == fs::read(&two).unwrap(), "the package is not reproducible");
+        let golden = paths::workspace().join("tests/data/golden/deb.txt");
+        let text = listing(&one).unwrap();
+        if std::env::var_os("REWRITE").is_some() {
+            fs::write(&golden, &text).unwrap();
+        }
+        assert_eq!(fs::read_to_string(golden).unwrap(), text);
+        let control = process::output(Command::new("dpkg-deb").args(["--field"]).arg(&one)).unwrap();
+        let control = String::from_utf8_lossy(&control);
+        assert!(control.contains(&format!("Version: {}\n", env!("CARGO_PKG_VERSION"))), "{control}");
+        assert!(!control.contains("@KIB@"), "{control}");
+        let changelog = fs::read_to_string(paths::workspace().join("dist/changelog")).unwrap();
+        assert!(changelog.starts_with(&format!("quorate ({})", env!("CARGO_PKG_VERSION"))), "{changelog}");
+    }
+
+    /// Files that run as root during boot must be valid shell scripts.
+    #[test]
+    fn executable_files_are_shell_scripts() {
+        let (mut folders, mut scripts) = (vec![paths::workspace().join("dist/debian")], 0);
+        while let Some(folder) = folders.pop() {
+            for entry in fs::read_dir(folder).unwrap() {
+                let path = entry.unwrap().path();
+                if path.is_dir() {
+                    folders.push(path);
+                    continue;
+                }
+                let text = fs::read_to_string(&path).unwrap();
+                let runs = fs::metadata(&path).unwrap().permissions().mode() & 0o100 != 0;
+                let shell = text.lines().next().and_then(|line| line.strip_prefix("#!"));
+                assert_eq!(
+                    runs,
+                    shell.is_some(),
+                    "{}: an executable file without an interpreter, or a script that is not executable",
+                    path.display()
+                );
+                if let Some(shell) = shell {
+                    process::output(Command::new(shell).arg("-n").arg(&path)).unwrap();
+                    scripts += 1;
+                }
+            }
+        }
+        assert!(scripts >= 9, "only {scripts} scripts were found");
+    }
+}

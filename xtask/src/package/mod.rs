@@ -1,0 +1,4 @@
+//! The Debian packages, and the manual pages in them.
+
+pub mod deb;
+pub mod manual;
