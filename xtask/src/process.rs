@@ -34,7 +34,9 @@ pub struct Process {
 impl Process {
     /// Prints the complete command, and starts it with its output in `log`.
     pub fn start(name: &str, command: &Command, log: &Path) -> Result<Self> {
-        let output = fs::File::create(log)?.into_file();
+        fs::File::create(log)?;
+        // Both streams append, or they would overwrite each other.
+        let output = fs::OpenOptions::new().append(true).open(log)?.into_file();
         Self::start_with(name, command, log, Stdio::null(), output.into())
     }
 
@@ -65,6 +67,20 @@ impl Process {
     /// Sends a signal by name.
     pub fn signal(&self, name: &str) -> Result<()> {
         run(Command::new("kill").args(["-s", name, &self.child.id().to_string()]))
+    }
+
+    /// Waits until it has ended, and meanwhile prints its log from the beginning.
+    pub fn wait_and_show(&mut self) -> Result<()> {
+        let mut log = fs::File::open(&self.log)?;
+        loop {
+            let status = self.child.try_wait()?;
+            std::io::copy(&mut log, &mut std::io::stdout())?;
+            match status {
+                Some(status) if status.success() => return Ok(()),
+                Some(status) => bail!("{} has failed with {status}", self.name),
+                None => std::thread::sleep(std::time::Duration::from_secs(1)),
+            }
+        }
     }
 
     /// Fails with the tail of its log if the process has exited.

@@ -4,8 +4,11 @@
 
 pub mod acceptance;
 pub mod budget;
+pub mod containers;
 pub mod demo;
+pub mod disk_file;
 pub mod local;
+pub mod machines;
 pub mod splits;
 pub mod story;
 pub mod vm;

@@ -1,4 +1,4 @@
-//! Observes the cluster through its consoles, its disks, and another initiator.
+//! Observes a cluster through its agents, their logs, and its data disk.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,21 +7,26 @@ use anyhow::{Context, Result, bail, ensure};
 pub use quorate::api::report::Status;
 use quorate::config::{Cluster, defaults};
 
-use crate::acceptance::steps;
-use crate::vm::console;
-use crate::vm::lab::{ANSWER_WITHIN, Lab};
-use crate::wait;
-use crate::writes;
+use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};
+use crate::vm::lab::Lab;
+use crate::{wait, writes};
 
 /// The timeout for nodes to boot and form a view, on a busy host.
 pub const TOGETHER_WITHIN: Duration = Duration::from_secs(120);
 
+/// The message that the agent logs before it resets the machine.
+pub const RESETS: &str = "self-fence: ";
+/// The first message of an agent that is the init of its machine.
+pub const BOOTS: &str = "running as PID 1";
+/// The message of every agent that has chosen its incarnation.
+const STARTS: &str = "Started as incarnation";
+
 /// A node that does not reply within this time is still booting. The command is lost then, and has to be repeated.
 const GLANCE_WITHIN: Duration = Duration::from_secs(3);
 
-/// A lab and its configuration.
-pub struct Watch<'a> {
-    pub lab: &'a Lab,
+/// Machines, VMs by default, and the configuration of their cluster.
+pub struct Watch<'a, M = Lab> {
+    pub lab: &'a M,
     pub cluster: Cluster,
 }
 
@@ -30,14 +35,14 @@ pub type Marks = BTreeMap<u8, u64>;
 /// Members and their incarnations.
 pub type Members = BTreeMap<u8, u32>;
 
-impl<'a> Watch<'a> {
-    pub fn new(lab: &'a Lab, cluster: Cluster) -> Self {
+impl<'a, M: Machines> Watch<'a, M> {
+    pub fn new(lab: &'a M, cluster: Cluster) -> Self {
         Self { lab, cluster }
     }
 
     /// The ids of all nodes.
     pub fn ids(&self) -> Vec<u8> {
-        self.lab.nodes().map(|(id, _)| id).collect()
+        self.lab.ids()
     }
 
     /// All nodes except for these.
@@ -61,19 +66,19 @@ impl<'a> Watch<'a> {
     }
 
     fn status_within(&self, id: u8, within: Duration) -> Result<Status> {
-        Ok(serde_json::from_value(self.lab.node(id)?.report("status", within)?)?)
+        Ok(serde_json::from_value(self.lab.report(id, "status", within)?)?)
     }
 
     /// The coordinator of the view that a node is in.
     pub fn coordinator(&self, asked: u8) -> Result<u8> {
-        let report = self.lab.node(asked)?.report("view", ANSWER_WITHIN)?;
+        let report = self.lab.report(asked, "view", ANSWER_WITHIN)?;
         let id = report["view"]["coordinator"].as_u64().context("the view has no coordinator")?;
         Ok(id.try_into()?)
     }
 
     /// The reply of a node to a command, with wrapped lines joined.
     pub fn answer(&self, id: u8, command: &str) -> Result<String> {
-        Ok(self.lab.node(id)?.command(command, ANSWER_WITHIN)?.replace("\n    ", " "))
+        Ok(self.lab.command(id, command, ANSWER_WITHIN)?.replace("\n    ", " "))
     }
 
     /// Waits until the reply of a node to a command contains these words. Returns the matching line.
@@ -88,10 +93,9 @@ impl<'a> Watch<'a> {
 
     /// A table of the votes as a node sees them, similar to that of clustat.
     pub fn votes_table(&self, asked: u8) -> Result<String> {
-        let node = self.lab.node(asked)?;
         let status = self.status(asked)?;
-        let nodes = node.report("nodes", ANSWER_WITHIN)?;
-        let votes = node.report("votes", ANSWER_WITHIN)?;
+        let nodes = self.lab.report(asked, "nodes", ANSWER_WITHIN)?;
+        let votes = self.lab.report(asked, "votes", ANSWER_WITHIN)?;
         let rows = |report: &serde_json::Value, key: &str| report[key].as_array().cloned().unwrap_or_default();
         let counts = rows(&votes, "votes");
         let mut table = format!(
@@ -137,7 +141,7 @@ impl<'a> Watch<'a> {
     pub fn check_no_reset_except(&self, losers: &[u8], marks: &Marks) -> Result<()> {
         for id in self.but(losers) {
             let said = self.said(id, marks)?;
-            let reset = said.lines().find(|line| line.contains(steps::RESETS) || line.contains(steps::BOOTS));
+            let reset = said.lines().find(|line| line.contains(RESETS) || line.contains(BOOTS));
             ensure!(reset.is_none(), "NEEDLESS RESET of node {id}: {}", plain(reset.unwrap_or("")));
         }
         Ok(())
@@ -154,7 +158,7 @@ impl<'a> Watch<'a> {
 
     /// The members of the view that a node is in; `None` before its first view.
     fn members(&self, id: u8) -> Result<Option<Members>> {
-        let report = self.lab.node(id)?.report("view", ANSWER_WITHIN)?;
+        let report = self.lab.report(id, "view", ANSWER_WITHIN)?;
         let Some(members) = report["view"]["members"].as_array() else { return Ok(None) };
         let pair = |member: &serde_json::Value| -> Option<(u8, u32)> {
             Some((member["id"].as_u64()?.try_into().ok()?, member["incarnation"].as_u64()?.try_into().ok()?))
@@ -196,13 +200,13 @@ impl<'a> Watch<'a> {
 
     /// The current lengths of the console logs.
     pub fn marks(&self) -> Marks {
-        self.lab.nodes().map(|(id, node)| (id, node.console().length())).collect()
+        self.ids().into_iter().map(|id| (id, self.lab.log_length(id))).collect()
     }
 
     /// The console output of a node since the marks, with wrapped lines joined.
     pub fn said(&self, id: u8, marks: &Marks) -> Result<String> {
         let start = marks.get(&id).copied().unwrap_or(0);
-        Ok(console::text(&self.lab.node(id)?.console().since(start)?).replace("\n    ", " "))
+        Ok(self.lab.log_since(id, start)?.replace("\n    ", " "))
     }
 
     /// Waits for these words on the console of a node. Returns the matching line.
@@ -255,14 +259,13 @@ impl<'a> Watch<'a> {
         ids.iter().filter_map(name).collect::<Vec<_>>().join(", ")
     }
 
-    /// The keys on the data disk by node, read with sg_persist.
+    /// The keys on the data disk by node.
     pub fn keys(&self) -> Result<BTreeMap<u8, u64>> {
-        let listing = self.lab.listed_keys()?;
-        let keys = hex(&listing).into_iter().filter(|key| key >> 16 & 0xffff == u64::from(self.cluster.id.0));
+        let keys = self.lab.keys()?.into_iter().filter(|key| self.is_ours(*key));
         Ok(keys.map(|key| ((key & 0xff) as u8, key)).collect())
     }
 
-    /// Checks with sg_persist that exactly these incarnations have keys.
+    /// Checks that exactly these incarnations have keys.
     pub fn keys_of(&self, members: &Members) -> Result<()> {
         let wanted: BTreeMap<u8, u64> =
             members.iter().map(|(&id, &incarnation)| (id, self.key(id, incarnation))).collect();
@@ -276,16 +279,32 @@ impl<'a> Watch<'a> {
         u64::from(incarnation) << 32 | u64::from(self.cluster.id.0) << 16 | u64::from(id)
     }
 
-    /// The node that holds the reservation, read with sg_persist. Fails if the type is not ours.
+    fn is_ours(&self, key: u64) -> bool {
+        key >> 16 & 0xffff == u64::from(self.cluster.id.0)
+    }
+
+    /// The node that holds the reservation. Fails if the type is not ours.
     pub fn holder(&self) -> Result<u8> {
-        let listing = self.lab.listed_reservation()?;
-        ensure!(
-            listing.contains("Write Exclusive, registrants only"),
-            "the reservation is not `Write Exclusive, registrants only`:\n{listing}"
-        );
-        let keys = hex(&listing);
-        let key = keys.iter().find(|key| **key >> 16 & 0xffff == u64::from(self.cluster.id.0));
-        Ok((key.with_context(|| format!("no key of the cluster in\n{listing}"))? & 0xff) as u8)
+        let key = self.lab.holder()?;
+        ensure!(self.is_ours(key), "the reservation has the key {key:#x}, which is not of this cluster");
+        Ok((key & 0xff) as u8)
+    }
+
+    /// The keys and the reservation, as text.
+    pub fn listing(&self) -> Result<String> {
+        let keys: String = self.lab.keys()?.iter().map(|key| format!("\n  {key:#x}")).collect();
+        Ok(format!("keys:{keys}\nWrite Exclusive, registrants only: {:#x}", self.lab.holder()?))
+    }
+
+    /// Waits until a node has been reset since the marks, and its agent has started again. Returns the cause.
+    pub fn rebooted(&self, id: u8, marks: &Marks) -> Result<String> {
+        wait::until(&format!("node {id} to reset and boot"), BOOT_WITHIN, || {
+            self.lab.boot_if_reset(id)?;
+            let said = self.said(id, marks)?;
+            let Some((before, _)) = said.split_once(BOOTS).or(said.split_once(STARTS)) else { return Ok(None) };
+            let cause = before.lines().find_map(|line| line.split_once(RESETS));
+            Ok(Some(cause.map_or("its watchdog was not fed", |(_, cause)| cause.trim()).to_owned()))
+        })
     }
 
     /// Waits until the workload of each of these nodes has written again.
@@ -319,22 +338,9 @@ pub fn plain(line: &str) -> String {
     line.trim().to_owned()
 }
 
-/// All hexadecimal numbers in a listing.
-fn hex(listing: &str) -> Vec<u64> {
-    let words = listing.split(|c: char| c.is_whitespace() || c == '=' || c == ',');
-    words.filter_map(|word| word.strip_prefix("0x")).filter_map(|digits| u64::from_str_radix(digits, 16).ok()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn keys_are_found_in_the_output_of_sg_persist() {
-        let listing = "  PR generation=0x10, 1 registered reservation key follows:\n    0x6b031a3a63d20002\n";
-        assert_eq!(hex(listing), [0x10, 0x6b03_1a3a_63d2_0002]);
-        assert_eq!(hex("  Key=0x63d20001\n scope: LU_SCOPE"), [0x63d2_0001]);
-    }
 
     #[test]
     fn prompt_and_control_characters_are_removed() {

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use quorate::base::NodeId;
 use quorate::disk::stamp::{REGION_BYTES, Stamp, region_offset};
 
-use crate::vm::target::DiskFile;
+use crate::disk_file::DiskFile;
 
 /// Stamps start at multiples of the smallest sector size.
 const SECTOR: usize = 512;

@@ -2,9 +2,19 @@
 
 use std::process::ExitCode;
 
-use quorate_system::vm::Run;
+use anyhow::Result;
+use quorate_lab::story::Story;
+use quorate_system::vm::{Run, Scenario};
 use xtask::process;
 
 fn main() -> ExitCode {
-    process::exit_code(argh::from_env::<Run>().run())
+    process::exit_code(play(&argh::from_env()))
+}
+
+fn play(run: &Run) -> Result<()> {
+    let mut story = Story::begin();
+    let done = Scenario::of(run)?.play(run, &mut story);
+    story.end(done)?;
+    println!("{}: all checks passed", run.target);
+    Ok(())
 }

@@ -5,18 +5,19 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 
 use super::steps::ACTIVE_WITHIN;
+use crate::machines::Machines;
 use crate::story::Story;
 use crate::watch::Watch;
 
 /// Switches off one node after the other, including the coordinator and the reservation holder, until one is left.
-pub fn fall(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+pub fn fall(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     let mut left = watch.ids();
     let mut took = Vec::new();
     let before = watch.together(&left)?;
     while left.len() > 1 {
         let node = left.remove(0);
         let (marks, since) = (watch.marks(), Instant::now());
-        watch.lab.node(node)?.kill();
+        watch.lab.kill(node)?;
         story.did(format_args!("switched off node {node}"));
         let (after, line) = watch.wait_active(&left, &marks, since, ACTIVE_WITHIN)?;
         took.push(after.as_millis());
@@ -40,16 +41,16 @@ pub fn fall(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     ensure!(status.quorate && status.gate_open.is_some(), "the last node has lost its quorum or its gate: {status:?}");
     ensure!(watch.holder()? == last, "the last node does not hold the reservation");
     story.saw(format_args!("node {last} is alone, has quorum with {} votes, and writes", status.total_votes));
-    story.figure(format_args!("activated after {took:?} ms"));
+    story.figure(format_args!("at most {} ms each", took.iter().max().unwrap_or(&0)));
     Ok(())
 }
 
 /// Switches the nodes on again one by one.
-pub fn rise(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+pub fn rise(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     let all = watch.ids();
     let mut back = vec![*all.last().context("there is a last node")?];
     for &node in &all[..all.len() - 1] {
-        watch.lab.node(node)?.boot()?;
+        watch.lab.boot(node)?;
         story.did(format_args!("switched on node {node}"));
         back.insert(back.len() - 1, node);
         let members = watch.together(&back)?;

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use super::steps::{self, ACTIVE_WITHIN, BOOTS};
+use super::steps::{self, ACTIVE_WITHIN};
+use crate::machines::{BOOT_WITHIN, Machines};
 use crate::story::Story;
-use crate::vm::lab::BOOT_WITHIN;
 use crate::wait;
 use crate::watch::Watch;
 use crate::writes::LastWrite;
@@ -16,12 +16,12 @@ const SHUT: &str = "The gate is shut; waiting for";
 
 /// Splits the network 2 | 3, checks which side survives, keeps the split until the losers have booted, and restores the
 /// network.
-pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+pub fn run(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     let ids = watch.ids();
     let before = watch.together(&ids)?;
     let (few, many) = ids.split_at(ids.len() / 2);
     let (marks, since) = (watch.marks(), Instant::now());
-    watch.lab.partition(&[few, many]);
+    watch.lab.split(&[few, many])?;
     story.did(format_args!("split the network: {few:?} | {many:?}; all reach both disks"));
     let winners = wait::until("one surviving side", ACTIVE_WITHIN, || {
         let active = watch.activations(&marks)?;
@@ -31,7 +31,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let last = steps::evicted(story, watch, &lost, &before, &marks, since)?;
     story.saw(format_args!("{winners:?} survives, without a reset"));
     for (node, last) in lost.iter().zip(&last) {
-        watch.heard(*node, BOOTS, &marks, BOOT_WITHIN)?;
+        watch.rebooted(*node, &marks)?;
         last.check()?;
     }
     story.saw(format_args!("{lost:?} have fenced themselves"));
@@ -50,7 +50,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     watch.keys_of(&survivors)?;
     watch.one_side(winners, &marks)?;
     story.saw("no view without the survivors was activated anywhere, and only their keys are registered");
-    watch.lab.heal();
+    watch.lab.split(&[&ids])?;
     story.did("restored the network");
     let members = watch.together(&ids)?;
     watch.keys_of(&members)?;

@@ -2,10 +2,8 @@
 
 mod play;
 mod screen;
-mod steps;
-mod tell;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use argh::FromArgs;
@@ -13,9 +11,11 @@ use quorate::drv::sys::end_signals;
 use quorate::scsi::target::Personality;
 use xtask::{build, process};
 
-use crate::local::{Cluster, Options};
+use crate::acceptance;
+use crate::local::{Cluster, Options, Processes};
+use crate::story::Story;
+use crate::watch::Watch;
 use screen::Screen;
-use tell::Table;
 
 /// The timeout of each condition, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -72,8 +72,7 @@ impl Demo {
 
 /// Runs all steps, and prints the logs if one fails.
 fn tour(cluster: &mut Cluster) -> Result<()> {
-    let mut table = Table::new(Instant::now());
-    let done = steps::all(cluster, &mut table);
-    table.close();
-    done.inspect(|()| println!("All steps succeeded.")).inspect_err(|_| eprintln!("{}", cluster.log_tails()))
+    let (config, mut story) = (cluster.config.clone(), Story::begin());
+    let done = Processes::start(cluster).and_then(|nodes| acceptance::run(&mut story, &Watch::new(&nodes, config)));
+    story.end(done).inspect(|()| println!("All steps succeeded.")).inspect_err(|_| eprintln!("{}", cluster.log_tails()))
 }

@@ -105,9 +105,14 @@ impl Agent {
         })
     }
 
-    /// Resumes the workload, if there is one.
-    pub fn resume_workload(&self) -> Result<()> {
-        self.workload()?.map_or(Ok(()), |pid| signal(pid, Signal::CONT))
+    /// Resumes the workload, and returns whether there is one.
+    pub fn resume_workload(&self) -> Result<bool> {
+        self.workload()?.map_or(Ok(false), |pid| signal(pid, Signal::CONT).map(|()| true))
+    }
+
+    /// How often the workload has reported that the target refuses its writes.
+    pub fn refused_writes(&self) -> usize {
+        self.log_text().matches("reservation conflict (EBADE)").count()
     }
 
     /// Resumes the agent.

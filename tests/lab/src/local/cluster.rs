@@ -2,7 +2,6 @@
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -13,10 +12,9 @@ use quorate::config::build::Loopback;
 use quorate::config::{Address, Cluster as Config, Demand, blob};
 use quorate::scsi::target::Personality;
 use quorate::scsi::{abort_probe, knows_abort};
-use xtask::process;
 
 use super::agent::{Agent, SELF_FENCE};
-use super::disk::{self, DataDisk};
+use super::disk::{self, DataDisk, QDISK, device, folder, qdisk_name};
 use super::net::Net;
 use super::paths::Paths;
 use super::status::{Node, Socket, Status, View};
@@ -26,11 +24,6 @@ use crate::wait;
 const CLUSTER_ID: u16 = 0x63d2;
 /// Keys in the sources are public and protect nothing.
 const KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
-/// The name of the quorum disk, in the directory of the disks and in that of each node's paths.
-const QDISK: &str = "qdisk.img";
-/// The name of the quorum disk if it is a partition of the first data disk.
-const QDISK_PARTITION: &str = "data1/disk-part1";
-const QDISK_BYTES: u64 = 1024 * 1024;
 /// The minimum drain time that a configuration accepts. An emulated disk has no queue.
 const DRAIN_MS: u32 = 1000;
 /// The number of samples of a node's memory. In almost all of them the disk threads are idle.
@@ -57,8 +50,8 @@ pub struct Cluster {
     net: Net,
     /// The data disks, in the order of the configuration. Workloads write to the first.
     pub data: Vec<DataDisk>,
-    /// Nodes are fenced by reservations, not by their watchdogs.
-    reserves: bool,
+    /// The configuration of the nodes, except for their ports.
+    pub config: Config,
     patience: Duration,
     files: PathBuf,
 }
@@ -102,18 +95,14 @@ impl Cluster {
     /// become files, and heuristics are removed because their targets do not exist here.
     pub fn of(config: &Config, options: &Options) -> Result<Cluster> {
         let config = &localized(config)?;
-        let files = tempfile::Builder::new().prefix("quorate-").tempdir_in(memory_folder())?.keep();
+        let files = disk::directory()?;
         let nodes = config.nodes.len() as u8;
         let net = Net::start(nodes)?;
         let mut names: Vec<String> = (0..config.data.len()).map(folder).collect();
-        let data = names.iter().map(|name| DataDisk::create(&files.join(name), nodes)).collect::<Result<_>>()?;
-        let qdisk = qdisk_name(config);
-        if config.qdisk.is_some() {
-            fs::File::create(files.join(qdisk))?.set_len(QDISK_BYTES)?;
-        }
+        let data = disk::create_all(config, &files)?;
         // A partition uses the paths of its disk.
         if config.qdisk.is_some() && !config.shares_lun() {
-            names.push(qdisk.into());
+            names.push(qdisk_name(config).into());
         }
         let mut agents = Vec::new();
         for id in config.nodes.iter().map(|node| node.id.get()) {
@@ -141,20 +130,8 @@ impl Cluster {
             }
             agents.push(Agent::new(id, options.binary, words, socket, files.join(format!("node{id}.log"))));
         }
-        let reserves = config.fencing.watchdog.is_none();
-        let cluster = Cluster { agents, net, data, reserves, patience: options.patience, files };
-        if config.qdisk.is_none() {
-            return Ok(cluster);
-        }
-        let formatted = process::output(
-            Command::new(options.binary)
-                .args(["qdisk", "format", "--yes", "--adopt", "--config"])
-                .arg(cluster.files.join("node1.config"))
-                .arg("--device")
-                .arg(cluster.files.join(qdisk)),
-        );
-        formatted.context("cannot format the quorum disk")?;
-        Ok(cluster)
+        disk::format_qdisk(config, &files, options.binary, &files.join("node1.config"))?;
+        Ok(Cluster { agents, net, data, config: config.clone(), patience: options.patience, files })
     }
 
     /// The directory of the disks and logs.
@@ -224,17 +201,20 @@ impl Cluster {
         Paths::of(&self.files, id).mend(&folder(disk))
     }
 
-    /// Cuts a node off from all others, in both directions.
-    pub fn isolate(&self, id: u8) {
-        self.split(&[id]);
+    /// Cuts or restores all links of a node.
+    pub fn set_link(&self, id: u8, up: bool) {
+        for other in self.ids().into_iter().filter(|other| *other != id) {
+            self.net.set(id, other, up);
+            self.net.set(other, id, up);
+        }
     }
 
     /// Cuts all links between these nodes and the others, in both directions.
     pub fn split(&self, side: &[u8]) {
         for &one in side {
             for other in self.ids().into_iter().filter(|other| !side.contains(other)) {
-                self.net.cut(one, other);
-                self.net.cut(other, one);
+                self.net.set(one, other, false);
+                self.net.set(other, one, false);
             }
         }
     }
@@ -272,16 +252,14 @@ impl Cluster {
             }
             agreed = Some(view);
         }
+        let reserves = self.config.fencing.watchdog.is_none();
         for disk in &self.data {
             let registrations = disk.registrations()?;
             let holder_in = registrations.holder().is_some_and(|holder| members.contains(&holder));
-            if self.reserves && (registrations.nodes() != members || !holder_in) {
+            if reserves && (registrations.nodes() != members || !holder_in) {
                 return Ok(None);
             }
-            ensure!(
-                self.reserves || registrations.is_empty(),
-                "there is a key on a data disk, despite watchdog fencing"
-            );
+            ensure!(reserves || registrations.is_empty(), "there is a key on a data disk, despite watchdog fencing");
         }
         for &id in members {
             let status = self.agents[usize::from(id) - 1].socket.status()?;
@@ -322,49 +300,13 @@ pub fn list(ids: &[u8]) -> String {
     words.join(", ")
 }
 
-/// The directory of a data disk, and of the paths to it.
-fn folder(disk: usize) -> String {
-    format!("data{}", disk + 1)
-}
-
-/// The file name of the quorum disk.
-fn qdisk_name(config: &Config) -> &'static str {
-    if config.shares_lun() { QDISK_PARTITION } else { QDISK }
-}
-
-/// The name of a data disk in the configuration.
-fn device(disk: usize) -> String {
-    format!("{}/{}", folder(disk), disk::FILE)
-}
-
-/// A RAM-backed directory, if this machine has one. On a real disk, other writes on this machine would delay the disks
-/// and logs of all nodes.
-fn memory_folder() -> PathBuf {
-    let memory = PathBuf::from("/dev/shm");
-    if memory.is_dir() { memory } else { std::env::temp_dir() }
-}
-
-/// Replaces the disks by files, and removes everything that cannot exist on loopback.
+/// Removes everything that cannot exist on loopback.
 fn localized(config: &Config) -> Result<Config> {
-    let mut config = config.clone();
-    let name = |name: &str| name.try_into().map_err(|_| anyhow!("{name} is too long for a device"));
+    let mut config = disk::emulated(config)?;
     // Their addresses, units and volume groups would be those of this machine.
     config.services = quorate::config::service::Services::NONE;
-    let qdisk_name = qdisk_name(&config);
-    for (index, data) in config.data.iter_mut().enumerate() {
-        data.device = name(&device(index))?;
-    }
-    if let Some(qdisk) = &mut config.qdisk {
-        if !qdisk.device.starts_with("label:") {
-            qdisk.device = name(qdisk_name)?;
-        }
-        qdisk.heuristics.clear();
-        qdisk.min_score = 0;
-        qdisk.reboot_on_low_score = false;
-    }
     for (node, expected) in config.nodes.iter_mut().zip(1..) {
         ensure!(node.id.get() == expected, "the nodes of a loopback cluster must be numbered from 1 without gaps");
-        node.mac = None;
         node.addresses.truncate(1);
         for address in &mut node.addresses {
             *address = Address { ip: Ipv4Addr::LOCALHOST.into(), port: 0, prefix: 8 };

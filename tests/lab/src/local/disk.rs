@@ -1,25 +1,35 @@
-//! A data disk as seen from outside the cluster: the registrations of the emulated target, and the writes of the
-//! workloads.
+//! Files as disks with emulated reservations, and a data disk as seen from outside the cluster: its registrations, and
+//! the writes of the workloads.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use fs_err as fs;
 use quorate::base::NodeId;
+use quorate::config::Cluster as Config;
 use quorate::disk::stamp::{self, Stamp};
-use quorate::scsi::Target;
+use quorate::scsi::{TYPE_WERO, Target};
+use xtask::process;
+
+use crate::disk_file::DiskFile;
 
 /// The file of a data disk. It is in its own directory, beside the emulated target's state, so that one path leads to
 /// both.
-pub const FILE: &str = "disk-part2";
+const FILE: &str = "disk-part2";
+/// The name of the quorum disk.
+pub const QDISK: &str = "qdisk.img";
+/// The name of the quorum disk if it is a partition of the first data disk.
+const QDISK_PARTITION: &str = "data1/disk-part1";
+const QDISK_BYTES: u64 = 1024 * 1024;
 /// The sector size of the emulated disk.
 const BLOCK_BYTES: usize = 512;
 
 /// A file that serves as a data disk.
+#[derive(Clone)]
 pub struct DataDisk {
-    path: PathBuf,
+    pub file: DiskFile,
 }
 
 /// Keys and reservation, as another initiator would read them.
@@ -40,6 +50,13 @@ impl Registrations {
     /// Whether there are neither keys nor a reservation.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.held.is_none()
+    }
+
+    /// The key that holds the reservation. Fails without one of the type Write Exclusive, Registrants Only.
+    pub fn holder_key(&self) -> Result<u64> {
+        let (key, kind) = self.held.context("there is no reservation")?;
+        ensure!(kind == TYPE_WERO, "the reservation has type {kind}");
+        Ok(key)
     }
 
     /// The node that holds the reservation.
@@ -65,8 +82,7 @@ impl DataDisk {
         fs::create_dir(folder)?;
         let path = folder.join(FILE);
         let last = NodeId::new(nodes).context("no such node id")?;
-        fs::File::create(&path)?.set_len(stamp::region_offset(last) + stamp::REGION_BYTES)?;
-        Ok(DataDisk { path })
+        Ok(DataDisk { file: DiskFile::create(path, stamp::region_offset(last) + stamp::REGION_BYTES)? })
     }
 
     /// Replaces the target behind the disk, before it is used.
@@ -75,7 +91,7 @@ impl DataDisk {
     }
 
     fn state(&self) -> PathBuf {
-        let mut state = self.path.clone().into_os_string();
+        let mut state = self.file.path.clone().into_os_string();
         state.push(".pr");
         state.into()
     }
@@ -101,7 +117,7 @@ impl DataDisk {
     pub fn writes(&self, node: u8) -> Result<Writes> {
         let node = NodeId::new(node).context("no such node id")?;
         let mut region = vec![0; stamp::REGION_BYTES as usize];
-        fs::File::open(&self.path)?.file().read_exact_at(&mut region, stamp::region_offset(node))?;
+        self.file.read_at(&mut region, stamp::region_offset(node))?;
         let mut writes = Writes::default();
         for stamp in region.chunks(BLOCK_BYTES).filter_map(Stamp::decode) {
             let (counter, stamps) = writes.0.entry(stamp.incarnation.0).or_default();
@@ -113,8 +129,8 @@ impl DataDisk {
 
     /// Takes the lock of the emulated target.
     fn lock(&self) -> Result<std::fs::File> {
-        let file = fs::File::open(&self.path)?.into_file();
-        file.lock().with_context(|| format!("cannot lock {}", self.path.display()))?;
+        let file = fs::File::open(&self.file.path)?.into_file();
+        file.lock().with_context(|| format!("cannot lock {}", self.file.path.display()))?;
         Ok(file)
     }
 }
@@ -125,4 +141,63 @@ impl DataDisk {
 pub fn between_commands<T>(disks: &[DataDisk], act: impl FnOnce() -> Result<T>) -> Result<T> {
     let _locks = disks.iter().map(DataDisk::lock).collect::<Result<Vec<_>>>()?;
     act()
+}
+
+/// Creates a directory for disks and logs, in memory if this machine has a place for that. On a real disk, other writes
+/// on this machine would delay all nodes.
+pub fn directory() -> Result<PathBuf> {
+    let memory = PathBuf::from("/dev/shm");
+    let parent = if memory.is_dir() { memory } else { std::env::temp_dir() };
+    Ok(tempfile::Builder::new().prefix("quorate-").tempdir_in(parent)?.keep())
+}
+
+/// The directory of a data disk, and of the paths to it.
+pub fn folder(disk: usize) -> String {
+    format!("data{}", disk + 1)
+}
+
+/// The name of a data disk in the configuration.
+pub fn device(disk: usize) -> String {
+    format!("{}/{FILE}", folder(disk))
+}
+
+/// The file name of the quorum disk.
+pub fn qdisk_name(config: &Config) -> &'static str {
+    if config.shares_lun() { QDISK_PARTITION } else { QDISK }
+}
+
+/// Replaces the disks of a configuration by files. Removes heuristics and MAC addresses, which name real hardware.
+pub fn emulated(config: &Config) -> Result<Config> {
+    let mut config = config.clone();
+    let name = |name: &str| name.try_into().map_err(|_| anyhow!("{name} is too long for a device"));
+    let qdisk_name = qdisk_name(&config);
+    for (index, data) in config.data.iter_mut().enumerate() {
+        data.device = name(&device(index))?;
+    }
+    if let Some(qdisk) = &mut config.qdisk {
+        if !qdisk.device.starts_with("label:") {
+            qdisk.device = name(qdisk_name)?;
+        }
+        qdisk.heuristics.clear();
+        qdisk.min_score = 0;
+        qdisk.reboot_on_low_score = false;
+    }
+    config.nodes.iter_mut().for_each(|node| node.mac = None);
+    Ok(config)
+}
+
+/// Creates the data disks of an [`emulated`] configuration in `files`.
+pub fn create_all(config: &Config, files: &Path) -> Result<Vec<DataDisk>> {
+    (0..config.data.len()).map(|disk| DataDisk::create(&files.join(folder(disk)), config.nodes.len() as u8)).collect()
+}
+
+/// Creates and formats its quorum disk, if it has one. `compiled` is a file with that configuration.
+pub fn format_qdisk(config: &Config, files: &Path, binary: &Path, compiled: &Path) -> Result<()> {
+    if config.qdisk.is_none() {
+        return Ok(());
+    }
+    let disk = DiskFile::create(files.join(qdisk_name(config)), QDISK_BYTES)?;
+    let mut format = Command::new(binary);
+    format.args(["qdisk", "format", "--yes", "--adopt", "--config"]).arg(compiled).arg("--device").arg(disk.path);
+    process::output(&mut format).map(drop).context("cannot format the quorum disk")
 }

@@ -4,8 +4,9 @@
 
 mod agent;
 mod cluster;
-mod disk;
+pub(crate) mod disk;
 mod evidence;
+mod machines;
 mod net;
 mod paths;
 mod split;
@@ -14,5 +15,6 @@ mod status;
 pub use agent::{Agent, SELF_FENCE};
 pub use cluster::{Cluster, Options, list};
 pub use evidence::Evidence;
+pub use machines::Processes;
 pub use split::{Outcome, Split};
 pub use status::{Memory, Socket};

@@ -77,9 +77,13 @@ impl Net {
         if viewer == node { line.agent } else { line.relay }
     }
 
-    /// Drops everything from `from` to `to`.
-    pub fn cut(&self, from: u8, to: u8) {
-        self.cuts.lock().unwrap_or_else(PoisonError::into_inner).insert((from, to));
+    /// Restores the link from `from` to `to`, or drops everything on it.
+    pub fn set(&self, from: u8, to: u8, up: bool) {
+        let mut cuts = self.cuts.lock().unwrap_or_else(PoisonError::into_inner);
+        match up {
+            true => cuts.remove(&(from, to)),
+            false => cuts.insert((from, to)),
+        };
     }
 
     /// Whether no link between these nodes is cut.

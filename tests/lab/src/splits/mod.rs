@@ -43,6 +43,11 @@ pub struct Split {
 }
 
 impl Split {
+    /// This many splits of all kinds, without a budget.
+    pub fn of_rounds(rounds: u32) -> Self {
+        Self { rounds: Some(rounds), kind: None, seed: None, bench: false, json: false }
+    }
+
     pub fn run(self) -> Result<()> {
         let rounds = self.rounds.unwrap_or(if self.bench { ROUNDS_OF_BENCH } else { ROUNDS });
         ensure!(rounds > 0, "--rounds must be at least 1");

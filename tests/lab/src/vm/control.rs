@@ -13,8 +13,10 @@ use quorate_guest::line::Command;
 use xtask::paths;
 
 use super::console::Console;
-use super::lab::{ANSWER_WITHIN, Lab, Which};
+use super::lab::{Lab, Which};
 use super::relay::Path;
+use crate::machines::ANSWER_WITHIN;
+use crate::machines::Machines;
 
 /// The commands.
 pub const HELP: &str = "  ask N COMMAND...     run a command on a node's console and print the reply

@@ -160,6 +160,10 @@ impl Tree {
         self.run("/usr/lib/quorate/refresh-initramfs")
     }
 
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Writes a file. Its path is relative to the root.
     pub fn add_file(&self, path: &str, mode: u32, contents: impl AsRef<[u8]>) -> Result<()> {
         let path = self.root.join(path);

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
 use xtask::apt;
 use xtask::board::{Board, Format};
 use xtask::config::Config;
@@ -15,6 +16,7 @@ use xtask::image::extras::Extras;
 use xtask::image::kernel::Kernel;
 use xtask::paths::RunDir;
 
+use super::console;
 use super::distro::Installed;
 use super::gateway::{self, Gateway};
 use super::line::Line;
@@ -22,15 +24,13 @@ use super::node::{Disk, Guest, Node, attach_disks};
 use super::qemu::{Accelerator, Vm};
 use super::relay::{self, Relay};
 use super::switch::Switch;
-use super::target::{DATA_BYTES, DiskFile, Kind, Layout, Lio, Place, Target, nvmet};
+use super::target::{DATA_BYTES, Kind, Layout, Lio, Place, Target, nvmet};
 use super::toolbox;
+use crate::disk_file::DiskFile;
+use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};
 
-/// The timeout for booting five VMs at once on two busy cores.
-pub const BOOT_WITHIN: Duration = Duration::from_secs(120);
 /// The timeout for booting with firmware, which is slow under emulation, or with a complete distribution.
 const FIRMWARE_BOOT_WITHIN: Duration = Duration::from_secs(600);
-/// The timeout for a console command on a busy host.
-pub const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 /// The image format for nodes with firmware: the most complex one, so that it gets the most testing.
 const INSTALLED: Format = Format::Vhdx;
@@ -423,11 +423,6 @@ impl Lab {
         self.observer.command(command, ANSWER_WITHIN)
     }
 
-    /// The file behind the data disk. It contains all acknowledged writes.
-    pub fn data_file(&self) -> &DiskFile {
-        &self.target.data
-    }
-
     /// The file behind the quorum disk.
     pub fn qdisk_file(&self) -> &DiskFile {
         &self.target.qdisk
@@ -447,11 +442,6 @@ impl Lab {
     /// The path of a socket that belongs to the run.
     pub fn socket(&self, name: &str) -> PathBuf {
         self.run.socket(name)
-    }
-
-    /// How long an abort may wait for a frozen node: on NVMe twice the default keep-alive time.
-    pub fn abort_within(&self) -> Duration {
-        Duration::from_secs(if self.target.kind == Kind::Nvmet { 10 } else { 0 })
     }
 
     /// The machine of the target, which must be LIO.
@@ -478,5 +468,93 @@ impl Lab {
             bail!("{error:#}\nand the target has died: {dead:#}");
         }
         Err(error)
+    }
+}
+
+impl Machines for Lab {
+    fn ids(&self) -> Vec<u8> {
+        self.nodes().map(|(id, _)| id).collect()
+    }
+
+    fn boot(&self, id: u8) -> Result<()> {
+        self.node(id)?.boot()
+    }
+
+    fn kill(&self, id: u8) -> Result<()> {
+        self.node(id).map(|node| node.kill())
+    }
+
+    fn pause(&self, id: u8) -> Result<()> {
+        self.node(id)?.pause()
+    }
+
+    fn resume(&self, id: u8) -> Result<()> {
+        self.node(id)?.resume()
+    }
+
+    fn set_link(&self, id: u8, up: bool) -> Result<()> {
+        self.node(id)?.set_link(up)
+    }
+
+    fn split(&self, sets: &[&[u8]]) -> Result<()> {
+        match sets {
+            [_] => self.heal(),
+            _ => self.partition(sets),
+        }
+        Ok(())
+    }
+
+    fn command(&self, id: u8, line: &str, within: Duration) -> Result<String> {
+        self.node(id)?.command(line, within)
+    }
+
+    fn report(&self, id: u8, topic: &str, within: Duration) -> Result<Value> {
+        self.node(id)?.report(topic, within)
+    }
+
+    fn log_length(&self, id: u8) -> u64 {
+        self.node(id).map_or(0, |node| node.console().length())
+    }
+
+    fn log_since(&self, id: u8, start: u64) -> Result<String> {
+        Ok(console::text(&self.node(id)?.console().since(start)?))
+    }
+
+    fn keys(&self) -> Result<Vec<u64>> {
+        Ok(hex(&self.listed_keys()?))
+    }
+
+    fn holder(&self) -> Result<u64> {
+        let listing = self.listed_reservation()?;
+        let key = hex(&listing).pop().filter(|_| listing.contains("Write Exclusive, registrants only"));
+        key.with_context(|| format!("there is no reservation `Write Exclusive, registrants only`:\n{listing}"))
+    }
+
+    fn data_file(&self) -> &DiskFile {
+        &self.target.data
+    }
+
+    /// On NVMe twice the default keep-alive time.
+    fn abort_within(&self) -> Duration {
+        Duration::from_secs(if self.target.kind == Kind::Nvmet { 10 } else { 0 })
+    }
+}
+
+/// The keys in a listing of sg_persist or of [`nvmet::listings`].
+fn hex(listing: &str) -> Vec<u64> {
+    let lines = listing.lines().filter(|line| !line.contains("PR generation="));
+    let words = lines.flat_map(|line| line.split(|c: char| c.is_whitespace() || c == '=' || c == ','));
+    words.filter_map(|word| word.strip_prefix("0x")).filter_map(|digits| u64::from_str_radix(digits, 16).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_found_in_the_output_of_sg_persist() {
+        let listing = "  PR generation=0x10, 1 registered reservation key follows:\n    0x6b031a3a63d20002\n";
+        assert_eq!(hex(listing), [0x6b03_1a3a_63d2_0002]);
+        assert_eq!(hex("  Key=0x63d20001\n scope: LU_SCOPE"), [0x63d2_0001]);
     }
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `--seeds N` | give up on a mutant after N seeds (default 400) |
 //! | `--only NAME,...` | run only these mutants |
+//! | `--share K/N` | run only the mutants whose place in the table leaves the remainder K when divided by N |
 //! | `--mutant NAME ...` | like `cargo xtask sim ...`, with this mutant enabled |
 //! | `--random-policy ...` | like `cargo xtask sim --only-safety ...`, with a policy that answers at random |
 //!
@@ -46,11 +47,13 @@ fn main() -> ExitCode {
     }
     let mut seeds = 400;
     let mut only = None;
+    let mut share = (0, 1);
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         match (word.as_str(), words.next()) {
             ("--seeds", Some(value)) if value.parse::<u64>().is_ok() => seeds = value.parse().unwrap_or(seeds),
             ("--only", Some(value)) => only = Some(value),
+            ("--share", Some(value)) if let Some(parsed) = parse_share(&value) => share = parsed,
             _ => {
                 note(format_args!(
                     "mutants: unknown option, or option without a value: `{word}`; see tests/mutants/run/src/main.rs"
@@ -75,7 +78,7 @@ fn main() -> ExitCode {
     let mut rows = Vec::new();
     let mut killers = results::read_killers();
     for (index, mutant) in mutant::ALL.iter().enumerate() {
-        if only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
+        if index % share.1 != share.0 || only.as_ref().is_some_and(|names| !names.contains(&mutant.name)) {
             continue;
         }
         let seeds = if mutant.redundant.is_some() && only.is_none() { seeds.min(REDUNDANT_SEEDS) } else { seeds };
@@ -101,6 +104,12 @@ fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     }
+}
+
+/// `K/N`, with K below N.
+fn parse_share(text: &str) -> Option<(usize, usize)> {
+    let (remainder, divisor) = text.split_once('/')?;
+    Some((remainder.parse().ok()?, divisor.parse().ok()?)).filter(|(remainder, divisor)| remainder < divisor)
 }
 
 /// Runs the simulator's own command line.

@@ -9,7 +9,6 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
-use argh::FromArgs;
 use fs_err as fs;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::base::{ClusterId, Key};
@@ -33,23 +32,16 @@ const FIRST_PORT: u16 = 17_301;
 const KEY: [u8; 32] = *b"the-first-key-of-this-run-------";
 const NEXT_KEY: [u8; 32] = *b"lab-key-that-comes-after-it-----";
 
-/// Change the configuration of five running agents on this machine: a sixth node, another heuristic, another key.
-#[derive(FromArgs)]
-#[argh(subcommand, name = "apply")]
-pub struct Apply {}
-
-impl Apply {
-    pub fn run(self) -> Result<()> {
-        let folder = tempfile::Builder::new().prefix("quorate-apply-").tempdir()?;
-        let mut stage = Stage { binary: build::local()?, folder: folder.path().into(), agents: Vec::new() };
-        let told = stage.play();
-        if told.is_err() {
-            for agent in &stage.agents {
-                eprintln!("--- node {}\n{}", agent.id, agent.tail(12));
-            }
+pub fn run() -> Result<()> {
+    let folder = tempfile::Builder::new().prefix("quorate-apply-").tempdir()?;
+    let mut stage = Stage { binary: build::local()?, folder: folder.path().into(), agents: Vec::new() };
+    let told = stage.play();
+    if told.is_err() {
+        for agent in &stage.agents {
+            eprintln!("--- node {}\n{}", agent.id, agent.tail(12));
         }
-        told
     }
+    told
 }
 
 struct Stage {

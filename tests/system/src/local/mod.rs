@@ -10,12 +10,16 @@ mod clusters;
 #[cfg(test)]
 mod two_disks;
 
-#[test]
-fn the_configuration_changes_without_a_restart() -> anyhow::Result<()> {
-    apply::Apply {}.run()
+use anyhow::Result;
+use quorate_lab::splits::Split;
+use xtask::{build, process};
+
+/// The acceptance run as `cargo xtask demo` shows it, with the binary that ships.
+pub fn acceptance() -> Result<()> {
+    process::run(build::lab_program("quorate-lab")?.args(["demo", "--release"]))
 }
 
-#[test]
-fn the_demo_can_be_played_from_a_pipe() -> anyhow::Result<()> {
-    play::test()
+/// Splits of five agents, of each kind in turn.
+pub fn splits(rounds: u32) -> Result<()> {
+    Split::of_rounds(rounds).run()
 }

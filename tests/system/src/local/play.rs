@@ -19,7 +19,7 @@ const SCRIPT: [(&str, &[&str]); 6] = [
 ];
 
 /// Plays the script, and then interrupts a second demo.
-pub fn test() -> Result<()> {
+pub fn run() -> Result<()> {
     let shown = play(Some(&SCRIPT.map(|(typed, _)| format!("{typed}\n")).concat()))?;
     let mut lines = shown.lines();
     for (typed, expected) in SCRIPT {

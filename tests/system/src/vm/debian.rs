@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate_lab::acceptance::steps::{ACTIVE_WITHIN, RESETS};
+use quorate_lab::acceptance::steps::ACTIVE_WITHIN;
+use quorate_lab::machines::ANSWER_WITHIN;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::{self, MOUNT_POINT, SERVED, SERVES, Tool};
-use quorate_lab::vm::lab::{ANSWER_WITHIN, Lab, LabOptions};
+use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::wait;
+use quorate_lab::watch::RESETS;
 use quorate_lab::watch::{Marks, Members, Watch, plain};
 use xtask::board::Board;
 use xtask::config::Config;
@@ -62,14 +65,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     make.args(["-O", "-p", "lock_dlm", "-t", &table, "-j", "3", "-J", "8"]).arg(&lab.data_file().path);
     process::output(&mut make)?;
     let done = lab.run(|lab| tell(story, &Watch::new(lab, cluster)));
-    println!("consoles and disks: {}", lab.files().display());
-    if run.keep {
-        if let Err(error) = &done {
-            println!("{error:#}");
-        }
-        quorate_lab::vm::control::serve(&mut lab)?;
-    }
-    done
+    run.finish(&mut lab, done)
 }
 
 fn tell(story: &mut Story, watch: &Watch<'_>) -> Result<()> {

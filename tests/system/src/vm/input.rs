@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, BOOT_WITHIN, Lab, LabOptions};
+use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::watch::Watch;
 use xtask::config::Config;
 

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use quorate_lab::acceptance::steps::ACTIVE_WITHIN;
+use quorate_lab::machines::ANSWER_WITHIN;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::watch::{Marks, Members, TOGETHER_WITHIN, Watch};
 

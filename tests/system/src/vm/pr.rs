@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
 use quorate_lab::vm::node::{Guest, Node, attach_nexuses};
 use quorate_lab::vm::qemu::{Accelerator, Vm};
 use quorate_lab::vm::target::{DATA_BYTES, Kind, Layout, Place, Target, nvmet};
-use quorate_lab::vm::{lab, toolbox};
+use quorate_lab::vm::toolbox;
 use xtask::board::Board;
 use xtask::image::extras::Extras;
 use xtask::paths::RunDir;
@@ -85,7 +86,7 @@ pub fn with_guest(
     let guest = Node::new(vm, Guest::Toolbox);
     story.step("four nexuses to one disk", |_| {
         guest.boot()?;
-        guest.wait_ready(lab::BOOT_WITHIN)
+        guest.wait_ready(BOOT_WITHIN)
     })?;
     act(story, &guest).with_context(|| format!("files in {}", files.files().display()))
 }

@@ -7,11 +7,14 @@ use anyhow::{Context, Result, ensure};
 use quorate::base::{Incarnation, NodeId};
 use quorate::disk::{Expect, Image, Unit, decode_image};
 use quorate_lab::acceptance::last_man;
-use quorate_lab::acceptance::steps::{self, BOOTS, Paused, RESETS};
+use quorate_lab::acceptance::steps::{self, Paused};
+use quorate_lab::machines::BOOT_WITHIN;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{BOOT_WITHIN, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
+use quorate_lab::watch::{BOOTS, RESETS};
 use quorate_lab::watch::{Marks, Members, Watch, plain};
 
 use super::qdisk::{Seen, TOLD_WITHIN, coordinator, lasts};
@@ -221,7 +224,7 @@ fn begin(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.did(format_args!("switched off nodes {fenced:?}"));
     let last = steps::evicted(story, watch, fenced, &before, &marks, since)?;
     watch.lab.node(*survivor)?.kill();
-    story.did(format_args!("switched off node {survivor}; the registrations on the LUN:\n{}", steps::listing(watch)?));
+    story.did(format_args!("switched off node {survivor}; the registrations on the LUN:\n{}", watch.listing()?));
     let (marks, since) = (watch.marks(), Instant::now());
     fenced.iter().try_for_each(|node| watch.lab.node(*node)?.boot())?;
     story.did(format_args!("switched on nodes {fenced:?}"));
@@ -233,7 +236,7 @@ fn begin(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let members = watch.together(fenced)?;
     watch.keys_of(&members)?;
     watch.writing(&members)?;
-    story.saw(format_args!("{}\n{}", watch.votes_table(fenced[0])?, steps::listing(watch)?));
+    story.saw(format_args!("{}\n{}", watch.votes_table(fenced[0])?, watch.listing()?));
     watch.lab.node(*survivor)?.boot()?;
     story.did(format_args!("switched on node {survivor}"));
     let members = watch.together(&ids)?;

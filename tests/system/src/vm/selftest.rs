@@ -5,11 +5,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorate_guest::check::Report;
 use quorate_guest::line::Command;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, BOOT_WITHIN, Lab, LabOptions};
+use quorate_lab::machines::Machines;
+use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
+use quorate_lab::story::Story;
+use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::vm::node::Node;
 use quorate_lab::vm::target::Kind;
 use quorate_lab::wait;
 use xtask::image::extras::Extras;
+
+use super::Run;
 
 /// Keys as in the acceptance run: cluster id and node id.
 const KEY_1: &str = "0x63d20001";
@@ -18,30 +23,21 @@ const KEY_2: &str = "0x63d20002";
 const TYPE: &str = "--prout-type=5";
 
 /// Runs the complete test with one target.
-pub fn run(target: Kind, board: String, kvm: bool) -> Result<()> {
-    let started = Instant::now();
-    let extras = Extras::default().with_guest()?;
-    let mut lab = Lab::start(&LabOptions { target, nodes: 2, board, kvm, extras, ..LabOptions::default() })?;
-    lab.run(|lab| {
-        step("both nodes boot and see both disks", || disks(lab))?;
-        step("both register, node 2 reserves, both can write", || reserve(lab))?;
-        step("node 1 preempts node 2, which can no longer write", || preempt(lab, target))?;
-        step("writes of a frozen node, sent after its fence, are refused", || late_writes(lab, target))?;
-        step("cuts and partitions of the network work, and can be undone", || network(lab))?;
-        step("a paused node is silent, a resumed one continues", || pause(lab))?;
-        step("an unplugged cable is detected", || link(lab))?;
-        step("the guest tool executes commands, and its records are complete", || guest(lab))?;
-        step("reset, power loss and watchdog each cause a reboot", || restarts(lab))
-    })?;
-    println!("{target}: all steps succeeded in {:.1?}; files in {}", started.elapsed(), lab.files().display());
-    Ok(())
-}
-
-fn step(what: &str, run: impl FnOnce() -> Result<()>) -> Result<()> {
-    let started = Instant::now();
-    run().with_context(|| format!("failed: {what}"))?;
-    println!("ok  {:>6} ms  {what}", started.elapsed().as_millis());
-    Ok(())
+pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    let (target, extras) = (run.target, Extras::default().with_guest()?);
+    let mut lab = Lab::start(&LabOptions { extras, ..run.options(2, None) })?;
+    let done = lab.run(|lab| {
+        story.step("both nodes boot and see both disks", |_| disks(lab))?;
+        story.step("both register, node 2 reserves, both can write", |_| reserve(lab))?;
+        story.step("node 1 preempts node 2, which can no longer write", |_| preempt(lab, target))?;
+        story.step("writes of a frozen node, sent after its fence, are refused", |_| late_writes(lab, target))?;
+        story.step("cuts and partitions of the network work, and can be undone", |_| network(lab))?;
+        story.step("a paused node is silent, a resumed one continues", |_| pause(lab))?;
+        story.step("an unplugged cable is detected", |_| link(lab))?;
+        story.step("the guest tool executes commands, and its records are complete", |_| guest(lab))?;
+        story.step("reset, power loss and watchdog each cause a reboot", |_| restarts(lab))
+    });
+    run.finish(&mut lab, done)
 }
 
 fn disks(lab: &Lab) -> Result<()> {

@@ -30,14 +30,7 @@ pub fn run(run: &Run, story: &mut Story, mut lab: Lab, steps: &str) -> Result<()
             story.step(lines.next().unwrap_or_default(), |story| lines.try_for_each(|line| play(story, lab, line)))
         })
     });
-    println!("consoles and disks: {}", lab.files().display());
-    if run.keep {
-        if let Err(error) = &done {
-            println!("{error:#}");
-        }
-        quorate_lab::vm::control::serve(&mut lab)?;
-    }
-    done
+    run.finish(&mut lab, done)
 }
 
 fn play(story: &Story, lab: &Lab, line: &str) -> Result<()> {

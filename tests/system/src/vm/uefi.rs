@@ -1,9 +1,10 @@
 //! Three nodes booted by their firmware from a shared image, as on machines where no harness provides a kernel.
 
 use anyhow::{Result, ensure};
-use quorate_lab::acceptance::steps::{self, BOOTS};
+use quorate_lab::acceptance::steps::{self};
 use quorate_lab::story::Story;
 use quorate_lab::vm::console;
+use quorate_lab::watch::BOOTS;
 use quorate_lab::watch::Watch;
 
 /// The firmware's message when it starts a program.

@@ -7,7 +7,7 @@ use serde_json::json;
 use xtask::process;
 
 use super::{DiskFile, Lun, Place, in_vm, iqn};
-use crate::vm::lab::ANSWER_WITHIN;
+use crate::machines::ANSWER_WITHIN;
 use crate::vm::node::Node;
 
 /// Without crc32c_generic every login fails: iscsi_target_mod requests it from the crypto layer, and there is no

@@ -1,7 +1,6 @@
 //! Targets with persistent reservations. Each has a data disk (LUN 0) and a quorum disk (LUN 1), or both on one
 //! LUN.
 
-mod disk_file;
 mod in_vm;
 mod istgt;
 mod lio;
@@ -24,7 +23,7 @@ use xtask::process::Process;
 
 use super::node::Node;
 use super::qemu::Accelerator;
-pub use disk_file::DiskFile;
+use crate::disk_file::DiskFile;
 pub use lio::Lio;
 
 const IQN_BASE: &str = "iqn.2016-01.test.quorate";

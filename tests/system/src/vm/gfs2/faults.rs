@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorate_guest::check::Report;
-use quorate_lab::acceptance::steps::{BOOTS, RESETS};
+use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::BOOT_WITHIN;
+use quorate_lab::watch::{BOOTS, RESETS};
 use quorate_lab::watch::{Marks, Members};
 
 use super::stage::{LastRecord, RECOVERED_WITHIN, Stage};

@@ -7,6 +7,7 @@ use std::io::{Seek, SeekFrom};
 use anyhow::{Context, Result};
 use fs_err as fs;
 use quorate_guest::line::Command;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
 use xtask::config::Config;
@@ -15,7 +16,7 @@ use xtask::image::extras::Extras;
 use super::faults::{self, Fault};
 use super::stage::Stage;
 use super::{FILE_SYSTEM, JOURNAL_MIB, fsck, prepare};
-use crate::vm::Run;
+use crate::vm::run::Run;
 
 const NODES: u8 = 3;
 const VOLUME: &str = "/dev/my-vg1/my-store1";

@@ -17,7 +17,8 @@ mod talk;
 mod withdraw;
 mod workload;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::watch::Watch;
@@ -44,83 +45,53 @@ struct Trial {
     run: fn(&mut Story, &Stage<'_>) -> Result<()>,
 }
 
-/// Trials that run only on request, because they boot the nodes in every round.
-const BLACKOUT: &str = "blackout";
-const RACE: &str = "mount-race";
-
-const FORM: Trial =
-    Trial { name: "form", what: "files written by one node are immediately visible to all others", run: form::run };
-const PAUSE: Trial =
-    Trial { name: "pause", what: "the holder of the reservation is paused while it writes", run: faults::pause };
-const BY_HAND: Trial =
-    Trial { name: "by-hand", what: "one node leaves and one is fenced at an operator's request", run: by_hand::run };
-const OUTSIDE: Trial =
-    Trial { name: "outside", what: "the volume of the file system grows beyond the data disk", run: outside::run };
-const CONFIG: Trial =
-    Trial { name: "config", what: "the configuration changes while all nodes are working", run: reconfigure::run };
-
 const TRIALS: [Trial; 18] = [
-    FORM,
-    OUTSIDE,
-    PAUSE,
+    Trial { name: "form", what: "files written by one node are immediately visible to all others", run: form::run },
+    Trial { name: "outside", what: "the volume of the file system grows beyond the data disk", run: outside::run },
+    Trial { name: "pause", what: "the holder of the reservation is paused while it writes", run: faults::pause },
     Trial { name: "cut", what: "a node loses its network but still reaches the disks", run: faults::cut },
     Trial { name: "kill", what: "a node loses power", run: faults::kill },
     Trial { name: "two", what: "two nodes fail at once", run: faults::two },
     Trial { name: "coordinator", what: "the coordinator fails during a recovery", run: moments::coordinator },
     Trial { name: "mounting", what: "a node fails while another one mounts", run: moments::mounting },
     Trial {
-        name: RACE,
+        name: "mount-race",
         what: "two nodes mount at the same time and one of them fails, --rounds times",
         run: moments::race,
     },
     Trial { name: "leaving", what: "a node fails while another one unmounts", run: moments::leaving },
     Trial { name: "remount", what: "all nodes unmount one after the other and mount again", run: moments::remount },
     Trial { name: "withdraw", what: "GFS2 withdraws on one node, but the node keeps running", run: withdraw::run },
-    BY_HAND,
+    Trial { name: "by-hand", what: "one node leaves and one is fenced at an operator's request", run: by_hand::run },
     Trial { name: "last-man", what: "nodes fail until one is left; then they return", run: last_man::run },
     Trial {
-        name: BLACKOUT,
+        name: "blackout",
         what: "all nodes lose power and boot again, then the holder fails, --rounds times",
         run: last_man::blackout,
     },
     Trial { name: "bench", what: "the time from a pause to the replayed journal, ten times", run: bench::run },
     Trial { name: "workload", what: "random faults for --minutes", run: workload::run },
     // Must be the last trial: afterwards the cluster runs a configuration with a different key, which no image has.
-    CONFIG,
+    Trial { name: "config", what: "the configuration changes while all nodes are working", run: reconfigure::run },
 ];
 
 /// This trial has its own disks and its own boot.
 const LVM: &str = "lvm";
-const LVM_WHAT: &str = "the same file system on a logical volume";
 
-/// Fails with a list of all trials if a name is unknown.
-pub fn check_names(only: &[String]) -> Result<()> {
-    let all = || TRIALS.iter().map(|trial| (trial.name, trial.what)).chain([(LVM, LVM_WHAT)]);
-    let Some(odd) = only.iter().find(|name| all().all(|(known, _)| known != name.as_str())) else { return Ok(()) };
-    let lines = all().map(|(name, what)| format!("\n  {name:<12} {what}"));
-    bail!("there is no trial `{odd}`; the trials are{}", lines.collect::<String>());
+pub fn names() -> Vec<&'static str> {
+    TRIALS.iter().map(|trial| trial.name).chain([LVM]).collect()
 }
 
-/// Runs all trials with five nodes, or the named ones.
+/// Runs the chosen trials.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let named = |name: &str| match run.only.is_empty() {
-        true => ![BLACKOUT, RACE].contains(&name),
-        false => run.only.iter().any(|only| only == name),
-    };
-    let chosen: Vec<&Trial> = TRIALS.iter().filter(|trial| named(trial.name)).collect();
+    let chosen: Vec<&Trial> = TRIALS.iter().filter(|trial| run.wants(trial.name)).collect();
     if !chosen.is_empty() {
         on_disk(run, story, run.nodes, &chosen)?;
     }
-    if named(LVM) {
-        lvm::run(run, story)?;
+    if run.wants(LVM) {
+        story.trial(LVM, |story| lvm::run(run, story));
     }
     Ok(())
-}
-
-/// A short selection with three nodes: shared files, a volume outside the fence, a pause, and operator requests on
-/// serial consoles.
-pub fn short(run: &Run, story: &mut Story) -> Result<()> {
-    on_disk(run, story, 3, &[&FORM, &OUTSIDE, &PAUSE, &BY_HAND, &CONFIG])
 }
 
 /// Runs trials with a file system directly on the data disk.
@@ -140,14 +111,7 @@ fn on_disk(run: &Run, story: &mut Story, nodes: u8, trials: &[&Trial]) -> Result
         }
         done
     });
-    println!("consoles, guest logs and disks: {}", lab.files().display());
-    if run.keep {
-        if let Err(error) = &done {
-            println!("{error:#}");
-        }
-        quorate_lab::vm::control::serve(&mut lab)?;
-    }
-    done
+    run.finish(&mut lab, done)
 }
 
 fn play(story: &mut Story, stage: &Stage<'_>, made: &str, trials: &[&Trial]) -> Result<()> {
@@ -158,17 +122,14 @@ fn play(story: &mut Story, stage: &Stage<'_>, made: &str, trials: &[&Trial]) -> 
         story.saw("every node has mounted the file system and is working");
         Ok(())
     })?;
-    let mut failed = Vec::new();
     for trial in trials {
-        let done = story.step(trial.name, |story| {
+        let play = |story: &mut Story| {
             println!("   {}", trial.what);
             (trial.run)(story, stage)
-        });
-        if let Err(error) = done {
-            println!("{:>11}  FAILED: {error:#}", "");
-            failed.push(trial.name);
+        };
+        if !story.trial(trial.name, |story| story.step(trial.name, play)) {
             stage.show_ends();
-            stage.calm().with_context(|| format!("the cluster did not recover after {failed:?}"))?;
+            stage.calm().with_context(|| format!("the cluster did not recover after {}", trial.name))?;
         }
     }
     story.step("all nodes unmount, and fsck.gfs2 checks the file system", |story| {
@@ -177,9 +138,7 @@ fn play(story: &mut Story, stage: &Stage<'_>, made: &str, trials: &[&Trial]) -> 
         story.saw("unmounted everywhere");
         story.saw(fsck::run(stage, &stage.watch.lab.data_file().path)?);
         Ok(())
-    })?;
-    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
-    Ok(())
+    })
 }
 
 /// A lab in which everything but the nodes is running.
@@ -203,17 +162,4 @@ fn make_file_system(lab: &Lab, cluster: &str) -> Result<String> {
         .filter(|line| ["Lock table", "Journals", "Journal size"].iter().any(|word| line.starts_with(word)));
     let words = told.flat_map(|line| line.split_whitespace().chain([";"])).collect::<Vec<_>>().join(" ");
     Ok(format!("mkfs.gfs2: {}", words.replace(" ;", ";")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unknown_trial_is_answered_with_a_list() {
-        check_names(&["pause".into(), LVM.into()]).unwrap();
-        let error = check_names(&["pause".into(), "pose".into()]).unwrap_err().to_string();
-        assert!(error.contains("`pose`") && error.contains(LVM), "{error}");
-        assert!(TRIALS.iter().all(|trial| error.contains(trial.name)), "{error}");
-    }
 }

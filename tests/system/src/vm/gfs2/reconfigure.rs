@@ -8,10 +8,10 @@ use anyhow::{Context, Result, bail, ensure};
 use quorate::base::NodeId;
 use quorate::config::{Cluster, show};
 use quorate_guest::line::Command;
-use quorate_lab::acceptance::steps::{BOOTS, RESETS};
+use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::wait;
+use quorate_lab::watch::{BOOTS, RESETS};
 use quorate_lab::watch::{Marks, Members, plain};
 
 use super::faults;

@@ -14,8 +14,8 @@ use quorate_lab::wait;
 use quorate_lab::watch::{Marks, Watch};
 
 use super::{DATA_BYTES, FILE_SYSTEM};
-use crate::vm::Run;
 use crate::vm::qdisk;
+use crate::vm::run::Run;
 
 /// The timeout from a fault to the replayed journal, the continued work, and mounts that had to wait.
 pub const RECOVERED_WITHIN: Duration = Duration::from_secs(90);

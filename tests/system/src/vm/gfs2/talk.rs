@@ -1,10 +1,10 @@
 //! Operator commands on a console, and their effects.
 
 use anyhow::Result;
-use quorate_lab::acceptance::steps::BOOTS;
+use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
 use quorate_lab::vm::console;
-use quorate_lab::vm::lab::BOOT_WITHIN;
+use quorate_lab::watch::BOOTS;
 use quorate_lab::watch::Marks;
 
 use super::stage::{RECOVERED_WITHIN, Stage};

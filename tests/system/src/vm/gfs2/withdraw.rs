@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate_guest::line::Command;
-use quorate_lab::acceptance::steps::BOOTS;
+use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::BOOT_WITHIN;
 use quorate_lab::vm::line::Asked;
+use quorate_lab::watch::BOOTS;
 
 use super::FILE_SYSTEM;
 use super::faults::Fault;

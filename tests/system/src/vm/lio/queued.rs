@@ -9,16 +9,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use quorate::config::Workload;
 use quorate_guest::line::Command;
+use quorate_lab::machines::BOOT_WITHIN;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{BOOT_WITHIN, Lab, LabOptions};
+use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
 use quorate_lab::watch::{Marks, TOGETHER_WITHIN, Watch};
 use xtask::image::extras::Extras;
 
 use super::{DISKS, NODES, set_paths};
-use crate::vm::Run;
 use crate::vm::qdisk::calm;
+use crate::vm::run::Run;
 
 /// The time at which the victim dies.
 #[derive(Clone, Copy, PartialEq)]
@@ -113,36 +115,31 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     ensure!((1..=WRITES_MAX).contains(&run.writes), "--writes must be 1 to {WRITES_MAX}");
     let config = super::config(run)?.with_workload(Workload::Program("/bin/guest\0/dev/ttyS1".try_into()?));
     let extras = Extras::default().with_program("bin/busybox", "/bin/busybox".as_ref()).with_script("writers", WRITERS);
-    let cluster = config.cluster()?;
     let mut rounds = Vec::new();
-    let done = Lab::start(&LabOptions { extras, ..run.options(NODES, Some(config)) })?.run(|lab| {
-        let watch = Watch::new(lab, cluster);
-        for (name, trial) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
-            for number in 1..=run.rounds {
-                let title = format!("{name}, round {number} of {}", run.rounds);
-                let mut measured = false;
-                let held = story.step(&title, |story| {
-                    let figures = round(story, &watch, trial, run.writes)?;
-                    story.saw(format_args!("\n{}", figures.row(name)));
-                    let held = figures.check();
-                    rounds.push((name, figures));
-                    measured = true;
-                    held
+    let done = run.watch(
+        config,
+        |options| LabOptions { extras, ..options },
+        |watch| {
+            for (name, trial) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
+                story.trial(name, |story| {
+                    let mut bad = 0;
+                    for number in 1..=run.rounds {
+                        let title = format!("{name}, round {number} of {}", run.rounds);
+                        let figures = story.step(&title, |story| round(story, watch, trial, run.writes))?;
+                        println!("{}", figures.row(name));
+                        bad += u32::from(figures.check().inspect_err(|error| println!("FAILED: {error:#}")).is_err());
+                        rounds.push((name, figures));
+                    }
+                    ensure!(bad == 0, "{bad} of {} rounds failed", run.rounds);
+                    Ok(())
                 });
-                match held {
-                    Err(error) if measured => println!("{:>11}  FAILED: {error:#}", ""),
-                    held => held?,
-                }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        },
+    );
     println!("\n{}", Figures::HEADER.join("\n"));
     rounds.iter().for_each(|(name, figures)| println!("{}", figures.row(name)));
-    done?;
-    let failed = rounds.iter().filter(|(_, figures)| figures.check().is_err()).count();
-    ensure!(failed == 0, "{failed} of {} rounds failed", rounds.len());
-    Ok(())
+    done
 }
 
 fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes: u8) -> Result<Figures> {

@@ -5,17 +5,20 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use quorate_lab::acceptance::steps::{self, ACTIVE_WITHIN, Paused, RESETS};
+use quorate_lab::acceptance::steps::{self, ACTIVE_WITHIN, Paused};
+use quorate_lab::machines::Machines;
+use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, BOOT_WITHIN, Lab, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
+use quorate_lab::watch::RESETS;
 use quorate_lab::watch::{Marks, Watch};
 use quorate_lab::writes::LastWrite;
 
-use super::{NODES, set_paths};
-use crate::vm::Run;
+use super::set_paths;
 use crate::vm::qdisk::calm;
+use crate::vm::run::Run;
 
 /// The circumstances of a power cut. Unless a trial says otherwise, the APTPL file is on the disk, each initiator has
 /// an ACL, and the nodes keep their ISIDs.
@@ -63,16 +66,11 @@ impl Registrations {
 /// Runs each chosen trial on a new cluster, and goes on after one that fails.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let config = super::config(run)?;
-    let mut failed = Vec::new();
     for (name, trial) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
-        let cluster = config.cluster()?;
-        let mut lab = Lab::start(&run.options(NODES, Some(config.clone())))?;
-        if let Err(error) = lab.run(|lab| story.step(name, |story| play(story, &Watch::new(lab, cluster), trial))) {
-            println!("{:>11}  FAILED: {error:#}", "");
-            failed.push(name);
-        }
+        story.trial(name, |story| {
+            run.watch(config.clone(), |options| options, |watch| story.step(name, |story| play(story, watch, trial)))
+        });
     }
-    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
 }
 
@@ -156,7 +154,7 @@ fn restart(story: &Story, watch: &Watch<'_>, trial: Trial) -> Result<Registratio
     lio.boot()?;
     // The observer's commands wait for its new session, and the first one gets a unit attention.
     wait::until("the observer to reach LIO", BOOT_WITHIN, || Ok(lab.listed_keys().ok()))?;
-    story.saw(format_args!("it has booted, and another initiator lists:\n{}", steps::listing(watch)?));
+    story.saw(format_args!("it has booted, and another initiator lists:\n{}", watch.listing()?));
     Registrations::read(watch)
 }
 
@@ -201,7 +199,7 @@ fn recover(story: &Story, watch: &Watch<'_>, others: &[u8], marks: &Marks) -> Re
         Ok(attempt.map_err(|error| last = error).ok())
     });
     recovered.map_err(|timeout| last.context(timeout))?;
-    story.saw(format_args!("nodes {others:?} write again:\n{}", steps::listing(watch)?));
+    story.saw(format_args!("nodes {others:?} write again:\n{}", watch.listing()?));
     let mut resets = 0;
     for &id in others {
         if let Some((_, why)) = watch.said(id, marks)?.lines().find_map(|line| line.split_once(RESETS)) {

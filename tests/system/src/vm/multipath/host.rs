@@ -12,6 +12,7 @@ use quorate_lab::vm::relay::{self, Relay};
 use quorate_lab::vm::target::{Place, Target};
 use quorate_lab::vm::{console, toolbox};
 use quorate_lab::wait;
+use quorate_lab::watch::RESETS;
 use xtask::config::Config;
 use xtask::image::extras::Extras;
 use xtask::{apt, build, paths};
@@ -155,7 +156,7 @@ impl Host {
 
     /// Fails if the node has reset itself or lost a write.
     pub fn check_unharmed(&self) -> Result<()> {
-        for words in [REFUSED, quorate_lab::acceptance::steps::RESETS] {
+        for words in [REFUSED, RESETS] {
             let line = self.find(words, 0)?;
             ensure!(line.is_none(), "node {}: {}", self.id, line.unwrap_or_default());
         }

@@ -12,6 +12,7 @@ use quorate_lab::vm::qemu::Accelerator;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::vm::switch::Switch;
 use quorate_lab::vm::target::{DATA_BYTES, Layout, Place, Target};
+use quorate_lab::watch::RESETS;
 use xtask::board::Board;
 use xtask::config::Config;
 use xtask::image::kernel::Kernel;
@@ -182,7 +183,7 @@ fn fence(story: &mut Story, survivor: &Host, victim: &Host, path: usize, fault: 
     [survivor, victim].iter().for_each(|host| host.relays[path].set(WORKS));
     victim.run("write_through_each_path")?;
     victim.run("signal_agent CONT")?;
-    story.saw(victim.heard(super::steps::RESETS, 0)?);
+    story.saw(victim.heard(RESETS, 0)?);
     let late: usize = BOTH.iter().map(|&path| victim.writes(path, active)).sum();
     ensure!(late == 0, "the disk accepted {late} writes of node {} after its fence", victim.id);
     victim.run("as_after_reboot")?;

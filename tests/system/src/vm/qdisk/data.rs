@@ -4,8 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use quorate_lab::machines::BOOT_WITHIN;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{BOOT_WITHIN, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
 use quorate_lab::watch::{Members, Watch};

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use fs_err as fs;
-use quorate_lab::acceptance::steps;
+use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{BOOT_WITHIN, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
+use quorate_lab::watch::BOOTS;
 use quorate_lab::watch::{Members, Watch};
 use xtask::config::Config;
 
@@ -115,7 +116,7 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     watch.writing(&members)?;
     watch.lab.set_path(&[first], Which::Qdisk, Path::Good)?;
     watch.lab.node(dead)?.boot()?;
-    watch.heard(dead, steps::BOOTS, &marks, BOOT_WITHIN)?;
+    watch.heard(dead, BOOTS, &marks, BOOT_WITHIN)?;
     story.did("restored the path, and switched on the node");
     let after = watch.together(&watch.ids())?;
     ensure!(members.iter().all(|(id, incarnation)| after[id] == *incarnation), "another node was reset");

@@ -9,15 +9,19 @@ mod score;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use quorate_lab::acceptance::last_man;
-use quorate_lab::acceptance::steps;
+use quorate_lab::machines::BOOT_WITHIN;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{BOOT_WITHIN, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
+use quorate_lab::watch::{BOOTS, RESETS};
 use quorate_lab::watch::{Marks, Members, Watch};
 use quorate_lab::writes::LastWrite;
+
+use super::Run;
 
 /// The timeout from a fault to the active view of the surviving side.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(45);
@@ -35,48 +39,36 @@ struct Trial {
     run: fn(&mut Story, &Watch<'_>) -> Result<()>,
 }
 
-const LAST_MAN: [Trial; 2] = [
-    Trial { name: "fall", what: "nodes fail until one is left, which continues", run: last_man::fall },
-    Trial { name: "rise", what: "they return one by one", run: last_man::rise },
-];
+const LAST_MAN: [Trial; 1] = [Trial {
+    name: "last-man",
+    what: "nodes fail until one is left, which continues; they return one by one",
+    run: |story, watch| last_man::fall(story, watch).and_then(|()| last_man::rise(story, watch)),
+}];
 
 fn trials() -> impl Iterator<Item = &'static Trial> {
     let all: [&[Trial]; 5] = [&arbitration::TRIALS, &disk::TRIALS, &data::TRIALS, &score::TRIALS, &LAST_MAN];
     all.into_iter().flatten()
 }
 
-/// Fails with a list of all trials if a name is unknown.
-pub fn check_names(only: &[String]) -> Result<()> {
-    let Some(odd) = only.iter().find(|name| trials().all(|trial| trial.name != name.as_str())) else { return Ok(()) };
-    let lines = trials().map(|trial| format!("\n  {:<24} {}", trial.name, trial.what));
-    bail!("there is no trial `{odd}`; the trials are{}", lines.collect::<String>());
+pub fn names() -> Vec<&'static str> {
+    trials().map(|trial| trial.name).collect()
 }
 
-/// Runs all trials, or the named ones. After a failed trial the next one follows, if the cluster recovers.
-pub fn run(story: &mut Story, watch: &Watch<'_>, only: &[String]) -> Result<()> {
+/// Runs the chosen trials. After a failed trial the next one follows, if the cluster recovers.
+pub fn run(run: &Run, story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.step("the nodes boot and form a cluster", |_| watch.together(&watch.ids()).map(drop))?;
-    let chosen = trials().filter(|trial| match only {
-        // `rise` needs the state after `fall`.
-        [] => true,
-        names => names.iter().any(|name| name == trial.name || (name == "rise" && trial.name == "fall")),
-    });
-    let mut failed = Vec::new();
-    for trial in chosen {
-        let done = story.step(trial.name, |story| {
+    for trial in trials().filter(|trial| run.wants(trial.name)) {
+        let play = |story: &mut Story| {
             println!("   {}", trial.what);
             (trial.run)(story, watch)
-        });
-        if let Err(error) = done {
-            println!("{:>11}  FAILED: {error:#}", "");
-            failed.push(trial.name);
+        };
+        if !story.trial(trial.name, |story| story.step(trial.name, play)) {
             calm(watch)?;
-            if trial.name != "fall" {
-                let all = watch.together(&watch.ids()).map(drop);
-                all.with_context(|| format!("the cluster did not recover after {failed:?}"))?;
-            }
+            watch
+                .together(&watch.ids())
+                .with_context(|| format!("the cluster did not recover after {}", trial.name))?;
         }
     }
-    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
 }
 
@@ -143,7 +135,7 @@ pub(super) fn one_side_survives(
     watch.one_side(winners, &marks)?;
     calm(watch)?;
     for &node in &lost {
-        watch.heard(node, steps::BOOTS, &marks, BOOT_WITHIN)?;
+        watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
     }
     story.saw(format_args!("{lost:?} have fenced themselves; restored everything"));
     let after = watch.together(&ids)?;
@@ -164,7 +156,7 @@ fn resets(watch: &Watch<'_>, lost: &[u8], marks: &Marks) -> Result<()> {
     lost.iter().try_for_each(|&node| {
         wait::until(&format!("node {node} to self-fence"), BOOT_WITHIN, || {
             let said = watch.said(node, marks)?;
-            Ok((said.contains(steps::RESETS) || said.contains(steps::BOOTS)).then_some(()))
+            Ok((said.contains(RESETS) || said.contains(BOOTS)).then_some(()))
         })
     })
 }
@@ -240,12 +232,12 @@ fn check_recovery(
     let mut renewed = Vec::new();
     for &id in &ids {
         if watch.lab.sessions(id, Which::Data)? > sessions[&id] {
-            let why = watch.heard(id, steps::RESETS, marks, BOOT_WITHIN)?;
+            let why = watch.heard(id, RESETS, marks, BOOT_WITHIN)?;
             ensure!(
                 why.contains("is registered to an earlier I_T nexus"),
                 "node {id} was reset for another reason: {why}"
             );
-            watch.heard(id, steps::BOOTS, marks, BOOT_WITHIN)?;
+            watch.heard(id, BOOTS, marks, BOOT_WITHIN)?;
             story.saw(format_args!("node {id} has a new session with the data disk and resets: {why}"));
             renewed.push(id);
         }
@@ -276,19 +268,4 @@ fn sorted(ids: &[u8]) -> Vec<u8> {
     let mut ids = ids.to_vec();
     ids.sort_unstable();
     ids
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn trial_names_are_unique_and_unknown_ones_are_refused() {
-        let names: Vec<&str> = trials().map(|trial| trial.name).collect();
-        let unique: std::collections::BTreeSet<_> = names.iter().collect();
-        assert_eq!(unique.len(), names.len());
-        check_names(&["deaf".into(), "rise".into()]).unwrap();
-        let error = check_names(&["deaf".into(), "dumb".into()]).unwrap_err().to_string();
-        assert!(error.contains("`dumb`") && names.iter().all(|name| error.contains(name)), "{error}");
-    }
 }

@@ -61,13 +61,6 @@ fn on_debian(
 fn play(run: &Run, mut lab: Lab, port: u16, scenario: impl FnOnce(&Lab, SocketAddr) -> Result<()>) -> Result<()> {
     let gateway = lab.gateway(SocketAddrV4::new(ADDRESS, port))?;
     let done = lab.run(|lab| scenario(lab, gateway.entrance));
-    println!("consoles and disks: {}", lab.files().display());
-    if run.keep {
-        if let Err(error) = &done {
-            println!("{error:#}");
-        }
-        println!("The service is at {}.", gateway.entrance);
-        quorate_lab::vm::control::serve(&mut lab)?;
-    }
-    done
+    println!("the service is at {}", gateway.entrance);
+    run.finish(&mut lab, done)
 }

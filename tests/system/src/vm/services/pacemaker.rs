@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::Tree;
 use xtask::config::Config;
@@ -14,9 +14,9 @@ use xtask::config::Config;
 use super::fault::Fault;
 use super::stage::{DISK, Stage};
 use super::{CONFIG, NODES, on_debian, other, web};
-use crate::vm::Run;
+use crate::vm::run::Run;
 
-const MANAGERS: [&str; 2] = ["pacemaker", "quorate"];
+pub const MANAGERS: [&str; 2] = ["pacemaker", "quorate"];
 const FAULTS: [Fault; 2] = [Fault::Pause, Fault::Kill];
 
 const COROSYNC: &str = "totem {
@@ -50,36 +50,33 @@ nodelist {
 const TIMELINE: &str = "journalctl -b -o short-precise --no-hostname -u corosync -u pacemaker | \
     grep -E 'A processor failed|A new membership|was terminated|Result of start' | tail -8 | cut -c 8-120";
 
-/// Fails if one of these is not the name of a half of the comparison.
-pub fn check_names(names: &[String]) -> Result<()> {
-    ensure!(names.iter().all(|name| MANAGERS.contains(&name.as_str())), "--only takes {}", MANAGERS.join(" or "));
+/// Measures the gaps under each of the two.
+pub fn run(run: &Run, story: &mut Story) -> Result<()> {
+    for (name, trial) in MANAGERS.into_iter().zip([theirs, ours]).filter(|(name, _)| run.wants(name)) {
+        story.trial(name, |story| trial(run, story));
+    }
     Ok(())
 }
 
-/// Measures the gaps under each of the two.
-pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let [theirs, ours] = MANAGERS.map(|name| run.wants(name));
-    if theirs {
-        let config = Config::load_with_services(CONFIG, "")?;
-        on_debian(
-            run,
-            story,
-            config,
-            80,
-            |tree, config, _| install(tree, config),
-            |story, watch, server| {
-                let stage = web::stage(watch, server);
-                story.step("Pacemaker starts the service", |story| set_up(story, &stage))?;
-                rounds(run, story, "Pacemaker", |story, fault| take_over(story, &stage, fault))
-            },
-        )?;
-    }
-    if ours {
-        web::serve(run, story, |story, stage| {
-            rounds(run, story, "quorate", |story, fault| Ok(fault.run(story, stage)?.gap))
-        })?;
-    }
-    Ok(())
+fn theirs(run: &Run, story: &mut Story) -> Result<()> {
+    on_debian(
+        run,
+        story,
+        Config::load_with_services(CONFIG, "")?,
+        80,
+        |tree, config, _| install(tree, config),
+        |story, watch, server| {
+            let stage = web::stage(watch, server);
+            story.step("Pacemaker starts the service", |story| set_up(story, &stage))?;
+            rounds(run, story, "Pacemaker", |story, fault| take_over(story, &stage, fault))
+        },
+    )
+}
+
+fn ours(run: &Run, story: &mut Story) -> Result<()> {
+    web::serve(run, story, |story, stage| {
+        rounds(run, story, "quorate", |story, fault| Ok(fault.run(story, stage)?.gap))
+    })
 }
 
 fn rounds(

@@ -15,7 +15,7 @@ use super::client::Client;
 use super::fault::Fault;
 use super::stage::Stage;
 use super::{CONFIG, DONE_WITHIN, on_debian};
-use crate::vm::Run;
+use crate::vm::run::Run;
 
 /// The unit is that of the instance, because postgresql.service is active whether a server runs or not.
 const SERVICE: &str = r#"

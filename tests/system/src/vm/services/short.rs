@@ -6,8 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use fs_err as fs;
+use quorate_lab::machines::ANSWER_WITHIN;
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, Lab, LabOptions};
+use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::wait;
 use quorate_lab::watch::{Marks, Watch};
 use xtask::config::Config;
@@ -16,7 +18,7 @@ use xtask::process;
 
 use super::client::{Client, PAGE};
 use super::{DONE_WITHIN, NODES, fault, other, play};
-use crate::vm::Run;
+use crate::vm::run::Run;
 
 const SERVICE: &str = r#"
 [[service]]

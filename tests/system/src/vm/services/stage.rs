@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::wait;
 use quorate_lab::watch::Watch;

@@ -13,7 +13,7 @@ use super::client::{Client, PAGE};
 use super::fault::Fault;
 use super::stage::Stage;
 use super::{CONFIG, NODES, on_debian, other};
-use crate::vm::Run;
+use crate::vm::run::Run;
 
 /// The duration of a measurement of idle cost.
 const IDLE_S: u64 = 60;
@@ -47,12 +47,13 @@ pub const TRIALS: [(&str, Trial); 14] = [
 /// Runs the selected trials.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     serve(run, story, |story, stage| {
-        for (_, trial) in TRIALS.iter().filter(|(name, _)| run.wants(name)) {
-            match trial {
+        for (name, trial) in TRIALS.iter().filter(|(name, _)| run.wants(name)) {
+            let passed = story.trial(name, |story| match trial {
                 Trial::ByHand => story.step("the other node refuses a start by hand", |story| by_hand(story, stage)),
                 Trial::Idle => story.step("the cost of an idle service", |story| idle(story, stage)),
                 Trial::Fault(fault) => story.step(fault.description(), |story| fault.run(story, stage).map(drop)),
-            }?;
+            });
+            ensure!(passed, "after a failed trial nobody knows where the service is");
         }
         story.step("the file system has no errors", |story| stage.check_file_system(story))
     })

@@ -1,6 +1,7 @@
 //! Typical mistakes of a first cluster. Setup must name each of them, and succeed once it is corrected.
 
 use anyhow::{Result, ensure};
+use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::Which;
 
@@ -49,8 +50,8 @@ const MISTAKES: [Mistake; 4] = [
     },
 ];
 
-/// Makes one mistake after the other, and ends with a working cluster. The named trials of `operations` then run on it.
-pub fn run(story: &mut Story, admin: &mut Admin<'_>, trials: &[String]) -> Result<()> {
+/// Makes one mistake after the other, and ends with a working cluster.
+pub fn run(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     admin.follow(story, PAGE, "1. Install")?;
     for Mistake { name, make, undo, says } in MISTAKES {
         story.step(name, |story| {
@@ -64,8 +65,7 @@ pub fn run(story: &mut Story, admin: &mut Admin<'_>, trials: &[String]) -> Resul
     story.step("a run that is interrupted twice, and continued", |story| interrupted(story, admin))?;
     super::shorten_initramfs_updates(admin)?;
     story.step("another key", |story| other_key(story, admin))?;
-    admin.follow(story, PAGE, "3. Look at it")?;
-    if trials.is_empty() { Ok(()) } else { super::operations::trials(story, admin, trials) }
+    admin.follow(story, PAGE, "3. Look at it")
 }
 
 /// Checks that the command reports this problem and no other, and has written neither configuration nor disk.

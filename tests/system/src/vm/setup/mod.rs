@@ -62,14 +62,9 @@ pub fn run(
         ensure!(done.is_err() || admin.outdated.is_empty(), "the pages show output that the commands do not print");
         done
     });
-    println!("consoles and disks: {}", lab.files().display());
-    if run.keep {
-        done.as_ref().err().iter().for_each(|error| println!("{error:#}"));
-        let gateway = lab.gateway("10.0.0.1:22".parse()?)?;
-        println!("ssh to node 1: {}, with its key /root/.ssh/id_ed25519", gateway.entrance);
-        quorate_lab::vm::control::serve(&mut lab)?;
-    }
-    done
+    let gateway = run.keep.then(|| lab.gateway("10.0.0.1:22".parse()?)).transpose()?;
+    gateway.iter().for_each(|to| println!("ssh to node 1: {}, with its key /root/.ssh/id_ed25519", to.entrance));
+    run.finish(&mut lab, done)
 }
 
 fn stock_debian(files: &RunDir) -> Result<Installed> {

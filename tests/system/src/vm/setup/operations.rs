@@ -7,6 +7,7 @@ use quorate_lab::vm::lab::Which;
 
 use super::admin::Admin;
 use super::{MACHINES, THREE};
+use crate::vm::run::Run;
 
 const PAGE: &str = "operations.md";
 const GFS2: &str = "gfs2.md";
@@ -28,16 +29,13 @@ pub const TRIALS: [(&str, Trial); 4] =
     [("gfs2", file_system), ("nodes", nodes), ("replace", replace), ("disks", disks)];
 
 /// Makes the first cluster, and runs all trials or the named ones.
-pub fn run(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
+pub fn run(run: &Run, story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     super::create(story, admin)?;
     super::shorten_initramfs_updates(admin)?;
-    trials(story, admin, only)
-}
-
-/// Runs all trials, or the named ones, on a new cluster.
-pub fn trials(story: &mut Story, admin: &mut Admin<'_>, only: &[String]) -> Result<()> {
-    let mut chosen = TRIALS.iter().filter(|(name, _)| only.is_empty() || only.iter().any(|wanted| wanted == name));
-    chosen.try_for_each(|(_, trial)| trial(story, admin))
+    for (name, trial) in TRIALS.into_iter().filter(|(name, _)| run.wants(name)) {
+        ensure!(story.trial(name, |story| trial(story, admin)), "a failed procedure has left the cluster half changed");
+    }
+    Ok(())
 }
 
 fn file_system(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {

@@ -4,10 +4,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use quorate_lab::acceptance::steps::BOOTS;
+use quorate_lab::machines::Machines;
+use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
-use quorate_lab::vm::lab::{ANSWER_WITHIN, BOOT_WITHIN, Which};
+use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
+use quorate_lab::watch::BOOTS;
+use quorate_lab::watch::RESETS;
 use quorate_lab::watch::Watch;
 use quorate_lab::writes::LastWrite;
 use xtask::board::Watchdog;
@@ -36,7 +39,7 @@ fn leaves(story: &mut Story, watch: &Watch<'_>, node: u8) -> Result<()> {
     story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
     watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
     let said = watch.said(node, &marks)?;
-    ensure!(!said.contains(super::steps::RESETS), "the node fenced itself: {said}");
+    ensure!(!said.contains(RESETS), "the node fenced itself: {said}");
     let now = watch.together(&watch.ids())?;
     ensure!(watch.but(&[node]).iter().all(|id| now[id] == before[id]), "{before:?} before, {now:?} now");
     story.saw(format_args!("it was reset by its watchdog, and has rejoined as incarnation {}", now[&node]));
@@ -77,7 +80,7 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog, node: u8) 
     watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
     let said = watch.said(node, &marks)?;
     ensure!(
-        !said.contains(super::steps::RESETS),
+        !said.contains(RESETS),
         "the node fenced itself although it could not have learned of its eviction: {said}"
     );
     let fired = said.lines().find(|line| line.contains(SOFTDOG_FIRES));

@@ -1,0 +1,100 @@
+//! The options of a scenario in VMs, and the labs that they lead to.
+
+use anyhow::Result;
+use argh::FromArgs;
+use quorate_guest::line::Lock;
+use quorate_lab::vm::control;
+use quorate_lab::vm::lab::{Lab, LabOptions};
+use quorate_lab::vm::target::Kind;
+use quorate_lab::watch::Watch;
+use xtask::config::Config;
+
+/// Run a scenario on real VMs and print each step. The exit code is 0 only if all checks pass.
+#[derive(FromArgs)]
+pub struct Run {
+    /// the scenario; an unknown name lists them
+    #[argh(positional)]
+    pub scenario: String,
+    /// target: lio (default), istgt, tgt or nvmet
+    #[argh(option, default = "Kind::Lio")]
+    pub target: Kind,
+    /// name of a board in boards/, or path of a board file
+    #[argh(option, default = "String::from(\"qemu-q35\")")]
+    pub board: String,
+    /// boot the kernel of this Debian suite: bookworm, trixie, trixie-backports; if repeated, the nodes take turns
+    #[argh(option, long = "kernel")]
+    pub kernels: Vec<String>,
+    /// use KVM even if the host has neither kvm_intel nor kvm_amd
+    #[argh(switch)]
+    pub kvm: bool,
+    /// leave the VMs running afterwards, and accept commands
+    #[argh(switch)]
+    pub keep: bool,
+    /// run only this trial of the scenario; can be repeated
+    #[argh(option)]
+    pub only: Vec<String>,
+    /// split, late-write, lio-queued, multipath, services-pacemaker, and the trials mount-race and blackout of gfs2:
+    /// number of rounds (default: 10)
+    #[argh(option, default = "10")]
+    pub rounds: u32,
+    /// gfs2 only: number of nodes, 3 to 5 (default: 5)
+    #[argh(option, default = "5")]
+    pub nodes: u8,
+    /// pr, gfs2 and services-postgres only: random seed for commands or faults (default: 1)
+    #[argh(option, default = "1")]
+    pub seed: u64,
+    /// pr only: number of commands (default: 4000)
+    #[argh(option, default = "4000")]
+    pub commands: u32,
+    /// gfs2 and services-postgres only: duration of the random faults in minutes (default: 15)
+    #[argh(option, default = "15")]
+    pub minutes: u32,
+    /// gfs2 only: lock for the file to which all nodes append, flock (default) or posix (fcntl)
+    #[argh(option, default = "Lock::Flock")]
+    pub lock: Lock,
+    /// debian only: make the initramfs with dracut instead of initramfs-tools
+    #[argh(switch)]
+    pub dracut: bool,
+    /// lio-queued only: number of writes that the victim keeps queued, 1 to 32 (default: 6)
+    #[argh(option, default = "6")]
+    pub writes: u8,
+    /// lio-queued and lio-restart only: fencing.drain_ms (default: not set in the configuration)
+    #[argh(option)]
+    pub drain_ms: Option<u32>,
+}
+
+impl Run {
+    /// Whether the trial with this name is to be run.
+    pub fn wants(&self, trial: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == trial)
+    }
+
+    /// The options of a lab with this many nodes.
+    pub fn options(&self, nodes: u8, config: Option<Config>) -> LabOptions {
+        let (target, board, kvm) = (self.target, self.board.clone(), self.kvm);
+        LabOptions { target, nodes, board, kernels: self.kernels.clone(), config, kvm, ..LabOptions::default() }
+    }
+
+    /// Boots all nodes of a configuration in a lab whose options `adapt` may change, and runs a scenario on them.
+    pub fn watch(
+        &self,
+        config: Config,
+        adapt: impl FnOnce(LabOptions) -> LabOptions,
+        scenario: impl FnOnce(&Watch<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let cluster = config.cluster()?;
+        let mut lab = Lab::start(&adapt(self.options(cluster.nodes.len() as u8, Some(config))))?;
+        let done = lab.run(|lab| scenario(&Watch::new(lab, cluster)));
+        self.finish(&mut lab, done)
+    }
+
+    /// Says where the files of a lab are, and with `--keep` accepts commands for it. Returns `done`.
+    pub fn finish(&self, lab: &mut Lab, done: Result<()>) -> Result<()> {
+        println!("consoles and disks: {}", lab.files().display());
+        if self.keep {
+            done.as_ref().err().iter().for_each(|error| println!("{error:#}"));
+            control::serve(lab)?;
+        }
+        done
+    }
+}

@@ -1,0 +1,153 @@
+//! `cargo xtask test`: chooses tests, runs them, and counts their results.
+
+mod checks;
+mod results;
+mod system;
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use argh::FromArgs;
+use fs_err as fs;
+
+use self::checks::{CHECKS, Check, Kind};
+use self::results::{Count, Results};
+use crate::paths;
+use crate::process::Process;
+
+/// Run the tests, go on after a failure, and close with a table. Installs the Debian packages that they need.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "test")]
+pub struct Test {
+    /// only the tests with these names, or below them: unit, sim, vm, vm::gfs2, vm::gfs2::pause
+    #[argh(positional)]
+    names: Vec<String>,
+    /// every test and every scenario, which takes hours; writes the table to target/lab/full.md
+    #[argh(switch)]
+    full: bool,
+    /// with --full: skip the tests that have passed since the last run without --resume
+    #[argh(switch)]
+    resume: bool,
+    /// print the names of the tests instead of running them
+    #[argh(switch)]
+    list: bool,
+    /// add the results to this file, and print no table
+    #[argh(option, hidden_help)]
+    results: Option<PathBuf>,
+}
+
+impl Test {
+    pub fn run(self) -> Result<()> {
+        ensure!(self.full || !self.resume, "--resume needs --full");
+        let (started, all) = (Instant::now(), self.all()?);
+        let chosen = choose(&all, &self.names, self.full)?;
+        if self.list {
+            chosen.iter().for_each(|name| println!("{name}"));
+            return Ok(());
+        }
+        if let Some(path) = &self.results {
+            return self.in_turn(&chosen.iter().collect::<Vec<_>>(), &Results(path.clone()));
+        }
+        fs::create_dir_all(paths::lab())?;
+        let results = Results(paths::lab().join(if self.full { "full.jsonl" } else { "test.jsonl" }));
+        if !self.resume {
+            fs::write(&results.0, "")?;
+        }
+        let passed = results.passed()?;
+        self.side_by_side(chosen.iter().filter(|name| !passed.contains(name)).collect(), &results)?;
+        if self.full {
+            fs::write(paths::lab().join("full.md"), results.table(&choose(&all, &[], true)?)?.0)?;
+        }
+        let (table, Count { passed, failed }) = results.table(&chosen)?;
+        println!("\n{table}\n{} s\n{passed} passed, {failed} failed", started.elapsed().as_secs());
+        ensure!(failed == 0, "{failed} of {} tests failed", passed + failed);
+        Ok(())
+    }
+
+    /// The known tests, each with whether only `--full` runs it. Listing those on clusters means compiling them, which
+    /// is left out if nobody asks for one.
+    fn all(&self) -> Result<Vec<(String, bool)>> {
+        let mut all: Vec<_> = CHECKS.iter().map(|check| (check.name.to_owned(), check.kind == Kind::Full)).collect();
+        if (self.full && self.results.is_none()) || self.names.is_empty() || choose(&all, &self.names, true).is_err() {
+            eprintln!("compiling the scenarios");
+            all.extend(system::list()?);
+        }
+        Ok(all)
+    }
+
+    /// Clusters wait most of the time. The simulators use that time, in a second process that gets the processors only
+    /// while they would be idle.
+    fn side_by_side(&self, names: Vec<&String>, results: &Results) -> Result<()> {
+        let computes = |name: &&String| check(name).is_some_and(|check| check.kind == Kind::Computes);
+        let (beside, others): (Vec<&String>, Vec<&String>) = names.iter().copied().partition(computes);
+        if beside.is_empty() || others.is_empty() {
+            return self.in_turn(&names, results);
+        }
+        let (log, mut command) = (paths::lab().join("simulators.log"), Command::new("chrt"));
+        command.args(["--idle", "0"]).arg(std::env::current_exe()?).args(["test", "--results"]).arg(&results.0);
+        let mut second = Process::start("simulators", command.args(self.full.then_some("--full")).args(beside), &log)?;
+        self.in_turn(&others, results)?;
+        println!("\n== waiting for the simulators, whose output is in {}", log.display());
+        second.wait_and_show()
+    }
+
+    fn in_turn(&self, names: &[&String], results: &Results) -> Result<()> {
+        let is_together = |a: &&String, b: &&String| system::scenario(a) == system::scenario(b);
+        let groups: Vec<&[&String]> = names.chunk_by(is_together).collect();
+        for (number, group) in (1..).zip(&groups) {
+            let (name, started) = (system::scenario(group[0]), Instant::now());
+            println!("\n== {number} of {}: {name}", groups.len());
+            let Some(check) = check(name) else {
+                system::run(group, results)?;
+                continue;
+            };
+            let count = (check.run)(self.full).inspect_err(|error| println!("== {name} FAILED: {error:#}"));
+            results.add(name, count.unwrap_or(Count::FAILURE), started.elapsed().as_secs())?;
+        }
+        Ok(())
+    }
+}
+
+fn check(name: &str) -> Option<&'static Check> {
+    CHECKS.iter().find(|check| check.name == name)
+}
+
+/// The tests that these names select, in their usual order. Without `full`, a name selects tests of `--full` only if it
+/// has no others.
+fn choose(all: &[(String, bool)], names: &[String], full: bool) -> Result<Vec<String>> {
+    let mut chosen = Vec::new();
+    for name in names.iter().map(Some).chain(names.is_empty().then_some(None)) {
+        let is_below = |test: &str| name.is_none_or(|name| format!("{test}::").starts_with(&format!("{name}::")));
+        let below: Vec<_> = all.iter().filter(|(test, _)| is_below(test)).collect();
+        ensure!(
+            !below.is_empty(),
+            "there is no test `{}`; --full --list has their names",
+            name.map_or("", |name| name)
+        );
+        let takes_slow = full || below.iter().all(|(_, is_slow)| *is_slow);
+        chosen.extend(below.into_iter().filter(|(_, is_slow)| takes_slow || !is_slow));
+    }
+    Ok(all.iter().filter(|test| chosen.contains(test)).map(|(test, _)| test.clone()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_selects_slow_tests_only_if_it_has_no_others() {
+        let all = [("unit", false), ("vm::five", false), ("vm::gfs2-short", false), ("vm::gfs2::cut", true)];
+        let all = all.map(|(name, is_slow)| (name.to_owned(), is_slow));
+        let chosen = |names: &str, full| {
+            let names: Vec<String> = names.split_whitespace().map(String::from).collect();
+            choose(&all, &names, full).map_or("refused".into(), |chosen| chosen.join(" "))
+        };
+        assert_eq!(chosen("", false), "unit vm::five vm::gfs2-short");
+        assert_eq!(chosen("vm", false), "vm::five vm::gfs2-short");
+        assert_eq!(chosen("vm", true), "vm::five vm::gfs2-short vm::gfs2::cut");
+        assert_eq!(chosen("vm::gfs2 unit", false), "unit vm::gfs2::cut");
+        assert_eq!(chosen("unit vm::fiv", false), "refused");
+    }
+}

@@ -1,0 +1,131 @@
+//! The results of tests, in a file that outlives an interrupted run, and as a table.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use fs_err as fs;
+use serde::{Deserialize, Serialize};
+
+use crate::{paths, process};
+
+/// Numbers of tests.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Count {
+    pub passed: u32,
+    pub failed: u32,
+}
+
+impl Count {
+    pub const NONE: Self = Self { passed: 0, failed: 0 };
+    pub const ONE: Self = Self { passed: 1, failed: 0 };
+    pub const FAILURE: Self = Self { passed: 0, failed: 1 };
+}
+
+impl std::iter::Sum for Count {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::NONE, |a, b| Self { passed: a.passed + b.passed, failed: a.failed + b.failed })
+    }
+}
+
+/// One run of a test, or of a program with many.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    name: String,
+    count: Count,
+    /// Trials that share a boot have its whole time each.
+    seconds: u64,
+    commit: String,
+    date: String,
+}
+
+/// A file with a line of JSON for each result. Several processes may add to it.
+pub struct Results(pub PathBuf);
+
+impl Results {
+    pub fn add(&self, name: &str, count: Count, seconds: u64) -> Result<()> {
+        let is_changed = git(&["status", "--porcelain"]).is_some_and(|changes| !changes.is_empty());
+        let commit = commit().unwrap_or("-".into()) + if is_changed { "+" } else { "" };
+        let date = String::from_utf8(process::output(Command::new("date").args(["--utc", "+%F"]))?)?.trim().into();
+        let line = serde_json::to_string(&Record { name: name.into(), count, seconds, commit, date })? + "\n";
+        Ok(fs::OpenOptions::new().create(true).append(true).open(&self.0)?.write_all(line.as_bytes())?)
+    }
+
+    /// The names whose latest run has passed.
+    pub fn passed(&self) -> Result<Vec<String>> {
+        let records = self.read()?;
+        let has_passed = |name: &&String| latest(&records, name).is_some_and(|record| record.count.failed == 0);
+        Ok(records.iter().map(|record| &record.name).filter(has_passed).cloned().collect())
+    }
+
+    /// The latest results of these tests as a Markdown table, and their sum. One without a result has failed. Earlier
+    /// failures stay visible, because a test that fails now and then has found a fault.
+    pub fn table(&self, names: &[String]) -> Result<(String, Count)> {
+        let records = self.read()?;
+        let width = names.iter().map(String::len).max().unwrap_or(0).max("test".len());
+        let row = |[name, result, seconds, commit, date]: [&str; 5]| {
+            format!("| {name:<width$} | {result:<10} | {seconds:>4} | {commit:<9} | {date:<10} |")
+        };
+        let mut table = row(["test", "result", "s", "commit", "date"]) + "\n|---|---|--:|---|---|\n";
+        let mut counts = Vec::new();
+        for name in names {
+            let Some(Record { count, seconds, commit, date, .. }) = latest(&records, name) else {
+                counts.push(Count::FAILURE);
+                writeln!(table, "{}", row([name, "NOT RUN", "", "", ""]))?;
+                continue;
+            };
+            let failures = records.iter().filter(|record| record.name == *name && record.count.failed > 0).count();
+            let result = match count {
+                Count { failed: 0, passed } if failures > 0 => {
+                    format!("{passed} passed, but failed in {failures} runs")
+                }
+                Count { failed: 0, passed } => format!("{passed} passed"),
+                Count { failed, .. } => format!("{failed} FAILED"),
+            };
+            counts.push(*count);
+            writeln!(table, "{}", row([name, &result, &seconds.to_string(), commit, date]))?;
+        }
+        Ok((table, counts.into_iter().sum()))
+    }
+
+    fn read(&self) -> Result<Vec<Record>> {
+        let text = if self.0.exists() { fs::read_to_string(&self.0)? } else { String::new() };
+        let records = text.lines().map(serde_json::from_str).collect::<Result<_, _>>();
+        records.with_context(|| format!("{} is damaged; remove it", self.0.display()))
+    }
+}
+
+fn latest<'a>(records: &'a [Record], name: &str) -> Option<&'a Record> {
+    records.iter().rfind(|record| record.name == name)
+}
+
+/// The first digits of the commit; `None` without git.
+pub fn commit() -> Option<String> {
+    git(&["rev-parse", "--short=8", "HEAD"])
+}
+
+fn git(args: &[&str]) -> Option<String> {
+    let output = process::output(Command::new("git").current_dir(paths::workspace()).args(args)).ok()?;
+    Some(String::from_utf8_lossy(&output).trim().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_result_counts_and_earlier_failures_stay_visible() {
+        let dir = tempfile::tempdir().unwrap();
+        let results = Results(dir.path().join("results"));
+        for (name, count) in [("a", Count::FAILURE), ("b", Count::ONE), ("a", Count::ONE), ("b", Count::FAILURE)] {
+            results.add(name, count, 1).unwrap();
+        }
+        assert_eq!(results.passed().unwrap(), ["a", "a"]);
+        let (table, count) = results.table(&["a", "b", "c"].map(String::from)).unwrap();
+        assert_eq!(count, Count { passed: 1, failed: 2 });
+        let rows: Vec<&str> = table.lines().skip(2).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
+        assert_eq!(rows, ["1 passed, but failed in 1 runs", "1 FAILED", "NOT RUN"]);
+    }
+}

@@ -1,0 +1,63 @@
+//! Lists and runs the tests on clusters, which are in tests/system.
+
+use std::process::Command;
+use std::time::Instant;
+
+use anyhow::Result;
+use fs_err as fs;
+use serde::Deserialize;
+
+use super::results::{Count, Results};
+use crate::{build, paths, process};
+
+/// The time after which a scenario is taken for hung. The longest ones take about half of it.
+const TIMEOUT: &str = "90m";
+
+/// A line of the log of libtest-mimic.
+#[derive(Deserialize)]
+struct Event {
+    name: Option<String>,
+    event: String,
+    stdout: Option<String>,
+}
+
+fn program() -> Command {
+    build::cargo(&["test", "--quiet", "--package", "quorate-system", "--test", "system", "--"])
+}
+
+/// All tests, each with whether only `--full` runs it.
+pub fn list() -> Result<Vec<(String, bool)>> {
+    let names = |args: &[&str]| -> Result<Vec<String>> {
+        let listing = String::from_utf8(process::output(program().arg("--list").args(args))?)?;
+        Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from).collect())
+    };
+    let ignored = names(&["--ignored"])?;
+    Ok(names(&[])?.into_iter().map(|name| (name.clone(), ignored.contains(&name))).collect())
+}
+
+/// The scenario of a test: `vm::gfs2` for `vm::gfs2::pause`.
+pub fn scenario(test: &str) -> &str {
+    test.match_indices("::").nth(1).map_or(test, |(at, _)| &test[..at])
+}
+
+/// Runs tests of one scenario in one process, so that they share a boot, and records their results.
+pub fn run(tests: &[&String], results: &Results) -> Result<()> {
+    let (log, started) = (tempfile::NamedTempFile::new()?, Instant::now());
+    let (cargo, mut command) = (program(), Command::new("timeout"));
+    command.current_dir(paths::workspace()).arg(TIMEOUT).arg(cargo.get_program()).args(cargo.get_args());
+    command.args(["--include-ignored", "--exact", "--format", "json", "--logfile"]).arg(log.path()).args(tests);
+    // The log decides: a test without a good result in it has failed.
+    let status = command.status()?;
+    let log = fs::read_to_string(log.path())?;
+    let events: Vec<Event> = log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    for test in tests {
+        let last = events.iter().rfind(|event| event.name.as_ref() == Some(test));
+        let has_passed = last.is_some_and(|last| last.event == "ok");
+        if !has_passed {
+            let why = last.and_then(|last| last.stdout.clone()).unwrap_or(format!("no result; {status}"));
+            println!("== {test} FAILED: {}", why.trim_end());
+        }
+        results.add(test, if has_passed { Count::ONE } else { Count::FAILURE }, started.elapsed().as_secs())?;
+    }
+    Ok(())
+}
