@@ -2,6 +2,8 @@
 
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::base::Incarnation;
+
 /// CLOCK_BOOTTIME in ms. It includes suspend, so a pause of the machine appears as a gap.
 pub fn boottime_ms() -> u64 {
     boottime_us() / 1000
@@ -29,7 +31,9 @@ pub fn boot_unix_ms() -> Option<u64> {
 }
 
 fn believed_s(seconds: i64) -> u32 {
-    u32::try_from(seconds).ok().filter(|&seconds| seconds >= CLOCK_S_MIN).unwrap_or(0)
+    // The clock is the floor of the incarnation, which needs successors.
+    let is_believable = |seconds: &u32| *seconds >= CLOCK_S_MIN && Incarnation(*seconds).is_plausible();
+    u32::try_from(seconds).ok().filter(is_believable).unwrap_or(0)
 }
 
 /// A random number other than 0. Blocks until the kernel's generator is seeded, because a nonce must not be guessable.
@@ -70,6 +74,7 @@ mod tests {
         assert_eq!(believed_s(12), 0);
         assert_eq!(believed_s(-1), 0);
         assert_eq!(believed_s(1 << 32), 0);
+        assert_eq!(believed_s((1 << 32) - 2), 0);
         assert_eq!(believed_s(1_795_000_000), 1_795_000_000);
     }
 
