@@ -20,6 +20,8 @@ use crate::drv::os::{clock, program};
 
 /// Bytes kept from the end of a program's output.
 const OUTPUT_BYTES_MAX: usize = 8192;
+/// The wait before a program is started again, after the machine had no process to spare.
+const SPAWN_RETRY: Duration = Duration::from_millis(100);
 /// Notes of one operation. More would push other events out of the log.
 const NOTES_MAX: usize = 8;
 /// Interval between attempts at something that no event announces.
@@ -200,7 +202,16 @@ impl<'a> Context<'a> {
     fn execute(&self, mut command: Command) -> io::Result<(u8, Vec<u8>)> {
         // `command` keeps the pipe open. Its end would say nothing anyway, because a daemon may inherit it.
         let (pipe, theirs) = io::pipe()?;
-        let mut child = command.stdout(theirs.try_clone()?).stderr(theirs).spawn()?;
+        command.stdout(theirs.try_clone()?).stderr(theirs);
+        let mut child = loop {
+            match command.spawn() {
+                // The agent ends this at the deadline of the operation.
+                Err(error) if Errno::from_io_error(&error).is_some_and(program::is_shortage) => {
+                    std::thread::sleep(SPAWN_RETRY);
+                }
+                child => break child?,
+            }
+        };
         let ended = pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?;
         let mut output = Vec::new();
         let status = loop {

@@ -11,6 +11,7 @@ use crate::base::limits::RESOURCES_MAX;
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::base::{CRC32C, ServiceId};
 use crate::cluster::event::Op;
+use crate::drv::os::program;
 use crate::resource::task::{Memory, TEXT_BYTES_MAX, Task, ToLessee};
 
 /// Killed probes and checks that may hang at a time. Further ones time out without a process.
@@ -37,6 +38,8 @@ pub struct Runner {
     job: Option<Job>,
     /// `None` while the job waits. Then whether it was handed to a process.
     begun: Option<Result<(), Errno>>,
+    /// When to try again to start its process, after the machine had none to spare.
+    retry_ms: Option<u64>,
     /// By resource: the process of the job, or a lessee.
     children: [Option<Child>; RESOURCES_MAX],
     /// Starts, stops and lessees. No start or stop begins before they are gone, so each resource has one at most.
@@ -59,7 +62,7 @@ impl Runner {
             // A lessee would bring its endpoint back.
             self.kill(job);
         }
-        (self.job, self.begun) = (Some(job), None);
+        (self.job, self.begun, self.retry_ms) = (Some(job), None, None);
     }
 
     /// Drops the probe or the check in flight.
@@ -111,6 +114,12 @@ impl Runner {
     /// The result of the job, once it has one. `log` receives its lines for the event log.
     pub fn collect(&mut self, now_ms: u64, log: &mut dyn FnMut(&[u8])) -> Option<(Op, Outcome)> {
         let job = self.job?;
+        if self.lacks_a_process(job) && now_ms < job.deadline_ms {
+            if now_ms >= *self.retry_ms.get_or_insert(now_ms + POLL_MS_MAX) {
+                (self.begun, self.retry_ms) = (None, None);
+            }
+            return None;
+        }
         let child = self.children[job.resource].as_ref();
         let memory = &mut self.memories[job.resource];
         let reported =
@@ -141,6 +150,11 @@ impl Runner {
         Some((job.op, outcome))
     }
 
+    /// Was the machine out of processes or memory? That says nothing about the resource, and may pass.
+    fn lacks_a_process(&self, job: Job) -> bool {
+        self.children[job.resource].is_none() && self.begun.is_some_and(|begun| begun.is_err_and(program::is_shortage))
+    }
+
     /// False if a probe, a check or a retry repeats its text. Digits do not count: they are times and process ids.
     fn is_news(&mut self, job: Job, outcome: Outcome, text: &[u8]) -> bool {
         let mut digest = CRC32C.digest();
@@ -168,7 +182,7 @@ impl Runner {
         let job = self.job?;
         let poll_ms = match self.begun {
             _ if self.ready().is_some() => 0,
-            Some(Err(_)) => 0,
+            Some(Err(_)) => self.retry_ms.map_or(0, |at_ms| at_ms.saturating_sub(now_ms)),
             None => (now_ms.saturating_sub(job.asked_ms) / 2).min(POLL_MS_MAX),
             Some(Ok(())) => POLL_MS_MAX,
         };
@@ -178,5 +192,30 @@ impl Runner {
     /// True if the job may have a result.
     pub fn descriptor(&self) -> Option<PollFd<'_>> {
         self.job.and_then(|job| self.children[job.resource].as_ref()).map(Child::descriptor)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_processes_is_no_result_before_the_deadline() {
+        let job = Job { op: 1, resource: 0, operation: Operation::Check, asked_ms: 0, deadline_ms: 1_000 };
+        for (errno, failed_ms) in [(Errno::AGAIN, 1_000), (Errno::NOMEM, 1_000), (Errno::NOENT, 0)] {
+            let (mut runner, mut now_ms, mut attempts) = (Runner::default(), 0, 0);
+            runner.submit(job);
+            let outcome = loop {
+                if runner.ready().is_some() {
+                    (runner.begun, attempts) = (Some(Err(errno)), attempts + 1);
+                }
+                match runner.collect(now_ms, &mut |_| {}) {
+                    Some((_, outcome)) => break outcome,
+                    None => now_ms = runner.deadline_ms(now_ms).unwrap(),
+                }
+            };
+            assert_eq!(outcome, Outcome::Failed(Fault::Errno(errno.raw_os_error() as u8)));
+            assert_eq!((now_ms, attempts), (failed_ms, (failed_ms / POLL_MS_MAX).max(1)), "{errno}");
+        }
     }
 }

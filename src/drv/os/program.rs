@@ -104,6 +104,11 @@ fn run_command(place: usize, command: Command, timeout: Duration) -> (Outcome, O
     (outcome, lines(&said))
 }
 
+/// Does this error of fork(2), or of the descriptors for a child, mean that the machine has none to spare just now?
+pub fn is_shortage(errno: Errno) -> bool {
+    matches!(errno, Errno::AGAIN | Errno::NOMEM | Errno::MFILE | Errno::NFILE)
+}
+
 /// Replaces this process with the program. Returns only if that fails.
 pub fn become_program(program: &str, arguments: &[&str]) -> io::Error {
     Command::new(program).args(arguments).exec()
