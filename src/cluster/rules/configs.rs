@@ -126,3 +126,21 @@ fn all_can_follow(cx: &Cx, state: &State, view: &View, next: &Settings) -> bool 
         && view.members.iter().all(ready)
         && !removed.iter().any(|node| has_key(node) || hears.contains(node))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::fixture::id;
+
+    #[test]
+    fn founders_change_only_to_a_configuration_that_a_peer_runs() {
+        let cx = Cx::of_test(2);
+        let (mut state, mut next) = (State::new(&cx), cx.settings.clone());
+        next.config_version += 1;
+        state.configs.stage(&next);
+        let staged = state.configs.staged_stamp();
+        assert!(!may_activate(&cx, &state, Some(staged)));
+        state.peers.set_foreign_config(id(2), Some(staged));
+        assert!(may_activate(&cx, &state, Some(staged)));
+    }
+}

@@ -114,3 +114,24 @@ fn qdisk_uuid(cx: &Cx, state: &State, base: Option<&View>, holds_qdisk: bool) ->
     let adopts = !holds_qdisk && state.qdisk.is_usable(cx) && !quorum::qdisk_is_adopted(cx, state);
     if holds_qdisk || adopts { state.qdisk.uuid() } else { base.map_or(0, |base| base.qdisk_uuid) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::fixture::{heartbeat, id, member_with_watchdog, view};
+    use crate::cluster::state::proposer::Proposer;
+    use crate::disk::NodeFlags;
+
+    #[test]
+    fn a_node_that_has_neither_promised_nor_is_alive_is_no_member() {
+        let (cx, mut state) = member_with_watchdog();
+        state.proposer = Proposer::of_test(view(5, &[1]).id, 0);
+        for node in cx.others().iter() {
+            state.peers.record_heartbeat(node, &heartbeat(ViewId::ZERO, NodeFlags::WARM), 0);
+        }
+        let votes = Votes { warm: [id(1), id(2)].into_iter().collect(), cold: NodeSet::EMPTY, qdisk: true };
+        let built = |votes| build(&cx, &state, cx.settings.nodes, votes, false, View::of_test().directives).unwrap();
+        assert_eq!(built(votes).members, votes.warm);
+        assert_eq!(built(Votes { warm: cx.settings.nodes, ..votes }).members, cx.settings.nodes);
+    }
+}

@@ -253,3 +253,31 @@ pub fn news_for(state: &State, heartbeat: &Heartbeat) -> Option<Message> {
     let knows_less = (heartbeat.committed, heartbeat.active) < (view.id, state.member.is_active());
     knows_less.then(|| Message::Commit { view: *view, phase: state.member.phase() })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Incarnation, Nonce};
+    use crate::cluster::fixture::{DISK, cycle, id, member_with_watchdog, view};
+
+    #[test]
+    fn a_view_with_the_quorum_disk_is_not_confirmed_by_the_nodes_alone() {
+        let ((cx, mut state), view) = (member_with_watchdog(), view(4, &[1, 2, 3]));
+        let votes = Votes { warm: view.members, ..Votes::default() };
+        assert!(is_quorum(&cx.settings, votes, false));
+        let check = Check::Pending { version: Some(1), round: Some(1), votes };
+        assert!(!check_has_passed(&cx, &state, &view, check));
+        state.qdisk.pretend(DISK, Some(cycle(1, Term::ZERO)));
+        assert!(check_has_passed(&cx, &state, &view, check));
+    }
+
+    #[test]
+    fn the_floor_of_a_term_includes_a_node_that_has_promised_but_counts_as_dead() {
+        let (cx, mut state) = member_with_watchdog();
+        _ = state.peers.open(id(2), Incarnation(9), Nonce(3), 0);
+        state.proposer.begin(Term { counter: 8 << 24, node: Some(id(1)), incarnation: cx.incarnation }, 0, 0, 0);
+        let votes = Votes { warm: cx.settings.nodes, ..Votes::default() };
+        let first = first_view(&cx, &state, state.proposer.preparing().unwrap(), votes);
+        assert!(matches!(first, Err(NoLead::CounterBelow(floor)) if floor == 9 << 24));
+    }
+}

@@ -101,3 +101,19 @@ pub fn members_beside_earlier_key(cx: &Cx, state: &State, view: &View) -> NodeSe
     };
     view.members.without(NodeSet::of(cx.me())).iter().filter(is_beside).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_read_of_the_quorum_disk_proves_no_calm() {
+        let mut cx = Cx::of_test(2);
+        let mut state = State::new(&cx);
+        state.qdisk.pretend_reads(cx.now_ms);
+        cx.now_ms += cx.fresh_ms();
+        assert_eq!(calm_ms(&cx, &state), Some(cx.fresh_ms()));
+        cx.now_ms += 1;
+        assert_eq!(calm_ms(&cx, &state), None);
+    }
+}

@@ -350,6 +350,11 @@ impl Qdisk {
         (self.in_flight, self.own.sequence_ms) = (Some((1, InFlight::Read(Some(1)), sequence_ms)), sequence_ms);
     }
 
+    /// Pretends that the disk was read once, at this time.
+    pub fn pretend_reads(&mut self, at_ms: u64) {
+        self.read_ms = Some((at_ms, at_ms));
+    }
+
     /// Pretends that this slot was read.
     pub fn pretend_slot(&mut self, slot: &Slot) {
         self.slots.record(slot.node, slot, 0);

@@ -322,7 +322,8 @@ impl World {
             Tolerance::Announced(ms) => ms,
             _ => 0,
         });
-        left_ms.max().unwrap_or(0) * MS
+        // The product reports this itself, and must not be able to buy more time with it.
+        left_ms.max().unwrap_or(0).min(quorate::cluster::PAUSE_MS_MAX.into()) * MS
     }
 
     /// The time after a split within which a side that can have quorum must be in an active view.
