@@ -241,6 +241,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
         Waiting::Fencing(_) => "fencing",
         Waiting::Drain(_) => "queued-writes",
         Waiting::Abort(_) => "abort",
+        Waiting::LateRegister(_) => "late-register",
         Waiting::Watchdogs { .. } => "watchdogs",
         Waiting::EarlierKey { .. } => "earlier-key",
         Waiting::Acks(_) => "acks",
@@ -361,6 +362,12 @@ impl Display for WithNames<'_, Waiting> {
                     "If this lasts for minutes, the target hangs: see its log"
                 })
             }
+            Waiting::LateRegister(nodes) => write!(
+                f,
+                "proof that {} is off. A data disk had lost its keys, and that node may still register again. Restart \
+                 its machine, or switch it off and confirm that here with `confirm-off NODE`",
+                WithNames(snapshot, nodes)
+            ),
             Waiting::Fencing(nodes) => write!(
                 f,
                 "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \

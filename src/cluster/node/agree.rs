@@ -14,6 +14,7 @@ use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
 use crate::cluster::votes::{Votes, is_quorum};
 use crate::disk::NodeFlags;
+use crate::wire::EvictionRequest;
 use crate::wire::Message;
 
 impl Node {
@@ -230,7 +231,11 @@ impl Node {
             Next::Members { members, lost } => {
                 let votes = paxos::obtainable_votes(cx, state);
                 if is_quorum(&cx.settings, votes, false) {
-                    lost.iter().for_each(|node| step.trace(Trace::Evicting(node, view.incarnations.of(node))));
+                    let gone =
+                        lost.iter().map(|node| EvictionRequest { node, incarnation: view.incarnations.of(node) });
+                    for gone in gone.filter(|gone| !departure::has_left(state, *gone)) {
+                        step.trace(Trace::Evicting(gone.node, gone.incarnation));
+                    }
                     self.propose(members, votes, false, step);
                 } else if quorum::could_be_quorate(cx, state) && policy.election.has_backed_off(cx) {
                     // The acceptance of a cold node counts only in a term that it has promised, so a new term may help.

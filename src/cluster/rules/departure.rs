@@ -27,8 +27,8 @@ pub fn gone(old: &View, new: &View) -> impl Iterator<Item = EvictionRequest> {
     members.filter(|gone| !new.has_member(gone.node, gone.incarnation))
 }
 
-/// Has this member asked for its own eviction?
-fn has_left(state: &State, gone: EvictionRequest) -> bool {
+/// Has this member asked for its own eviction? It has no command in flight then, and sends none.
+pub fn has_left(state: &State, gone: EvictionRequest) -> bool {
     state.peers.of(gone.node).eviction_request() == Some(gone)
 }
 

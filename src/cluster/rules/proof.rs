@@ -8,7 +8,7 @@
 //! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to
 //! no node, or unless all nodes are members.
 
-use super::{aborts, lease, quorum, register};
+use super::{aborts, departure, lease, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
@@ -40,8 +40,8 @@ pub enum Late {
     Abort(NodeSet),
     /// A target may still have their writes queued.
     Drain(DrainWait),
-    /// A REGISTER that a view has ordered may still be on its way.
-    Register,
+    /// A REGISTER that a view has ordered them to send may still be on its way.
+    Register(NodeSet),
 }
 
 /// The state of the proof, and a bit for each disk on which it is complete.
@@ -99,7 +99,9 @@ fn of_disk(cx: &Cx, state: &State, view: &View, index: usize) -> Proof {
     let is_no_member =
         |key: &PrKey| key.owner(cluster).is_some_and(|(node, incarnation)| !view.has_member(node, incarnation));
     // On LIO this node has to register again once its own earlier key is gone, which it cannot do as the holder.
-    let first = disk.earlier_keys_of(cx.identity()).next().filter(|_| disk.is_lio());
+    // Then come the keys of machines that have rebooted, which `of_keys` may remove out of the order of the disks.
+    let of_rebooted = disk.keys().iter().copied().filter(|key| is_superseded(cx, view, *key));
+    let first = disk.earlier_keys_of(cx.identity()).chain(of_rebooted).next().filter(|_| disk.is_lio());
     if let Some(victim) = first.or(disk.keys().iter().copied().find(is_no_member)) {
         // A key that this view does not evict needs a new view first.
         let evicted = may_preempt(cx, state, view, victim);
@@ -179,17 +181,18 @@ pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
     if let Some(wait) = state.disks.drain_wait(cx) {
         return Some(Late::Drain(wait));
     }
-    expects_registers(state, view).then_some(Late::Register)
+    Some(awaited_registers(state, view)).filter(|nodes| !nodes.is_empty()).map(Late::Register)
 }
 
-/// Could a victim that was ordered to register again still have a REGISTER in flight? If so, a missing key does not
-/// prove it fenced. The victim is fenced once its key was read on each of the affected disks and is gone again, once it
-/// has rebooted, or if an operator confirms that it is off.
-fn expects_registers(state: &State, view: &View) -> bool {
+/// The victims that were ordered to register again, and could still have that REGISTER in flight. A missing key does
+/// not prove them fenced. A victim is fenced once its key was read on each of the affected disks and is gone again,
+/// once it has rebooted or has left, or if an operator confirms that it is off.
+pub fn awaited_registers(state: &State, view: &View) -> NodeSet {
     let affected = || state.disks.iter().filter(|disk| view.cleared_disks & 1 << disk.index() != 0);
     let pending = |node| affected().any(|disk| !disk.has_shown_ordered_key(node));
-    let ordered = view.victims.intersection(view.reregister);
-    ordered.iter().any(|node| pending(node) && !aborts::has_ended(state, view, node))
+    let has_left = |node| departure::has_left(state, EvictionRequest { node, incarnation: view.incarnations.of(node) });
+    let ordered = view.victims.intersection(view.reregister).iter();
+    ordered.filter(|node| pending(*node) && !aborts::has_ended(state, view, *node) && !has_left(*node)).collect()
 }
 
 /// May an operator confirm on this node that the machine of `node` is off? Returns the incarnation that this covers.

@@ -151,6 +151,8 @@ pub enum Waiting {
     Drain(DrainWait),
     /// The end of these victims' writes on an NVMe disk.
     Abort(NodeSet),
+    /// A reboot of these victims, or an operator: their registrations may still reach a target that has lost its keys.
+    LateRegister(NodeSet),
     /// The time at which the watchdogs of all victims must have fired.
     Watchdogs {
         /// The victims.

@@ -109,7 +109,8 @@ fn for_activation(cx: &Cx, state: &State, view: &View) -> Waiting {
         Some(Late::Watchdogs(victims, left_ms)) => Waiting::Watchdogs { victims, left_ms },
         Some(Late::Abort(victims)) => Waiting::Abort(victims),
         Some(Late::Drain(wait)) => Waiting::Drain(wait),
-        Some(Late::Register) | None if !view.victims.is_empty() => Waiting::Fencing(view.victims),
+        Some(Late::Register(victims)) => Waiting::LateRegister(victims),
+        None if !view.victims.is_empty() => Waiting::Fencing(view.victims),
         _ if !acks.is_empty() => Waiting::Acks(acks),
         _ => Waiting::Proof,
     }

@@ -486,6 +486,7 @@ impl Names {
             Waiting::ForeignKey { .. } => "the removal of another cluster's key".into(),
             Waiting::Fencing(victims) => format!("the fence of {}", all(victims)),
             Waiting::Drain(wait) => format!("queued writes, {} ms more", wait.left_ms),
+            Waiting::LateRegister(victims) => format!("a late REGISTER of {}", all(victims)),
             Waiting::Abort(victims) => format!("the last writes of {}", all(victims)),
             Waiting::Watchdogs { victims, left_ms: None } => {
                 format!("the announcement of the eviction of {}", all(victims))

@@ -5,7 +5,7 @@
 //! the core learn from it in between: `begin_read`, `check_own_slot`, `record_slots` and `end_cycle`.
 
 use super::{Access, Cycle, InFlight, Qdisk};
-use crate::base::{NodeSet, Term};
+use crate::base::{NodeId, NodeSet, Term};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op};
 use crate::cluster::step::Step;
@@ -162,11 +162,13 @@ impl Qdisk {
         Some((image, version))
     }
 
-    /// Has a disk whose header is damaged lost slots as well? Their promises would be missing unnoticed. It counts as
-    /// wiped if a previously seen slot is empty, or at least half of all slots are. A damaged slot is noticed anyway.
+    /// Has a disk whose header is damaged lost slots as well? The promises of an empty one would be missing unnoticed.
+    /// And a disk on which half of the slots are not valid may be another one, which has only got stray writes.
     fn is_wiped(&self, cx: &Cx, image: &Image) -> bool {
-        let empty = || cx.settings.nodes.iter().filter(|node| matches!(image.slots[node.index()], SlotRead::Empty));
-        empty().any(|node| self.slots.of(node).is_some()) || empty().count() * 2 >= cx.settings.nodes.iter().count()
+        let (nodes, read) = (cx.settings.nodes.iter(), |node: NodeId| &image.slots[node.index()]);
+        let was_emptied = |node| matches!(read(node), SlotRead::Empty) && self.slots.of(node).is_some();
+        let missing = nodes.clone().filter(|node| read(*node).valid().is_none()).count();
+        nodes.clone().any(was_emptied) || missing * 2 >= nodes.count()
     }
 
     /// The disk is not this cluster's, and is not used.

@@ -202,21 +202,24 @@ pub(super) fn u2_early_keys_are_registered_in_turn() {
     check_early_keys(&world, 1);
 }
 
-/// F68: the reservations of eight disks alternate between two nodes, and both come back with new sessions.
+/// F68: the reservations of eight disks alternate between two nodes, and both come back with new sessions. A third
+/// node stays off, and its key is the first or the last on each disk.
 pub(super) fn f68_mixed_holders_cost_one_change_of_coordinator() {
-    let trace = std::env::var_os("SIM_TRACE").is_some();
-    let mut world = World::new(Options { data_disks: 8, trace, ..Options::calm(2, false).on(Personality::Lio) });
-    let both = [node(1), node(2)];
-    reach(&mut world, "both are members", |world| world.all_in(set(&[1, 2])));
-    for disk in 0..8 {
-        world.reserve_by_hand(both[disk % 2], disk, quorate::scsi::TYPE_WERO);
+    for (nodes, back) in [(2, [1, 2]), (3, [2, 3]), (3, [1, 2])] {
+        let trace = std::env::var_os("SIM_TRACE").is_some();
+        let options = Options::calm(nodes, nodes > 2).on(Personality::Lio);
+        let (mut world, all) = (World::new(Options { data_disks: 8, trace, ..options }), (1..=nodes).map(node));
+        reach(&mut world, "all are members", |world| world.all_in(all.clone().collect()));
+        for disk in 0..8 {
+            world.reserve_by_hand(node(back[disk % 2]), disk, quorate::scsi::TYPE_WERO);
+        }
+        all.for_each(|node| world.power_off(node));
+        back.iter().for_each(|id| world.power_on(node(*id), S));
+        let timeout = Micros::from(world.options().timing.fence_timeout_ms) * MS;
+        let limit = 2 * timeout + 3 * world.options().longest_drain();
+        assert!(world.run_until(limit, |world| world.all_in(set(&back))), "{back:?} of {nodes} take turns");
+        check_recovery(world);
     }
-    both.iter().for_each(|node| world.power_off(*node));
-    both.iter().for_each(|node| world.power_on(*node, S));
-    let timeout = Micros::from(world.options().timing.fence_timeout_ms) * MS;
-    let limit = 2 * timeout + 3 * world.options().longest_drain();
-    assert!(world.run_until(limit, |world| world.all_in(set(&[1, 2]))), "the coordinators take turns");
-    check_recovery(world);
 }
 
 /// F68: in a second history, node 1 is refused on the first disk. So it must not fence its rival on the second.

@@ -24,6 +24,41 @@ pub(super) fn a2_missing_key_is_no_fence_while_register_in_flight() {
     check_recovery(world);
 }
 
+/// Three nodes whose target has lost its keys. The returned member was ordered to register again, but cannot reach it.
+fn with_an_open_order() -> (World, NodeId, NodeId) {
+    let (mut world, coordinator, others) = all_in(Options { target_persists: false, ..Options::calm(3, true) });
+    world.unplug_disk(others[1], 0, true);
+    world.reset_target(0);
+    world.run_to(world.now() + 20 * S);
+    assert!(led_by(&world, coordinator).is_some_and(|view| view.reregister.contains(others[1])), "no order is open");
+    (world, coordinator, others[1])
+}
+
+/// A2: a node that leaves has no command in flight, and so no REGISTER.
+pub(super) fn a2_node_that_has_left_registers_no_more() {
+    let (mut world, _, leaver) = with_an_open_order();
+    world.leave(leaver);
+    reach(&mut world, "the others go on", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(leaver))));
+    holds(&world);
+}
+
+/// A2: no disk can prove that a dead node's REGISTER will not come. The coordinator stays, and says who can help.
+pub(super) fn a2_dead_node_with_an_order_waits_for_the_operator() {
+    let (mut world, coordinator, victim) = with_an_open_order();
+    world.keep_off(victim);
+    world.power_off(victim);
+    let asks = |world: &World| {
+        world.status_of(coordinator).is_some_and(|it| it.waiting_for == Waiting::LateRegister(NodeSet::of(victim)))
+    };
+    reach(&mut world, "the coordinator asks for the operator", asks);
+    let view = led_by(&world, coordinator).unwrap().id;
+    world.run_to(world.now() + 90 * S);
+    assert!(asks(&world) && led_by(&world, coordinator).is_some_and(|it| it.id == view), "the coordinator gave up");
+    world.confirm_off(coordinator, victim);
+    reach(&mut world, "the others go on", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(victim))));
+    holds(&world);
+}
+
 /// A2: the nodes that evicted a member reboot, and the target loses their keys. The evicted member is the only node
 /// that retains its state, and does not know of its eviction. No node may tell it to register again.
 pub(super) fn a2_cold_quorum_orders_no_registration() {

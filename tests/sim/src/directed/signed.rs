@@ -181,10 +181,34 @@ pub(super) fn f67_nodes_that_boot_together_need_no_header() {
     check_recovery(world);
 }
 
-/// F67: the path comes back for one read, and so the next write goes to the foreign disk as well.
+/// F67: two writes in a row go to a foreign disk, and the read between them does not. So the node notices nothing.
+pub(super) fn f67_one_node_makes_no_duplicate() {
+    let mut world = signed(&[1, 2, 3, 4, 5]);
+    world.make_other_qdisk(Strange::Ext4, 79);
+    for is_write in [true, false, true] {
+        pause_at(&mut world, node(2), move |action| match is_write {
+            true => matches!(action, Action::QdiskWrite { .. }),
+            false => matches!(action, Action::QdiskRead { .. }),
+        });
+        world.redirect_qdisk(node(2), is_write);
+        world.resume(node(2));
+    }
+    world.run_to(world.now() + 20 * S);
+    assert!(world.status_of(node(2)).unwrap().qdisk.unwrap().fault.is_some(), "it passes for the quorum disk");
+    assert_eq!(world.counters.repairs, 0, "the foreign disk was repaired");
+    check_recovery(world);
+}
+
+/// F67: most nodes have written to a foreign disk once. One path comes back for a read, and so the next write goes
+/// there as well.
 pub(super) fn f67_two_excursions_of_a_path_make_no_duplicate() {
     let mut world = signed(&[1, 2, 3, 4, 5]);
     world.make_other_qdisk(Strange::Ext4, 79);
+    for id in [3, 4, 5].map(node) {
+        pause_at(&mut world, id, |action| matches!(action, Action::QdiskWrite { .. }));
+        world.redirect_qdisk(id, true);
+        world.resume(id);
+    }
     for length in [2 * S, 20 * S] {
         world.redirect_qdisk(node(2), false);
         pause_at(&mut world, node(2), |action| matches!(action, Action::QdiskWrite { .. }));
