@@ -36,7 +36,7 @@ ip route show default | while read -r _ _ router _; do
 done
 
 watchdog=/sys/class/watchdog/watchdog0
-if ! grep -qE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
+if ! grep -qsE '^[^#]*(dog|wdt|esb)|# watchdog$' /etc/quorate/modules; then
 	if driver=$(readlink $watchdog/device/driver/module); then
 		# The driver of the chipset creates the device of this watchdog.
 		[ "${driver##*/}" != iTCO_wdt ] || fact "watchdog lpc_ich"

@@ -1,7 +1,6 @@
 tree=$(mktemp -d); mkdir -m 755 "$tree/DEBIAN"; chmod 755 "$tree"
 dpkg -L quorate | sed -n 's|^/||p' |
   tar -cC / --no-recursion --ignore-failed-read -T - | tar -xC "$tree"
-sed -i '/# watchdog$/d' "$tree/etc/quorate/modules"
 dpkg -s quorate | grep -vE '^(Status|Conffiles|Config-Version| /)' \
   >"$tree/DEBIAN/control"
 for file in /var/lib/dpkg/info/quorate.*; do

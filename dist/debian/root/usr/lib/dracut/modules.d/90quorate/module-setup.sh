@@ -14,7 +14,8 @@ depends() {
 
 installkernel() {
     local module
-    while read -r module _; do
+    hostonly='' instmods sd_mod dlm
+    [[ ! -f $dracutsysrootdir/etc/quorate/modules ]] || while read -r module _ || [[ $module ]]; do
         [[ -z $module || $module == '#'* ]] || hostonly='' instmods "$module"
     done < "$dracutsysrootdir/etc/quorate/modules"
     # Without dracut's network modules only what the root needs would be there.
@@ -33,7 +34,7 @@ install() {
     inst_binary /usr/sbin/quorate
     inst_simple /usr/lib/quorate/start
     inst_simple /etc/quorate/config
-    inst_simple /etc/quorate/modules
+    [[ ! -f $dracutsysrootdir/etc/quorate/modules ]] || inst_simple /etc/quorate/modules
     [[ ! -f $dracutsysrootdir/etc/quorate/allowed ]] || inst_simple /etc/quorate/allowed
     for program in "$dracutsysrootdir"/etc/quorate/programs/*; do
         [[ ! -x $program ]] || inst "${program#"$dracutsysrootdir"}"
