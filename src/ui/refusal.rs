@@ -140,10 +140,13 @@ impl Display for Consequences<'_> {
                     Request::LeaveNow => ", even if the others lose quorum",
                     _ => "",
                 };
+                let later = match snapshot.facts.cluster.fencing.watchdog {
+                    Some(_) => "Then ITS WATCHDOG RESETS THE MACHINE, because the cluster fences by watchdogs.",
+                    None => "It joins again when the machine is rebooted.",
+                };
                 write!(
                     f,
-                    "This node stops its workload, unmounts what it mounted, and leaves the cluster{then}. It joins \
-                     again when the machine is rebooted."
+                    "This node stops its workload, unmounts what it mounted, and leaves the cluster{then}. {later}"
                 )
             }
             Request::Apply(_) => f.write_str(

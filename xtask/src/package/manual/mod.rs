@@ -228,7 +228,7 @@ fn closing(page: &mut Page) {
         ),
         ("Fence node my-vm3, whether or not it is running:", "quorate fence my-vm3"),
         ("Move the service web to my-vm2:", "quorate service move web my-vm2"),
-        ("Take this node out for maintenance:", "quorate leave && poweroff"),
+        ("Take this node out for maintenance, with its services and mounts:", "systemctl stop quorate"),
         ("List the keys registered on the data disk:", "quorate pr keys lun:0"),
     ] {
         page.paragraph(what);
