@@ -63,8 +63,8 @@ impl Exit {
         match self {
             Exit::Ok => "done; for `status`: quorate",
             Exit::No => "`status`: not quorate; otherwise: not done, and the reason was printed",
-            Exit::Usage => "invalid command line",
-            Exit::NoAgent => "no agent is running, or several and none was named",
+            Exit::Usage => "invalid command line, or an agent whose answers this command cannot read",
+            Exit::NoAgent => "no agent is running",
             Exit::Permission => "not allowed: run as root",
             Exit::Config => "the configuration is missing, damaged or refused",
             Exit::Device => "a device is missing, too small, has foreign data, or failed",

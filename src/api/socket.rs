@@ -83,7 +83,7 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
             let mut names = names();
             if names.len() > 1 {
                 return Err((
-                    Exit::NoAgent,
+                    Exit::Usage,
                     format!("several agents are running; choose one: --socket {}", names.join("|")),
                 ));
             }
@@ -92,7 +92,7 @@ pub(super) fn exchange(socket: Option<&str>, request: &str, deadline: Duration) 
                 &only.ok_or((
                     Exit::NoAgent,
                     "no agent is running on this machine. A node that has left joins again with its next boot; \
-                     `quorate setup` makes a new cluster"
+                     `journalctl -t quorate` shows why an agent has ended; `quorate setup` makes a new cluster"
                         .into(),
                 ))?,
             )
@@ -170,7 +170,8 @@ fn connect(path: &Path) -> Result<OwnedFd, Failure> {
             format!("only root, the agent's user and [console] read_group may ask the agent at {at}"),
         ),
         Errno::AGAIN => hung(path, DEADLINE),
-        error => (Exit::NoAgent, format!("cannot reach the agent at {at}: {error}")),
+        // An agent may be there all the same.
+        error => (Exit::Timeout, format!("cannot reach the agent at {at}: {error}")),
     };
     let stream = try_connect(path, SocketFlags::empty()).map_err(failed)?;
     // In other directories anybody may have created the socket.

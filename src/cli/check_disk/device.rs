@@ -85,7 +85,7 @@ impl Device {
         }
         let backend = if path.is_file() {
             Backend::Emulated(EmuDisk::open(&path, nexus).map_err(|error| (Exit::Device, error.to_string()))?)
-        } else if socket::names().iter().any(|agent| owned(agent, &path) == Ok(true)) {
+        } else if is_of_an_agent(&path)? {
             return Err((Exit::No, "the disk is in use: it is a data disk of the running agent".into()));
         } else if let Some(namespace) = NvmeDisk::open(&path).map_err(|error| (Exit::Device, error.to_string()))? {
             Backend::Nvme(namespace)
@@ -234,4 +234,16 @@ pub fn locate(name: &str) -> Result<PathBuf, Failure> {
 
 fn device_of(folder: PathBuf) -> PathBuf {
     Path::new("/dev").join(folder.file_name().unwrap_or_default())
+}
+
+/// Is this a data disk of an agent on this machine? Fails if one does not say.
+fn is_of_an_agent(path: &Path) -> Result<bool, Failure> {
+    for agent in socket::names() {
+        match owned(&agent, path) {
+            Ok(true) => return Ok(true),
+            Ok(false) | Err((Exit::NoAgent, _)) => {}
+            Err((exit, why)) => return Err((exit, format!("{why}; it may own this disk"))),
+        }
+    }
+    Ok(false)
 }
