@@ -28,6 +28,7 @@ impl Level {
             (Some((Kind::Alarm, _)), _) => Level::Alarm,
             (Some((Kind::Inquorate | Kind::CannotFence | Kind::QdiskDown | Kind::ScoreLow, _)), _) => Level::Warning,
             (_, Happening::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
+            (_, Happening::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
             (_, Happening::MountRefused(..) | Happening::PlockRefused { .. }) => Level::Warning,
             (
                 _,

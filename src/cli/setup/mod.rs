@@ -177,7 +177,7 @@ impl SetupCommand {
             return (Exit::No, "Correct this, and run the command again: it continues where it stopped.".into());
         }
         let next = match self.start {
-            Start::Later => "The agents start with the next boot, or with `quorate setup`.",
+            Start::Later => "Agents that do not run yet start with the next boot, or with `quorate setup`.",
             _ if last.action == Action::Reboot => "This machine reboots now. Then see `quorate status`.",
             _ => "`quorate status` shows its state.",
         };

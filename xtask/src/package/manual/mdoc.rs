@@ -113,10 +113,17 @@ fn escape(text: &str) -> String {
     text.replace('\\', "\\e").replace('-', "\\-").replace("e.g. ", "e.g.\\& ")
 }
 
+/// Keeps only the text of each link.
+fn without_links(markdown: &str) -> String {
+    let link =
+        markdown.split_once("](").and_then(|(head, tail)| Some((head.rsplit_once('[')?, tail.split_once(')')?.1)));
+    link.map_or(markdown.into(), |((before, text), after)| format!("{before}{text}{}", without_links(after)))
+}
+
 /// Code and emphasis are bold.
 fn inline(markdown: &str) -> String {
     let mut text = String::new();
-    for (index, piece) in markdown.split('`').enumerate() {
+    for (index, piece) in without_links(markdown).split('`').enumerate() {
         let piece = escape(piece);
         if index % 2 == 1 {
             // Writing to a String cannot fail.
