@@ -66,6 +66,42 @@ pub fn web() -> Result<()> {
     })
 }
 
+/// The package's scripts and units when something is wrong.
+pub fn package() -> Result<()> {
+    play(&Config::for_lab("three-node-no-qdisk")?, |story, watch| {
+        let nodes = watch.lab;
+        story.step("a removal that would cost the quorum stops nothing", |story| {
+            watch.together(&watch.ids())?;
+            nodes.kill(3)?;
+            watch.together(&[1, 2])?;
+            nodes.shell(1, "systemctl start quorate-active.target")?;
+            story.saw(nodes.shell(1, "! dpkg --remove quorate")?);
+            nodes.shell(1, "for unit in quorate quorate-active.target; do systemctl is-active $unit || exit; done")?;
+            watch.together(&[1, 2]).map(drop)
+        })?;
+        story.step("a removal lets the node leave, and warns of /etc/fstab", |story| {
+            nodes.boot(3)?;
+            watch.together(&watch.ids())?;
+            nodes.shell(1, "echo none /mnt tmpfs nofail,x-systemd.requires=quorate-active.target >/etc/fstab")?;
+            let output = nodes.shell(1, "dpkg --purge quorate && rm -f /etc/quorate/node && rmdir /etc/quorate")?;
+            ensure!(output.contains("/etc/fstab"), "there is no warning in:\n{output}");
+            story.saw(output);
+            watch.together(&[2, 3]).map(drop)
+        })?;
+        story.step("a node that has left stops without an error", |_| {
+            nodes.shell(2, "quorate leave --now --yes && while quorate view; [ $? != 3 ]; do sleep 0.1; done")?;
+            nodes.shell(2, "/usr/lib/quorate/stop").map(drop)
+        })?;
+        story.step("a damaged configuration gets into no initramfs", |story| {
+            nodes.shell(2, "/usr/lib/quorate/refresh-initramfs && truncate --size -1 /etc/quorate/config")?;
+            nodes.shell(2, "! /usr/lib/quorate/refresh-initramfs").map(|output| story.saw(output))
+        })?;
+        story.step("without a configuration the gate fails, and does not wait", |_| {
+            nodes.shell(2, "rm /etc/quorate/config && ! systemctl start quorate-active.target").map(drop)
+        })
+    })
+}
+
 fn play(config: &Config, scenario: impl FnOnce(&mut Story, &Watch<'_, Containers>) -> Result<()>) -> Result<()> {
     process::be_quiet();
     let (containers, mut story) = (Containers::start(config)?, Story::begin());

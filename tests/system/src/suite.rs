@@ -29,6 +29,7 @@ const WITHOUT_VMS: &[(&str, When, Test)] = &[
     ("local::split-short", Always, || local::splits(3)),
     ("local::split", Full, || local::splits(40)),
     ("containers::acceptance", Full, containers::acceptance),
+    ("containers::package", Full, containers::package),
     ("containers::web", Full, containers::web),
 ];
 
