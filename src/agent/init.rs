@@ -52,7 +52,7 @@ const TAKEN_LOG: Duration = Duration::from_secs(10);
 const WATCHDOG: &str = "/dev/watchdog";
 /// The configuration in an image.
 const CONFIG_PATH: &str = "/etc/quorate/config";
-/// Where systemd's EFI stub puts a configuration that is stored beside the image, see docs/configuration.md.
+/// Where systemd's EFI stub puts a configuration that is stored beside the image, see docs/reference/configuration.md.
 const CREDENTIAL_PATH: &str = "/.extra/credentials/quorate.cred";
 /// Console of an image, unless the kernel command line contains `quorate.console=`.
 const CONSOLE: &str = "/dev/console";

@@ -3,8 +3,8 @@
 /// The exit code for the process, and the reason as a sentence.
 pub type Failure = (Exit, String);
 
-/// The exit code of a command or an agent. docs/configuration.md has the same table, and tests/it/cli/answers.rs
-/// compares them.
+/// The exit code of a command or an agent. docs/reference/configuration.md has the same table, and
+/// tests/it/cli/answers.rs compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {

@@ -1,4 +1,5 @@
-//! The objects of `--json`, as far as this project's programs read them. docs/status-json.md describes each member.
+//! The objects of `--json`, as far as this project's programs read them. docs/reference/status-json.md describes each
+//! member.
 #![allow(missing_docs)]
 
 use serde::Deserialize;

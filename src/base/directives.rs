@@ -148,7 +148,7 @@ impl<'de> Deserialize<'de> for Directives {
 impl Directives {
     /// No directives. Encoded as zeros.
     pub const NONE: Directives = Directives { entries: [UNUSED; SERVICES_MAX], drained: NodeSet::EMPTY, last: None };
-    /// Size of the encoding, which docs/qdisk-format.md describes.
+    /// Size of the encoding, which docs/internals/qdisk-format.md describes.
     pub const BYTES: usize = 8 + 7 + ENTRY_BYTES * SERVICES_MAX;
 
     /// The directive for a service.

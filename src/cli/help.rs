@@ -21,7 +21,7 @@ pub const CHAPTERS: [Chapter; 7] = [
     Chapter {
         title: "Status",
         introduction: "These commands query the local agent. With `--json` they print one JSON object, described in \
-                       docs/status-json.md.",
+                       docs/reference/status-json.md.",
         commands: &[
             "status",
             "nodes",

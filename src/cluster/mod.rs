@@ -8,11 +8,11 @@
 //! | `policy` | who acts, and when | its own timers |
 //! | `node` | the wiring: it asks `policy`, then `rules`, and applies the result | everything |
 //!
-//! To judge whether data is safe, read docs/PROTOCOL.md, then `rules` and `votes` for the conditions,
+//! To judge whether data is safe, read docs/internals/PROTOCOL.md, then `rules` and `votes` for the conditions,
 //! `node::activation` for their order, and `state::disks` for the registration and the drain. Neither `policy` nor
 //! `status` matters for that. `lockspaces`, `services` and `plocks` are machines of their own that follow the views.
 //!
-//! Terms used in all modules (docs/PROTOCOL.md has the others):
+//! Terms used in all modules (docs/internals/PROTOCOL.md has the others):
 //!
 //! - *Warm*: this incarnation has been a member of a committed view, so it remembers all its promises. *Cold*: it has
 //!   not, and may have forgotten promises in a reboot.

@@ -19,7 +19,8 @@ use crate::base::limits::BLOB_BYTES_MAX;
 
 /// First bytes of every blob.
 pub const MAGIC: [u8; 4] = *b"QRTC";
-/// The format; see docs/formats.md. Postcard is not self-describing, so any change of [`Cluster`] is a new one.
+/// The format; see docs/internals/formats.md. Postcard is not self-describing, so any change of [`Cluster`] is a new
+/// one.
 pub const VERSION: u16 = 1;
 
 const HEAD: usize = 12;

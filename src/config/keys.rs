@@ -1,6 +1,6 @@
 //! How a key of the configuration is declared. The keys themselves are in [`super::tables`]; everything that depends on
 //! them is generated from that list: the agent's types and their defaults, the reader of the TOML text, the range
-//! check, `quorate config show`, the tables in docs/configuration.md and the manual page.
+//! check, `quorate config show`, the tables in docs/reference/configuration.md and the manual page.
 
 use core::fmt::{self, Display};
 
@@ -198,7 +198,7 @@ impl<T: Setting, const N: usize> Setting for Vec<T, N> {
 /// name of the struct also defines a constant with all defaults.
 ///
 /// The compiled configuration contains the fields in this order and is not self-describing, so a new key is a new
-/// format (docs/formats.md).
+/// format (docs/internals/formats.md).
 macro_rules! table {
     (
         $(#[$attribute:meta])*

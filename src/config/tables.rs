@@ -117,7 +117,7 @@ table! {
     /// A disk that carries reservations.
     pub struct DataDisk, "data" {
         /// Path, `wwid:ID[-partM]` or `lun:N[-partM]`. Not the quorum disk. It may be a dm-multipath device
-        /// (docs/multipath.md).
+        /// (docs/guide/multipath.md).
         device: String<PATH_BYTES_MAX>;
     }
 }

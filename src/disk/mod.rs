@@ -9,7 +9,7 @@
 //! U = max(1024, logical sector size), so that records of different writers never share a sector. One
 //! contiguous read up to the highest configured node returns everything.
 //!
-//! docs/qdisk-format.md documents every field; [`layout`] implements the table above.
+//! docs/internals/qdisk-format.md documents every field; [`layout`] implements the table above.
 
 pub mod config_area;
 mod expect;

@@ -1,4 +1,4 @@
-//! L4: the operations on the resources of services, one file for each kind. docs/resources.md describes them.
+//! L4: the operations on the resources of services, one file for each kind. docs/reference/resources.md describes them.
 //!
 //! Each operation runs in a process of its own, so this code may block and allocate. `agent::services` starts that
 //! process and enforces its deadline. [`task`] defines what the two exchange.

@@ -25,7 +25,7 @@ use crate::base::{ClusterId, Incarnation, Key, NodeId, Nonce};
 
 /// First bytes of every frame.
 pub const MAGIC: &[u8; 3] = b"QRM";
-/// The frame format; see docs/formats.md.
+/// The frame format; see docs/internals/formats.md.
 pub const VERSION: u8 = 1;
 /// Bytes before the message.
 pub const HEAD_BYTES: usize = 36;

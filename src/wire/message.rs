@@ -13,7 +13,7 @@ use crate::disk::NodeFlags;
 
 /// All messages. The envelope contains the sender, its incarnation and the nonces of both nodes.
 ///
-/// The encoding is not self-describing, so any change here is a new format (docs/formats.md).
+/// The encoding is not self-describing, so any change here is a new format (docs/internals/formats.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message {
     /// Sent periodically to every configured peer.

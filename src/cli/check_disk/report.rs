@@ -66,7 +66,7 @@ impl Report {
         rows
     }
 
-    /// Writes the document of docs/status-json.md.
+    /// Writes the document of docs/reference/status-json.md.
     pub fn json(&self, out: &mut dyn Write) -> fmt::Result {
         Json::document(out, |json| {
             json.number("schema", SCHEMA)?;

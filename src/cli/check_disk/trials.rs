@@ -1,5 +1,5 @@
-//! The trials: everything that docs/PROTOCOL.md needs of a disk, as requests to machines A and B with the answers
-//! that a sound target gives. Each trial starts from the state that the previous one leaves.
+//! The trials: everything that docs/internals/PROTOCOL.md needs of a disk, as requests to machines A and B with the
+//! answers that a sound target gives. Each trial starts from the state that the previous one leaves.
 
 use super::answer::Answer;
 

@@ -1,6 +1,7 @@
 //! `quorate config edit`: changes the text of a configuration for a program, and keeps its comments and its order.
 //!
-//! The program reads the text as JSON, changes that, and sends it back. docs/status-json.md describes the objects.
+//! The program reads the text as JSON, changes that, and sends it back. docs/reference/status-json.md describes the
+//! objects.
 
 use argh::{ArgsInfo, FromArgs};
 use serde::Deserialize;

@@ -253,7 +253,7 @@ impl<'a> Import<'a> {
 
     fn head(&mut self, nodes: &[Node<'_>]) {
         let top = &self.elements[0];
-        self.line("# Imported from an RHCS cluster.conf. docs/configuration.md explains every key.");
+        self.line("# Imported from an RHCS cluster.conf. docs/reference/configuration.md explains every key.");
         self.line("\n[cluster]");
         self.text_key("name", top.get("name").unwrap_or_default());
         let cman = self.first("cman");
@@ -468,7 +468,7 @@ impl<'a> Import<'a> {
         }
         if !seen.is_empty() {
             let note = "Only images mount a [[mount]]. On Debian write a line in /etc/fstab for each clusterfs: see \
-                        docs/gfs2.md, and docs/volumes.md for a volume group of clvmd.";
+                        docs/guide/gfs2.md, and docs/guide/volumes.md for a volume group of clvmd.";
             self.notes.push(note.into());
         }
     }

@@ -122,7 +122,7 @@ pub(super) fn head(disk: &Found, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "  Size     {} KiB, {}-byte sectors", disk.disk_bytes >> 10, disk.sector_bytes)
 }
 
-/// The JSON output, which docs/status-json.md describes.
+/// The JSON output, which docs/reference/status-json.md describes.
 pub fn render_json(listing: &Listing) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.

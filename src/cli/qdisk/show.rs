@@ -223,8 +223,8 @@ fn render_slot(slot: &Slot, age: SlotAge, out: &mut Wrap<'_>) -> fmt::Result {
     writeln!(out, "     promised {}  accepted {accepted}  hears {}", slot.promised, slot.hears)
 }
 
-/// The JSON output, which docs/status-json.md describes. Numbers that may be above 2^53 are strings, since many parsers
-/// would lose precision.
+/// The JSON output, which docs/reference/status-json.md describes. Numbers that may be above 2^53 are strings, since
+/// many parsers would lose precision.
 pub fn render_shown_json(shown: &[Shown]) -> String {
     let mut out = String::new();
     // Writing to a String cannot fail.

@@ -44,7 +44,7 @@ services           Show the lockspaces
 /// The hint for changing votes.
 const CONFIGURED: &str = "votes are part of the configuration, so that all nodes count the same; change them there \
     and use \
-                          `quorate config apply FILE` (docs/configuration.md)";
+                          `quorate config apply FILE` (docs/reference/configuration.md)";
 
 pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
     let options = match Options::of(CMAN_TOOL, words) {
@@ -60,9 +60,10 @@ pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     match options.words[0] {
-        "version" if options.has('r') => {
-            refuse(TOOL, "a running cluster is reconfigured from a file: `quorate config apply FILE` (docs/rhcs.md)")
-        }
+        "version" if options.has('r') => refuse(
+            TOOL,
+            "a running cluster is reconfigured from a file: `quorate config apply FILE` (docs/guide/rhcs.md)",
+        ),
         "expected" | "votes" if options.has('e') || options.has('v') => refuse(TOOL, CONFIGURED),
         "join" => refuse(TOOL, "a node joins by itself when its agent starts: boot it, or start `quorate agent`"),
         "debug" => refuse(TOOL, "there are no debug masks here; `quorate events` shows what happened"),

@@ -1,4 +1,4 @@
-//! The output of setup, as text or as the JSON lines of docs/status-json.md.
+//! The output of setup, as text or as the JSON lines of docs/reference/status-json.md.
 
 use std::fmt;
 

@@ -144,7 +144,7 @@ impl Storage<'_> {
         if let Some(names) = names(self.machines, &|machine| machine.matches(unit).len() > 1) {
             return Err(format!(
                 "Several disks are {unit} on {names}. Give each its own serial number. If they are paths to one \
-                 disk, follow /usr/share/doc/quorate/multipath.md."
+                 disk, follow /usr/share/doc/quorate/guide/multipath.md."
             ));
         }
         let differs = |machine: &Survey| [unit, device].iter().any(|name| machine.volume(name) != own.volume(name));

@@ -1,4 +1,4 @@
-//! The failure detector: how long a silent peer still counts as alive (docs/timing.md).
+//! The failure detector: how long a silent peer still counts as alive (docs/reference/timing.md).
 //!
 //! A peer is alive while it is heard and echoes this node's heartbeats. A pause of `max_pause_ms` is always tolerated.
 //! A peer gets longer if it has announced a pause or was seen to need it, but only while it really is paused: the two

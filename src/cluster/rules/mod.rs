@@ -1,5 +1,6 @@
 //! The rules decide what is allowed. They change nothing, and cannot name `policy`. Some read which peers count as
-//! alive, but only to choose whom to ask, wait for, or admit. docs/PROTOCOL.md has the argument why the data is safe.
+//! alive, but only to choose whom to ask, wait for, or admit. docs/internals/PROTOCOL.md has the argument why the data
+//! is safe.
 //!
 //! Each file uses only those above it:
 //!

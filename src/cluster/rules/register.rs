@@ -2,7 +2,7 @@
 //! (I5).
 //!
 //! On LIO a gate opens only on a registration that was made after the last key of an earlier incarnation had gone (see
-//! `state::disks::disk`). docs/protocol/storage.md derives the rules from this.
+//! `state::disks::disk`). docs/internals/protocol/storage.md derives the rules from this.
 //!
 //! The quorum disk may be on the LUN of the first data disk. The reservation then refuses the slot writes of nodes that
 //! are not registered. Such a node goes on reading. If the cluster runs, its coordinator admits the node like one

@@ -1,4 +1,5 @@
-//! Services that fail over: each runs on one member at a time. docs/protocol/services.md has the rules, V1 to V7.
+//! Services that fail over: each runs on one member at a time. docs/internals/protocol/services.md has the rules, V1 to
+//! V7.
 //!
 //! ```text
 //! planner (on the coordinator) -- plan --> supervisor (on every member) -> one instance per service -> resources

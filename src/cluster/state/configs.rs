@@ -1,4 +1,4 @@
-//! The configurations beside the active one: see docs/protocol/reconfiguration.md.
+//! The configurations beside the active one: see docs/internals/protocol/reconfiguration.md.
 //!
 //! A node counts votes by `Cx::settings`, the configuration of the highest committed view that it knows. It may have a
 //! later one staged. The first view under the later one needs a quorum of the votes of both. A node that learns that

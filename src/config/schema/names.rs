@@ -154,7 +154,7 @@ pub(super) fn unknown<'a>(name: &str, keys: &'a [(String, &'static Key)]) -> (St
     match nearest(key, siblings.iter().copied()) {
         Some(other) => (format!("unknown name; did you mean {other}?"), Meant::Key(other)),
         None if siblings.is_empty() => {
-            (String::from("unknown name; see quorate.toml(5) or docs/configuration.md"), Meant::Unknown)
+            (String::from("unknown name; see quorate.toml(5) or docs/reference/configuration.md"), Meant::Unknown)
         }
         None => (format!("unknown name; expected {}", siblings.join(", ")), Meant::Unknown),
     }

@@ -1,4 +1,5 @@
-//! Presents the paths of a dm-multipath device to the core as one disk (docs/protocol/storage.md, "Several paths").
+//! Presents the paths of a dm-multipath device to the core as one disk (docs/internals/protocol/storage.md, "Several
+//! paths").
 //!
 //! This file routes the core's commands, and `admission` registers further paths. There is no I/O here: the caller
 //! submits a command, then polls and runs the jobs until it gets the answer. Jobs may outlast the command.

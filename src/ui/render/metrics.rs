@@ -1,5 +1,5 @@
 //! `metrics`: the snapshot as Prometheus reads it (text exposition format 0.0.4). Base units, counters end in `_total`.
-//! docs/metrics.md lists the families.
+//! docs/reference/metrics.md lists the families.
 
 use core::fmt::{self, Display, Formatter, Write};
 

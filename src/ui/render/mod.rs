@@ -1,5 +1,5 @@
 //! The answers as text for people and as JSON for programs, both from the same snapshot and without a heap.
-//! docs/status-json.md describes the objects.
+//! docs/reference/status-json.md describes the objects.
 
 mod configuration;
 mod disks;

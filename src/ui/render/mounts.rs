@@ -84,7 +84,7 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, facts: &MountFacts) -> 
                 }
                 MountState::Mounting if crate::config::mount::uses_dlm(&mount.kind) => {
                     f.write_str("waiting for the kernel; see `lockspaces`")?;
-                    // docs/protocol/lockspaces.md, "A mount that never ends".
+                    // docs/internals/protocol/lockspaces.md, "A mount that never ends".
                     if *age_ms < SLOW_MS {
                         Ok(())
                     } else {

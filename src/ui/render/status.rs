@@ -207,7 +207,7 @@ fn warnings(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) ->
     if cluster.key == EXAMPLE_KEY {
         tell(format_args!(
             "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
-             docs/configuration.md, \"A new key\""
+             docs/reference/configuration.md, \"A new key\""
         ))?;
     }
     if cluster.previous_key == Some(EXAMPLE_KEY) {

@@ -653,19 +653,19 @@ fn the_largest_cluster_fits_into_80_columns() {
 /// The documents describe every member of the JSON output and every exit code.
 #[test]
 fn json_members_and_exit_codes_are_documented() {
-    let described = std::fs::read_to_string("docs/status-json.md").unwrap();
+    let described = std::fs::read_to_string("docs/reference/status-json.md").unwrap();
     let printed = ["active", "lockspaces-mounts", "plocks", "config-status", "services"]
         .map(|name| format!("tests/data/golden/{name}.json"));
     let printed = printed.map(|path| std::fs::read_to_string(path).unwrap());
     for line in printed.iter().flat_map(|text| text.lines()) {
         let Some((key, _)) = line.trim().strip_prefix('"').and_then(|line| line.split_once("\":")) else { continue };
         let counter = scene::DROPS.iter().any(|counter| counter.name == key);
-        assert!(counter || described.contains(&format!("`{key}`")), "{key} is not in docs/status-json.md");
+        assert!(counter || described.contains(&format!("`{key}`")), "{key} is not in docs/reference/status-json.md");
     }
-    let table = std::fs::read_to_string("docs/configuration.md").unwrap();
+    let table = std::fs::read_to_string("docs/reference/configuration.md").unwrap();
     for exit in Exit::ALL {
         let row = format!("| {} | {} |", exit.code(), exit.meaning());
-        assert!(table.contains(&row), "docs/configuration.md lacks: {row}");
+        assert!(table.contains(&row), "docs/reference/configuration.md lacks: {row}");
     }
 }
 

@@ -289,7 +289,7 @@ fn metrics_follow_the_text_format_of_prometheus() {
 /// Checks the rules of the text format. HELP and TYPE of a family come once, before its samples. Samples are numbers.
 /// Only counters end in `_total`. The buckets of a histogram increase up to its count. Every family is documented.
 pub fn exposition(text: &str) {
-    let described = std::fs::read_to_string("docs/metrics.md").unwrap();
+    let described = std::fs::read_to_string("docs/reference/metrics.md").unwrap();
     let mut families: Vec<String> = Vec::new();
     let mut histogram = false;
     let mut bucket = 0.0;
@@ -304,7 +304,7 @@ pub fn exposition(text: &str) {
             assert_eq!(kind == "counter", family.ends_with("_total"), "{line}");
             (histogram, bucket) = (kind == "histogram", 0.0);
             assert!(!families.contains(&family.to_owned()), "{family} twice");
-            assert!(described.contains(&format!("`{family}`")), "{family} is not in docs/metrics.md");
+            assert!(described.contains(&format!("`{family}`")), "{family} is not in docs/reference/metrics.md");
             families.push(family.to_owned());
             continue;
         }

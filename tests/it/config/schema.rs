@@ -354,10 +354,11 @@ fn every_refusal_names_place_reason_and_remedy() {
     assert!(table.trim_end() == fresh.trim_end(), "{path} differs; actual output:\n{fresh}");
 }
 
-/// The tables of docs/configuration.md are generated from the list of keys. `REWRITE=1 cargo test` regenerates them.
+/// The tables of docs/reference/configuration.md are generated from the list of keys. `REWRITE=1 cargo test`
+/// regenerates them.
 #[test]
 fn the_documentation_has_every_key() {
-    let path = "docs/configuration.md";
+    let path = "docs/reference/configuration.md";
     let document = std::fs::read_to_string(path).unwrap();
     let keys = text::keys();
     let mut fresh = document.clone();

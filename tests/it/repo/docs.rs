@@ -111,8 +111,8 @@ fn named_identifiers_exist() {
 /// Each numbered rule ends with its function and its mutant.
 #[test]
 fn the_rules_of_the_protocol_name_real_functions_and_mutants() {
-    let text = fs::read_to_string("docs/PROTOCOL.md").unwrap();
-    assert!(text.lines().count() <= 550, "details belong in docs/protocol/");
+    let text = fs::read_to_string("docs/internals/PROTOCOL.md").unwrap();
+    assert!(text.lines().count() <= 550, "details belong in docs/internals/protocol/");
     let mutants = fs::read_to_string("tests/mutants/table.txt").unwrap();
     let state = files("src/cluster/state", "rs");
     let rules: Vec<&str> = text.split("\n- **R").skip(1).map(|rest| rest.split("\n\n").next().unwrap()).collect();
@@ -133,13 +133,13 @@ fn the_rules_of_the_protocol_name_real_functions_and_mutants() {
 /// Every reason that `status` can show has a row with a remedy.
 #[test]
 fn troubleshooting_explains_every_reason() {
-    let table = fs::read_to_string("docs/troubleshooting.md").unwrap();
+    let table = fs::read_to_string("docs/guide/troubleshooting.md").unwrap();
     let mut reasons = 0;
     for (_, text) in files("src", "rs") {
         let arms = text.lines().filter(|line| line.trim_start().starts_with("Waiting::"));
         for kind in arms.filter_map(|line| line.split_once(" => \"")?.1.strip_suffix("\",")) {
             reasons += 1;
-            assert!(table.contains(&format!("| `{kind}` |")), "docs/troubleshooting.md lacks `{kind}`");
+            assert!(table.contains(&format!("| `{kind}` |")), "docs/guide/troubleshooting.md lacks `{kind}`");
         }
     }
     assert!(reasons > 20, "the kinds of `Waiting` were not found");
@@ -147,16 +147,16 @@ fn troubleshooting_explains_every_reason() {
 
 #[test]
 fn every_hook_event_has_an_entry() {
-    let page = fs::read_to_string("docs/alarms.md").unwrap();
+    let page = fs::read_to_string("docs/guide/alarms.md").unwrap();
     let has_entry = |word: &String| page.lines().any(|line| line.starts_with("### ") && line.contains(word));
     let words = quorate::config::hook::Kind::ALL.iter().map(|kind| format!("`{}`", kind.word()));
-    assert_none("docs/alarms.md lacks", words.filter(|word| !has_entry(word)).collect());
+    assert_none("docs/guide/alarms.md lacks", words.filter(|word| !has_entry(word)).collect());
 }
 
 /// A reader who searches for the words of an alarm finds them in a heading or in a quotation.
 #[test]
 fn every_alarm_has_an_entry() {
-    let page = fs::read_to_string("docs/alarms.md").unwrap().to_lowercase();
+    let page = fs::read_to_string("docs/guide/alarms.md").unwrap().to_lowercase();
     let titles: String = page.lines().filter_map(|line| line.strip_prefix("###").or(line.strip_prefix('>'))).collect();
     let code: String = files("src/ui", "rs").into_iter().map(|(_, text)| text).collect();
     let of_status = code.split_once("fn alarms(").unwrap().1.split_once("\n}\n").unwrap().0;
@@ -165,7 +165,7 @@ fn every_alarm_has_an_entry() {
     let of_events = code.split("\"ALARM: ").skip(1).chain(mismatches.split("=> \"").skip(1));
     let alarms: Vec<String> = of_events.chain(of_status).map(longest_fixed_part).collect();
     assert!(alarms.len() > 18, "the alarms were not found");
-    assert_none("docs/alarms.md lacks", alarms.into_iter().filter(|words| !titles.contains(words)).collect());
+    assert_none("docs/guide/alarms.md lacks", alarms.into_iter().filter(|words| !titles.contains(words)).collect());
 }
 
 /// The longest text between the placeholders in the first clause of a format string.
@@ -176,7 +176,8 @@ fn longest_fixed_part(format: &str) -> String {
 
 #[test]
 fn the_terms_of_the_protocol_are_those_of_the_glossary() {
-    let [protocol, glossary] = ["docs/PROTOCOL.md", "docs/glossary.md"].map(|path| fs::read_to_string(path).unwrap());
+    let [protocol, glossary] =
+        ["docs/internals/PROTOCOL.md", "docs/reference/glossary.md"].map(|path| fs::read_to_string(path).unwrap());
     let terms = protocol.split_once("## 3. Terms").unwrap().1.split_once("\n## ").unwrap().0;
     let table = &terms[terms.find("\n|").unwrap()..];
     assert!(glossary.contains(table), "section 3 of PROTOCOL.md differs from the glossary");

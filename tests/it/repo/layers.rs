@@ -224,7 +224,8 @@ fn one_place_opens_the_gate() {
     assert_eq!(files, ["cluster/node/transitions.rs"]);
 }
 
-/// A field that its encoding leaves out has to be stored elsewhere by hand. docs/formats.md has the way to add one.
+/// A field that its encoding leaves out has to be stored elsewhere by hand. docs/internals/formats.md has the way to
+/// add one.
 #[test]
 fn every_field_is_encoded() {
     for (path, code) in CORE.into_iter().flat_map(code_of) {

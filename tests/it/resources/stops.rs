@@ -124,7 +124,7 @@ fn cross_table_of_a_daemon_that_has_crashed() {
 }
 
 /// Only the script knows of this daemon. Where it runs twice, the script has given the answers of a correct one whose
-/// daemon is gone (docs/limits.md).
+/// daemon is gone (docs/reference/limits.md).
 #[test]
 fn cross_table_of_a_daemon_outside_its_cgroup() {
     isolated(|| {

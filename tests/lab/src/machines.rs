@@ -41,7 +41,7 @@ pub trait Machines {
     /// The reply of an agent to a command, as a person reads it.
     fn command(&self, id: u8, line: &str, within: Duration) -> Result<String>;
 
-    /// One of an agent's reports (docs/status-json.md). Fails if the agent does not run.
+    /// One of an agent's reports (docs/reference/status-json.md). Fails if the agent does not run.
     fn report(&self, id: u8, topic: &str, within: Duration) -> Result<Value>;
 
     /// The length in bytes of an agent's log, which continues over all boots.

@@ -2,7 +2,7 @@
 //! memory by reboots.
 //!
 //! The rules are written a second time, as steps of an abstract cluster, with the core's own types, order of views and
-//! vote counting. docs/model.md says what is left out and why.
+//! vote counting. docs/internals/model.md says what is left out and why.
 
 mod check;
 pub mod data_disk;

@@ -1,5 +1,5 @@
-//! The counterexamples of docs/protocol/counterexamples.md, each with the rule that prevents it. Without the rule the
-//! search must find the counterexample, and with the rule it must not.
+//! The counterexamples of docs/internals/protocol/counterexamples.md, each with the rule that prevents it. Without the
+//! rule the search must find the counterexample, and with the rule it must not.
 
 use crate::lore::Lore;
 use crate::model::{Faults, Model};

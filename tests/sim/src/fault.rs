@@ -307,8 +307,8 @@ impl Fault {
     }
 
     /// Whether the fault may occur with watchdog fencing. There are no reservations to disturb there, and
-    /// docs/protocol/watchdog.md excludes restores from a snapshot, pauses that stop the watchdog as well, clocks that
-    /// jump, and a quorum disk that lies.
+    /// docs/internals/protocol/watchdog.md excludes restores from a snapshot, pauses that stop the watchdog as well,
+    /// clocks that jump, and a quorum disk that lies.
     pub(crate) fn watchdogs_bear_it(self) -> bool {
         let of_reservations =
             matches!(self, Fault::TargetReset | Fault::ForeignKey | Fault::ReservationReleased | Fault::Attention);

@@ -1,7 +1,7 @@
 //! A deterministic simulator of a quorate cluster.
 //!
 //! The real core runs on simulated machines, networks, quorum disks and data disks. One seed determines every event.
-//! Checkers that share no logic with the core verify the invariants of docs/PROTOCOL.md after each event.
+//! Checkers that share no logic with the core verify the invariants of docs/internals/PROTOCOL.md after each event.
 //!
 //! ```text
 //! cargo xtask sim --seeds 2000          run the first 2000 seeds

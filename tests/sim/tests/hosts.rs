@@ -1,5 +1,5 @@
-//! Compares a learning `[timing]` with fixed ones, over two weeks on hosts of four kinds. docs/timing.md has the table
-//! that this prints with `--nocapture`.
+//! Compares a learning `[timing]` with fixed ones, over two weeks on hosts of four kinds. docs/reference/timing.md has
+//! the table that this prints with `--nocapture`.
 
 use quorate::base::{NodeId, NodeSet};
 use quorate::config::Timing;

@@ -98,7 +98,7 @@ impl Node {
         }
     }
 
-    /// Queries one of the agent's reports (docs/status-json.md).
+    /// Queries one of the agent's reports (docs/reference/status-json.md).
     pub fn report(&self, noun: &str, deadline: Duration) -> Result<Value> {
         let until = Instant::now() + deadline;
         loop {

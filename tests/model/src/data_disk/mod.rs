@@ -3,8 +3,8 @@
 //!
 //! Views are given, as one history: at any time a node that the latest view does not evict may commit the next one,
 //! with any such nodes as members. The others learn of it late or never, so they miss views and activations. The rules
-//! of the core are written a second time, and each can be disabled. docs/model.md, "The model of a data disk", has the
-//! assumptions.
+//! of the core are written a second time, and each can be disabled. docs/internals/model.md, "The model of a data
+//! disk", has the assumptions.
 
 mod drain;
 mod node;

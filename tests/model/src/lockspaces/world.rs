@@ -1,6 +1,6 @@
 //! A few nodes with one lockspace: the core's own `LocalLockspaces` and `LockspaceCoordinator`, kernels that execute
-//! their commands, and views that change as docs/PROTOCOL.md permits. The last few messages from one node to another
-//! may arrive, in any order and any number of times.
+//! their commands, and views that change as docs/internals/PROTOCOL.md permits. The last few messages from one node to
+//! another may arrive, in any order and any number of times.
 //!
 //! A node follows views in their order. A view is active once all members follow it and all other nodes are fenced;
 //! later actions of a fenced node are harmless and ignored. A node may pause between any two of its steps, so each is a

@@ -59,7 +59,7 @@ impl Checker {
             return self.fail("LOCKS", now, text);
         }
         let generation = (*name, *who, roster.generations.of(who.0));
-        // A clock that was set back may give an incarnation number twice (docs/PROTOCOL.md, section 2).
+        // A clock that was set back may give an incarnation number twice (docs/internals/PROTOCOL.md, section 2).
         if self.locks.generations.insert(generation, *instance).is_some_and(|before| before != *instance)
             && !self.clock_went_back
         {

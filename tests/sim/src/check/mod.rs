@@ -1,5 +1,5 @@
 //! Independent checkers. They observe what nodes send and what disks hold, keep their own records, and share no logic
-//! with the core. Each rule names the invariant of docs/PROTOCOL.md that it checks.
+//! with the core. Each rule names the invariant of docs/internals/PROTOCOL.md that it checks.
 //!
 //! | file | checks |
 //! |---|---|

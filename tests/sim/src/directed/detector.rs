@@ -1,4 +1,4 @@
-//! How long a silent node is waited for, and how soon nodes start (docs/timing.md).
+//! How long a silent node is waited for, and how soon nodes start (docs/reference/timing.md).
 
 use quorate::config::{TIMING, Timing};
 

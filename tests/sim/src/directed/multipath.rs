@@ -1,4 +1,4 @@
-//! Data disks with several paths (docs/protocol/storage.md, "Several paths").
+//! Data disks with several paths (docs/internals/protocol/storage.md, "Several paths").
 
 use super::*;
 use crate::rng::Rng;

@@ -1,4 +1,4 @@
-//! The key of a fenced node comes back (docs/protocol/storage.md, "A key that comes back").
+//! The key of a fenced node comes back (docs/internals/protocol/storage.md, "A key that comes back").
 
 use quorate::base::PrKey;
 

@@ -1,5 +1,5 @@
 //! The node's own slot and the quorum disk as a whole: the rule "The own slot over reboots", and counterexamples B7 and
-//! D4 in docs/protocol/counterexamples.md.
+//! D4 in docs/internals/protocol/counterexamples.md.
 
 use quorate::base::{Nonce, Term};
 use quorate::disk::SlotRead;

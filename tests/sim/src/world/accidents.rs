@@ -48,7 +48,7 @@ impl World {
         self.finish()
     }
 
-    /// O1 to O5. The outage is as long as docs/limits.md promises to tolerate in this cluster.
+    /// O1 to O5. The outage is as long as docs/reference/limits.md promises to tolerate in this cluster.
     fn switch_restarts(&mut self, with_disks: bool) {
         let longest = match self.options.nodes {
             _ if self.options.heuristics || !self.options.qdisk => 60 * S,
@@ -159,7 +159,7 @@ impl World {
 
     /// In one of two cases all members are off while `meanwhile` happens. Otherwise they run.
     fn maybe_restart_all(&mut self, members: NodeSet, meanwhile: impl FnOnce(&mut World)) {
-        // On LIO the holder of the reservation cannot start again alone (docs/limits.md).
+        // On LIO the holder of the reservation cannot start again alone (docs/reference/limits.md).
         let needs_second_node = members.count() == 1 && self.options.personality == Personality::Lio;
         if needs_second_node || self.rng.coin() {
             return meanwhile(self);
@@ -174,7 +174,7 @@ impl World {
             self.power_on(node, after);
         }
         // Two forgeries may have hit both copies of an absent node's slot. That wait needs an operator
-        // (docs/limits.md).
+        // (docs/reference/limits.md).
         let absent = self.settings.nodes.without(members);
         if let Some(owner) = absent.iter().find(|node| self.slot_read(*node) == SlotRead::Unreadable) {
             self.run_to(self.now + 30 * S);

@@ -117,7 +117,7 @@ impl World {
             0 | 1 => -(self.rng.magnitude(1, 300) as i64),
             2 => -86_400,
             // With the qdisk on a data disk's LUN, a node without a clock whose slot write is refused waits for one.
-            // docs/PROTOCOL.md documents this limit.
+            // docs/internals/PROTOCOL.md documents this limit.
             3 if !self.options.shares_lun => -WALL_S,
             4 => 30 * 365 * 86_400,
             _ => self.rng.magnitude(1, 100_000) as i64,

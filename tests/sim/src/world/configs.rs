@@ -119,7 +119,7 @@ impl World {
     }
 
     /// Without a qdisk, a node that boots with outdated votes may have quorum on the wrong side of a split
-    /// (docs/limits.md). Operators give such machines a new image.
+    /// (docs/reference/limits.md). Operators give such machines a new image.
     pub(super) fn renew_outdated_images(&mut self) {
         let last = self.configs.known.len() - 1;
         for node in 0..self.machines.len() {

@@ -335,7 +335,7 @@ impl World {
 
     /// A restore from a snapshot can go unnoticed: if it is short, or if there is no qdisk and the next echoes are
     /// lost. The machine reuses the numbers of its reports and orders, and may block a lockspace until an operator
-    /// reboots it (docs/limits.md). One that has to be noticed is left to `check_rewound_members`.
+    /// reboots it (docs/reference/limits.md). One that has to be noticed is left to `check_rewound_members`.
     fn reboot_rewound_machines(&mut self) {
         for node in 0..self.machines.len() {
             let machine = &self.machines[node];

@@ -306,7 +306,7 @@ impl World {
         }
         if slot.node.index() != node {
             // Rewritten by a node that remembers it, possibly with older contents ("Signatures and repair" in
-            // docs/PROTOCOL.md).
+            // docs/internals/PROTOCOL.md).
             let shown = self.qdisk.slot(slot.node.index());
             if self.checker.slot_went_back(slot.node, &shown).is_some() {
                 self.slot_damaged(slot.node.index());

@@ -1,5 +1,5 @@
 //! Two data disks, and nodes that lose the path to one of them. Tests the rule "the first decides, the others follow"
-//! of docs/PROTOCOL.md with real agents.
+//! of docs/internals/PROTOCOL.md with real agents.
 
 use std::time::Duration;
 

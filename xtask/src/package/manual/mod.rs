@@ -1,5 +1,5 @@
 //! Manual pages and shell completions, generated from the definitions of the command line and the configuration: argh's
-//! description of every command, the table of exit codes, the keys of the schema and docs/configuration.md.
+//! description of every command, the table of exit codes, the keys of the schema and docs/reference/configuration.md.
 
 mod completion;
 mod markdown;
@@ -157,7 +157,7 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.section("SETTING UP A CLUSTER");
     markdown::write(
         &mut page,
-        markdown::section(include_str!("../../../../docs/commands.md"), "## Set up a cluster")?,
+        markdown::section(include_str!("../../../../docs/reference/commands.md"), "## Set up a cluster")?,
     )?;
     page.section("MANAGING CONFIGURATIONS AND DISKS");
     let text = markdown::section(&documented, "## Commands")?;
@@ -195,7 +195,7 @@ fn closing(page: &mut Page) {
             "Links to quorate, which acts as the RHCS tool of that name (Debian package).",
         ),
         ("/run/quorate/quorate", "The agent's socket. `--socket` takes another name in /run/quorate, or a path."),
-        ("/usr/share/doc/quorate", "Further documentation (Debian package): README.md, first-cluster.md, alarms.md."),
+        ("/usr/share/doc/quorate", "Further documentation (Debian package): README.md lists it."),
     ] {
         page.raw_item(&format!("Pa {}", argument(path)));
         page.paragraph(what);
@@ -301,10 +301,11 @@ fn option(flag: &FlagInfo<'_>) -> String {
 }
 
 fn configuration() -> Result<String> {
-    Ok(fs::read_to_string(paths::workspace().join("docs/configuration.md"))?)
+    Ok(fs::read_to_string(paths::workspace().join("docs/reference/configuration.md"))?)
 }
 
-/// quorate.toml(5), from docs/configuration.md. A test of the product keeps its tables equal to the list of keys.
+/// quorate.toml(5), from docs/reference/configuration.md. A test of the product keeps its tables equal to the list of
+/// keys.
 fn configuration_page() -> Result<String> {
     let document = configuration()?;
     let mut page = Page::new(DATE, ("quorate.toml", 5), "quorate cluster configuration file");

@@ -2,7 +2,7 @@
 //!
 //! `commands` chooses the commands. `answers` and `failures` evaluate what comes back.
 //!
-//! LIO grants access by the initiator's name, not by the session (docs/targets.md). So a key that an earlier
+//! LIO grants access by the initiator's name, not by the session (docs/guide/targets.md). So a key that an earlier
 //! incarnation of this node has left there matters in two ways:
 //! - When it is removed, the present registration loses its access as well. Only the holder of the reservation is not
 //!   refused, for as long as it holds it.
@@ -312,7 +312,7 @@ impl DataDisk {
     }
 
     /// Does a PREEMPT AND ABORT end a victim's queued writes here? On LIO it ends none unless the victim holds the
-    /// reservation. Then it hangs if the victim is dead, and costs its sender the session (docs/targets.md).
+    /// reservation. Then it hangs if the victim is dead, and costs its sender the session (docs/guide/targets.md).
     pub fn abort_ends_writes(&self) -> bool {
         self.supports_abort() && !self.is_lio()
     }

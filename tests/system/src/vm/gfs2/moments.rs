@@ -17,8 +17,8 @@ const RECOVERY: &str = ": dlm_recover ";
 /// recovery, and GFS2's own pauses between attempts.
 const MOUNTED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Appears in a list of blocked tasks if GFS2 is in its known deadlock (docs/protocol/lockspaces.md). No agent can
-/// resolve it.
+/// Appears in a list of blocked tasks if GFS2 is in its known deadlock (docs/internals/protocol/lockspaces.md). No
+/// agent can resolve it.
 const WAITS_FOR_ITS_MOUNT: &str = "gfs2_recover_set+";
 
 /// One node is paused. When the first kernel begins its recovery, possibly before the others, the coordinator fails

@@ -78,7 +78,7 @@ fn stock_debian(files: &RunDir) -> Result<Installed> {
     tree.into_disk_with_grub(&Board::for_qemu(BOARD)?, files)
 }
 
-/// Follows docs/first-cluster.md.
+/// Follows docs/guide/first-cluster.md.
 pub fn first_cluster(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     create(story, admin)?;
     let before = fingerprints(admin)?;

@@ -1,5 +1,6 @@
-//! The procedures of docs/gfs2.md and docs/operations.md. The commands come from the pages. This file does the part
-//! of the hypervisor, causes the faults, and checks after each procedure that the cluster works and has its data.
+//! The procedures of docs/guide/gfs2.md and docs/guide/operations.md. The commands come from the pages. This file does
+//! the part of the hypervisor, causes the faults, and checks after each procedure that the cluster works and has its
+//! data.
 
 use anyhow::{Result, ensure};
 use quorate_lab::story::Story;

@@ -14,9 +14,9 @@ pub enum Action {
     Edit { old: String, new: String },
 }
 
-/// The actions between this heading of a file in docs/ and the next heading.
+/// The actions between this heading of a file in docs/guide and the next heading.
 pub fn section(file: &str, heading: &str) -> Result<Vec<Action>> {
-    let text = fs::read_to_string(paths::workspace().join("docs").join(file))?;
+    let text = fs::read_to_string(paths::workspace().join("docs/guide").join(file))?;
     let (_, rest) =
         text.split_once(&format!("# {heading}\n")).with_context(|| format!("{file} has no heading `{heading}`"))?;
     let actions = actions(rest.split("\n##").next().unwrap_or(rest));

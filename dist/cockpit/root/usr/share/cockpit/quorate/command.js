@@ -1,4 +1,4 @@
-// Runs commands on the machine, always as argument vectors. Exit codes are those of docs/configuration.md.
+// Runs commands on the machine, always as argument vectors. Exit codes are those of docs/reference/configuration.md.
 
 export const EXIT = { ok: 0, no: 1, noAgent: 3, permission: 4, config: 5 };
 
