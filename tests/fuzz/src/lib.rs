@@ -11,6 +11,7 @@
 mod config;
 mod console;
 mod core;
+pub mod corpus;
 mod driver;
 mod frame;
 mod image;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use quorate_fuzz::corpus::{hex, unpack};
 use quorate_fuzz::{TARGETS, seeds};
 
 /// The approximate number of runs per target.
@@ -12,7 +13,7 @@ fn corpus(target: &str) -> PathBuf {
     Path::new("corpus").join(target)
 }
 
-/// The saved inputs, sorted by name.
+/// The saved inputs with their names.
 fn kept(target: &str) -> Vec<(String, Vec<u8>)> {
     let entries = std::fs::read_dir(corpus(target)).unwrap_or_else(|error| panic!("corpus of {target}: {error}"));
     let mut inputs: Vec<_> = entries
@@ -20,6 +21,7 @@ fn kept(target: &str) -> Vec<(String, Vec<u8>)> {
         .map(|path| (path.file_name().unwrap().to_string_lossy().into_owned(), std::fs::read(&path).unwrap()))
         .collect();
     inputs.sort();
+    inputs.extend((1..).map(|line| format!("line {line} of {target}.hex")).zip(unpack(&corpus(target)).unwrap()));
     inputs
 }
 
@@ -102,8 +104,4 @@ fn seeds_are_up_to_date() {
 fn the_corpus_stays_small() {
     let bytes: usize = TARGETS.iter().flat_map(|target| kept(target.name)).map(|(_, bytes)| bytes.len()).sum();
     assert!(bytes < 1_000_000, "{bytes} bytes");
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

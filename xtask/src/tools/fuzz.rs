@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use argh::FromArgs;
 use fs_err as fs;
-use quorate_fuzz::{TARGETS, Target};
+use quorate_fuzz::{TARGETS, Target, corpus};
 
 use crate::{paths, process};
 
@@ -113,6 +113,9 @@ impl Fuzz {
     fn play(&self, target: &Target, binaries: &Path) -> Result<Tally> {
         let (grown, log) = (grown(target), folder().join(format!("{}.log", target.name)));
         fs::create_dir_all(&grown)?;
+        for (number, input) in corpus::unpack(&kept(target))?.iter().enumerate() {
+            fs::write(grown.join(format!("packed{number}")), input)?;
+        }
         let mut command = libfuzzer(target, binaries);
         command.args([
             format!("-max_len={}", target.bytes_max),
@@ -161,22 +164,21 @@ fn keep(target: &Target, binaries: &Path) -> Result<()> {
     fs::create_dir_all(&fresh)?;
     for entry in fs::read_dir(&kept)? {
         let entry = entry?;
-        let named = entry.file_name().to_string_lossy().contains('-');
-        match named {
-            true => _ = fs::copy(entry.path(), fresh.join(entry.file_name()))?,
-            false => fs::rename(entry.path(), grown(target).join(entry.file_name()))?,
-        }
+        fs::copy(entry.path(), fresh.join(entry.file_name()))?;
     }
     let mut command = libfuzzer(target, binaries);
     command.args(["-set_cover_merge=1".into(), format!("-max_len={}", target.bytes_max)]);
     command.args([&fresh, &grown(target)]);
     process::output(&mut command)?;
+    let mut inputs = Vec::new();
     for entry in fs::read_dir(&fresh)? {
         let entry = entry?;
-        fs::copy(entry.path(), kept.join(entry.file_name()))?;
+        if !kept.join(entry.file_name()).exists() {
+            inputs.push(fs::read(entry.path())?);
+        }
     }
-    println!("{}: {} inputs kept", target.name, fs::read_dir(&kept)?.count());
-    Ok(())
+    println!("{}: {} inputs packed", target.name, inputs.len());
+    Ok(corpus::pack(&kept, inputs)?)
 }
 
 fn libfuzzer(target: &Target, binaries: &Path) -> Command {
