@@ -20,8 +20,6 @@ use crate::drv::os::{clock, program};
 
 /// Bytes kept from the end of a program's output.
 const OUTPUT_BYTES_MAX: usize = 8192;
-/// The wait before a program is started again, after the machine had no process to spare.
-const SPAWN_RETRY: Duration = Duration::from_millis(100);
 /// Notes of one operation. More would push other events out of the log.
 const NOTES_MAX: usize = 8;
 /// Interval between attempts at something that no event announces.
@@ -205,9 +203,9 @@ impl<'a> Context<'a> {
         command.stdout(theirs.try_clone()?).stderr(theirs);
         let mut child = loop {
             match command.spawn() {
-                // The agent ends this at the deadline of the operation.
-                Err(error) if Errno::from_io_error(&error).is_some_and(program::is_shortage) => {
-                    std::thread::sleep(SPAWN_RETRY);
+                // A stop needs the other half of its time to end the processes without its script.
+                Err(error) if self.may_wait_for_a_process(&error) && self.may_retry_until(50) => {
+                    self.note(format_args!("waiting for the machine to spare a process: {error}"));
                 }
                 child => break child?,
             }
@@ -230,6 +228,10 @@ impl<'a> Context<'a> {
         self.pipe.replace(Some(pipe));
         self.print(b"\n");
         Ok((status.code().unwrap_or(128 + status.signal().unwrap_or(0)) as u8, output))
+    }
+
+    fn may_wait_for_a_process(&self, error: &io::Error) -> bool {
+        self.task.operation != Operation::Probe && Errno::from_io_error(error).is_some_and(program::is_shortage)
     }
 
     fn print(&self, piece: &[u8]) {

@@ -114,7 +114,7 @@ impl Runner {
     /// The result of the job, once it has one. `log` receives its lines for the event log.
     pub fn collect(&mut self, now_ms: u64, log: &mut dyn FnMut(&[u8])) -> Option<(Op, Outcome)> {
         let job = self.job?;
-        if self.lacks_a_process(job) && now_ms < job.deadline_ms {
+        if self.lacks_a_process(job) && now_ms + POLL_MS_MAX < job.deadline_ms {
             if now_ms >= *self.retry_ms.get_or_insert(now_ms + POLL_MS_MAX) {
                 (self.begun, self.retry_ms) = (None, None);
             }
@@ -150,9 +150,11 @@ impl Runner {
         Some((job.op, outcome))
     }
 
-    /// Was the machine out of processes or memory? That says nothing about the resource, and may pass.
+    /// Was the machine out of processes or memory? That says nothing about the resource, and may pass. A probe does
+    /// not wait for that, because the placement of the service on all nodes waits for the probe.
     fn lacks_a_process(&self, job: Job) -> bool {
-        self.children[job.resource].is_none() && self.begun.is_some_and(|begun| begun.is_err_and(program::is_shortage))
+        let is_shortage = self.begun.is_some_and(|begun| begun.is_err_and(program::is_shortage));
+        is_shortage && self.children[job.resource].is_none() && job.operation != Operation::Probe
     }
 
     /// False if a probe, a check or a retry repeats its text. Digits do not count: they are times and process ids.
@@ -201,8 +203,13 @@ mod tests {
 
     #[test]
     fn a_lack_of_processes_is_no_result_before_the_deadline() {
-        let job = Job { op: 1, resource: 0, operation: Operation::Check, asked_ms: 0, deadline_ms: 1_000 };
-        for (errno, failed_ms) in [(Errno::AGAIN, 1_000), (Errno::NOMEM, 1_000), (Errno::NOENT, 0)] {
+        for (operation, errno, failed_ms) in [
+            (Operation::Check, Errno::AGAIN, 900),
+            (Operation::Stop, Errno::NOMEM, 900),
+            (Operation::Check, Errno::NOENT, 0),
+            (Operation::Probe, Errno::AGAIN, 0),
+        ] {
+            let job = Job { op: 1, resource: 0, operation, asked_ms: 0, deadline_ms: 1_000 };
             let (mut runner, mut now_ms, mut attempts) = (Runner::default(), 0, 0);
             runner.submit(job);
             let outcome = loop {
