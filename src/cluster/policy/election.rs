@@ -7,7 +7,7 @@ use super::{Policy, outage, partition};
 use crate::base::{NodeId, NodeSet, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::rules::flags::Stance;
-use crate::cluster::rules::{aborts, flags, paxos, proof, quorum, register};
+use crate::cluster::rules::{aborts, flags, paxos, quorum, register};
 use crate::cluster::state::State;
 use crate::cluster::state::disks::DataDisk;
 use crate::cluster::state::proposer::Tally;
@@ -280,18 +280,10 @@ pub fn gives_up_fencing(cx: &Cx, state: &State, view: &View) -> bool {
     // A target gives up all frozen victims at about the same time, so their waits do not add up.
     let abort_ms = state.disks.iter().filter_map(DataDisk::slow_abort).map(|slow| u64::from(slow.within_ms)).max();
     let since_ms = activation.since_ms().max(state.disks.drain_end_ms(cx));
-    // No successor could prove a lost abort or a lost REGISTER either, and it would lose the proofs that this node has.
+    // No successor could prove a lost abort either, and it would lose the proofs that this node has.
     let late = cx.now_ms > since_ms + cx.fence_timeout_ms() + abort_ms.unwrap_or(0)
-        && aborts::unprovable(state, view).is_empty()
-        && !only_awaits_registers(cx, state, view);
+        && aborts::unprovable(state, view).is_empty();
     (late || others_reach_the_disks(cx, state, view)) && !activation.was_proven()
-}
-
-/// Has this node removed every key that it could, while a victim's REGISTER may still arrive?
-fn only_awaits_registers(cx: &Cx, state: &State, view: &View) -> bool {
-    let can_fence = register::is_registered(state) && state.disks.are_usable();
-    let has_fenced = state.disks.owners(cx).all(|(node, incarnation)| view.has_member(node, incarnation));
-    can_fence && has_fenced && !proof::awaited_registers(state, view).is_empty()
 }
 
 /// Has this node lost a data disk, while another member reaches all of them? That member can fence at once.

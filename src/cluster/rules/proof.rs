@@ -8,7 +8,7 @@
 //! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to
 //! no node, or unless all nodes are members.
 
-use super::{aborts, departure, lease, quorum, register};
+use super::{aborts, lease, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
@@ -187,10 +187,14 @@ pub fn late_writers(cx: &Cx, state: &State, view: &View) -> Option<Late> {
 /// The victims that were ordered to register again, and could still have that REGISTER in flight. A missing key does
 /// not prove them fenced. A victim is fenced once its key was read on each of the affected disks and is gone again,
 /// once it has rebooted or has left, or if an operator confirms that it is off.
-pub fn awaited_registers(state: &State, view: &View) -> NodeSet {
+fn awaited_registers(state: &State, view: &View) -> NodeSet {
     let affected = || state.disks.iter().filter(|disk| view.cleared_disks & 1 << disk.index() != 0);
     let pending = |node| affected().any(|disk| !disk.has_shown_ordered_key(node));
-    let has_left = |node| departure::has_left(state, EvictionRequest { node, incarnation: view.incarnations.of(node) });
+    // A node that leaves has no command in flight, but its key may have arrived just before.
+    let has_left = |node| {
+        let peer = state.peers.of(node);
+        peer.incarnation == view.incarnations.of(node) && peer.left_op.is_some_and(|op| state.disks.were_read_after(op))
+    };
     let ordered = view.victims.intersection(view.reregister).iter();
     ordered.filter(|node| pending(*node) && !aborts::has_ended(state, view, *node) && !has_left(*node)).collect()
 }

@@ -44,6 +44,8 @@ pub struct Peer {
     /// The last operation that this node had issued when it learned that the peer's gate is open. A gate stays open
     /// even if the key is lost.
     gate_op: Option<Op>,
+    /// The last operation before this node learned that the peer leaves.
+    pub left_op: Option<Op>,
 }
 
 /// A member's report that its last REGISTER has returned.
@@ -72,6 +74,7 @@ impl Peer {
         report: None,
         registered_op: None,
         gate_op: None,
+        left_op: None,
     };
 
     /// The flags in its last heartbeat; empty if there was none.
@@ -292,6 +295,9 @@ impl Peers {
         peer.registered_op = heartbeat.flags.contains(NodeFlags::REGISTERED).then(|| peer.registered_op.unwrap_or(op));
         if heartbeat.flags.contains(NodeFlags::GATE_OPEN) {
             peer.gate_op.get_or_insert(op);
+        }
+        if heartbeat.eviction_request == Some(EvictionRequest { node, incarnation: peer.incarnation }) {
+            peer.left_op.get_or_insert(op);
         }
         peer.acked_view = peer.acked_view.max(heartbeat.acked_view);
         let age = self.number.wrapping_sub(heartbeat.echo);

@@ -167,7 +167,9 @@ impl Qdisk {
     fn is_wiped(&self, cx: &Cx, image: &Image) -> bool {
         let (nodes, read) = (cx.settings.nodes.iter(), |node: NodeId| &image.slots[node.index()]);
         let was_emptied = |node| matches!(read(node), SlotRead::Empty) && self.slots.of(node).is_some();
-        let missing = nodes.clone().filter(|node| read(*node).valid().is_none()).count();
+        // This node would write its own slot to any disk, so damage to that one tells nothing.
+        let is_own_damage = |node| node == cx.me() && matches!(read(node), SlotRead::Unreadable);
+        let missing = nodes.clone().filter(|node| read(*node).valid().is_none() && !is_own_damage(*node)).count();
         nodes.clone().any(was_emptied) || missing * 2 >= nodes.count()
     }
 

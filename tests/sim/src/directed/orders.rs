@@ -25,36 +25,57 @@ pub(super) fn a2_missing_key_is_no_fence_while_register_in_flight() {
 }
 
 /// Three nodes whose target has lost its keys. The returned member was ordered to register again, but cannot reach it.
-fn with_an_open_order() -> (World, NodeId, NodeId) {
+fn with_an_open_order() -> (World, NodeId) {
     let (mut world, coordinator, others) = all_in(Options { target_persists: false, ..Options::calm(3, true) });
     world.unplug_disk(others[1], 0, true);
     world.reset_target(0);
     world.run_to(world.now() + 20 * S);
     assert!(led_by(&world, coordinator).is_some_and(|view| view.reregister.contains(others[1])), "no order is open");
-    (world, coordinator, others[1])
+    (world, others[1])
 }
 
 /// A2: a node that leaves has no command in flight, and so no REGISTER.
 pub(super) fn a2_node_that_has_left_registers_no_more() {
-    let (mut world, _, leaver) = with_an_open_order();
+    let (mut world, leaver) = with_an_open_order();
     world.leave(leaver);
     reach(&mut world, "the others go on", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(leaver))));
     holds(&world);
 }
 
-/// A2: no disk can prove that a dead node's REGISTER will not come. The coordinator stays, and says who can help.
+/// A2: a node begins to leave with its ordered REGISTER in flight, and is paused. When it resumes, that key arrives and
+/// the request to leave follows at once.
+pub(super) fn a2_key_of_a_leaver_arrives_after_the_last_read() {
+    let mut options = Options { target_persists: false, ..Options::calm(3, true) };
+    (options.timing.io_timeout_ms, options.timing.fence_timeout_ms) = (30_000, 60_000);
+    let (mut world, _, others) = all_in(options);
+    let leaver = others[1];
+    world.hold(leaver, register);
+    world.reset_target(0);
+    reach(&mut world, "the second REGISTER in flight", |world| world.holds_some(leaver));
+    world.leave(leaver);
+    world.run_to(world.now() + MS);
+    world.pause(leaver, false);
+    assert!(world.run_until(120 * S, |world| awaits_register(world, leaver).is_some()), "no node waits for it");
+    world.run_to(world.now() + 40 * S);
+    world.release_held(leaver);
+    world.resume(leaver);
+    world.run_to(world.now() + 5 * S);
+    holds(&world);
+}
+
+/// The coordinator whose status says that only this victim's REGISTER keeps it waiting.
+fn awaits_register(world: &World, victim: NodeId) -> Option<NodeId> {
+    let reason = Waiting::LateRegister(NodeSet::of(victim));
+    (1..=3).map(node).find(|id| world.status_of(*id).is_some_and(|status| status.waiting_for == reason))
+}
+
+/// A2: no disk can prove that a dead node's REGISTER will not come. The coordinator says who can help.
 pub(super) fn a2_dead_node_with_an_order_waits_for_the_operator() {
-    let (mut world, coordinator, victim) = with_an_open_order();
+    let (mut world, victim) = with_an_open_order();
     world.keep_off(victim);
     world.power_off(victim);
-    let asks = |world: &World| {
-        world.status_of(coordinator).is_some_and(|it| it.waiting_for == Waiting::LateRegister(NodeSet::of(victim)))
-    };
-    reach(&mut world, "the coordinator asks for the operator", asks);
-    let view = led_by(&world, coordinator).unwrap().id;
-    world.run_to(world.now() + 90 * S);
-    assert!(asks(&world) && led_by(&world, coordinator).is_some_and(|it| it.id == view), "the coordinator gave up");
-    world.confirm_off(coordinator, victim);
+    reach(&mut world, "the coordinator asks for the operator", |world| awaits_register(world, victim).is_some());
+    world.confirm_off(awaits_register(&world, victim).unwrap(), victim);
     reach(&mut world, "the others go on", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(victim))));
     holds(&world);
 }

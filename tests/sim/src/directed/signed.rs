@@ -220,6 +220,20 @@ pub(super) fn f67_two_excursions_of_a_path_make_no_duplicate() {
     check_recovery(world);
 }
 
+/// Garbage covers the header and the slot of one of two nodes, which is half of all slots. Its owner repairs both.
+pub(super) fn t2_two_nodes_repair_the_header_and_a_slot() {
+    let (mut world, ..) = all_in(Options::calm(2, true));
+    world.run_to(world.now() + 2 * S);
+    pause_at(&mut world, node(1), |action| matches!(action, Action::QdiskRead { .. }));
+    world.forge_record(None, 0, 0);
+    (0..2).for_each(|copy| world.forge_record(Some(node(1)), copy, 0));
+    world.resume(node(1));
+    world.run_to(world.now() + 20 * S);
+    assert!([1, 2].iter().all(|id| world.status_of(node(*id)).unwrap().qdisk.unwrap().usable), "the disk is lost");
+    no_resets(&world);
+    check_recovery(world);
+}
+
 /// The header is damaged, and a slot with promises is blank.
 pub(super) fn t2_wiped_disk_is_not_used() {
     let mut world = signed(&[1, 2, 3, 4, 5]);
