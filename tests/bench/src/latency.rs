@@ -1,6 +1,6 @@
-//! `cargo xtask bench latency`: measures the timing of the run loops of five agents on this machine, idle and with clients
-//! that query continuously. The loop's own figures come from its status. Reply latency is measured by the client, which
-//! works with any build.
+//! `cargo xtask bench latency`: measures the timing of the run loops of five agents on this machine, idle and with
+//! clients that query continuously. The loop's own figures come from its status. Reply latency is measured by the
+//! client, which works with any build.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,13 +5,14 @@ use std::os::unix::fs::{FileExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::base::PrKey;
 use quorate::drv::EmuDisk;
 use quorate::scsi::target::Personality;
 use quorate::scsi::{PrCommand, PrReply};
 
+use crate::support::process::wait_until;
 use crate::support::text::{fits, golden, unwrapped};
 
 /// The other machine when nothing interferes.
@@ -199,11 +200,7 @@ fn the_disk_is_restored_after_a_signal() {
     let rig = Rig::new("signal", Personality::Lio);
     // Not SIGINT, which is ignored if the tests run in the background.
     assert_eq!(rig.check(&midway("kill -TERM 0"), &[]).0, None);
-    let start = Instant::now();
-    while !rig.is_as_found() {
-        assert!(start.elapsed() < Duration::from_secs(60), "{}", rig.third.describe().unwrap());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the disk is as it was found", || rig.is_as_found());
 }
 
 #[test]

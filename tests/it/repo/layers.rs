@@ -40,7 +40,11 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
 
 /// The code of a module as pairs of path and text, without comments and unit tests.
 fn code_of(module: &str) -> Vec<(String, String)> {
-    let root = Path::new("src");
+    code_in(Path::new("src"), module)
+}
+
+/// The same for any crate, whose sources are in `root`.
+fn code_in(root: &Path, module: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     sources(&root.join(module), &mut found);
     let strip = |path: PathBuf| {
@@ -112,7 +116,24 @@ fn follow<'a>(
 
 #[test]
 fn no_file_imports_itself_through_others() {
-    let files: Vec<(String, String)> = ARROWS.into_iter().flat_map(|(module, _)| code_of(module)).collect();
+    assert!(check_imports(ARROWS.into_iter().flat_map(|(module, _)| code_of(module)).collect()) > 500);
+    for root in [
+        "xtask/src",
+        "tests/lab/src",
+        "tests/system/src",
+        "tests/bench/src",
+        "tests/it",
+        "tests/sim/src",
+        "tests/fuzz/src",
+    ] {
+        let mut files = code_in(Path::new(root), "");
+        files.retain(|(path, _)| path.ends_with(".rs"));
+        assert!(check_imports(files) > 10, "the imports of {root} are found");
+    }
+}
+
+/// Panics if these files of one crate have a cycle of imports. Returns the number of their imports.
+fn check_imports(files: Vec<(String, String)>) -> usize {
     let module = |path: &str| path.trim_end_matches(".rs").trim_end_matches("/mod").replace('/', "::");
     let modules: Vec<String> = files.iter().map(|(path, _)| module(path)).collect();
     let mut all = BTreeMap::new();
@@ -123,9 +144,9 @@ fn no_file_imports_itself_through_others() {
         of.retain(|module| module != importer && !presents(module));
         all.insert(importer.as_str(), of);
     }
-    assert!(all.values().flatten().count() > 500, "the imports are found");
     let mut done = BTreeSet::new();
     modules.iter().for_each(|module| follow(&all, module, &mut Vec::new(), &mut done));
+    all.values().flatten().count()
 }
 
 #[test]

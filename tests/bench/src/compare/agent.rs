@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use fs_err as fs;
 use xtask::process;
 
-use super::contestant::{Timing, random};
 use super::net;
+use super::timing::{Timing, random};
 
 const DISKS: [(&str, u64); 2] = [("qdisk.img", 1 << 20), ("data.img", 128 << 20)];
 

@@ -7,11 +7,11 @@ use anyhow::{Context, Result};
 use fs_err as fs;
 use rustix::process::Signal;
 
-use super::contestant::{Contestant, Program, Timing};
+use super::contestant::{Contestant, Program};
 use super::log::{Event, now_ms};
 use super::net::Net;
 use super::node::{Node, Trigger};
-use super::report::Report;
+use super::timing::Timing;
 use super::{agent, corosync};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -38,8 +38,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates network, configuration and disks, and notes the timing keys in the report. Starts no daemon.
-    pub fn create(contestant: &Contestant, size: u8, timing: Timing, report: &mut Report) -> Result<Cluster> {
+    /// Creates network, configuration and disks, and starts no daemon. `note` gets a line with the timing keys.
+    pub fn create(contestant: &Contestant, size: u8, timing: Timing, note: impl FnOnce(String)) -> Result<Cluster> {
         static SERIAL: AtomicUsize = AtomicUsize::new(1);
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
         let label = format!("{serial:02}-{}", contestant.name);
@@ -51,7 +51,7 @@ impl Cluster {
         };
         if let Some(ms) = timing.max_pause_ms() {
             let keys: Vec<&str> = keys.lines().filter(|line| !line.ends_with(['{', '}'])).collect();
-            report.note(format!("{} at {ms} ms: `{}`", contestant.name, keys.join(", ")));
+            note(format!("{} at {ms} ms: `{}`", contestant.name, keys.join(", ")));
         }
         let net = Net::create(serial, size)?;
         let node = |id| {

@@ -8,8 +8,8 @@ use fs_err as fs;
 use serde::{Deserialize, Serialize};
 use xtask::{apt, process};
 
-use super::contestant::{Timing, random};
 use super::net;
+use super::timing::{Timing, random};
 
 /// The name of its column.
 pub const NAME: &str = "corosync";

@@ -14,6 +14,7 @@ mod parts;
 mod report;
 mod sandbox;
 mod timeline;
+mod timing;
 
 use std::path::PathBuf;
 use std::time::Instant;

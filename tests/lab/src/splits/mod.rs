@@ -1,5 +1,5 @@
-//! `cargo xtask bench split`: repeats the split that qdiskd could not decide. Five agents run with default timing, and all
-//! parts of the split network reach the quorum disk and the data disk. Exactly one part may survive.
+//! `cargo xtask bench split`: repeats the split that qdiskd could not decide. Five agents run with default timing, and
+//! all parts of the split network reach the quorum disk and the data disk. Exactly one part may survive.
 
 pub mod draw;
 mod report;

@@ -18,12 +18,13 @@ use xtask::paths::RunDir;
 
 use super::console;
 use super::distro::Installed;
-use super::gateway::{self, Gateway};
+use super::gateway::Gateway;
+use super::initiator::{Disk, attach_disks};
 use super::line::Line;
-use super::node::{Disk, Guest, Node, attach_disks};
+use super::node::{Guest, Node};
 use super::qemu::{Accelerator, Vm};
 use super::relay::{self, Relay};
-use super::switch::Switch;
+use super::switch::{GATEWAY_PORT, Switch};
 use super::target::{DATA_BYTES, Kind, Layout, Lio, Place, Target, nvmet};
 use super::toolbox;
 use crate::disk_file::DiskFile;
@@ -228,7 +229,7 @@ impl Lab {
         let target = Target::start(options.target, layout, &place)?;
         eprintln!("target {} is ready at {} after {:.1?}", options.target, target.portal, started.elapsed());
         let ids: Vec<u8> = (1..=options.nodes + u8::from(options.copy_of.is_some())).collect();
-        let switch = Switch::start(&run, &[&ids[..], &[gateway::PORT]].concat())?;
+        let switch = Switch::start(&run, &[&ids[..], &[GATEWAY_PORT]].concat())?;
         let describe = |name: &str, host: u8, kernel: &Kernel, initrd: &Path, words: &[String], disks: &[Disk]| {
             let mut vm = Vm::describe(name, &board, kernel, initrd, words, accelerator, &run);
             if nvme {

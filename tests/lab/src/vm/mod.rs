@@ -6,6 +6,7 @@ pub mod console;
 pub mod control;
 pub mod distro;
 pub mod gateway;
+pub mod initiator;
 pub mod lab;
 pub mod line;
 pub mod node;

@@ -5,13 +5,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use serde_json::{Value, json};
-use xtask::board::Board;
+use serde_json::Value;
 
 use super::agent;
 use super::line::Line;
 use super::qemu::Vm;
-use super::target;
 use super::toolbox;
 
 /// A message of the agent on its console. From then on it accepts commands.
@@ -134,101 +132,4 @@ impl Node {
         let status = status.parse().with_context(|| format!("no exit status after `{line}`:\n{answer}"))?;
         Ok((status, answer.trim_end().to_owned()))
     }
-}
-
-/// A disk as seen by a VM's initiator.
-#[derive(Clone, Debug)]
-pub struct Disk {
-    /// `data` or `qdisk`.
-    pub name: String,
-    /// The address and port of the target.
-    pub portal: String,
-    pub iqn: String,
-    /// The LUN on the target.
-    pub lun: u8,
-    /// The initiator name. Each name is a separate I_T nexus with its own registrations.
-    pub initiator: String,
-    /// The SCSI id and LUN in the guest.
-    pub place: (u8, u8),
-}
-
-impl Disk {
-    /// The target's disk with this number, through this portal, with the same number as its LUN in the guest.
-    pub fn of(target: &target::Target, number: u8, portal: &str, vm: &str) -> Self {
-        let lun = &target.luns[usize::from(number)];
-        Self {
-            name: lun.name.into(),
-            portal: portal.into(),
-            iqn: target.iqn.clone(),
-            lun: lun.number,
-            initiator: format!("iqn.2016-01.test.quorate:{vm}"),
-            place: (0, number),
-        }
-    }
-
-    /// The same disk through another adapter.
-    pub fn second_path(&self, portal: &str) -> Self {
-        let (name, initiator) = (format!("{}-b", self.name), format!("{}-b", self.initiator));
-        Self { name, initiator, portal: portal.into(), place: (1, self.place.1), ..self.clone() }
-    }
-
-    fn attach(&self, vm: &mut Vm) {
-        let Self { name, portal, iqn, lun, initiator, place: (id, guest_lun) } = self;
-        let drive = format!(
-            "if=none,id={name},format=raw,file.driver=iscsi,file.transport=tcp,file.portal={portal},file.target={iqn},\
-             file.lun={lun},file.initiator-name={initiator},file.header-digest=none"
-        );
-        vm.add(&["-drive", &drive]);
-        // scsi-block passes the guest's commands to the target unchanged, which scsi-hd does not. share-rw: QEMU would
-        // otherwise lock a disk that others write. report: QEMU would mistake an out-of-range block for a full disk and
-        // stop the machine.
-        let disk = format!(
-            "scsi-block,id=disk-{name},drive={name},bus=shared.0,scsi-id={id},lun={guest_lun},\
-             share-rw=on,rerror=report,werror=report"
-        );
-        vm.add(&["-device", &disk]);
-    }
-
-    /// Detaches the disk from a running VM.
-    pub fn unplug(&self, vm: &Vm) -> Result<()> {
-        vm.qmp("device_del", json!({ "id": format!("disk-{}", self.name) })).map(drop)
-    }
-
-    /// Attaches the disk again, with a new session and thus a new I_T nexus. `times` makes the name of its back end
-    /// unique.
-    pub fn plug(&self, vm: &Vm, times: u32) -> Result<()> {
-        let Self { name, portal, iqn, lun, initiator, place: (id, guest_lun) } = self;
-        let back_end = format!("{name}-{times}");
-        let file = json!({
-            "driver": "iscsi", "transport": "tcp", "portal": portal, "target": iqn, "lun": lun,
-            "initiator-name": initiator, "header-digest": "none"
-        });
-        vm.qmp("blockdev-add", json!({ "driver": "raw", "node-name": back_end, "file": file }))?;
-        vm.qmp(
-            "device_add",
-            json!({
-                "driver": "scsi-block", "id": format!("disk-{name}"), "bus": "shared.0", "scsi-id": id,
-                "lun": guest_lun, "drive": back_end, "share-rw": true, "rerror": "report", "werror": "report"
-            }),
-        )
-        .map(drop)
-    }
-}
-
-/// Adds shared disks to a VM.
-///
-/// A reset keeps the I_T nexus of a disk. A cold boot creates a new one, because QEMU's initiator chooses a new session
-/// id.
-pub fn attach_disks(vm: &mut Vm, board: &Board, disks: &[Disk]) {
-    board.storage.controller.iter().for_each(|controller| vm.add(&["-device", &format!("{controller},id=shared")]));
-    disks.iter().for_each(|disk| disk.attach(vm));
-}
-
-/// Adds the data disk this many times, with SCSI ids from 0, each time through an I_T nexus of its own.
-pub fn attach_nexuses(vm: &mut Vm, board: &Board, target: &target::Target, nexuses: u8) {
-    let disk = |nexus| {
-        let name = format!("nexus{nexus}");
-        Disk { place: (nexus, 0), name: name.clone(), ..Disk::of(target, 0, &target.portal, &name) }
-    };
-    attach_disks(vm, board, &(0..nexuses).map(disk).collect::<Vec<_>>());
 }

@@ -13,8 +13,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use xtask::paths::RunDir;
 
-use super::{gateway, router};
+use super::router;
 
+/// The port of the gateway for clients on this machine, and the last byte of its address.
+pub const GATEWAY_PORT: u8 = 100;
 /// The interval at which an idle port checks whether the switch is being stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -125,10 +127,10 @@ impl Shared {
     fn serve(&self, from: u8, port: &UnixDatagram, out: &UnixDatagram) {
         // Larger than any frame, because QEMU offers the guest no segmentation offload on a datagram socket.
         let mut frame = [0; 0x1_0000];
-        let mut syns = gateway::Syns::default();
+        let mut syns = Syns::default();
         while !self.stop.load(Ordering::Relaxed) {
             match port.recv(&mut frame) {
-                Ok(length) if from == gateway::PORT && syns.is_stale(&frame[..length]) => {}
+                Ok(length) if from == GATEWAY_PORT && syns.is_stale(&frame[..length]) => {}
                 Ok(length) => self.forward(from, &frame[..length], out),
                 Err(error) => match error.kind() {
                     // No frame arrived. A wait with a timeout also ends early when the process is stopped and
@@ -166,6 +168,32 @@ fn addressee(frame: &[u8], nodes: &[(u8, PathBuf)]) -> Option<u8> {
     let text = address.map(|byte| format!("{byte:02x}")).join(":");
     let found = nodes.iter().find(|(node, _)| mac(*node) == text)?;
     Some(found.0)
+}
+
+/// Recognises the SYNs that the gateway repeats, so that the switch can drop them.
+///
+/// The gateway tries a connection for over a minute, even if its client has gone. After an outage a server would be
+/// left with dozens of silent connections, and Apache waits ten seconds for those when it stops.
+#[derive(Default)]
+struct Syns {
+    /// The gateway's initial sequence numbers increase with each connection.
+    newest: Option<u32>,
+}
+
+impl Syns {
+    /// Whether this frame of the gateway is a SYN, but not that of a new connection.
+    fn is_stale(&mut self, frame: &[u8]) -> bool {
+        // IPv4 without options, TCP, and no flag but SYN.
+        if frame.len() < 54 || frame[12..15] != [0x08, 0x00, 0x45] || frame[23] != 6 || frame[47] != 0x02 {
+            return false;
+        }
+        let sequence = u32::from_be_bytes([frame[38], frame[39], frame[40], frame[41]]);
+        let stale = self.newest.is_some_and(|newest| sequence.wrapping_sub(newest) as i32 <= 0);
+        if !stale {
+            self.newest = Some(sequence);
+        }
+        stale
+    }
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@
 //! to write.
 
 use quorate::base::trace::Ring;
-use quorate::base::{ConfigStamp, Incarnation, Phase, Term, ViewId};
+use quorate::base::{ConfigStamp, Incarnation};
 use quorate::cluster::{Boot, Node};
 
-use super::machine::{Input, Machine, Power};
-use super::net::Wire;
+use super::datagram::Wire;
+use super::machine::{Input, Machine, Power, Word};
 use super::{Due, World, node_id};
 use crate::clock::Clock;
 use crate::queue::{MS, Micros, S};
@@ -257,9 +257,6 @@ impl World {
         })
     }
 }
-
-/// The commitments of a member: its promise, its view and its gate. They only grow within an incarnation.
-pub(super) type Word = (Term, (ViewId, Phase), Option<ViewId>);
 
 impl Machine {
     /// The highest commitments that any state of this incarnation has made.

@@ -14,7 +14,7 @@ use quorate::disk::DiskError;
 use quorate::scsi::{PrCommand, PrError};
 use quorate::wire::{Envelope, Message, Opened, Sequences, Verifier, seal};
 
-use super::net::Datagram;
+use super::datagram::Datagram;
 use super::{CLUSTER, Due, FOREIGN, World};
 use crate::qdisk::empty_image;
 use crate::queue::{MS, Micros};

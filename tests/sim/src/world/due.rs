@@ -3,9 +3,9 @@
 use quorate::base::{LockspaceCommand, LockspaceError, LockspaceName};
 use quorate::cluster::event::Op;
 
+use super::datagram::Datagram;
 use super::machine::{Input, Machine};
 use super::multipath::PathDue;
-use super::net::Datagram;
 use super::{Device, World, deviate};
 use crate::queue::Micros;
 use crate::unit::Unit;

@@ -3,12 +3,12 @@
 //!
 //! This module has its own random stream.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use quorate::base::{Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeSet, Roster};
+use quorate::base::{Incarnations, LockspaceCommand, LockspaceError, LockspaceName, NodeSet};
 use quorate::cluster::event::Op;
 
-use super::machine::{Input, Machine, Power};
+use super::machine::{Input, Lockspace, Machine, Power};
 use super::{Due, World, node_id};
 use crate::check::{IncarnationId, Started};
 use crate::queue::{MS, Micros, S};
@@ -17,29 +17,6 @@ use crate::queue::{MS, Micros, S};
 const RESCAN: Micros = 2 * S;
 /// The longest time that a kernel command takes.
 const SLOW: Micros = 3 * S;
-
-/// The lockspaces of one machine.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Kernel {
-    pub spaces: BTreeMap<LockspaceName, Lockspace>,
-    /// The incarnations to which the DLM has connections.
-    pub connected: BTreeSet<IncarnationId>,
-}
-
-/// A lockspace in one kernel.
-#[derive(Debug, Clone)]
-pub struct Lockspace {
-    /// Identifies this stay among those of all machines.
-    pub instance: u64,
-    /// The lockspace has started at least once, and its mount has returned.
-    pub entered: bool,
-    /// Locks are granted.
-    pub running: bool,
-    /// An unmount is waiting.
-    pub leaving: bool,
-    /// The last member list that the kernel received.
-    pub roster: Option<Roster>,
-}
 
 impl World {
     pub(super) fn lockspace_names(&self) -> impl Iterator<Item = LockspaceName> + use<> {

@@ -1,13 +1,13 @@
 //! Machines: a node with its process, its clock, its pauses and its resets.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate::base::directives::ServiceRequest;
 use quorate::base::limits::DATA_DISKS_MAX;
 use quorate::base::service::Outcome;
 use quorate::base::trace::Ring;
-use quorate::base::{Incarnation, LockspaceError, LockspaceName, NodeId, Phase, PrKey, View};
+use quorate::base::{Incarnation, LockspaceError, LockspaceName, NodeId, Phase, PrKey, Roster, Term, View, ViewId};
 use quorate::cluster::event::{Op, Score, SelfFence, System};
 use quorate::cluster::status::Status;
 use quorate::cluster::trace::{ServiceEvent, Trace};
@@ -16,13 +16,10 @@ use quorate::disk::{DiskError, Image, Slot};
 use quorate::scsi::{PrOutcome, PrReply, TYPE_WERO};
 use quorate::wire::{Message, Opened};
 
-use super::boots::Word;
-use super::kernel::Kernel;
-use super::net::{Datagram, Wire};
+use super::datagram::{Datagram, Wire};
 use super::services::Host;
-use super::watchdog::Wdt;
 use super::{CLUSTER, Due, World, node_id};
-use crate::check::Known;
+use crate::check::{IncarnationId, Known};
 use crate::clock::Clock;
 use crate::coverage::event_kind;
 use crate::queue::{MS, Micros, S};
@@ -148,6 +145,42 @@ const TURNS_MAX: u32 = 100_000;
 
 /// Frames that a socket buffers while its process does not read.
 const SOCKET_FRAMES_MAX: usize = 512;
+
+/// The commitments of a member: its promise, its view and its gate. They only grow within an incarnation.
+pub(super) type Word = (Term, (ViewId, Phase), Option<ViewId>);
+
+/// A watchdog.
+#[derive(Debug, Clone)]
+pub(super) struct Wdt {
+    pub clock: Clock,
+    /// When it fires, by its own clock.
+    pub fires_ms: u64,
+    /// When the agent last fed it, by the machine's clock.
+    pub fed_ms: u64,
+}
+
+/// The lockspaces of one machine.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Kernel {
+    pub spaces: BTreeMap<LockspaceName, Lockspace>,
+    /// The incarnations to which the DLM has connections.
+    pub connected: BTreeSet<IncarnationId>,
+}
+
+/// A lockspace in one kernel.
+#[derive(Debug, Clone)]
+pub struct Lockspace {
+    /// Identifies this stay among those of all machines.
+    pub instance: u64,
+    /// The lockspace has started at least once, and its mount has returned.
+    pub entered: bool,
+    /// Locks are granted.
+    pub running: bool,
+    /// An unmount is waiting.
+    pub leaving: bool,
+    /// The last member list that the kernel received.
+    pub roster: Option<Roster>,
+}
 
 impl Machine {
     pub fn new(index: usize) -> Machine {

@@ -51,6 +51,7 @@ mod boots;
 mod configs;
 mod control;
 mod copies;
+mod datagram;
 mod deviate;
 mod due;
 mod kernel;
@@ -71,7 +72,7 @@ mod switch;
 mod watchdog;
 
 use due::{Due, Mend};
-pub use kernel::Lockspace;
+pub use machine::Lockspace;
 use machine::Machine;
 pub use multipath::Link;
 use net::Net;

@@ -6,81 +6,16 @@
 use std::rc::Rc;
 
 use quorate::base::limits::FRAME_BYTES_MAX;
-use quorate::base::{ConfigStamp, NodeId, NodeSet, Nonce, Phase};
-use quorate::wire::{Envelope, Heartbeat, Key, Keys, Message, Opened, Refusal, Sequences, Unheard, Verifier, seal};
+use quorate::base::{NodeId, NodeSet, Nonce, Phase};
+use quorate::wire::{Envelope, Heartbeat, Key, Message, Opened, Refusal, Unheard, seal};
 
+use super::datagram::{Datagram, Sealed};
 use super::machine::Input;
 use super::recordings::Recording;
 use super::{CLUSTER, Due, World, node_id};
 use crate::check::Emitted;
 use crate::queue::{MS, Micros, S};
 use crate::rng::Rng;
-
-/// A frame as a node sealed it.
-#[derive(Debug)]
-pub(super) struct Sealed {
-    pub bytes: Box<[u8]>,
-    /// The checkers' record of the message.
-    pub emitted: Emitted,
-}
-
-/// A datagram in transit.
-#[derive(Debug, Clone)]
-pub(super) struct Datagram {
-    pub network: usize,
-    /// The frame that a node sealed; `None` if an attacker made the datagram.
-    pub sealed: Option<Rc<Sealed>>,
-    /// The bytes that arrive, if they differ from the sealed ones.
-    pub altered: Option<Box<[u8]>>,
-    /// The source address does not belong to the node that the frame names.
-    pub foreign: bool,
-}
-
-impl Datagram {
-    /// The bytes as a socket returns them. One byte more than the maximum reveals a frame that is too long.
-    fn received(&self) -> &[u8] {
-        let sealed = || self.sealed.as_ref().map_or(&[][..], |sealed| &sealed.bytes);
-        let bytes = self.altered.as_deref().unwrap_or_else(sealed);
-        &bytes[..bytes.len().min(FRAME_BYTES_MAX + 1)]
-    }
-}
-
-/// The protocol state of one run of an agent, as in `src/agent/net/peers.rs`.
-#[derive(Debug, Clone)]
-pub(super) struct Wire {
-    nonce: Nonce,
-    verifier: Verifier,
-    sequences: Sequences,
-    /// When the agent last read its sockets.
-    read_ms: u64,
-}
-
-impl Wire {
-    pub fn new(keys: Keys, me: NodeId, nonce: Nonce, nodes: NodeSet) -> Wire {
-        Wire {
-            nonce,
-            verifier: Verifier::new(CLUSTER, me, nonce, nodes, keys),
-            sequences: Sequences::new(),
-            read_ms: 0,
-        }
-    }
-
-    /// Follows the core to a different configuration.
-    pub fn follow(&mut self, nodes: NodeSet, config: ConfigStamp, own: Key, previous: Option<Key>) {
-        self.verifier.admit(nodes);
-        self.verifier.keys_mut().follow(config, own, previous);
-    }
-
-    /// Accepts a staged configuration's key as well.
-    pub fn expect(&mut self, next: Key) {
-        self.verifier.keys_mut().expect(Some(next));
-    }
-
-    /// After a refusal: the sender that needs a greeting, if any.
-    pub fn take_unheard(&mut self) -> Option<Unheard> {
-        self.verifier.take_unheard()
-    }
-}
 
 /// One delivered copy of a frame.
 #[derive(Debug, Clone, Copy)]

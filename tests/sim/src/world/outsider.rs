@@ -8,7 +8,7 @@ use quorate::disk::NodeFlags;
 use quorate::wire::envelope::HEAD_BYTES;
 use quorate::wire::{Envelope, Heartbeat, Key, Message, seal};
 
-use super::net::Datagram;
+use super::datagram::Datagram;
 use super::{CLUSTER, Due, World, node_id};
 use crate::queue::{MS, Micros};
 

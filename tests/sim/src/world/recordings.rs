@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use super::net::{Datagram, Sealed};
+use super::datagram::{Datagram, Sealed};
 use super::{Due, World};
 use crate::queue::Micros;
 use crate::rng::Rng;

@@ -7,20 +7,10 @@
 use quorate::base::limits::WATCHDOG_FEEDS;
 use quorate::config::watchdog::renewal_ms;
 
-use super::machine::Power;
+use super::machine::{Power, Wdt};
 use super::{Due, World};
 use crate::clock::Clock;
 use crate::queue::{MS, Micros, S};
-
-/// A watchdog.
-#[derive(Debug, Clone)]
-pub(super) struct Wdt {
-    clock: Clock,
-    /// When it fires, by its own clock.
-    fires_ms: u64,
-    /// When the agent last fed it, by the machine's clock.
-    fed_ms: u64,
-}
 
 /// `HEALTHY_TURN_MS_MAX` of src/agent/run/mod.rs.
 const HEALTHY_TURN_MS_MAX: u64 = 2_000;

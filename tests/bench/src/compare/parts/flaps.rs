@@ -7,9 +7,10 @@ use xtask::process::Process;
 
 use super::{NODES, RETRY_MS, complete, create};
 use crate::compare::cluster::Cluster;
-use crate::compare::contestant::{Contestant, Timing};
+use crate::compare::contestant::Contestant;
 use crate::compare::log::{Event, now_ms, sleep_until};
 use crate::compare::report::Report;
+use crate::compare::timing::Timing;
 use crate::compare::{Compare, logs};
 
 const TIMINGS: [Timing; 3] = [Timing::Tuned(150), Timing::Tuned(300), Timing::Default];

@@ -14,9 +14,10 @@ use anyhow::{Result, ensure};
 use quorate_lab::wait;
 
 use super::cluster::Cluster;
-use super::contestant::{Contestant, Timing, random};
+use super::contestant::Contestant;
 use super::log::{now_ms, sleep_until};
 use super::report::Report;
+use super::timing::{Timing, random};
 
 /// The size of a cluster in all parts but `scale`.
 const NODES: u8 = 5;
@@ -30,7 +31,7 @@ const RETRY_MS: i64 = 500;
 /// Creates a cluster for each timing and contestant.
 fn create(contestants: &[Contestant], size: u8, timings: &[Timing], report: &mut Report) -> Result<Vec<Cluster>> {
     let pairs = timings.iter().flat_map(|timing| contestants.iter().map(move |contestant| (contestant, *timing)));
-    pairs.map(|(contestant, timing)| Cluster::create(contestant, size, timing, report)).collect()
+    pairs.map(|(contestant, timing)| Cluster::create(contestant, size, timing, |line| report.note(line))).collect()
 }
 
 /// Waits until all clusters are settled; false after a timeout, which is a result and not an error.

@@ -8,10 +8,11 @@ use super::usage::Usage;
 use super::{PATIENCE_MS, complete, create, settle};
 use crate::compare::Compare;
 use crate::compare::cluster::{Cluster, Fault};
-use crate::compare::contestant::{Contestant, Timing};
+use crate::compare::contestant::Contestant;
 use crate::compare::log::{Event, now_ms, sleep_until};
 use crate::compare::node::Node;
 use crate::compare::report::Report;
+use crate::compare::timing::Timing;
 
 const SIZES: [u8; 4] = [5, 16, 32, 64];
 /// Larger clusters run without corosync, and one at a time: one build must not starve the other.
@@ -53,7 +54,7 @@ fn measure(bench: &Compare, contestants: &[Contestant], size: u8, report: &mut R
     eprintln!("scale: {row} at rest ({})", names.join(", "));
     let mut clusters = create(contestants, size, &[Timing::Default], report)?;
     for corosync in contestants.iter().filter(|contestant| !contestant.is_quorate()) {
-        clusters.push(Cluster::create(corosync, size, Timing::Plain(EQUAL_PAUSE_MS), report)?);
+        clusters.push(Cluster::create(corosync, size, Timing::Plain(EQUAL_PAUSE_MS), |line| report.note(line))?);
     }
     complete(&mut clusters)?;
     rest(&mut clusters, bench.rest_seconds, &row, report)?;

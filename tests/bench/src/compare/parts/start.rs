@@ -5,10 +5,11 @@ use anyhow::Result;
 use super::{NODES, PATIENCE_MS, create, settle};
 use crate::compare::Compare;
 use crate::compare::cluster::{Cluster, Fault};
-use crate::compare::contestant::{Contestant, Timing};
+use crate::compare::contestant::Contestant;
 use crate::compare::log::{now_ms, sleep_until};
 use crate::compare::node::Trigger;
 use crate::compare::report::Report;
+use crate::compare::timing::Timing;
 
 /// corosync brings its links up at a pace that follows its token, unless it is tuned.
 const TIMINGS: [Timing; 2] = [Timing::Default, Timing::Tuned(3000)];
