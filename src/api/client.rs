@@ -25,7 +25,7 @@ impl<'a> Client<'a> {
         Client { socket, deadline: DEADLINE }
     }
 
-    /// The same with another deadline for each answer.
+    /// Sets the deadline for each answer.
     pub const fn within(self, deadline: Duration) -> Client<'a> {
         Client { deadline, ..self }
     }

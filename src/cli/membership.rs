@@ -163,7 +163,7 @@ impl ExpectPauseCommand {
     fn announce(&self, agent: Client<'_>) -> Result<Exit, Failure> {
         send(agent, Request::ExpectPause(self.time), true)?;
         if self.time > 0 {
-            // The agent replies before it sends the announcement. Any second query waits until it is sent.
+            // The agent replies before it sends the announcement. It answers this query only after that.
             agent.command(SocketQuery::Answered(0))?;
             let announced = Instant::now();
             let query = || SocketQuery::Answered(announced.elapsed().as_millis() as u64);

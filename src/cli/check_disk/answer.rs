@@ -29,7 +29,7 @@ pub enum Answer {
     Reservation(Option<(String, u8)>),
     /// Whether the registrants have different ports.
     DistinctPorts(bool),
-    /// What the target says about APTPL.
+    /// Whether the target supports APTPL, and whether it is on.
     Persistence { is_capable: bool, is_active: bool },
     /// A description, or the name of the mark in the test block.
     Text(String),

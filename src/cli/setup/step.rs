@@ -41,7 +41,7 @@ pub enum Action {
     Reboot,
 }
 
-/// What a step writes onto a disk.
+/// The structure that a step creates on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// A partition table.

@@ -23,7 +23,7 @@ pub struct Serial {
     pending: Option<Box<Deque<u8, PENDING_BYTES_MAX>>>,
     /// Bytes dropped because the device was too slow. Reset when the loss is reported.
     dropped: usize,
-    /// It is a tty in raw mode.
+    /// True for a tty in raw mode.
     raw: bool,
     /// The device has accepted all output of this turn.
     writable: bool,

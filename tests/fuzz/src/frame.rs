@@ -11,7 +11,7 @@ use quorate::wire::{Envelope, Key, Keys, Message, Opened, Verifier, seal};
 use crate::input::Input;
 use crate::values::{self, CLUSTER, node_id};
 
-/// The same as in tests/it/protocol/frames.rs, so that the golden frames are valid.
+/// The key of tests/it/protocol/frames.rs, so that the golden frames are valid.
 pub const KEY: [u8; 32] = [0x42; 32];
 const OTHER_KEY: [u8; 32] = [0x43; 32];
 const ME: u8 = 1;
