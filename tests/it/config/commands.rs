@@ -478,7 +478,10 @@ fn damage(noise: &mut Noise, text: &str) -> String {
 /// Checks that a message is one short line without the key.
 fn is_clear(message: &str, input: &str) {
     assert!((10..=700).contains(&message.len()), "{message:?} of\n{input}");
-    assert!(!message.contains(&LAB_KEY[8..40]), "the message contains the key: {message}");
+    // Damage can move a piece of the key into another value, which a message quotes like any wrong value.
+    let has_moved = |line: &str| line.contains(&LAB_KEY[8..40]) && !line.contains(LAB_KEY) && !line.contains("key");
+    let is_secret = !input.lines().any(has_moved);
+    assert!(!(is_secret && message.contains(&LAB_KEY[8..40])), "the message contains the key: {message}");
     assert!(!message.contains('\n'), "more than one line: {message:?}");
 }
 
