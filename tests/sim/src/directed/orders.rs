@@ -47,19 +47,28 @@ pub(super) fn a2_node_that_has_left_registers_no_more() {
 pub(super) fn a2_key_of_a_leaver_arrives_after_the_last_read() {
     let mut options = Options { target_persists: false, ..Options::calm(3, true) };
     (options.timing.io_timeout_ms, options.timing.fence_timeout_ms) = (30_000, 60_000);
-    let (mut world, _, others) = all_in(options);
-    let leaver = others[1];
+    let (mut world, coordinator, others) = all_in(options);
+    let (leaver, key) = (others[1], world.key_of(others[1]));
     world.hold(leaver, register);
     world.reset_target(0);
     reach(&mut world, "the second REGISTER in flight", |world| world.holds_some(leaver));
     world.leave(leaver);
     world.run_to(world.now() + MS);
     world.pause(leaver, false);
+    // It must not learn that it is evicted, or it would end without another heartbeat.
+    [coordinator, others[0]].iter().for_each(|id| world.cut_one_way(*id, leaver, true));
+    world.unplug_qdisk(leaver, true);
     assert!(world.run_until(120 * S, |world| awaits_register(world, leaver).is_some()), "no node waits for it");
+    // The coordinator's drain ends, and it has just read the keys.
     world.run_to(world.now() + 40 * S);
+    pause_at(&mut world, coordinator, |action| {
+        matches!(action, Action::Pr { command: PrCommand::ReadReservation, .. })
+    });
+    world.resume(coordinator);
     world.release_held(leaver);
     world.resume(leaver);
-    world.run_to(world.now() + 5 * S);
+    reach(&mut world, "the others go on", |world| world.all_in(set(&[1, 2, 3]).without(NodeSet::of(leaver))));
+    assert!(!world.keys(0).contains(&key), "the view is active beside the key of the node that has left");
     holds(&world);
 }
 
