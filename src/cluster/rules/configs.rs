@@ -130,7 +130,9 @@ fn all_can_follow(cx: &Cx, state: &State, view: &View, next: &Settings) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::fixture::id;
+    use crate::base::ViewId;
+    use crate::cluster::fixture::{heartbeat, id};
+    use crate::wire::Heartbeat;
 
     #[test]
     fn founders_change_only_to_a_configuration_that_a_peer_runs() {
@@ -140,7 +142,8 @@ mod tests {
         state.configs.stage(&next);
         let staged = state.configs.staged_stamp();
         assert!(!may_activate(&cx, &state, Some(staged)));
-        state.peers.set_foreign_config(id(2), Some(staged));
+        let heartbeat = Heartbeat { config: staged, ..heartbeat(ViewId::ZERO, NodeFlags::WARM) };
+        state.peers.record_heartbeat(id(2), &heartbeat, 0);
         assert!(may_activate(&cx, &state, Some(staged)));
     }
 }

@@ -121,13 +121,15 @@ mod tests {
     use crate::cluster::fixture::{heartbeat, id, member_with_watchdog, view};
     use crate::cluster::state::proposer::Proposer;
     use crate::disk::NodeFlags;
+    use crate::wire::Heartbeat;
 
     #[test]
     fn a_node_that_has_neither_promised_nor_is_alive_is_no_member() {
         let (cx, mut state) = member_with_watchdog();
         state.proposer = Proposer::of_test(view(5, &[1]).id, 0);
+        let heartbeat = Heartbeat { config: cx.config, ..heartbeat(ViewId::ZERO, NodeFlags::WARM) };
         for node in cx.others().iter() {
-            state.peers.record_heartbeat(node, &heartbeat(ViewId::ZERO, NodeFlags::WARM), 0);
+            state.peers.record_heartbeat(node, &heartbeat, 0);
         }
         let votes = Votes { warm: [id(1), id(2)].into_iter().collect(), cold: NodeSet::EMPTY, qdisk: true };
         let built = |votes| build(&cx, &state, cx.settings.nodes, votes, false, View::of_test().directives).unwrap();

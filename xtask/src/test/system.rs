@@ -45,7 +45,11 @@ pub fn run(tests: &[&String], results: &Results) -> Result<()> {
     let (log, started) = (tempfile::NamedTempFile::new()?, Instant::now());
     let (cargo, mut command) = (program(), Command::new("timeout"));
     command.current_dir(paths::workspace()).arg(TIMEOUT).arg(cargo.get_program()).args(cargo.get_args());
-    command.args(["--include-ignored", "--exact", "--format", "json", "--logfile"]).arg(log.path()).args(tests);
+    command.args(["--include-ignored", "--exact", "--format", "json", "--logfile"]).arg(log.path());
+    // libtest-mimic takes one name to run, but any number of names to skip.
+    for (other, _) in list()?.iter().filter(|(name, _)| !tests.contains(&name)) {
+        command.args(["--skip", other]);
+    }
     // The log decides: a test without a good result in it has failed.
     let status = command.status()?;
     let log = fs::read_to_string(log.path())?;
