@@ -171,7 +171,10 @@ impl World {
         }
         let DataDisk { target, returned, removable_since, unguarded, .. } = &self.disks[disk];
         let is_overdue = removable_since.is_some_and(|since| self.now > since + REMOVAL_MAX);
-        let has_returned = target.key_of(nexus).is_some_and(|key| returned.contains(&key));
+        // LIO admits a new session by the key of its initiator's earlier one.
+        let of_initiator = || target.registrations().find(|(other, _)| other % SESSION == nexus % SESSION);
+        let key = target.key_of(nexus).or_else(|| Some(of_initiator()?.1));
+        let has_returned = key.is_some_and(|key| returned.contains(&key));
         let unguarded = *unguarded || (has_returned && !is_overdue);
         // An operator who sets `drain_ms` knows that the disk is faster than that.
         let slowest = self.options.drain_ms.map_or(WORK_MAX, |ms| WORK_MAX.min(u64::from(ms) * MS * 5 / 6));
