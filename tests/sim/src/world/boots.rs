@@ -166,7 +166,8 @@ impl World {
         }
         let machine = &mut self.machines[node];
         (machine.qdisk_busy, machine.pr_busy) = (false, [false; _]);
-        machine.incarnation = Incarnation::NONE;
+        // The memory that a snapshot had restored has ended with the old agent.
+        (machine.incarnation, machine.must_go) = (Incarnation::NONE, false);
         self.counters.agent_starts += 1;
         self.tell(|| format!("n{}: agent restarts in the same boot", node + 1));
         self.start_agent(node);
