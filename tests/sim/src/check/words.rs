@@ -48,9 +48,10 @@ impl Checker {
         }
     }
 
-    /// B8: no node accepts a view that counts votes by a configuration that the node does not have.
+    /// B8: no node accepts a view that counts votes by a configuration that the node does not have. The answer
+    /// to a repeated request accepts nothing new, and may have waited for the slot over a change.
     pub fn check_same_config(&mut self, now: Micros, who: IncarnationId, id: ViewId, configs: &[ConfigStamp]) {
-        let Some(known) = self.views.get(&id) else { return };
+        let Some(known) = self.views.get(&id).filter(|known| !known.incarnations.contains(&who)) else { return };
         let theirs = known.view.config;
         if !configs.contains(&theirs) {
             let text = format!(

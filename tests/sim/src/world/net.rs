@@ -254,8 +254,8 @@ impl World {
             }
             Message::Accept { proposal, .. } => checker.proposal_seen(now, proposal, Phase::Accepted),
             Message::Accepted { id, flags, .. } => {
-                checker.acceptance_said(now, who, *id, *flags);
                 checker.check_same_config(now, who, *id, &configs);
+                checker.acceptance_said(now, who, *id, *flags);
             }
             Message::Commit { view, phase } => {
                 checker.committed(now, view);
