@@ -104,7 +104,8 @@ struct Path {
     crawls: bool,
     /// Commands fail immediately.
     unplugged: bool,
-    /// The initiator has given up its session, so the next command fails as well.
+    /// The initiator has given up its session, so the next command fails as well. A multipath map gives writes up only
+    /// when it has no path left, so there it fails on all of them.
     gave_up: bool,
 }
 

@@ -308,6 +308,7 @@ impl World {
         if matches!(&outcome, Ok(PrReply::Keys { keys, .. }) if keys.is_empty()) && self.keys(0).contains(&own) {
             self.checker.only_key_hidden(self.machines[node].incarnation_id(), 0);
         }
+        self.disks[0].paths[node].gave_up &= outcome.is_ok();
         self.pr_finish(ticket, outcome);
     }
 

@@ -171,8 +171,10 @@ impl World {
         who: IncarnationId,
         command: &PrCommand,
     ) -> (PrOutcome, Micros) {
+        let has_one_path = disk > 0 || self.options.paths == 1;
         let path = &mut self.disks[disk].paths[node];
-        let (errors, is_dead) = (path.errors, std::mem::take(&mut path.gave_up) || path.unplugged);
+        let (errors, is_dead) = (path.errors, path.gave_up || path.unplugged);
+        path.gave_up &= !has_one_path;
         let failed = self.rng.chance(errors) || is_dead;
         let reaches = !failed || self.rng.coin() && !is_dead;
         let outcome = if self.disks[disk].unmapped_until > self.now {
