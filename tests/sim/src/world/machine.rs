@@ -613,9 +613,13 @@ impl World {
             let refuses = |nexus| target.key_of(nexus) == Some(key) && !target.lets_write(nexus);
             guarded && self.nexuses_of(node, *disk).into_iter().any(refuses)
         };
-        if let Some(disk) = (0..self.disks.len()).find(refused) {
-            let text = format!("the gate of node {id} opens, but disk {disk} refuses its writes");
-            self.checker.fail("I6", self.now, text);
+        match (0..self.disks.len()).find(refused) {
+            Some(disk) if self.disks[disk].cut_off.contains(&key) => self.kill(node, "rebooted: it cannot write"),
+            Some(disk) => {
+                let text = format!("the gate of node {id} opens, but disk {disk} refuses its writes");
+                self.checker.fail("I6", self.now, text);
+            }
+            None => {}
         }
     }
 

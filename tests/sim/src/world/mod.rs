@@ -131,6 +131,10 @@ struct DataDisk {
     returned: Vec<PrKey>,
     /// Since when some member has been able to remove one of them.
     removable_since: Option<Micros>,
+    /// Those that no read has shown to their node yet.
+    unseen: Vec<PrKey>,
+    /// Keys whose access LIO has revoked with such a one. No read shows that: the documented exception of I6.
+    cut_off: Vec<PrKey>,
 }
 
 /// The whole simulation. A clone continues exactly as the original would.
@@ -217,6 +221,8 @@ impl World {
                 paths: vec![Path::default(); nodes],
                 unguarded: false,
                 returned: Vec::new(),
+                unseen: Vec::new(),
+                cut_off: Vec::new(),
                 removable_since: None,
             })
             .collect();

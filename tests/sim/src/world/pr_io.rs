@@ -6,7 +6,7 @@ use quorate::scsi::target::{Attention, Personality};
 use quorate::scsi::{PrCommand, PrError, PrOutcome, PrReply, SlowAbort};
 
 use super::machine::Input;
-use super::{CLUSTER, Device, Due, World, node_id};
+use super::{CLUSTER, DataDisk, Device, Due, World, node_id};
 use crate::check::IncarnationId;
 use crate::coverage::command_kind;
 use crate::queue::{MS, Micros, S};
@@ -225,7 +225,11 @@ impl World {
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
             self.note_preempt_of_paths(disk, *key);
-            let had_returned = self.disks[disk].returned.contains(key);
+            let DataDisk { target, returned, unseen, cut_off, .. } = &mut self.disks[disk];
+            let had_returned = returned.contains(key);
+            if had_returned && target.is_lio() && unseen.contains(key) {
+                cut_off.extend(target.keys().filter(|later| key.is_earlier_than(*later)));
+            }
             // LIO aborts nothing unless the victim held the reservation.
             if effects.aborts && (!self.disks[disk].target.is_lio() || holder == Some(*key)) {
                 self.disks[disk].abort_ends =
@@ -308,6 +312,10 @@ impl World {
             }
             _ => {}
         }
+        if let Ok(PrReply::Keys { keys, .. }) = &outcome {
+            let own = self.key_of(node_id(flight.node));
+            self.disks[flight.disk].unseen.retain(|key| !(key.is_earlier_than(own) && keys.contains(key)));
+        }
         if let Err(error) = &outcome {
             self.tell(|| format!("n{}: disk {} -> {error:?} for {:?}", flight.node + 1, flight.disk, flight.command));
         }
@@ -348,6 +356,7 @@ impl World {
         self.tell(|| format!("   disk {disk}: goes back to the keys {:?}", state.keys().collect::<Vec<_>>()));
         let before: Vec<PrKey> = self.disks[disk].target.keys().collect();
         self.disks[disk].returned.extend(state.keys().filter(|key| !before.contains(key)));
+        self.disks[disk].unseen.extend(state.keys().filter(|key| !before.contains(key)));
         self.disks[disk].removable_since = None;
         self.disks[disk].unguarded = state.held().is_none();
         self.checker.target_went_back(disk as u8, &before, &state.keys().collect::<Vec<_>>());
