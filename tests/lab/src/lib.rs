@@ -4,6 +4,7 @@
 
 pub mod acceptance;
 pub mod budget;
+pub mod config;
 pub mod containers;
 pub mod demo;
 pub mod disk_file;

@@ -1,12 +1,12 @@
 //! Scenarios in containers with real systemd.
 
 use anyhow::{Context, Result, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::containers::Containers;
 use quorate_lab::machines::{BOOT_WITHIN, Machines};
 use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
 use quorate_lab::{acceptance, wait};
-use xtask::config::Config;
 use xtask::{apt, process};
 
 /// Apache behind an address that moves with it.

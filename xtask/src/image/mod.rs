@@ -19,12 +19,13 @@ use anyhow::{Context, Result, bail, ensure};
 use argh::FromArgs;
 use fs_err as fs;
 use quorate::cli::config::unfit_for_image;
+use quorate::config::Cluster;
 
 use self::cpio::Archive;
 use self::extras::Extras;
 use self::kernel::Kernel;
 use crate::board::{Board, Format};
-use crate::config::Config;
+use crate::config::{Source, blob};
 use crate::{apt, build, paths, process};
 
 /// The program that firmware starts by default.
@@ -66,8 +67,8 @@ pub struct Image {
 impl Image {
     pub fn run(self) -> Result<()> {
         let board = Board::load(&self.board)?;
-        let config = Config::load(&self.config)?;
-        let unfit: Vec<String> = unfit_for_image(&config.cluster()?).iter().map(ToString::to_string).collect();
+        let cluster = Source::read(&self.config)?.cluster()?;
+        let unfit: Vec<String> = unfit_for_image(&cluster).iter().map(ToString::to_string).collect();
         if !unfit.is_empty() {
             bail!("{} cannot work in an image:\n{}", self.config, unfit.join("\n"));
         }
@@ -85,14 +86,14 @@ impl Image {
             );
         }
         let kernel = Kernel::fetch(&board.kernel.package, board.kernel.suite.as_deref())?;
-        let mut extras = Extras::default().with_needs_of(&config.cluster()?)?;
+        let mut extras = Extras::default().with_needs_of(&cluster)?;
         for add in &self.add {
             let (path, file) = add.split_once('=').with_context(|| format!("`--add {add}` is not PATH=FILE"))?;
             extras = extras.with_program(path.trim_start_matches('/'), Path::new(file));
         }
         let binary = build::binary()?;
         println!("binary:    {} ({} bytes)", binary.display(), fs::metadata(&binary)?.len());
-        let bake = Bake { board: &board, kernel: &kernel, config: &config, extras: &extras };
+        let bake = Bake { board: &board, kernel: &kernel, cluster: &cluster, blob: &blob(&cluster)?, extras: &extras };
         for format in formats {
             let started = Instant::now();
             let out = match &self.out {
@@ -149,7 +150,9 @@ fn extra_folder(path: &Path) -> PathBuf {
 pub struct Bake<'a> {
     pub board: &'a Board,
     pub kernel: &'a Kernel,
-    pub config: &'a Config,
+    pub cluster: &'a Cluster,
+    /// The binary form of `cluster`.
+    pub blob: &'a [u8],
     pub extras: &'a Extras,
 }
 
@@ -157,16 +160,14 @@ impl Bake<'_> {
     /// Builds the binary and writes an initramfs that contains the configuration.
     pub fn initramfs(&self, out: &Path) -> Result<()> {
         check_format(self.board, Format::Initramfs)?;
-        let config = self.config.blob()?;
-        self.archive(Some(&config))?.write(out, self.board.image.compression)
+        self.archive(Some(self.blob))?.write(out, self.board.image.compression)
     }
 
     /// Builds the binary, writes an image for firmware, and verifies it by reading it back.
     pub fn bootable(&self, format: Format, out: &Path, with_config: bool) -> Result<()> {
         check_format(self.board, format)?;
         // Firmware passes on the command line in the image, which is the same for all nodes.
-        let cluster = self.config.cluster()?;
-        if let Some(node) = cluster.nodes.iter().find(|node| node.mac.is_none()) {
+        if let Some(node) = self.cluster.nodes.iter().find(|node| node.mac.is_none()) {
             bail!(
                 "node {} has no `mac`; a machine that boots this image can only be identified by its MAC address",
                 node.id
@@ -174,12 +175,11 @@ impl Bake<'_> {
         }
         let initramfs = self.archive(None)?.pack(self.board.image.compression)?;
         let image = uki::build(&self.board.command_line(&[]), &initramfs, &fs::read(&self.kernel.bzimage)?)?;
-        let config = self.config.blob()?;
         let folder = extra_folder(Path::new(BOOT)).join(CREDENTIAL);
         let folder = folder.to_string_lossy();
         let mut files: Vec<esp::File<'_>> = vec![(BOOT, &image)];
         if with_config {
-            files.push((&folder, &config));
+            files.push((&folder, self.blob));
         }
         if let Some(directory) = out.parent() {
             fs::create_dir_all(directory)?;
@@ -187,7 +187,7 @@ impl Bake<'_> {
         if format == Format::Uki || !with_config {
             let folder = extra_folder(out);
             fs::create_dir_all(&folder)?;
-            fs::write(folder.join(CREDENTIAL), &config)?;
+            fs::write(folder.join(CREDENTIAL), self.blob)?;
             println!("config:    {}", folder.join(CREDENTIAL).display());
         }
         match format {

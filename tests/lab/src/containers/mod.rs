@@ -11,12 +11,12 @@ use anyhow::{Context, Result, ensure};
 use fs_err as fs;
 use quorate::config::Cluster;
 use serde_json::Value;
-use xtask::config::Config;
 use xtask::package::deb;
 use xtask::paths::RunDir;
 use xtask::process::{self, Process};
 use xtask::{apt, build};
 
+use crate::config::Config;
 use crate::disk_file::DiskFile;
 use crate::local::disk::{self, DataDisk};
 use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};

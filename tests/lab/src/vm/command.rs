@@ -5,13 +5,13 @@ use std::time::Instant;
 use anyhow::Result;
 use argh::FromArgs;
 use quorate::config::{TIMING, Timing};
-use xtask::config::Config;
 use xtask::process;
 
 use super::control;
 use super::lab::{Lab, LabOptions};
 use super::qemu::Accelerator;
 use super::target::Kind;
+use crate::config::Config;
 
 /// Emulated processors on a busy host stall for seconds, and boot far apart.
 const EMULATED_TIMING: Timing = Timing { max_pause_ms: 9800, join_wait_ms: 30_000, ..TIMING };

@@ -8,13 +8,13 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use fs_err as fs;
 use xtask::board::Board;
-use xtask::config::Config;
 use xtask::image::kernel;
 use xtask::package::deb;
 use xtask::paths::RunDir;
 use xtask::{apt, paths, process};
 
 use super::toolbox;
+use crate::config::Config;
 
 /// The tool that makes the initramfs.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -10,7 +10,6 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use xtask::apt;
 use xtask::board::{Board, Format};
-use xtask::config::Config;
 use xtask::image::Bake;
 use xtask::image::extras::Extras;
 use xtask::image::kernel::Kernel;
@@ -27,6 +26,7 @@ use super::relay::{self, Relay};
 use super::switch::{GATEWAY_PORT, Switch};
 use super::target::{DATA_BYTES, Kind, Layout, Lio, Place, Target, nvmet};
 use super::toolbox;
+use crate::config::Config;
 use crate::disk_file::DiskFile;
 use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};
 
@@ -205,9 +205,10 @@ impl Lab {
         let guest = match &options.config {
             _ if options.installed.is_some() => Guest::System,
             Some(config) => {
-                extras = extras.with_needs_of(&config.cluster()?)?;
+                let (cluster, blob) = (&config.cluster()?, &config.blob()?);
+                extras = extras.with_needs_of(cluster)?;
                 for (kernel, initrd) in &images {
-                    let bake = Bake { board: &board, kernel, config, extras: &extras };
+                    let bake = Bake { board: &board, kernel, cluster, blob, extras: &extras };
                     match firmware {
                         Some(_) => bake.bootable(INSTALLED, &disk, true)?,
                         None => bake.initramfs(initrd)?,

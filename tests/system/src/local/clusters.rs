@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate::scsi::target::Personality;
+use quorate_lab::config::Config;
 use quorate_lab::local::{Cluster, Options};
-use xtask::config::Config;
 use xtask::{build, paths};
 
 /// Generous, because the machine may be busy.

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::local::{Cluster, Options};
 use serde::Deserialize;
 use xtask::build;
-use xtask::config::Config;
 
 /// Generous, because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use quorate_lab::acceptance::steps::ACTIVE_WITHIN;
+use quorate_lab::config::Config;
 use quorate_lab::machines::ANSWER_WITHIN;
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
@@ -15,7 +16,6 @@ use quorate_lab::wait;
 use quorate_lab::watch::RESETS;
 use quorate_lab::watch::{Marks, Members, Watch, plain};
 use xtask::board::Board;
-use xtask::config::Config;
 use xtask::image::extras;
 use xtask::paths::RunDir;
 use xtask::process;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::watch::Watch;
-use xtask::config::Config;
 
 use super::Run;
 

@@ -5,6 +5,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use quorate::config::Workload;
 use quorate_lab::acceptance::steps::ACTIVE_WITHIN;
+use quorate_lab::config::Config;
 use quorate_lab::machines::Machines;
 use quorate_lab::machines::{ANSWER_WITHIN, BOOT_WITHIN};
 use quorate_lab::story::Story;
@@ -12,7 +13,6 @@ use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::wait;
 use quorate_lab::watch::BOOTS;
 use quorate_lab::watch::Watch;
-use xtask::config::Config;
 use xtask::image::extras::Extras;
 
 use super::Run;

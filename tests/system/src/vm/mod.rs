@@ -24,12 +24,12 @@ mod volumes;
 mod watchdog;
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::LabOptions;
 use quorate_lab::vm::target::{Kind, Layout};
 use quorate_lab::watch::Watch;
 use xtask::board::Board;
-use xtask::config::Config;
 
 pub use run::Run;
 

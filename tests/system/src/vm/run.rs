@@ -3,11 +3,11 @@
 use anyhow::Result;
 use argh::FromArgs;
 use quorate_guest::line::Lock;
+use quorate_lab::config::Config;
 use quorate_lab::vm::control;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::vm::target::Kind;
 use quorate_lab::watch::Watch;
-use xtask::config::Config;
 
 /// Run a scenario on real VMs and print each step. The exit code is 0 only if all checks pass.
 #[derive(FromArgs)]

@@ -16,13 +16,13 @@ use anyhow::{Result, bail};
 use quorate::config::{Cluster, Demand};
 use xtask::apt;
 use xtask::board::Board;
-use xtask::config::Config;
 use xtask::image::kernel::Kernel;
 use xtask::paths::RunDir;
 use xtask::process::Process;
 
 use super::node::Node;
 use super::qemu::Accelerator;
+use crate::config::Config;
 use crate::disk_file::DiskFile;
 pub use lio::Lio;
 

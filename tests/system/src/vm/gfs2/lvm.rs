@@ -7,10 +7,10 @@ use std::io::{Seek, SeekFrom};
 use anyhow::{Context, Result};
 use fs_err as fs;
 use quorate_guest::line::Command;
+use quorate_lab::config::Config;
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
-use xtask::config::Config;
 use xtask::image::extras::Extras;
 
 use super::faults::{self, Fault};

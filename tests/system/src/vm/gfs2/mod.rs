@@ -18,11 +18,11 @@ mod withdraw;
 mod workload;
 
 use anyhow::{Context, Result};
+use quorate_lab::config::Config;
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::watch::Watch;
-use xtask::config::Config;
 use xtask::image::extras::{self, Extras};
 use xtask::process;
 

@@ -5,10 +5,10 @@ pub mod restart;
 
 use anyhow::{Result, ensure};
 use quorate::config::{TIMING, Timing};
+use quorate_lab::config::Config;
 use quorate_lab::vm::lab::{Lab, Which};
 use quorate_lab::vm::relay::Path;
 use quorate_lab::vm::target::Kind;
-use xtask::config::Config;
 
 use super::Run;
 

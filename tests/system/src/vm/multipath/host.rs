@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use fs_err as fs;
+use quorate_lab::config::Config;
 use quorate_lab::vm::node::{Guest, Node};
 use quorate_lab::vm::qemu::Vm;
 use quorate_lab::vm::relay::{self, Relay};
@@ -13,7 +14,6 @@ use quorate_lab::vm::target::{Place, Target};
 use quorate_lab::vm::{console, toolbox};
 use quorate_lab::wait;
 use quorate_lab::watch::RESETS;
-use xtask::config::Config;
 use xtask::image::extras::Extras;
 use xtask::{apt, build, paths};
 

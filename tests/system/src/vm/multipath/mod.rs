@@ -7,6 +7,7 @@ pub mod installed;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::vm::qemu::Accelerator;
 use quorate_lab::vm::relay::Path;
@@ -14,7 +15,6 @@ use quorate_lab::vm::switch::Switch;
 use quorate_lab::vm::target::{DATA_BYTES, Layout, Place, Target};
 use quorate_lab::watch::RESETS;
 use xtask::board::Board;
-use xtask::config::Config;
 use xtask::image::kernel::Kernel;
 use xtask::paths::RunDir;
 use xtask::{apt, build};

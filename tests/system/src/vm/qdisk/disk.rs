@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use fs_err as fs;
+use quorate_lab::config::Config;
 use quorate_lab::machines::BOOT_WITHIN;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::Which;
 use quorate_lab::vm::relay::Path;
 use quorate_lab::watch::BOOTS;
 use quorate_lab::watch::{Members, Watch};
-use xtask::config::Config;
 
 use super::{ACTIVE_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
 

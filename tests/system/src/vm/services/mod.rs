@@ -12,12 +12,12 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use anyhow::Result;
+use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::Tree;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::watch::Watch;
 use xtask::board::Board;
-use xtask::config::Config;
 use xtask::paths::RunDir;
 
 use super::Run;

@@ -7,9 +7,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::Tree;
-use xtask::config::Config;
 
 use super::fault::Fault;
 use super::stage::{DISK, Stage};

@@ -7,9 +7,9 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::splits::draw::Dice;
 use quorate_lab::story::Story;
-use xtask::config::Config;
 
 use super::client::Client;
 use super::fault::Fault;

@@ -6,13 +6,13 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use fs_err as fs;
+use quorate_lab::config::Config;
 use quorate_lab::machines::ANSWER_WITHIN;
 use quorate_lab::machines::Machines;
 use quorate_lab::story::Story;
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use quorate_lab::wait;
 use quorate_lab::watch::{Marks, Watch};
-use xtask::config::Config;
 use xtask::image::extras::Extras;
 use xtask::process;
 

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::watch::Watch;
-use xtask::config::Config;
 use xtask::process;
 
 use super::client::{Client, PAGE};

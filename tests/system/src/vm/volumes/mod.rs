@@ -2,11 +2,11 @@
 //! `steps.txt` has the commands.
 
 use anyhow::Result;
+use quorate_lab::config::Config;
 use quorate_lab::story::Story;
 use quorate_lab::vm::distro::{Installed, Tree};
 use quorate_lab::vm::lab::{Lab, LabOptions};
 use xtask::board::Board;
-use xtask::config::Config;
 use xtask::paths::RunDir;
 
 use super::{Run, transcript};
