@@ -4,8 +4,6 @@ use std::process::ExitCode;
 
 use quorate::agent::host::memory;
 use quorate::agent::init;
-use quorate::agent::workload::writer;
-use quorate::api::Exit;
 use quorate::drv::os::process;
 use quorate::drv::sys;
 
@@ -20,14 +18,5 @@ fn main() -> ExitCode {
     if std::process::id() == 1 && quorate::cli::is_boot(std::env::args_os()) {
         init::first_process();
     }
-    quorate::cli::main(
-        |command| init::agent(&command).into(),
-        |command| match writer::run(&command) {
-            Ok(()) => Exit::Ok.into(),
-            Err(error) => {
-                eprintln!("quorate test-writer: {}: {error}", command.device);
-                Exit::Device.into()
-            }
-        },
-    )
+    quorate::cli::main(|command| init::agent(&command).into())
 }

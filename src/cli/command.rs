@@ -22,7 +22,7 @@ use super::show::{
 };
 use super::system::SystemCommand;
 use super::wait::WaitCommand;
-use crate::ui::options::{AgentCommand, WriterCommand};
+use crate::ui::options::AgentCommand;
 
 /// Membership, quorum disk and SCSI-3 fencing for a few VMs on shared disks.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -39,7 +39,6 @@ pub struct Arguments {
 pub enum Command {
     Setup(SetupCommand),
     Agent(AgentCommand),
-    Workload(WriterCommand),
     Child(ChildCommand),
     Config(ConfigCommand),
     Mount(MountCommand),

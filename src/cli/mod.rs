@@ -44,14 +44,14 @@ use argh::{ArgsInfo, FromArgs};
 
 use crate::api::Exit;
 use crate::base::nearest::nearest;
-use crate::ui::options::{AgentCommand, WriterCommand};
+use crate::ui::options::AgentCommand;
 use crate::ui::printable::Printable;
 use crate::ui::{Noun, usage};
 use command::{Arguments, Command};
 pub use term::CONFIRMATION;
 
 /// Commands that the binary runs itself. No user types them.
-pub const INTERNAL: [&str; 3] = ["test-writer", "child", "read-area"];
+pub const INTERNAL: [&str; 2] = ["child", "read-area"];
 
 /// The answer to `quorate` without a command.
 const OVERVIEW: &str = "\
@@ -89,11 +89,8 @@ fn subcommands(group: &str) -> Vec<&'static str> {
     found.flat_map(|group| group.command.commands).map(|command| command.name).collect()
 }
 
-/// Parses the command line and runs the command. `agent` and `workload` run the agent and its test writer.
-pub fn main(
-    agent: impl FnOnce(AgentCommand) -> ExitCode,
-    workload: impl FnOnce(WriterCommand) -> ExitCode,
-) -> ExitCode {
+/// Parses the command line and runs the command. `agent` runs the agent, which is a layer above this one.
+pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
     let words: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
     let Ok(words) = words else {
         eprintln!("quorate: the command line is not UTF-8; write names in ASCII");
@@ -138,7 +135,6 @@ pub fn main(
     };
     match command {
         Command::Agent(command) => agent(command),
-        Command::Workload(command) => workload(command),
         Command::Child(command) => command.run().into(),
         Command::Config(command) => command.run().into(),
         Command::Setup(command) => command.run().into(),

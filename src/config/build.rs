@@ -81,7 +81,7 @@ impl Loopback<'_> {
             fencing: FENCING,
             wait_for_all: false,
             mounts: Vec::new(),
-            workload: Workload::Writer,
+            workload: Workload::Nothing,
             hooks: Vec::new(),
             console: Console::OPEN,
             services: Services::NONE,

@@ -12,8 +12,6 @@ pub const PORT: u16 = 5405;
 pub const NODE_VOTES: u16 = 1;
 /// Seconds of inactivity after which a console logs out.
 pub const CONSOLE_IDLE_S: u32 = 600;
-/// The built-in writer, as `program` of `[workload]`.
-pub const WRITER: &str = "writer";
 /// File system of a mount.
 pub const FILE_SYSTEM: &str = "gfs2";
 /// Defaults for watchdog fencing.

@@ -44,8 +44,6 @@ fn is_without_dlm(option: &str) -> bool {
 pub enum Workload {
     /// There is none.
     Nothing,
-    /// The built-in writer, which fills the first data disk with stamps, to show that fencing works.
-    Writer,
     /// The program's path and its arguments, with a NUL between them.
     Program(String<COMMAND_BYTES_MAX>),
 }
@@ -89,17 +87,9 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
             );
         }
     }
-    report.note(match &cluster.workload {
-        Workload::Writer if !cluster.mounts.is_empty() => {
-            refuse!(
-                "workload.program";
-                "the writer would overwrite the mounted file systems";
-                "remove [workload], or name another program"
-            )
-        }
-        Workload::Program(line) => program::check(&"workload.program", line),
-        Workload::Nothing | Workload::Writer => Ok(()),
-    });
+    if let Workload::Program(line) = &cluster.workload {
+        report.note(program::check(&"workload.program", line));
+    }
 }
 
 /// Checks the type of the table at `place` against the usual file systems.

@@ -20,7 +20,7 @@ use std::string::String;
 use heapless::Vec;
 
 use super::console::Password;
-use super::defaults::{self, WRITER};
+use super::defaults;
 use super::heuristic::Probe;
 use super::hook::{Kind, Kinds, Words};
 use super::keys::{Key, Takes};
@@ -496,20 +496,18 @@ impl Read for Workload {
             return Ok(None);
         }
         let (program, arguments) = (at.part("program"), at.part("arguments"));
-        let workload = match program.needed()? {
-            "none" => Workload::Nothing,
-            WRITER => Workload::Writer,
-            _ => return command(&program, &arguments).map(|words| Some(Workload::Program(words))),
-        };
+        if program.needed()? != "none" {
+            return command(&program, &arguments).map(|words| Some(Workload::Program(words)));
+        }
         if arguments.elements().next().is_some() {
-            let (place, program) = (&arguments.place, program.needed()?);
+            let place = &arguments.place;
             return refuse!(
                 "{place}";
-                "program = \"{program}\" takes no arguments";
+                "program = \"none\" takes no arguments";
                 "remove them, or name a program by its path"
             );
         }
-        Ok(Some(workload))
+        Ok(Some(Workload::Nothing))
     }
 }
 

@@ -5,7 +5,6 @@ use core::fmt::{self, Display, Write};
 
 use heapless::{String, Vec};
 
-use super::defaults::WRITER;
 use super::heuristic::Probe;
 use super::hook::Kinds;
 use super::keys::{Key, Setting};
@@ -317,7 +316,6 @@ impl Show for Workload {
         out.table = Table::single("workload");
         match self {
             Workload::Nothing => Ok(()),
-            Workload::Writer => out.command(key, "program", WRITER),
             Workload::Program(words) => out.command(key, "program", words),
         }
     }

@@ -306,7 +306,7 @@ impl Setting for CommandLine {
 
 impl Setting for Workload {
     const TAKES: Takes = Takes::Table(&[
-        Key::new("program", Takes::Text, NEEDED, "Absolute path of an executable, `none`, or `writer`."),
+        Key::new("program", Takes::Text, NEEDED, "Absolute path of an executable, or `none`."),
         Key::new(
             "arguments",
             Takes::List,

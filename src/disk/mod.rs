@@ -21,7 +21,6 @@ pub mod layout;
 pub mod record;
 pub mod signature;
 pub mod slot;
-pub mod stamp;
 mod views;
 
 pub use expect::Expect;

@@ -1,4 +1,4 @@
-//! The options of the agent and of its test writer.
+//! The options of the agent.
 
 use argh::{ArgsInfo, FromArgs};
 
@@ -61,27 +61,6 @@ fn way(text: &str) -> Result<SelfFenceWay, String> {
         "exit" => Ok(SelfFenceWay::Exit),
         _ => Err(format!("`{text}` is neither `reset` nor `exit`")),
     }
-}
-
-/// Write stamps to a data disk as fast as it takes them (the agent starts this when its gate opens).
-#[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
-#[argh(subcommand, name = "test-writer")]
-pub struct WriterCommand {
-    /// data disk, as the configuration names it
-    #[argh(option)]
-    pub device: String,
-    /// the writer's node
-    #[argh(option, from_str_fn(node))]
-    pub node: NodeId,
-    /// the writer's incarnation
-    #[argh(option)]
-    pub incarnation: u32,
-    /// directory of disk files, with emulated reservations
-    #[argh(option)]
-    pub emulate: Option<String>,
-    /// process id of the agent; the writer exits with it
-    #[argh(option)]
-    pub agent: u32,
 }
 
 fn node(text: &str) -> Result<NodeId, String> {

@@ -11,6 +11,8 @@ use crate::{paths, process};
 
 const TRIPLE: &str = "x86_64-unknown-linux-gnu";
 
+const AGENT_AND_GUEST: [&str; 4] = ["--package=quorate", "--package=quorate-guest", "--bin=quorate", "--bin=guest"];
+
 /// The limit for the stripped static binary: 3 MiB.
 pub const BINARY_BYTES_MAX: u64 = 3 << 20;
 
@@ -38,22 +40,21 @@ pub fn cargo(words: &[&str]) -> Command {
 
 /// Builds the binary for agents on this machine. It is the static one wherever the C compiler finds a static C library,
 /// which Debian has in libc6-dev and other distributions in a package of its own; elsewhere a dynamic one does the
-/// same.
+/// same. The guest tool, which is their workload, is built beside it.
 pub fn local() -> Result<PathBuf> {
     let library = process::output(Command::new("cc").arg("-print-file-name=libc.a")).unwrap_or_default();
     // The compiler answers with the bare name if it finds none.
     if library.starts_with(b"/") {
-        return binary();
+        return guest().and(binary());
     }
-    process::run(&mut cargo(&["build", "--quiet", "--release", "--package", "quorate", "--bin", "quorate"]))?;
+    process::run(cargo(&["build", "--quiet", "--release"]).args(AGENT_AND_GUEST))?;
     Ok(paths::target().join("release/quorate"))
 }
 
-/// Links the binary from the library that was compiled for xtask itself, which takes seconds where a release takes
-/// minutes.
+/// Like [`local`], from the library that was compiled for the lab. That takes seconds where a release takes minutes.
 pub fn quick() -> Result<PathBuf> {
-    // Without xtask among the packages, shared crates would get other features and be compiled again.
-    process::run(&mut cargo(&["build", "--quiet", "--package", "xtask", "--package", "quorate", "--bin", "quorate"]))?;
+    // Without the lab among the packages, shared crates would get other features and be compiled again.
+    process::run(cargo(&["build", "--quiet", "--package", "quorate-lab"]).args(AGENT_AND_GUEST))?;
     Ok(paths::target().join("debug/quorate"))
 }
 

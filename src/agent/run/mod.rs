@@ -280,8 +280,8 @@ impl Agent {
         self.take_configs();
         self.take_config_file();
         let now_ms = clock::boottime_ms();
-        let Machine { workload, node, incarnation, .. } = &mut *self.machine;
-        workload.turn(now_ms, *node, *incarnation);
+        let workload = &mut self.machine.workload;
+        workload.turn(now_ms);
         // A script that stops a daemon waits until it is reaped.
         if now_ms >= self.reap_ms || self.resources.is_busy() {
             self.reap_ms = now_ms + REAP_MS;

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::io::ioctl_fionbio;
 
-use crate::base::{Incarnation, NodeId, ViewId};
+use crate::base::ViewId;
 
 /// Directory of the markers. It is on a tmpfs, which is lost in a reboot.
 pub const MARKERS: &str = "/run/quorate";
@@ -93,17 +93,6 @@ fn mark_left_in(markers: &Path, boot_id: u128) -> io::Result<()> {
 fn mark_in(markers: &Path, boot_id: u128, view: ViewId) -> io::Result<()> {
     fs::create_dir_all(markers)?;
     fs::write(marker(markers, boot_id), format!("gate opened in view {view}\n"))
-}
-
-/// Starts the built-in test writer.
-pub fn start_writer(device: &str, node: NodeId, incarnation: Incarnation, emulate: Option<&str>) -> io::Result<Child> {
-    let [node, incarnation] = [u32::from(node.get()), incarnation.0].map(|number| number.to_string());
-    let mut command = this_binary("test-writer");
-    command.args(["--device", device, "--node", &node, "--incarnation", &incarnation]);
-    if let Some(folder) = emulate {
-        command.args(["--emulate", folder]);
-    }
-    command.stdout(Stdio::null()).spawn()
 }
 
 /// Starts the workload's program in its own process group, and returns it with a pipe for its output. The program is

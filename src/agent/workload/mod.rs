@@ -4,15 +4,13 @@
 pub mod gate;
 pub mod leaving;
 pub mod mounts;
-pub mod writer;
 
 use std::io::{self, PipeReader, Read};
 
 use rustix::process::{Pid, Signal};
 
 use super::workload::mounts::Mounts;
-use crate::base::limits::{COMMAND_BYTES_MAX, PATH_BYTES_MAX};
-use crate::base::{Incarnation, NodeId};
+use crate::base::limits::COMMAND_BYTES_MAX;
 use crate::config::heuristic::Words;
 use crate::config::{self, Cluster};
 use crate::drv::os::{process, program};
@@ -45,26 +43,15 @@ pub struct Workload {
 }
 
 struct Program {
-    kind: ProgramKind,
+    /// Path and arguments, separated by NULs.
+    argv: heapless::String<COMMAND_BYTES_MAX>,
     child: Option<Pid>,
     /// When to start it; `None` if it is running or must not be started.
     start_ms: Option<u64>,
-    /// Output of a program; `None` for the built-in writer.
+    /// Its output, while it runs.
     output: Option<Output>,
     /// When to kill it; set when it was asked to exit.
     kill_ms: Option<u64>,
-}
-
-enum ProgramKind {
-    /// The built-in test writer.
-    Writer {
-        /// The first data disk.
-        device: heapless::String<PATH_BYTES_MAX>,
-        /// Directory of the emulated disks, if emulated.
-        emulate: Option<String>,
-    },
-    /// Path and arguments, separated by NULs.
-    Program(heapless::String<COMMAND_BYTES_MAX>),
 }
 
 impl Workload {
@@ -72,15 +59,12 @@ impl Workload {
     /// that.
     pub fn new(cluster: &Cluster, emulate: Option<String>, wanted: bool, now_ms: u64) -> io::Result<Workload> {
         let mounts = Mounts::new(cluster, emulate.as_deref(), !wanted, now_ms)?;
-        let kind = match &cluster.workload {
-            config::Workload::Nothing => None,
-            config::Workload::Program(words) => Some(ProgramKind::Program(words.clone())),
-            config::Workload::Writer => {
-                cluster.data.first().map(|disk| ProgramKind::Writer { device: disk.device.clone(), emulate })
+        let program = match &cluster.workload {
+            config::Workload::Program(argv) if wanted => {
+                Some(Program { argv: argv.clone(), child: None, start_ms: None, output: None, kill_ms: None })
             }
+            config::Workload::Program(_) | config::Workload::Nothing => None,
         };
-        let program = kind.filter(|_| wanted);
-        let program = program.map(|kind| Program { kind, child: None, start_ms: None, output: None, kill_ms: None });
         Ok(Workload { mounts, program, wanted, gate_open: false, closing: false })
     }
 
@@ -141,7 +125,7 @@ impl Workload {
     }
 
     /// Makes all progress that is possible without blocking.
-    pub fn turn(&mut self, now_ms: u64, node: NodeId, incarnation: Incarnation) {
+    pub fn turn(&mut self, now_ms: u64) {
         self.mounts.turn(now_ms);
         let Some(program) = &mut self.program else { return };
         if program.kill_ms.is_some_and(|kill_ms| now_ms >= kill_ms) {
@@ -154,7 +138,7 @@ impl Workload {
             output.take(PIECES_MAX);
         }
         if program.start_ms.is_some_and(|start_ms| now_ms >= start_ms) && self.mounts.are_there() {
-            program.start(now_ms, node, incarnation);
+            program.start(now_ms);
         }
     }
 
@@ -173,23 +157,13 @@ impl Workload {
 }
 
 impl Program {
-    fn start(&mut self, now_ms: u64, node: NodeId, incarnation: Incarnation) {
-        let started = match &self.kind {
-            ProgramKind::Writer { device, emulate } => {
-                gate::start_writer(device, node, incarnation, emulate.as_deref()).map(|child| (child, None))
-            }
-            ProgramKind::Program(words) => {
-                gate::start_program(words.split('\0')).map(|(child, pipe)| (child, Some(Output::new(pipe))))
-            }
-        };
-        match started {
-            Ok((child, output)) => {
+    fn start(&mut self, now_ms: u64) {
+        match gate::start_program(self.argv.split('\0')) {
+            Ok((child, pipe)) => {
                 self.start_ms = None;
                 self.child = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-                self.output = output;
-                if let ProgramKind::Program(words) = &self.kind {
-                    log::info!("starting workload {}", Words(words));
-                }
+                self.output = Some(Output::new(pipe));
+                log::info!("starting workload {}", Words(&self.argv));
             }
             Err(error) => {
                 self.start_ms = Some(now_ms + RETRY_MS);
@@ -205,10 +179,7 @@ impl Program {
         if let Some(pid) = self.child {
             log::info!("sending SIGTERM to workload");
             // A program leads its own process group; signal the whole group.
-            let _ = match self.kind {
-                ProgramKind::Program(_) => rustix::process::kill_process_group(pid, Signal::TERM),
-                ProgramKind::Writer { .. } => rustix::process::kill_process(pid, Signal::TERM),
-            };
+            let _ = rustix::process::kill_process_group(pid, Signal::TERM);
         }
     }
 
@@ -220,20 +191,15 @@ impl Program {
         self.kill_ms = Some(u64::MAX);
         if let Some(pid) = self.child {
             log::warn!("workload did not exit within {} s; killing it", KILL_MS / 1_000);
-            let _ = match self.kind {
-                ProgramKind::Program(_) => rustix::process::kill_process_group(pid, Signal::KILL),
-                ProgramKind::Writer { .. } => rustix::process::kill_process(pid, Signal::KILL),
-            };
+            let _ = rustix::process::kill_process_group(pid, Signal::KILL);
         }
     }
 
     /// Reaps the program if it has ended.
     fn reap(&mut self, now_ms: u64) {
         let Some(pid) = self.child.filter(|pid| process::has_ended(*pid)) else { return };
-        if matches!(self.kind, ProgramKind::Program(_)) {
-            // Must happen before the child is reaped. Until then the ids of the process and its group cannot be reused.
-            program::kill_group_of(pid);
-        }
+        // Must happen before the child is reaped. Until then the ids of the process and its group cannot be reused.
+        program::kill_group_of(pid);
         if let Some(mut output) = self.output.take() {
             output.take(LAST_PIECES_MAX);
             output.end_line();
@@ -299,8 +265,8 @@ mod tests {
     impl Workload {
         /// Takes this process for the running program, or none.
         pub(in crate::agent) fn fake_workload(&mut self, child: Option<Pid>) {
-            let kind = ProgramKind::Writer { device: Default::default(), emulate: None };
-            self.program = Some(Program { kind, child, start_ms: None, output: None, kill_ms: None });
+            let argv = Default::default();
+            self.program = Some(Program { argv, child, start_ms: None, output: None, kill_ms: None });
         }
     }
 
@@ -311,7 +277,8 @@ mod tests {
     #[test]
     fn a_gate_that_opens_while_the_node_leaves_starts_nothing() {
         let plan = Loopback { name: "a", id: 1, nodes: 1, first_port: 1, key: [7; 32], data: "d", qdisk: None };
-        let mut workload = Workload::new(&plan.cluster().unwrap(), None, true, 0).unwrap();
+        let workload = config::Workload::Program("/bin/true".try_into().unwrap());
+        let mut workload = Workload::new(&Cluster { workload, ..plan.cluster().unwrap() }, None, true, 0).unwrap();
         workload.close(10);
         // The leave is cancelled, but the gate is still shut.
         workload.reopen(15);

@@ -5,7 +5,7 @@ use core::fmt::Display;
 use super::{Kind, Resource, Service, overlap};
 use crate::config::program::{self, printable};
 use crate::config::refusal::{CheckError, Report, bad_name, refuse};
-use crate::config::{Cluster, Workload, is_unicast, mount};
+use crate::config::{Cluster, is_unicast, mount};
 
 /// The types of systemd units that can be started and stopped.
 const UNIT_TYPES: [&str; 6] = ["service", "socket", "target", "timer", "path", "mount"];
@@ -98,13 +98,6 @@ fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn R
 /// Mistakes that do not end the check of the resource go to `report`.
 fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dyn Report) -> Result<(), CheckError> {
     match kind {
-        Kind::Lvm(_) | Kind::Mount { .. } if cluster.workload == Workload::Writer => {
-            refuse!(
-                "workload.program";
-                "the writer would overwrite the data of {place}";
-                "remove [workload], or name another program"
-            )
-        }
         Kind::Lvm(group) if !is_word(group, "-_.+") => {
             refuse!(
                 "{place}.group";

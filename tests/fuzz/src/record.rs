@@ -6,7 +6,6 @@ use quorate::base::{ClusterId, ConfigStamp, Key, NodeId};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, RecordError};
 use quorate::disk::slot::{self, Owner};
-use quorate::disk::stamp::{STAMP_BYTES, Stamp};
 use quorate::disk::{Header, Unit, config_area, header};
 
 use crate::values::node_id;
@@ -35,7 +34,6 @@ pub fn record(bytes: &[u8]) {
     let bit = bytes.iter().fold(0usize, |sum, byte| sum.wrapping_mul(31).wrapping_add((*byte).into()));
     record[bit / 8 % RECORD_BYTES] ^= 1 << (bit % 8);
     assert_eq!(all(&record), 0, "a flipped bit is not covered by the checksum");
-    stamp(bytes);
     kept(bytes);
 }
 
@@ -97,25 +95,6 @@ fn encode_header(header: Result<&Header, &RecordError>, unit: Unit) -> Record {
     let mut again = [0xa5; RECORD_BYTES];
     header::encode(header.expect("accepted"), unit, &mut again);
     again
-}
-
-/// The writer's block, checked in the same way: 36 bytes.
-fn stamp(bytes: &[u8]) {
-    let mut block = bytes.to_vec();
-    if block.len() >= STAMP_BYTES {
-        block[..8].copy_from_slice(b"QRSTAMP1");
-        let crc = crc(&block[..STAMP_BYTES - 4]);
-        block[STAMP_BYTES - 4..STAMP_BYTES].copy_from_slice(&crc);
-    }
-    for block in [bytes, &block] {
-        let Some(stamp) = Stamp::decode(block) else { continue };
-        assert_eq!(crc(&block[..STAMP_BYTES - 4]), block[STAMP_BYTES - 4..STAMP_BYTES]);
-        let mut again = [0xa5; 512];
-        stamp.encode(&mut again);
-        assert_eq!(Stamp::decode(&again), Some(stamp));
-        again[usize::from(bytes[0]) % STAMP_BYTES] ^= 1;
-        assert_eq!(Stamp::decode(&again), None);
-    }
 }
 
 /// A configuration on the disk must not be accepted without a valid tag, whatever its checksum.

@@ -43,7 +43,6 @@ pub fn seeds(target: &str) -> Vec<Seed> {
         ],
         "words" => vec![
             named("agent", b"agent\n--node\n3\n--emulate\n/tmp\n--self-fence\nexit\n--console\ntty1\n--no-workload"),
-            named("workload", b"test-writer\n--device\nlun:0\n--node\n1\n--incarnation\n7\n--agent\n1"),
             named("format", b"qdisk\nformat\n--config\nc.toml\n--label\nq\n--adopt\n--yes"),
             named("child", b"child\n--agent\n1\n--\nrun\n/bin/guest\n--verbose\n"),
             named("mount", b"mount\nlun:0:/storage:noatime\n--timeout\n5\n--type\ngfs2"),

@@ -18,9 +18,6 @@ pub fn words(bytes: &[u8]) {
             assert!(!agent.no_workload || has("--no-workload"));
             assert!(!agent.die_with_parent || has("--die-with-parent"));
         }
-        Ok(Arguments { command: Command::Workload(workload) }) => {
-            assert!(words.len() >= 9, "a required option is missing: {workload:?}");
-        }
         Ok(_) => {}
         Err(early) => assert!(!early.output.is_empty()),
     }

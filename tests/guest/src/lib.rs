@@ -4,3 +4,5 @@
 pub mod check;
 pub mod line;
 pub mod record;
+pub mod stamp;
+pub mod writer;

@@ -1,5 +1,7 @@
 //! `guest /dev/ttyS1`: executes the commands of the harness behind the gate. Each command runs in its own thread or
 //! process, so a mount that waits in the kernel does not delay others.
+//!
+//! `guest --writer` is the workload of clusters without a file system: see [`writer`].
 
 mod commands;
 mod kernel_log;
@@ -10,6 +12,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use quorate_guest::line::{self, Command};
+use quorate_guest::writer;
 
 use crate::commands::Guest;
 use crate::wire::Wire;
@@ -19,6 +22,7 @@ fn main() -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let done = match words.as_slice() {
         [worker::VERB, rest @ ..] => worker::run(rest),
+        [writer::VERB] => writer::run().map_err(|error| error.to_string()),
         [device] => serve(device),
         _ => Err("usage: guest DEVICE (the serial line to the harness)".into()),
     };

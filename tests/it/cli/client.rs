@@ -226,7 +226,7 @@ fn invalid_command_lines_exit_with_usage() {
     assert_eq!(quorate(&["agent", "--node", "65"]).0, Some(2));
     let (code, out, _) = quorate(&["--help"]);
     assert_eq!(code, Some(0));
-    assert!(out.contains("Exit codes") && out.contains("\n  config ") && !out.contains("test-writer"), "{out}");
+    assert!(out.contains("Exit codes") && out.contains("\n  config ") && !out.contains("read-area"), "{out}");
 }
 
 #[test]
@@ -291,7 +291,6 @@ fn every_command_exits_with_a_documented_code() {
         (&["qdisk", "format", "--device", absent], 2),
         (&["qdisk", "format", "--config", absent, "--timeout", "many"], 2),
         (&["qdisk", "list", absent], 6),
-        (&["test-writer", "--device", absent, "--node", "1", "--incarnation", "1", "--agent", &me], 6),
         (&["child", "--agent", &me, "--", "run", absent], 1),
         (&["child", "--", "run"], 2),
         (&["child", "umount", absent], 1),

@@ -102,7 +102,7 @@ fn nodes_cannot_change_where_watchdogs_fence() {
 fn settings_for_the_next_boot_do_not_change_at_once() {
     let (mut running, mut next) = (cluster(3), cluster(4));
     next.version += 1;
-    next.workload = quorate::config::Workload::Nothing;
+    next.workload = quorate::config::Workload::Program("/bin/true".try_into().unwrap());
     let booted = running.workload.clone();
     assert_ne!(booted, next.workload);
     change::take_over(&mut running, &next);

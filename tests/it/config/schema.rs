@@ -205,10 +205,6 @@ fn mounts_and_workload_are_encoded_but_not_in_the_stamp() {
         assert_eq!(blob::decode(blob::encode(other, &mut buffer).unwrap()).unwrap(), *other);
         assert_eq!(Settings::from_cluster(other).stamp(), Settings::from_cluster(&plain).stamp());
     }
-    let writer = "[workload]\nprogram = \"writer\"\n[[node]]";
-    assert_eq!(check(&five_node().replacen("[[node]]", writer, 1)).unwrap().workload, Workload::Writer);
-    let refused = check(&text.replacen("[[node]]", writer, 1)).unwrap_err().to_string();
-    assert!(refused.starts_with("workload.program: the writer would overwrite the mounted file systems"), "{refused}");
 }
 
 /// An image keeps its blob when a newer binary has stricter rules.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::build::Loopback;
-use quorate::config::{Cluster, Workload, blob};
+use quorate::config::{Cluster, blob};
 use serde_json::Value;
 
 use crate::support::process::Agent;
@@ -55,7 +55,6 @@ impl Lab {
             let ip = Ipv4Addr::new(127, (1 + process / 256 % 250) as u8, (process % 256) as u8, last);
             node.addresses[0].ip = IpAddr::V4(ip);
         }
-        cluster.workload = Workload::Nothing;
         edit(&mut cluster);
         let lab = Lab { folder, cluster };
         lab.write_config("config", &lab.cluster);

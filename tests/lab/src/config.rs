@@ -9,7 +9,19 @@ use quorate::base::ClusterId;
 use quorate::cli::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::{Cluster, TIMING, Timing, Workload, check, defaults};
+use quorate_guest::writer;
+use xtask::build;
 use xtask::config::{Source, blob};
+use xtask::image::extras::Extras;
+
+/// The guest tool in a machine that runs it as the writer.
+pub const WRITER: &str = "/usr/bin/writer";
+
+/// The workload that runs the guest tool at this path as the writer.
+pub fn writer_at(guest: &Path) -> Result<Workload> {
+    let argv = format!("{}\0{}", guest.display(), writer::VERB);
+    Ok(Workload::Program(argv.as_str().try_into().with_context(|| format!("{} is too long", guest.display()))?))
+}
 
 /// A configuration with modifications for a trial.
 #[derive(Clone, Debug)]
@@ -54,7 +66,7 @@ impl Config {
             (timing.max_pause_ms, timing.join_wait_ms) = (usual.max_pause_ms, usual.join_wait_ms);
         }
         if config.cluster.mounts.is_empty() && config.cluster.workload == Workload::Nothing {
-            config.cluster.workload = Workload::Writer;
+            config.cluster.workload = writer_at(Path::new(WRITER))?;
         }
         config.cluster()?;
         Ok(config)
@@ -106,9 +118,15 @@ impl Config {
     }
 
     /// Runs the writer behind the gate.
-    pub fn with_writer(mut self) -> Self {
-        self.cluster.workload = Workload::Writer;
-        self
+    pub fn with_writer(self) -> Result<Self> {
+        Ok(self.with_workload(writer_at(Path::new(WRITER))?))
+    }
+
+    /// Adds to an image what this configuration needs there.
+    pub fn add_needs_to(&self, extras: Extras) -> Result<Extras> {
+        let extras = extras.with_needs_of(&self.cluster()?)?;
+        let has_writer = self.cluster.workload == writer_at(Path::new(WRITER))?;
+        Ok(if has_writer { extras.with_program(&WRITER[1..], &build::guest()?) } else { extras })
     }
 
     /// Removes all mounts, so that the workload can mount instead.

@@ -1,10 +1,10 @@
-//! The writes of the workload, read from the file behind the data disk with the agent's own decoder.
+//! The writes of the workload, read from the file behind the data disk with the writer's own decoder.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use quorate::base::NodeId;
-use quorate::disk::stamp::{REGION_BYTES, Stamp, region_offset};
+use quorate_guest::stamp::{REGION_BYTES, Stamp, region_offset};
 
 use crate::disk_file::DiskFile;
 

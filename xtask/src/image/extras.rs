@@ -60,7 +60,7 @@ impl Extras {
         }
         match &cluster.workload {
             Workload::Program(line) if line.split('\0').next() == Some(GUEST) => self.with_guest(),
-            Workload::Program(_) | Workload::Writer | Workload::Nothing => Ok(self),
+            Workload::Program(_) | Workload::Nothing => Ok(self),
         }
     }
 

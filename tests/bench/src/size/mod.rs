@@ -36,7 +36,7 @@ pub struct Size {
 
 impl Size {
     pub fn run(self) -> Result<()> {
-        let binary = build::binary()?;
+        let binary = build::guest().and(build::binary())?;
         let mut rows = Rows::default();
         rows.at_most(
             "stripped static binary, MiB",

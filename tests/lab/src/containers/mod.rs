@@ -16,7 +16,7 @@ use xtask::paths::RunDir;
 use xtask::process::{self, Process};
 use xtask::{apt, build};
 
-use crate::config::Config;
+use crate::config::{Config, WRITER};
 use crate::disk_file::DiskFile;
 use crate::local::disk::{self, DataDisk};
 use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};
@@ -66,6 +66,7 @@ impl Containers {
         let tree = Tree::with_servers(&run)?;
         tree.add_file("quorate.deb", 0o644, fs::read(deb::package()?)?)?;
         tree.run(include_str!("install.sh"))?;
+        tree.add_file(&WRITER[1..], 0o755, fs::read(build::guest()?)?)?;
         tree.add_file("etc/quorate/config", 0o600, config.blob()?)?;
         std::os::unix::fs::symlink(tree.root(), run.file("lower"))?;
 

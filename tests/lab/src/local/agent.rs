@@ -24,6 +24,8 @@ pub struct Agent {
     pub log: PathBuf,
     binary: PathBuf,
     arguments: Vec<String>,
+    /// Variables for its workload.
+    pub environment: Vec<(&'static str, PathBuf)>,
     child: Option<Child>,
     /// The exit status of the last process, unless the harness killed it.
     ended: Option<ExitStatus>,
@@ -32,7 +34,7 @@ pub struct Agent {
 impl Agent {
     /// Describes a machine without starting it.
     pub fn new(id: u8, binary: &Path, arguments: Vec<String>, socket: Socket, log: PathBuf) -> Agent {
-        Agent { id, socket, log, binary: binary.into(), arguments, child: None, ended: None }
+        Agent { id, socket, log, binary: binary.into(), arguments, environment: Vec::new(), child: None, ended: None }
     }
 
     /// Starts the agent.
@@ -41,6 +43,7 @@ impl Agent {
         let log = fs::OpenOptions::new().create(true).append(true).open(&self.log)?.into_file();
         let child = Command::new(&self.binary)
             .args(&self.arguments)
+            .envs(self.environment.iter().cloned())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)

@@ -9,15 +9,17 @@ use fs_err as fs;
 use quorate::base::PrKey;
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::build::Loopback;
-use quorate::config::{Address, Cluster as Config, Demand, blob};
+use quorate::config::{Address, Cluster as Config, Demand, Workload, blob};
 use quorate::scsi::target::Personality;
 use quorate::scsi::{abort_probe, knows_abort};
+use quorate_guest::writer::{EMULATE, LOG, SOCKET};
 
 use super::agent::{Agent, SELF_FENCE};
 use super::disk::{self, DataDisk, QDISK, device, folder, qdisk_name};
 use super::net::Net;
 use super::paths::Paths;
 use super::status::{Node, Socket, Status, View};
+use crate::config::writer_at;
 use crate::wait;
 
 /// The id of the acceptance run's cluster.
@@ -36,6 +38,7 @@ const TAIL_LINES: usize = 12;
 
 /// The options of a cluster.
 pub struct Options<'a> {
+    /// The agent. The guest tool, which is the workload, lies beside it.
     pub binary: &'a Path,
     /// Start workloads behind open gates.
     pub workload: bool,
@@ -94,7 +97,9 @@ impl Cluster {
     /// Votes, timing and the specification of the quorum disk stay unchanged. Addresses become those of relays, disks
     /// become files, and heuristics are removed because their targets do not exist here.
     pub fn of(config: &Config, options: &Options) -> Result<Cluster> {
-        let config = &localized(config)?;
+        let workload =
+            if options.workload { writer_at(&options.binary.with_file_name("guest"))? } else { Workload::Nothing };
+        let config = &Config { workload, ..localized(config)? };
         let files = disk::directory()?;
         let nodes = config.nodes.len() as u8;
         let net = Net::start(nodes)?;
@@ -124,11 +129,12 @@ impl Cluster {
                 &socket.0,
                 "--die-with-parent",
             ];
-            let mut words: Vec<String> = words.map(String::from).into();
-            if !options.workload {
-                words.push("--no-workload".into());
-            }
-            agents.push(Agent::new(id, options.binary, words, socket, files.join(format!("node{id}.log"))));
+            let (words, log) = (words.map(String::from).into(), files.join(format!("node{id}.log")));
+            let environment =
+                vec![(SOCKET, PathBuf::from(&socket.0)), (EMULATE, own.folder().into()), (LOG, log.clone())];
+            let mut agent = Agent::new(id, options.binary, words, socket, log);
+            agent.environment = environment;
+            agents.push(agent);
         }
         disk::format_qdisk(config, &files, options.binary, &files.join("node1.config"))?;
         Ok(Cluster { agents, net, data, config: config.clone(), patience: options.patience, files })

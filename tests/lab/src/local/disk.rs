@@ -9,8 +9,8 @@ use anyhow::{Context, Result, anyhow, ensure};
 use fs_err as fs;
 use quorate::base::NodeId;
 use quorate::config::Cluster as Config;
-use quorate::disk::stamp::{self, Stamp};
 use quorate::scsi::{TYPE_WERO, Target};
+use quorate_guest::stamp::{self, Stamp};
 use xtask::process;
 
 use crate::disk_file::DiskFile;

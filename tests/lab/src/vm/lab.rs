@@ -206,7 +206,7 @@ impl Lab {
             _ if options.installed.is_some() => Guest::System,
             Some(config) => {
                 let (cluster, blob) = (&config.cluster()?, &config.blob()?);
-                extras = extras.with_needs_of(cluster)?;
+                extras = config.add_needs_to(extras)?;
                 for (kernel, initrd) in &images {
                     let bake = Bake { board: &board, kernel, cluster, blob, extras: &extras };
                     match firmware {

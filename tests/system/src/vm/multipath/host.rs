@@ -39,7 +39,8 @@ pub fn image(place: &Place<'_>, target: &Target, config: &Config) -> Result<Path
     let tree = apt::unpack("multipath-tools", &PACKAGES.split_whitespace().collect::<Vec<_>>())?;
     let (blob, initrd) = (place.run.file("config"), place.run.file("node.cpio"));
     fs::write(&blob, config.blob()?)?;
-    let mut extras = Extras::default()
+    let mut extras = config
+        .add_needs_to(Extras::default())?
         .with_programs_of(&tree, &PROGRAMS.split_whitespace().collect::<Vec<_>>())?
         .with_program(UNWINDER, &Path::new("/").join(UNWINDER))
         .with_program("bin/quorate", &build::binary()?)

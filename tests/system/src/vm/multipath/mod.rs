@@ -67,7 +67,7 @@ pub fn run(run: &Run, story: &mut Story, layout: Layout) -> Result<()> {
         Layout::OneLun => (lun(0) + "-part2", lun(0) + "-part1"),
         Layout::TwoLuns | Layout::WithSpare => (lun(0), lun(1)),
     };
-    let config = Config::load("two-node")?.with_writer();
+    let config = Config::load("two-node")?.with_writer()?;
     let (config, _) = run.target.suit(config.with_data_device(&data).with_qdisk_device(&qdisk));
     target.qdisk.in_file(&files.file("qdisk.partition"), |file| config.format_qdisk(file, &["--adopt"]))?;
     let initrd = host::image(&place, &target, &config)?;

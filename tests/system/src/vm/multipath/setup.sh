@@ -49,6 +49,7 @@ await_paths() {
     until [ "$(dmsetup status --target multipath | grep -o ':[0-9]* A' | wc -l)" = "$1" ]; do sleep 0.5; done
 }
 start_agent() {
+    WRITER_LOG=/dev/ttyS1 \
     quorate agent --node "$node" --self-fence exit --pid-file /run/agent >/dev/ttyS1 2>&1 &
 }
 # Reboots would take most of the run. So a self-fence only ends agent and writer. This removes their state, and gives

@@ -12,10 +12,9 @@
 //! | 32..36 | CRC-32C of all before it |
 //!
 //! Numbers are little-endian; the rest of the sector is zero. Node n's region begins at `region_offset(n)`. Write
-//! number c goes to block (c
-//! - 1) modulo the number of blocks in the region.
+//! number c goes to block `c - 1` modulo the number of blocks in the region.
 
-use crate::base::{CRC32C, Incarnation, NodeId};
+use quorate::base::{CRC32C, Incarnation, NodeId};
 
 /// First bytes of every stamp.
 pub const MAGIC: [u8; 8] = *b"QRSTAMP1";

@@ -1,23 +1,32 @@
-//! The built-in test workload. It writes stamps to the node's region of the first data disk as fast as the disk accepts
-//! them. It is a separate process, so that hanging I/O cannot affect the agent, with normal priority, so that it cannot
-//! delay the agent.
+//! A workload that writes stamps to its node's region of the first data disk, as fast as the disk accepts them. It asks
+//! the agent which node and which disk that is.
 
+use std::env;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::api::report::{Nodes, Status};
+use quorate::api::{Client, Failure};
+use quorate::base::{Incarnation, NodeId};
+use quorate::disk::signature::{PROBE_BYTES, Signature, at_start};
+use quorate::drv::disk::emu::EmuDisk;
+use quorate::drv::os::{boot, clock};
+use quorate::ui::query::SocketQuery;
 use rustix::fs::OFlags;
 
-use crate::agent::storage::devices::emulated_path;
-use crate::base::Incarnation;
-use crate::disk::signature::{PROBE_BYTES, Signature, at_start};
-use crate::disk::stamp::{self, Stamp};
-use crate::drv::disk::emu::EmuDisk;
-use crate::drv::os::serial::Serial;
-use crate::drv::os::{boot, clock, process};
-use crate::ui::options::WriterCommand;
+use crate::stamp::{self, Stamp};
+
+/// The argument that makes the guest tool a writer.
+pub const VERB: &str = "--writer";
+/// In the environment, which a workload has from its agent: the value of the agent's `--socket`, if any.
+pub const SOCKET: &str = "WRITER_SOCKET";
+/// In the environment: the value of the agent's `--emulate`, if any.
+pub const EMULATE: &str = "WRITER_EMULATE";
+/// In the environment: a file for the log. Without it the agent passes the log on, which a stopped agent cannot do.
+pub const LOG: &str = "WRITER_LOG";
 
 /// Delay before a refused write is retried.
 const RETRY: Duration = Duration::from_millis(300);
@@ -39,13 +48,13 @@ enum Disk {
 }
 
 impl Disk {
-    fn open(options: &WriterCommand) -> io::Result<Disk> {
-        if let Some(folder) = &options.emulate {
-            let path = emulated_path(folder, &options.device);
+    fn open(device: &str, node: NodeId) -> io::Result<Disk> {
+        if let Some(dir) = env::var_os(EMULATE) {
+            let path = Path::new(&dir).join(device.trim_start_matches('/'));
             refuse_content(&path)?;
-            return Ok(Disk::Emulated(EmuDisk::open(&path, u32::from(options.node.get()))?));
+            return Ok(Disk::Emulated(EmuDisk::open(&path, u32::from(node.get()))?));
         }
-        let path = boot::resolve_device(&options.device)?.ok_or(io::ErrorKind::NotFound)?;
+        let path = boot::resolve_device(device)?.ok_or(io::ErrorKind::NotFound)?;
         refuse_content(&path)?;
         let file = OpenOptions::new().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path)?;
         let block_bytes = rustix::fs::ioctl_blksszget(&file).map_or(512, |bytes| bytes as usize);
@@ -87,29 +96,36 @@ fn refuse_content(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Runs the writer. Returns only if the disk cannot be opened.
-pub fn run(options: &WriterCommand) -> io::Result<()> {
-    // The workload must end with its agent. In emulation the agent's process represents the machine.
-    if !process::is_child_of(options.agent) {
-        return Err(io::Error::other("the agent that started this writer has ended"));
-    }
-    let _ = process::oom_score(0);
-    let node = options.node;
-    let disk = Disk::open(options)?;
-    let mut voice = Serial::standard_error().ok();
+/// This node, its incarnation, and the names of its data disks.
+fn ask_agent() -> Result<(Option<NodeId>, Incarnation, Vec<String>), Failure> {
+    let socket = env::var(SOCKET).ok();
+    let agent = Client::new(socket.as_deref());
+    let node = agent.report::<Nodes>()?.machines().find(|node| node.local).and_then(|node| NodeId::new(node.id));
+    let incarnation = Incarnation(agent.report::<Status>()?.incarnation);
+    Ok((node, incarnation, agent.query(SocketQuery::DataDisks)?.into_value()?))
+}
+
+/// Runs the writer. Returns only if it cannot begin.
+pub fn run() -> io::Result<()> {
+    let (node, incarnation, disks) = ask_agent().map_err(|(_, why)| io::Error::other(why))?;
+    let (node, device) = node.zip(disks.first()).ok_or(io::Error::other("the agent names no node or no data disk"))?;
+    let disk = Disk::open(device, node)?;
+    let mut open_log = OpenOptions::new();
+    open_log.append(true).custom_flags(OFlags::NOCTTY.bits() as i32);
+    let log = env::var_os(LOG).map(|path| open_log.open(path)).transpose()?;
     let mut block = Box::new(Block([0; 4096]));
     let mut count = Count { acknowledged: 0, failing: None, reported_ms: clock::boottime_ms() };
     let mut counter = 0;
     loop {
         counter += 1;
         let now_ms = clock::boottime_ms();
-        let stamp = Stamp { node, incarnation: Incarnation(options.incarnation), counter, at_ms: now_ms };
+        let stamp = Stamp { node, incarnation, counter, at_ms: now_ms };
         let bytes = disk.block_bytes();
         stamp.encode(&mut block.0[..bytes]);
         let result = disk.write(stamp::block_offset(node, counter, bytes as u64), &block.0[..bytes]);
         let failed = result.is_err();
         if let Some(line) = count.note(&result, now_ms) {
-            say(&mut voice, &line);
+            print(log.as_ref(), &line, now_ms);
         }
         if failed {
             // Repeat the same write, so that the counters of acknowledged writes have no gaps.
@@ -136,7 +152,7 @@ impl Count {
                 self.failing = None;
                 due.then(|| {
                     self.reported_ms = now_ms;
-                    format!("workload: {} writes acknowledged", self.acknowledged)
+                    format!("{} writes acknowledged", self.acknowledged)
                 })
             }
             Err(error) => {
@@ -148,22 +164,20 @@ impl Count {
                         Some(rustix::io::Errno::BADE) => "reservation conflict (EBADE)".to_string(),
                         _ => error.to_string(),
                     };
-                    format!("workload: write refused: {what}; {} writes acknowledged before", self.acknowledged)
+                    format!("write refused: {what}; {} writes acknowledged before", self.acknowledged)
                 })
             }
         }
     }
 }
 
-/// Writes a log line to standard error, which was reopened in append mode in case it is a file shared with the agent.
-fn say(voice: &mut Option<Serial>, line: &str) {
-    let mut text = heapless::String::<256>::new();
-    let now_ms = clock::boottime_ms();
-    let _ = core::fmt::write(&mut text, format_args!("[{:5}.{:03}] quorate: {line}\n", now_ms / 1000, now_ms % 1000));
-    if let Some(serial) = voice {
-        serial.put(text.as_bytes());
-        serial.flush();
-    }
+/// Writes a line as the agent would show it. A single write keeps it whole in a file that the agent appends to as well.
+fn print(log: Option<&File>, line: &str, now_ms: u64) {
+    let (seconds, ms) = (now_ms / 1000, now_ms % 1000);
+    let _ = match log {
+        Some(mut log) => log.write_all(format!("[{seconds:5}.{ms:03}] quorate: workload: {line}\n").as_bytes()),
+        None => writeln!(io::stdout(), "{line}"),
+    };
 }
 
 #[cfg(test)]
@@ -173,14 +187,14 @@ mod tests {
     #[test]
     fn a_refused_write_is_reported_once() {
         let mut count = Count { acknowledged: 0, failing: None, reported_ms: 0 };
-        assert_eq!(count.note(&Ok(()), 1).unwrap(), "workload: 1 writes acknowledged");
+        assert_eq!(count.note(&Ok(()), 1).unwrap(), "1 writes acknowledged");
         assert_eq!(count.note(&Ok(()), 2), None);
         let refused = || Err(io::Error::from_raw_os_error(rustix::io::Errno::BADE.raw_os_error()));
         assert_eq!(
             count.note(&refused(), 3).unwrap(),
-            "workload: write refused: reservation conflict (EBADE); 2 writes acknowledged before"
+            "write refused: reservation conflict (EBADE); 2 writes acknowledged before"
         );
         assert_eq!(count.note(&refused(), 4), None);
-        assert_eq!(count.note(&Ok(()), 5).unwrap(), "workload: 3 writes acknowledged");
+        assert_eq!(count.note(&Ok(()), 5).unwrap(), "3 writes acknowledged");
     }
 }
