@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::host::{early, memory, watchdog};
 use super::operator::consoles::Consoles;
-use super::operator::lines;
+use super::operator::logger;
 use super::run::{Agent, Setup};
 use super::workload::gate::{self, StaleBoot};
 use crate::api::{Exit, socket};
@@ -142,7 +142,7 @@ pub fn agent(options: &AgentCommand) -> Exit {
 /// Initialization common to all agent processes.
 fn begin() {
     memory::confine();
-    lines::install();
+    logger::install();
 }
 
 /// Returns only if the agent cannot start.
@@ -156,8 +156,8 @@ fn daemon(options: &AgentCommand) -> CannotStart {
     let mut consoles = Consoles::none();
     let started = prepare(way).and_then(|()| {
         let cluster = read_config(&options.config)?;
-        if let Some(folder) = options.emulate.as_deref().filter(|folder| !Path::new(folder).is_dir()) {
-            let why = format!("--emulate {folder}: no such directory; create it, with a file for each disk");
+        if let Some(dir) = options.emulate.as_deref().filter(|dir| !Path::new(dir).is_dir()) {
+            let why = format!("--emulate {dir}: no such directory; create it, with a file for each disk");
             return Err(CannotStart::Runtime(std::io::Error::other(why)));
         }
         // An emulated agent is a machine of its own.
@@ -203,7 +203,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
         Err(error) => {
             // No key is registered and the gate is shut, so a normal exit is safe.
             reset::disarm_watchdog();
-            lines::to_standard_error();
+            logger::to_standard_error();
             error
         }
     }
@@ -318,25 +318,27 @@ const NET: &str = "/sys/class/net";
 /// or to the first interface if none is configured; the second one goes to the next interface.
 fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
     let _ = rtnetlink::link_up(1); // Loopback always has index 1.
-    let cards = boot::interfaces(NET);
+    let interfaces = boot::interfaces(NET);
     let Some(configured) = cluster.node(node) else { return };
-    let first = cards.iter().position(|card| Some(card.mac) == configured.mac).unwrap_or(0);
+    let first = interfaces.iter().position(|interface| Some(interface.mac) == configured.mac).unwrap_or(0);
     let mut places = Vec::new();
     for (network, address) in configured.addresses.iter().enumerate() {
-        let Some(card) = cards.get(first + network) else {
-            log::error!("no network interface for {}; this machine has only {}", address.ip, cards.len());
+        let Some(interface) = interfaces.get(first + network) else {
+            log::error!("no network interface for {}; this machine has only {}", address.ip, interfaces.len());
             continue;
         };
-        match rtnetlink::link_up(card.index) {
-            Ok(()) => places.push((card, address)),
-            Err(error) => log::error!("{}: cannot bring up the interface for {}: {error}", card.name, address.ip),
+        match rtnetlink::link_up(interface.index) {
+            Ok(()) => places.push((interface, address)),
+            Err(error) => log::error!("{}: cannot bring up the interface for {}: {error}", interface.name, address.ip),
         }
     }
-    let claims = claim(&places, &cards, consoles);
-    for (card, address) in places {
-        match rtnetlink::add_address(card.index, address.ip, address.prefix) {
-            Ok(()) => log::info!("{}: added address {}/{}", card.name, address.ip, address.prefix),
-            Err(error) => log::error!("{}: cannot add address {}/{}: {error}", card.name, address.ip, address.prefix),
+    let claims = claim(&places, &interfaces, consoles);
+    for (interface, address) in places {
+        match rtnetlink::add_address(interface.index, address.ip, address.prefix) {
+            Ok(()) => log::info!("{}: added address {}/{}", interface.name, address.ip, address.prefix),
+            Err(error) => {
+                log::error!("{}: cannot add address {}/{}: {error}", interface.name, address.ip, address.prefix)
+            }
         }
     }
     claims.iter().for_each(Claim::announce);
@@ -344,41 +346,41 @@ fn give_addresses(cluster: &Cluster, node: NodeId, consoles: &mut Consoles) {
 
 /// Waits until no other machine has any of the addresses. This machine may be a clone of a running one. Its first frame
 /// would redirect the traffic for the original, which would then be evicted.
-fn claim(places: &[(&Interface, &Address)], cards: &[Interface], consoles: &mut Consoles) -> Vec<Claim> {
+fn claim(places: &[(&Interface, &Address)], interfaces: &[Interface], consoles: &mut Consoles) -> Vec<Claim> {
     let mut claims = Vec::new();
-    for (card, address) in places {
+    for (interface, address) in places {
         // The address was already added, by our parent process or by an earlier attempt.
         if UdpSocket::bind((address.ip, 0)).is_ok() {
             continue;
         }
-        match Claim::new(card, address.ip) {
+        match Claim::new(interface, address.ip) {
             Ok(claim) => claims.push(claim),
             Err(error) => {
                 log::warn!(
                     "{}: cannot check whether another machine uses {}: {error}; adding it anyway",
-                    card.name,
+                    interface.name,
                     address.ip
                 );
             }
         }
     }
-    for Claim { card, .. } in &claims {
-        let carrier = &mut || probe::link(Path::new(NET), &card.name) == Outcome::Good;
-        wait_for(&format!("the network link of {}", card.name), CARRIER_WAIT, consoles, carrier);
+    for Claim { interface, .. } in &claims {
+        let carrier = &mut || probe::link(Path::new(NET), &interface.name) == Outcome::Good;
+        wait_for(&format!("the network link of {}", interface.name), CARRIER_WAIT, consoles, carrier);
     }
     let mut rounds = u32::from(!claims.is_empty());
-    let mut tell = Instant::now();
+    let mut log_at = Instant::now();
     while rounds > 0 {
         rounds -= 1;
-        if let Some((Claim { card, ip, .. }, mac)) = find_owner(&claims, cards) {
+        if let Some((Claim { interface, ip, .. }, mac)) = find_owner(&claims, interfaces) {
             rounds = FREE_ROUNDS;
-            if Instant::now() >= tell {
-                tell = Instant::now() + TAKEN_LOG;
-                let clone = if mac == card.mac { ", the same as here" } else { "" };
+            if Instant::now() >= log_at {
+                log_at = Instant::now() + TAKEN_LOG;
+                let clone = if mac == interface.mac { ", the same as here" } else { "" };
                 log::error!(
                     "{}: another machine (MAC {}{clone}) already uses {ip}. If one is a copy of the other, switch it \
                      off or give it another address. This machine adds {ip} after a minute with no reply",
-                    card.name,
+                    interface.name,
                     mac_text(mac)
                 );
             }
@@ -391,26 +393,26 @@ fn claim(places: &[(&Interface, &Address)], cards: &[Interface], consoles: &mut 
 }
 
 /// Probes all addresses at once. Returns the first one in use by another machine, and that machine's MAC address.
-fn find_owner<'a>(claims: &'a [Claim], cards: &[Interface]) -> Option<(&'a Claim, [u8; 6])> {
+fn find_owner<'a>(claims: &'a [Claim], interfaces: &[Interface]) -> Option<(&'a Claim, [u8; 6])> {
     (0..PROBES).find_map(|_| {
         claims.iter().for_each(Claim::ask);
         std::thread::sleep(ANSWER_WAIT);
-        claims.iter().find_map(|claim| Some((claim, claim.owner(cards)?)))
+        claims.iter().find_map(|claim| Some((claim, claim.owner(interfaces)?)))
     })
 }
 
 /// Waits up to `limit` for a condition, logging what it is waiting for.
 fn wait_for(what: &str, limit: Duration, consoles: &mut Consoles, there: &mut dyn FnMut() -> bool) {
     let started = Instant::now();
-    let mut tell = DEVICES_LOG;
+    let mut log_at = DEVICES_LOG;
     while !there() {
         let waited = started.elapsed();
         if waited >= limit {
             log::warn!("{what} not found after {} s; continuing without it", limit.as_secs());
             break;
         }
-        if waited >= tell {
-            tell += DEVICES_LOG;
+        if waited >= log_at {
+            log_at += DEVICES_LOG;
             log::info!("waiting for {what}");
         }
         flush(consoles);
@@ -441,10 +443,11 @@ fn which_node(cluster: &Cluster, chosen: Option<NodeId>) -> Result<NodeId, Canno
     if let Some(node) = chosen {
         return cluster.node(node).map(|node| node.id).ok_or(CannotStart::NoSuchNode(node));
     }
-    let cards = boot::interfaces(NET);
-    let known = cards.iter().find_map(|card| cluster.node_by_mac(card.mac));
+    let interfaces = boot::interfaces(NET);
+    let known = interfaces.iter().find_map(|interface| cluster.node_by_mac(interface.mac));
     known.map(|node| node.id).ok_or_else(|| {
-        let seen: Vec<String> = cards.iter().map(|card| format!("{} {}", card.name, mac_text(card.mac))).collect();
+        let seen: Vec<String> =
+            interfaces.iter().map(|interface| format!("{} {}", interface.name, mac_text(interface.mac))).collect();
         CannotStart::WhoAmI(seen.join(", "))
     })
 }

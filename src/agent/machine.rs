@@ -14,7 +14,7 @@ use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
 use crate::disk::{DiskError, Image, Slot};
 use crate::drv::os::{clock, reset};
-use crate::ui::words::ResetReason;
+use crate::ui::messages::ResetReason;
 
 /// At most one operation per disk is in flight. So a turn cannot refuse more operations than one step emits for all
 /// disks.
@@ -254,26 +254,26 @@ mod tests {
             ] {
                 let (image, slot) = (Some(Box::new(Image::empty())), Some(Box::new(slot)));
                 let mut machine = Machine { image, slot, turn_ms_max, ..machine().0 };
-                let (tell, opened) = std::sync::mpsc::channel();
+                let (emit, opened) = std::sync::mpsc::channel();
                 if has_disks {
-                    machine.qdisk = Some(disks::start_qdisk(absent_disk(tell.clone())).unwrap());
+                    machine.qdisk = Some(disks::start_qdisk(absent_disk(emit.clone())).unwrap());
                     assert!(
-                        machine.targets.push(disks::start_target(0, absent_disk(tell.clone()), None).unwrap()).is_ok()
+                        machine.targets.push(disks::start_target(0, absent_disk(emit.clone()), None).unwrap()).is_ok()
                     );
                 }
                 machine.apply(0, &action, &cluster);
                 let refused = machine.refused.pop_front();
                 // The threads finish their jobs and end, which closes the channel.
-                drop((machine, tell));
+                drop((machine, emit));
                 assert_eq!((opened.recv().is_ok(), refused), (is_sent, (!is_sent).then_some(refusal)), "{action:?}");
             }
         }
     }
 
     /// Tells of each attempt to open it, which every job makes first.
-    fn absent_disk<D: ?Sized>(tell: std::sync::mpsc::Sender<()>) -> disks::Opener<D> {
+    fn absent_disk<D: ?Sized>(emit: std::sync::mpsc::Sender<()>) -> disks::Opener<D> {
         Box::new(move || {
-            let _ = tell.send(());
+            let _ = emit.send(());
             Err(std::io::ErrorKind::NotFound.into())
         })
     }

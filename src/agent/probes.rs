@@ -72,14 +72,14 @@ impl Probes {
     }
 
     /// Processes results and timeouts, and starts the runs that are due. `doubts_since_ms` comes from `Node`.
-    pub fn turn(&mut self, doubts_since_ms: Option<u64>, tell: &mut dyn FnMut(Note)) {
+    pub fn turn(&mut self, doubts_since_ms: Option<u64>, emit: &mut dyn FnMut(Note)) {
         let now_ms = clock::boottime_ms();
         for (heuristic, thread) in self.threads.iter().enumerate() {
             if let Some(Done { number, outcome, took_ms, output }) = thread.collect() {
-                self.tracker.finished(Try { heuristic, number }, now_ms, outcome, took_ms, &output, tell);
+                self.tracker.finished(Try { heuristic, number }, now_ms, outcome, took_ms, &output, emit);
             }
         }
-        self.tracker.pass(now_ms, tell);
+        self.tracker.pass(now_ms, emit);
         if self.tracker.rows().iter().all(|row| row.state != State::Untried) {
             self.sufficient = None;
         }
@@ -114,13 +114,13 @@ fn start(index: usize, heuristic: &Heuristic, emulate: Option<&str>) -> io::Resu
             Probe::Link(name) => probe::link(Path::new(probe::INTERFACES), name),
             Probe::Disk(name) => disk.read(|| find(name, emulate.as_deref())),
             Probe::Program(words) => {
-                let (outcome, said) = program::run(index, words.split('\0'), timeout);
-                output = said;
+                let (outcome, printed) = program::run(index, words.split('\0'), timeout);
+                output = printed;
                 outcome
             }
             Probe::Shell(line) => {
-                let (outcome, said) = program::run(index, [SHELL, "-c", line].into_iter(), timeout);
-                output = said;
+                let (outcome, printed) = program::run(index, [SHELL, "-c", line].into_iter(), timeout);
+                output = printed;
                 outcome
             }
         };
@@ -129,5 +129,5 @@ fn start(index: usize, heuristic: &Heuristic, emulate: Option<&str>) -> io::Resu
 }
 
 fn find(name: &str, emulate: Option<&str>) -> io::Result<PathBuf> {
-    emulate.map_or_else(|| path_of(name), |folder| Ok(emulated_path(folder, name)))
+    emulate.map_or_else(|| path_of(name), |dir| Ok(emulated_path(dir, name)))
 }

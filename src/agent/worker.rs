@@ -19,11 +19,11 @@ pub struct Worker<Job, Done> {
 }
 
 struct Shared<Job, Done> {
-    places: Mutex<Places<Job, Done>>,
+    slots: Mutex<Slots<Job, Done>>,
     job_there: Condvar,
 }
 
-struct Places<Job, Done> {
+struct Slots<Job, Done> {
     job: Option<Job>,
     done: Option<Done>,
     busy: bool,
@@ -32,9 +32,9 @@ struct Places<Job, Done> {
 }
 
 impl<Job, Done> Shared<Job, Done> {
-    fn places(&self) -> MutexGuard<'_, Places<Job, Done>> {
+    fn slots(&self) -> MutexGuard<'_, Slots<Job, Done>> {
         // Panics abort the process, so the lock is never poisoned.
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -54,8 +54,8 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
         urgent: bool,
         mut work: impl FnMut(Job) -> Done + Send + 'static,
     ) -> io::Result<Worker<Job, Done>> {
-        let places = Places { job: None, done: None, busy: false, closed: false, waker: None };
-        let shared = Arc::new(Shared { places: Mutex::new(places), job_there: Condvar::new() });
+        let slots = Slots { job: None, done: None, busy: false, closed: false, waker: None };
+        let shared = Arc::new(Shared { slots: Mutex::new(slots), job_there: Condvar::new() });
         let theirs = Arc::clone(&shared);
         std::thread::Builder::new().name(name.into()).stack_size(WORKER_STACK_BYTES).spawn(move || {
             process::touch_stack::<TOUCHED_BYTES>();
@@ -65,11 +65,11 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
             }
             while let Some(job) = next_job(&theirs) {
                 let done = work(job);
-                let mut places = theirs.places();
-                places.done = Some(done);
-                if let Some(waker) = places.waker.take() {
+                let mut slots = theirs.slots();
+                slots.done = Some(done);
+                if let Some(waker) = slots.waker.take() {
                     // The loop needs this lock as soon as it wakes.
-                    drop(places);
+                    drop(slots);
                     waker.wake();
                 }
             }
@@ -79,34 +79,34 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
 
     /// Submits a job. Returns it if the previous result has not been collected yet.
     pub fn submit(&self, job: Job) -> Result<(), Job> {
-        let mut places = self.shared.places();
-        if places.busy {
+        let mut slots = self.shared.slots();
+        if slots.busy {
             return Err(job);
         }
-        places.busy = true;
-        places.job = Some(job);
-        drop(places);
+        slots.busy = true;
+        slots.job = Some(job);
+        drop(slots);
         self.shared.job_there.notify_one();
         Ok(())
     }
 
     /// The result of the job, if it has completed. The thread can take another job then.
     pub fn collect(&self) -> Option<Done> {
-        let mut places = self.shared.places();
-        let done = places.done.take();
+        let mut slots = self.shared.slots();
+        let done = slots.done.take();
         if done.is_some() {
-            places.busy = false;
+            slots.busy = false;
         }
         done
     }
 
     /// Ready when there is a result to collect. Otherwise wakes the task later.
     pub fn poll_done(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut places = self.shared.places();
-        if places.done.is_some() {
+        let mut slots = self.shared.slots();
+        if slots.done.is_some() {
             return Poll::Ready(());
         }
-        match &mut places.waker {
+        match &mut slots.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
@@ -116,21 +116,21 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
 
 impl<Job, Done> Drop for Worker<Job, Done> {
     fn drop(&mut self) {
-        self.shared.places().closed = true;
+        self.shared.slots().closed = true;
         self.shared.job_there.notify_one();
     }
 }
 
 fn next_job<Job, Done>(shared: &Shared<Job, Done>) -> Option<Job> {
-    let mut places = shared.places();
+    let mut slots = shared.slots();
     loop {
-        if let Some(job) = places.job.take() {
+        if let Some(job) = slots.job.take() {
             return Some(job);
         }
-        if places.closed {
+        if slots.closed {
             return None;
         }
-        places = shared.job_there.wait(places).unwrap_or_else(PoisonError::into_inner);
+        slots = shared.job_there.wait(slots).unwrap_or_else(PoisonError::into_inner);
     }
 }
 

@@ -38,7 +38,7 @@ pub enum State {
 
 impl State {
     /// Its name in JSON.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             State::Done => "done",
             State::Waiting => "waiting",

@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_without_a_slash_is_in_the_default_folder() {
+    fn a_name_without_a_slash_is_in_the_default_dir() {
         for (given, want) in
             [("quorate", "/run/quorate/quorate"), ("n3", "/run/quorate/n3"), ("./n3", "./n3"), ("/tmp/n3", "/tmp/n3")]
         {

@@ -37,7 +37,7 @@ pub const SERVICES_BYTES_MAX: usize = 12 * 1024;
 /// Bytes kept of each line that a heuristic's program prints.
 pub const OUTPUT_LINE_BYTES_MAX: usize = 96;
 /// Bytes of a line that an operation on a resource adds to the event log.
-pub const REMARK_BYTES_MAX: usize = 140;
+pub const RESOURCE_LINE_BYTES_MAX: usize = 140;
 /// Lines kept of the output of one program run.
 pub const OUTPUT_LINES_MAX: usize = 4;
 /// Hooks: programs that are notified of events. Each runs in its own thread.

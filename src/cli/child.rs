@@ -27,7 +27,7 @@ pub struct ChildCommand {
     /// registrations; `names` nodes or services, for the shells' completion; or `initiator`, which gets its commands
     /// from `check-disk`
     #[argh(positional, greedy)]
-    pub words: Vec<String>,
+    pub args: Vec<String>,
 }
 
 impl ChildCommand {
@@ -40,13 +40,13 @@ impl ChildCommand {
         let _ = process::oom_score(0);
         let mut out = io::stdout();
         // Finish the task even if the parent has exited.
-        let mut tell = |report: Report| _ = out.write_all(&report.encode()).and_then(|()| out.flush());
-        let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
-        let last = match *words {
+        let mut emit = |report: Report| _ = out.write_all(&report.encode()).and_then(|()| out.flush());
+        let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
+        let last = match *args {
             ["mount", device, directory, kind, options] => {
-                mount::mount(&Wanted { device, directory, kind, options }, clock::boottime_ms, &mut tell)
+                mount::mount(&Wanted { device, directory, kind, options }, clock::boottime_ms, &mut emit)
             }
-            ["umount", directory] => mount::unmount(directory, clock::boottime_ms, &mut tell),
+            ["umount", directory] => mount::unmount(directory, clock::boottime_ms, &mut emit),
             ["run", program, ref arguments @ ..] => {
                 eprintln!("cannot start the program: {}", program::become_program(program, arguments));
                 return Exit::No;
@@ -58,7 +58,7 @@ impl ChildCommand {
             ["resource"] if resource::serve() => return Exit::Ok,
             _ => return Exit::Usage,
         };
-        tell(last);
+        emit(last);
         if matches!(last, Report::Done { .. }) { Exit::Ok } else { Exit::No }
     }
 }

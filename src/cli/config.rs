@@ -5,7 +5,6 @@
 
 mod apply;
 mod difference;
-mod doubts;
 mod edit;
 mod file;
 mod import;
@@ -14,6 +13,7 @@ mod password;
 mod preview;
 mod running;
 mod services;
+mod warnings;
 
 use std::fmt::Display;
 use std::fs::File;
@@ -28,10 +28,9 @@ use super::ask::ask;
 use super::term::{print_error, print_text};
 use crate::api::{Client, Exit, Failure};
 use crate::config::show;
-use crate::ui::words::Count;
+use crate::ui::messages::Count;
 
 pub use difference::differences;
-pub use doubts::unfit_for_image;
 pub use edit::edit;
 pub(super) use edit::set_value;
 pub use file::{FileError, Loaded, load};
@@ -40,6 +39,7 @@ pub use import::{Given, Imported, import};
 pub(super) use load::load_and_warn;
 pub use preview::preview;
 pub use services::warnings;
+pub use warnings::unfit_for_image;
 
 /// Path of the configuration in an image.
 const INSTALLED: &str = "/etc/quorate/config";
@@ -287,9 +287,9 @@ impl Import {
         let keys = self.new_key.then(|| [file::new_key(), file::new_key()]);
         let keys = keys.as_ref().map(|keys| keys.each_ref().map(String::as_str));
         let given = Given { address: &self.address, data: &self.data, qdisk: self.qdisk.as_deref(), keys };
-        let told = |why: &dyn Display| format!("{}: {why}", path.display());
-        let file = File::open(path).map_err(|error| (Exit::Config, told(&error)))?;
-        let imported = import(&mut BufReader::new(file), &given).map_err(|(exit, why)| (exit, told(&why)))?;
+        let reported = |why: &dyn Display| format!("{}: {why}", path.display());
+        let file = File::open(path).map_err(|error| (Exit::Config, reported(&error)))?;
+        let imported = import(&mut BufReader::new(file), &given).map_err(|(exit, why)| (exit, reported(&why)))?;
         match &self.output {
             // The file may have been edited, and its key may be in use.
             Some(output) if output.exists() => {

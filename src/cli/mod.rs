@@ -46,7 +46,7 @@ use crate::api::Exit;
 use crate::base::nearest::nearest;
 use crate::ui::options::AgentCommand;
 use crate::ui::printable::Printable;
-use crate::ui::{Noun, usage};
+use crate::ui::{Topic, usage};
 use command::{Arguments, Command};
 pub use term::CONFIRMATION;
 
@@ -74,10 +74,10 @@ fn put(out: &mut dyn std::io::Write, text: std::fmt::Arguments<'_>) {
 ///
 /// The kernel starts it by the name `init`, and passes it the words of its own command line that it does not know
 /// (init/main.c unknown_bootoption). They are ignored, unless the first is a command.
-pub fn is_boot(mut words: impl Iterator<Item = OsString>) -> bool {
-    let is_init = words.next().is_some_and(|path| Path::new(&path).ends_with("init"));
+pub fn is_boot(mut args: impl Iterator<Item = OsString>) -> bool {
+    let is_init = args.next().is_some_and(|path| Path::new(&path).ends_with("init"));
     let mut known = commands().chain(["help", "--help", "-h", "--version", "-V"]);
-    is_init && words.next().is_none_or(|first| known.all(|word| first != word))
+    is_init && args.next().is_none_or(|first| known.all(|word| first != word))
 }
 
 fn commands() -> impl Iterator<Item = &'static str> {
@@ -91,34 +91,34 @@ fn subcommands(group: &str) -> Vec<&'static str> {
 
 /// Parses the command line and runs the command. `agent` runs the agent, which is a layer above this one.
 pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
-    let words: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
-    let Ok(words) = words else {
+    let args: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
+    let Ok(args) = args else {
         eprintln!("quorate: the command line is not UTF-8; write names in ASCII");
         return Exit::Usage.into();
     };
-    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let mut args: Vec<&str> = args.iter().map(String::as_str).collect();
     // The binary may be invoked through a link named after an RHCS tool.
-    let called = words.first().and_then(|path| path.rsplit('/').next());
+    let called = args.first().and_then(|path| path.rsplit('/').next());
     match called.filter(|name| rhcs::TOOLS.contains(name)) {
-        Some(tool) => words[0] = tool,
-        None => drop(words.drain(..words.len().min(1))),
+        Some(tool) => args[0] = tool,
+        None => drop(args.drain(..args.len().min(1))),
     }
-    if let Some(code) = rhcs::run(&words) {
+    if let Some(code) = rhcs::run(&args) {
         return code;
     }
-    if words.is_empty() {
+    if args.is_empty() {
         eprint!("{OVERVIEW}");
         return Exit::Usage.into();
     }
-    if matches!(words[..], ["help" | "--help" | "-h"]) {
+    if matches!(args[..], ["help" | "--help" | "-h"]) {
         print!("{}", help::text());
         return Exit::Ok.into();
     }
-    if let Some(unknown) = unknown_command(&words) {
+    if let Some(unknown) = unknown_command(&args) {
         term::print_error(format_args!("quorate: {unknown}"));
         return Exit::Usage.into();
     }
-    let command = match parse(&words) {
+    let command = match parse(&args) {
         Ok(command) => command,
         Err(early) if early.status.is_ok() => {
             print_help(&early.output);
@@ -126,7 +126,7 @@ pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         }
         Err(early) => {
             eprintln!("{}", early.output.trim_end());
-            match words.first().filter(|word| !word.starts_with('-')) {
+            match args.first().filter(|word| !word.starts_with('-')) {
                 Some(command) => eprintln!("`quorate {command} --help` shows the usage."),
                 None => eprintln!("`quorate --help` lists all commands."),
             }
@@ -187,33 +187,33 @@ pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
 
 /// Parses the words after `quorate`. The syntax of the console is accepted too, because the agent's messages propose
 /// it.
-pub fn parse(words: &[&str]) -> Result<Command, argh::EarlyExit> {
-    let mut words = words.to_vec();
+pub fn parse(args: &[&str]) -> Result<Command, argh::EarlyExit> {
+    let mut args = args.to_vec();
     // `config new` is the part of `setup` that writes the file.
-    if let ["config", "new", rest @ ..] = &words[..] {
+    if let ["config", "new", rest @ ..] = &args[..] {
         let has_output = rest.iter().any(|word| ["-o", "--output"].contains(word));
-        words = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
+        args = [if has_output { &["setup"][..] } else { &["setup", "-o", setup::SOURCE] }, rest].concat();
     }
-    let first = words.first().copied().unwrap_or_default();
+    let first = args.first().copied().unwrap_or_default();
     // Arguments after `child` belong to another program.
     if first != "child" {
-        if words.iter().any(|word| ["-V", "--version"].contains(word)) {
-            words = vec!["version"];
+        if args.iter().any(|word| ["-V", "--version"].contains(word)) {
+            args = vec!["version"];
         }
-        if matches!(words[..], ["qdisk"] | ["qdisk", "json" | "--json" | "--socket", ..]) {
-            words.insert(1, "status");
+        if matches!(args[..], ["qdisk"] | ["qdisk", "json" | "--json" | "--socket", ..]) {
+            args.insert(1, "status");
         }
-        for word in &mut words {
+        for word in &mut args {
             *word = match (first, *word) {
                 (_, "-h") => "--help",
-                (_, "json") if Noun::from_word(first).is_some() => "--json",
+                (_, "json") if Topic::from_name(first).is_some() => "--json",
                 ("leave", "now") => "--now",
                 ("events", "follow") => "--follow",
                 (_, word) => word,
             };
         }
     }
-    Arguments::from_args(&["quorate"], &words).map(|arguments| arguments.command)
+    Arguments::from_args(&["quorate"], &args).map(|arguments| arguments.command)
 }
 
 /// Prints argh's help without the entries of internal commands.
@@ -234,8 +234,8 @@ fn print_help(help: &str) {
 }
 
 /// The message for an unknown command, which is shorter than argh's list of all commands.
-pub fn unknown_command(words: &[&str]) -> Option<String> {
-    let typed = words[..words.len().min(2)].join(" ");
+pub fn unknown_command(args: &[&str]) -> Option<String> {
+    let typed = args[..args.len().min(2)].join(" ");
     if let Some(meant) = usage::synonym(&typed) {
         return Some(format!("There is no command `{typed}`; did you mean `{meant}`?"));
     }
@@ -246,7 +246,7 @@ pub fn unknown_command(words: &[&str]) -> Option<String> {
             None => format!("There is no command `{of}{word}`; `quorate {of}--help` lists all commands."),
         })
     };
-    match words {
+    match args {
         [word @ ("reboot" | "poweroff"), ..] => {
             Some(format!("Use `systemctl {word}`: the node leaves the cluster first."))
         }
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn an_unknown_command_gets_a_suggestion() {
-        for (words, want) in [
+        for (args, want) in [
             (&["stauts"][..], Some("There is no command `stauts`; did you mean `status`?")),
             (&["qdisk", "lits"], Some("There is no command `qdisk lits`; did you mean `qdisk list`?")),
             (&["config", "chekc"], Some("There is no command `config chekc`; did you mean `config check`?")),
@@ -290,7 +290,7 @@ mod tests {
             (&["qdisk"], None),
             (&[], None),
         ] {
-            assert_eq!(unknown_command(words).as_deref(), want, "{words:?}");
+            assert_eq!(unknown_command(args).as_deref(), want, "{args:?}");
         }
     }
 

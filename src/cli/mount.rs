@@ -13,14 +13,14 @@ use crate::config::defaults;
 use crate::config::mount::{is_for_one_node, uses_dlm};
 use crate::drv::mount::helper::{Heard, Helper, Task};
 use crate::drv::mount::{self, Fault, Report, Wanted};
+use crate::ui::messages::Age;
+use crate::ui::messages::mounts::Trouble;
 use crate::ui::query::SocketQuery;
-use crate::ui::words::Age;
-use crate::ui::words::mounts::Trouble;
 
 /// Interval between polls of the gate.
 const GATE_POLL: Duration = Duration::from_millis(500);
 /// Interval between progress lines.
-const TELL: Duration = Duration::from_secs(5);
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 /// Maximum number of users listed for a busy file system.
 const USERS_MAX: usize = 8;
 /// Placeholder for the cluster's name in hints, since this command does not know it.
@@ -127,7 +127,7 @@ impl MountCommand {
 
     /// Waits until the gate is open and the view active, and reports what the agent is waiting for.
     fn wait_for_gate(&self, until: Option<Instant>) -> Result<(), Failure> {
-        let mut told: Option<(String, Instant)> = None;
+        let mut reported: Option<(String, Instant)> = None;
         loop {
             let Reply { state, text, .. }: Reply = Client::new(self.socket.as_deref()).poll(SocketQuery::MayMount)?;
             match state {
@@ -139,9 +139,9 @@ impl MountCommand {
             if until.is_some_and(|until| now >= until) {
                 return Err((Exit::Timeout, format!("gave up. {}", text.trim_end())));
             }
-            if told.as_ref().is_none_or(|(before, at)| *before != text || now >= *at + TELL) {
+            if reported.as_ref().is_none_or(|(before, at)| *before != text || now >= *at + PROGRESS_EVERY) {
                 print_error(format_args!("quorate mount: {text}"));
-                told = Some((text, now));
+                reported = Some((text, now));
             }
             std::thread::sleep(GATE_POLL);
         }
@@ -225,9 +225,9 @@ fn follow(
         Ok(helper) => helper,
         Err(fault) => return Ok(Err(fault)),
     };
-    let (mut asked, mut tell) = (false, Instant::now() + TELL);
+    let (mut asked, mut progress_at) = (false, Instant::now() + PROGRESS_EVERY);
     loop {
-        let wake = until.map_or(tell, |until| until.min(tell));
+        let wake = until.map_or(progress_at, |until| until.min(progress_at));
         match helper.wait(wake.saturating_duration_since(Instant::now())) {
             Heard::Report(Report::Looks) | Heard::Nothing => {}
             Heard::Report(Report::Asks) => asked = true,
@@ -243,8 +243,8 @@ fn follow(
             let more = if asked { ". The kernel may still finish it" } else { "" };
             return Err((Exit::Timeout, format!("gave up {what}{more}")));
         }
-        if now >= tell {
-            tell = now + TELL;
+        if now >= progress_at {
+            progress_at = now + PROGRESS_EVERY;
             print_error(format_args!("quorate {command}: {what}"));
         }
     }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 use rustix::fs::{FileType, stat};
 
-use self::options::patience;
+use self::options::read_timeout;
 use super::show::QdiskStatusCommand;
 use super::term::{self, print_error, print_text};
 use crate::api::{Exit, Failure};
@@ -75,7 +75,7 @@ impl FormatCommand {
     /// Checks that the disk answers, and that no other disk has the label. Files are not checked, since no node looks
     /// for a label there.
     fn look_around(&self, wanted: &Wanted, tool: &str) -> Result<(), FormatError> {
-        if let Err(error @ ReadError::Timeout(_)) = read_one(&wanted.device, Extent::Head, self.patience()) {
+        if let Err(error @ ReadError::Timeout(_)) = read_one(&wanted.device, Extent::Head, self.timeout()) {
             return Err(FormatError::Silent(wanted.device.clone(), error));
         }
         let device = stat(&wanted.device).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_block_device());
@@ -83,9 +83,9 @@ impl FormatCommand {
             return Ok(());
         }
         let disks = scan::disks();
-        let answers = read_within(&disks, Extent::Head, self.patience());
+        let answers = read_within(&disks, Extent::Head, self.timeout());
         let listing = list(disks.into_iter().zip(answers));
-        tell_silent(tool, &listing.others);
+        print_silent(tool, &listing.others);
         refuse_taken_label(wanted, &listing.found)
     }
 
@@ -118,7 +118,7 @@ impl FormatCommand {
 impl ListCommand {
     fn run(self) -> Exit {
         let named = !self.devices.is_empty();
-        let patience = patience(self.timeout);
+        let timeout = read_timeout(self.timeout);
         let devices = if named { expand(&self.devices) } else { Ok(scan::disks()) };
         let devices = match devices {
             Ok(devices) => devices,
@@ -126,20 +126,20 @@ impl ListCommand {
         };
         let label = self.label.as_ref().map(|label| format!("label:{label}"));
         let name = label.or(self.uuid.as_ref().map(|uuid| format!("uuid:{uuid}")));
-        let devices = match name.map(|name| find(&name, &devices, patience)) {
+        let devices = match name.map(|name| find(&name, &devices, timeout)) {
             None => devices,
             Some(Ok(only)) => vec![only],
             Some(Err(error)) => return failed(LIST, &error),
         };
-        let answers = read_within(&devices, Extent::Head, patience);
+        let answers = read_within(&devices, Extent::Head, timeout);
         let listing = list(devices.into_iter().zip(answers));
         print(if self.json { render_json(&listing) } else { render(&listing.found) });
         same_label(&listing.found).iter().for_each(|two| report(LIST, two));
         // If no device was named, all disks were scanned, and most are not quorum disks.
         if named {
-            tell(LIST, &listing.others);
+            print_unread(LIST, &listing.others);
         } else {
-            tell_silent(LIST, &listing.others);
+            print_silent(LIST, &listing.others);
         }
         match (listing.others.first(), listing.found.is_empty()) {
             (Some((_, error)), _) if named => error.exit(),
@@ -151,16 +151,16 @@ impl ListCommand {
 
 impl ShowCommand {
     pub(super) fn run_as(self, tool: &str) -> Exit {
-        let patience = patience(self.timeout);
-        let devices = match self.devices(patience, tool) {
+        let timeout = read_timeout(self.timeout);
+        let devices = match self.devices(timeout, tool) {
             Ok(devices) => devices,
             Err(error) => return failed(tool, &error),
         };
-        let (shown, others) = show(&devices, patience);
+        let (shown, others) = show(&devices, timeout);
         if !shown.is_empty() || self.json {
             print(if self.json { render_shown_json(&shown) } else { render_shown(&shown) });
         }
-        tell(tool, &others);
+        print_unread(tool, &others);
         match (others.first(), shown.is_empty()) {
             (Some((_, error)), _) => error.exit(),
             (None, true) => none(tool),
@@ -168,17 +168,17 @@ impl ShowCommand {
         }
     }
 
-    fn devices(&self, patience: Duration, tool: &str) -> Result<Vec<PathBuf>, FindError> {
+    fn devices(&self, timeout: Duration, tool: &str) -> Result<Vec<PathBuf>, FindError> {
         let mut devices = Vec::new();
         if self.devices.is_empty() {
             let disks = scan::disks();
-            let answers = read_within(&disks, Extent::Head, patience);
+            let answers = read_within(&disks, Extent::Head, timeout);
             let listing = list(disks.into_iter().zip(answers));
-            tell_silent(tool, &listing.others);
+            print_silent(tool, &listing.others);
             devices.extend(listing.found.into_iter().map(|found| found.path));
         }
         for name in &self.devices {
-            devices.extend(expand(&[find(name, &[], patience)?])?);
+            devices.extend(expand(&[find(name, &[], timeout)?])?);
         }
         Ok(devices)
     }
@@ -197,14 +197,14 @@ impl ReadAreaCommand {
 
 /// The quorum disks of this machine, or the only one with this label. Reports errors.
 pub(super) fn look(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> {
-    let patience = patience(None);
+    let timeout = read_timeout(None);
     let mut disks = scan::disks();
     if let Some(label) = label {
-        disks = vec![find(&format!("label:{label}"), &disks, patience).map_err(|error| failed(tool, &error))?];
+        disks = vec![find(&format!("label:{label}"), &disks, timeout).map_err(|error| failed(tool, &error))?];
     }
-    let answers = read_within(&disks, Extent::Head, patience);
+    let answers = read_within(&disks, Extent::Head, timeout);
     let listing = list(disks.into_iter().zip(answers));
-    tell_silent(tool, &listing.others);
+    print_silent(tool, &listing.others);
     Ok(listing.found)
 }
 
@@ -227,12 +227,12 @@ fn none(tool: &str) -> Exit {
     Exit::No
 }
 
-fn tell(tool: &str, others: &[(PathBuf, ReadError)]) {
+fn print_unread(tool: &str, others: &[(PathBuf, ReadError)]) {
     others.iter().for_each(|(path, why)| report(tool, &format_args!("{}: {why}", path.display())));
 }
 
 /// Reports only the disks that did not answer, since one of them may be the quorum disk.
-fn tell_silent(tool: &str, others: &[(PathBuf, ReadError)]) {
+fn print_silent(tool: &str, others: &[(PathBuf, ReadError)]) {
     let silent = others.iter().filter(|(_, error)| matches!(error, ReadError::Timeout(_)));
     silent.for_each(|(path, why)| report(tool, &format_args!("{}: {why}", path.display())));
 }

@@ -185,7 +185,7 @@ fn last_line(text: &str) -> &str {
 /// ssh has one exit code for all failures, so the hint is chosen by its message.
 fn login_failure(host: &str, why: &str) -> String {
     let is_root = !host.contains('@') || host.starts_with("root@");
-    let way_out = if why.contains("Permission denied") && !is_root {
+    let hint = if why.contains("Permission denied") && !is_root {
         format!("A password can only be typed on a terminal. To use a key, run `ssh-copy-id {host}` as root here.")
     } else if why.contains("Permission denied") {
         format!(
@@ -199,7 +199,7 @@ fn login_failure(host: &str, why: &str) -> String {
     } else {
         "Check its name or address, and that it is running.".into()
     };
-    format!("Cannot log in to {host} ({}). {way_out}", last_line(why))
+    format!("Cannot log in to {host} ({}). {hint}", last_line(why))
 }
 
 /// Reads a password without echo. Returns `None` without a terminal.

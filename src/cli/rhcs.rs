@@ -20,29 +20,29 @@ pub use cman_tool::WORDS as CMAN_WORDS;
 /// The names of the RHCS tools.
 pub const TOOLS: [&str; 5] = ["clustat", "clusvcadm", "cman_tool", "dlm_tool", "mkqdisk"];
 
-/// Runs the tool that `words` begins with; `None` if it begins with none of them.
-pub fn run(words: &[&str]) -> Option<ExitCode> {
-    let (&tool, mut words) = words.split_first()?;
+/// Runs the tool that `args` begins with; `None` if it begins with none of them.
+pub fn run(args: &[&str]) -> Option<ExitCode> {
+    let (&tool, mut args) = args.split_first()?;
     let tool = TOOLS.into_iter().find(|known| *known == tool)?;
     // RHCS had no such option. It is needed where several agents run.
     let mut socket = None;
-    if let ["--socket", name, rest @ ..] = words {
-        (socket, words) = (Some(*name), rest);
+    if let ["--socket", name, rest @ ..] = args {
+        (socket, args) = (Some(*name), rest);
     }
-    if words.contains(&"--help") {
+    if args.contains(&"--help") {
         print!("{}", usage(tool).unwrap_or_default());
         return Some(ExitCode::SUCCESS);
     }
-    if words.contains(&"--version") || words == ["-V"] {
+    if args.contains(&"--version") || args == ["-V"] {
         println!("{tool} {}", env!("CARGO_PKG_VERSION"));
         return Some(ExitCode::SUCCESS);
     }
     Some(match tool {
-        "clustat" => clustat(socket, words),
-        "clusvcadm" => clusvcadm::run(socket, words),
-        "cman_tool" => cman_tool::run(socket, words),
-        "dlm_tool" => dlm_tool(socket, words),
-        _ => mkqdisk::run(words),
+        "clustat" => clustat(socket, args),
+        "clusvcadm" => clusvcadm::run(socket, args),
+        "cman_tool" => cman_tool::run(socket, args),
+        "dlm_tool" => dlm_tool(socket, args),
+        _ => mkqdisk::run(args),
     })
 }
 
@@ -66,10 +66,10 @@ usage: dlm_tool <command>
                        nodes, elsewhere this node's
 ";
 
-fn dlm_tool(socket: Option<&str>, words: &[&str]) -> ExitCode {
-    match RhcsQuery::of_dlm_tool(&words.join(" ")) {
+fn dlm_tool(socket: Option<&str>, args: &[&str]) -> ExitCode {
+    match RhcsQuery::of_dlm_tool(&args.join(" ")) {
         Some(query) => code(ask::ask_as("dlm_tool", socket, &query.to_string(), false)),
-        None if words == ["-h"] => {
+        None if args == ["-h"] => {
             print!("{DLM_TOOL_USAGE}");
             ExitCode::SUCCESS
         }
@@ -94,8 +94,8 @@ usage: clustat <options>
     -s <service>       Display status of <service> and exit
 ";
 
-fn clustat(socket: Option<&str>, words: &[&str]) -> ExitCode {
-    match Options::of(CLUSTAT, words) {
+fn clustat(socket: Option<&str>, args: &[&str]) -> ExitCode {
+    match Options::of(CLUSTAT, args) {
         Ok(options) if options.has('h') => {
             print!("{CLUSTAT_USAGE}");
             return ExitCode::SUCCESS;
@@ -103,11 +103,11 @@ fn clustat(socket: Option<&str>, words: &[&str]) -> ExitCode {
         Ok(_) => {}
         Err(why) => return refuse("clustat", why),
     }
-    let Query::Rhcs(query) = Query::parse(&format!("clustat {}", words.join(" "))) else {
+    let Query::Rhcs(query) = Query::parse(&format!("clustat {}", args.join(" "))) else {
         return refuse("clustat", "-i takes seconds, and -x goes with none of -i, -m and -s; -h lists the options");
     };
     let agent = Client::new(socket);
-    match (query, clustat_interval(words.iter().copied())) {
+    match (query, clustat_interval(args.iter().copied())) {
         (RhcsQuery::ClustatVersion, _) => {
             println!("clustat version {}", env!("CARGO_PKG_VERSION"));
             ExitCode::SUCCESS

@@ -12,8 +12,8 @@ use crate::api::{Client, Failure};
 use crate::drv::os::clock::boottime_ms;
 use crate::drv::os::terminal::{Heard, Terminal, is_there};
 use crate::ui::console::Console;
-use crate::ui::noun::{Form, Noun};
 use crate::ui::query::{Query, SocketQuery};
+use crate::ui::topic::{Form, Topic};
 
 /// Interval between polls for new events.
 const FOLLOW_MS: u64 = 1_000;
@@ -49,20 +49,20 @@ impl ConsoleCommand {
         let terminal = Terminal::open().map_err(failed)?;
         let mut console = Console::of_terminal(name, terminal.lines());
         console.greet(env!("CARGO_PKG_VERSION"));
-        let mut follow = Follow { next: 0, look_ms: 0 };
+        let mut follow = Follow { next: 0, scan_ms: 0 };
         while !console.has_ended() {
             let now_ms = boottime_ms();
             if let Some(request) = console.tick(now_ms) {
                 self.ask(&mut console, request, &mut follow);
             }
-            if console.follows() && now_ms >= follow.look_ms {
-                self.look_for_events(&mut console, &mut follow);
+            if console.follows() && now_ms >= follow.scan_ms {
+                self.poll_events(&mut console, &mut follow);
             }
             while !console.pending().is_empty() {
                 let count = terminal.show(console.pending()).map_err(failed)?;
                 console.sent(count);
             }
-            let follow_ms = console.follows().then_some(follow.look_ms);
+            let follow_ms = console.follows().then_some(follow.scan_ms);
             let wake_ms = console.deadline_ms().into_iter().chain(follow_ms).min();
             let wait_ms = wake_ms.map_or(60_000, |wake_ms| wake_ms.saturating_sub(boottime_ms()));
             let mut keys = [0; 64];
@@ -91,8 +91,8 @@ impl ConsoleCommand {
     /// Answers a query of the console through the agent's socket.
     pub fn ask(&self, console: &mut Console, request: Query, follow: &mut Follow) {
         match &request {
-            Query::Show(Noun::Events, Form::Text) if console.follows() => {
-                *follow = Follow { next: 0, look_ms: 0 };
+            Query::Show(Topic::Events, Form::Text) if console.follows() => {
+                *follow = Follow { next: 0, scan_ms: 0 };
                 return console.reply(&request, "");
             }
             // On error, offer no completions. The command itself will report it.
@@ -119,7 +119,7 @@ impl ConsoleCommand {
         })
     }
 
-    fn look_for_events(&self, console: &mut Console, follow: &mut Follow) {
+    fn poll_events(&self, console: &mut Console, follow: &mut Follow) {
         match self.agent().query::<Events>(SocketQuery::EventsSince(follow.next)) {
             Ok(events) => {
                 follow.next = events.value.map_or(follow.next, |events| events.next);
@@ -127,7 +127,7 @@ impl ConsoleCommand {
             }
             Err((_, why)) => console.note(format_args!("No events: {why}")),
         }
-        follow.look_ms = boottime_ms() + FOLLOW_MS;
+        follow.scan_ms = boottime_ms() + FOLLOW_MS;
     }
 }
 
@@ -137,5 +137,5 @@ pub struct Follow {
     /// Number of the next event.
     next: u64,
     /// Time of the next poll.
-    look_ms: u64,
+    scan_ms: u64,
 }

@@ -1,14 +1,14 @@
-//! The commands that show one noun.
+//! The commands that show one topic.
 
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
 use crate::api::Exit;
-use crate::ui::noun::Noun;
+use crate::ui::topic::Topic;
 
-/// Defines the command for a noun.
+/// Defines the command for a topic.
 macro_rules! show {
-    ($command:ident, $name:tt, $noun:ident, $help:tt) => {
+    ($command:ident, $name:tt, $topic:ident, $help:tt) => {
         #[doc = $help]
         #[derive(FromArgs, ArgsInfo, Debug, Clone, PartialEq, Eq)]
         #[argh(subcommand, name = $name)]
@@ -28,7 +28,7 @@ macro_rules! show {
             /// Asks the agent and prints its answer.
             pub fn run(&self) -> Exit {
                 let json = if self.json { " json" } else { "" };
-                let request = format!("{}{json}", Noun::$noun.word());
+                let request = format!("{}{json}", Topic::$topic.as_str());
                 ask(self.socket.as_deref(), &request, self.quiet)
             }
         }

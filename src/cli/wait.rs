@@ -26,7 +26,7 @@ pub struct WaitCommand {
     pub timeout: Option<u64>,
     /// seconds between reports of what it waits for (default: one report)
     #[argh(option)]
-    pub tell: Option<u64>,
+    pub progress: Option<u64>,
     /// the agent's socket, if several run (default: the only one)
     #[argh(option)]
     pub socket: Option<String>,
@@ -43,26 +43,26 @@ impl WaitCommand {
                 return Exit::Usage;
             }
         };
-        let tell_every = self.tell.map(Duration::from_secs);
-        wait_telling(self.socket.as_deref(), goal, self.timeout, tell_every, "quorate wait")
+        let progress_every = self.progress.map(Duration::from_secs);
+        wait_with_progress(self.socket.as_deref(), goal, self.timeout, progress_every, "quorate wait")
     }
 }
 
 /// Polls until the goal is reached. Also waits if no agent is running, since one may be about to start.
 pub(super) fn wait(socket: Option<&str>, goal: Goal, timeout_s: Option<u64>, tool: &str) -> Exit {
-    wait_telling(socket, goal, timeout_s, None, tool)
+    wait_with_progress(socket, goal, timeout_s, None, tool)
 }
 
 /// Like `wait`, with periodic progress messages.
-fn wait_telling(
+fn wait_with_progress(
     socket: Option<&str>,
     goal: Goal,
     timeout_s: Option<u64>,
-    tell_every: Option<Duration>,
+    progress_every: Option<Duration>,
     tool: &str,
 ) -> Exit {
     let until = timeout_s.and_then(|seconds| Instant::now().checked_add(Duration::from_secs(seconds)));
-    let mut told: Option<Instant> = None;
+    let mut reported: Option<Instant> = None;
     loop {
         let why = match Client::new(socket).poll(SocketQuery::Reached(goal)) {
             Ok::<Reply, _>(Reply { state: State::Done, .. }) => return Exit::Ok,
@@ -74,9 +74,9 @@ fn wait_telling(
             eprintln!("{tool}: not {goal} in time: {}", why.trim_end());
             return Exit::Timeout;
         }
-        if told.is_none_or(|told| tell_every.is_some_and(|every| told.elapsed() >= every)) {
+        if reported.is_none_or(|reported| progress_every.is_some_and(|every| reported.elapsed() >= every)) {
             eprintln!("{tool}: not {goal} yet: {}", why.trim_end());
-            told = Some(Instant::now());
+            reported = Some(Instant::now());
         }
         std::thread::sleep(left.map_or(EVERY, |left| left.min(EVERY)));
     }

@@ -1,4 +1,4 @@
-//! The events that the core writes to its log. `ui::words::events` has the text of each.
+//! The events that the core writes to its log. `ui::messages::events` has the text of each.
 
 use super::event::{SelfFence, TargetRefusal};
 use crate::base::directives::{Amendment, ServiceRequest};

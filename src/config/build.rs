@@ -92,12 +92,12 @@ impl Loopback<'_> {
 }
 
 /// Copies a text into a string of bounded length.
-pub(super) fn text<const N: usize>(place: &str, text: &str) -> Result<String<N>, CheckError> {
+pub(super) fn text<const N: usize>(path: &str, text: &str) -> Result<String<N>, CheckError> {
     let length = text.len();
     match String::try_from(text) {
         Ok(text) => Ok(text),
         Err(_) => {
-            refuse!("{place}"; "the text has {length} bytes, and at most {N} are allowed"; "write a shorter one")
+            refuse!("{path}"; "the text has {length} bytes, and at most {N} are allowed"; "write a shorter one")
         }
     }
 }

@@ -27,7 +27,7 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
             "write a higher version"
         );
     }
-    for (same, place) in [
+    for (same, path) in [
         (before.name == after.name && before.id == after.id, "cluster"),
         (before.port == after.port, "cluster.port"),
         (before.data == after.data, "data"),
@@ -39,7 +39,7 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
         ),
     ] {
         if !same {
-            return refuse!("{place}"; "a running cluster cannot change this"; "{outage}");
+            return refuse!("{path}"; "a running cluster cannot change this"; "{outage}");
         }
     }
     if before.key != after.key && after.previous_key != Some(before.key) {

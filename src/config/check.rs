@@ -20,13 +20,13 @@ pub const EXAMPLE_SIGNING_KEY: [u8; 32] = *b"lab-disk-key-not-for-production!";
 
 /// Refuses the example keys. Not part of [`cluster`], because the embedded default has them.
 pub fn secret_key(cluster: &Cluster) -> Result<(), CheckError> {
-    let place = match &cluster.qdisk {
+    let path = match &cluster.qdisk {
         _ if cluster.key == EXAMPLE_KEY => "cluster.key",
         Some(qdisk) if qdisk.signing_key == EXAMPLE_SIGNING_KEY => "qdisk.signing_key",
         _ => return Ok(()),
     };
     refuse!(
-        "{place}";
+        "{path}";
         "this is the public key of the example files";
         "write a key of your own; generate one with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
     )

@@ -8,35 +8,35 @@ use super::refusal::{CheckError, refuse};
 use crate::base::limits::PATH_BYTES_MAX;
 
 /// Checks the form of a name: a path, `wwid:ID[-partM]`, `lun:N[-partM]` or `label:LABEL`.
-pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError> {
+pub(super) fn check(path: &dyn Display, device: &str) -> Result<(), CheckError> {
     if device.is_empty() {
-        return refuse!("{place}"; "the device name is empty"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
+        return refuse!("{path}"; "the device name is empty"; "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\"");
     }
     if let Some(wwid) = device.strip_prefix("wwid:") {
-        return check_wwid(place, wwid);
+        return check_wwid(path, wwid);
     }
     if !device.bytes().all(|b| b.is_ascii_graphic()) {
         return refuse!(
-            "{place}";
+            "{path}";
             "{device:?} contains a space or a non-ASCII character";
             "write a path or a LUN, e.g. \"/dev/sda\" or \"lun:0\""
         );
     }
-    if is_numbered(device) || ["disk/", "mapper/"].iter().any(|folder| device.starts_with(folder)) {
-        return refuse!("{place}"; "{device:?} is not a path"; "write \"/dev/{device}\", or a LUN, e.g. \"lun:0\"");
+    if is_numbered(device) || ["disk/", "mapper/"].iter().any(|dir| device.starts_with(dir)) {
+        return refuse!("{path}"; "{device:?} is not a path"; "write \"/dev/{device}\", or a LUN, e.g. \"lun:0\"");
     }
     let Some(lun) = device.strip_prefix("lun:") else { return Ok(()) };
     let (number, partition) = lun.split_once("-part").unwrap_or((lun, "1"));
     if number.parse::<u16>().is_err() {
         return refuse!(
-            "{place}";
+            "{path}";
             "{number:?} is not a logical unit number";
             "write lun:N with the LUN under which the host presents the disk, e.g. \"lun:0\""
         );
     }
     if !partition.parse::<u8>().is_ok_and(|number| number > 0) {
         return refuse!(
-            "{place}";
+            "{path}";
             "{partition:?} is not a partition number";
             "write lun:N-partM with M from 1 to 255, e.g. \"lun:{number}-part1\""
         );
@@ -45,14 +45,14 @@ pub(super) fn check(place: &dyn Display, device: &str) -> Result<(), CheckError>
 }
 
 /// Accepts only the spelling that `drv::disk::wwid` produces, because disks are compared by their names.
-fn check_wwid(place: &dyn Display, wwid: &str) -> Result<(), CheckError> {
+fn check_wwid(path: &dyn Display, wwid: &str) -> Result<(), CheckError> {
     let (id, partition) = wwid.split_once("-part").unwrap_or((wwid, "1"));
     if let Some(naa) = id.strip_prefix('3').filter(|naa| [16, 32].contains(&naa.len()) && !naa.contains('.')) {
-        return refuse!("{place}"; "{id:?} is a WWID as multipath shows it"; "write \"wwid:naa.{naa}\"");
+        return refuse!("{path}"; "{id:?} is a WWID as multipath shows it"; "write \"wwid:naa.{naa}\"");
     }
     if !id.contains('.') || !id.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
         return refuse!(
-            "{place}";
+            "{path}";
             "{id:?} is not a WWID as the kernel shows it";
             "copy it from /sys/block/DISK/device/wwid, with one _ for each run of spaces, e.g. \
              \"wwid:naa.6001405f1c2a7e9d\""
@@ -60,7 +60,7 @@ fn check_wwid(place: &dyn Display, wwid: &str) -> Result<(), CheckError> {
     }
     if partition.starts_with(['0', '+']) || partition.parse::<u8>().is_err() {
         return refuse!(
-            "{place}";
+            "{path}";
             "{partition:?} is not a partition number";
             "write wwid:ID-partM with M from 1 to 255"
         );
@@ -130,8 +130,8 @@ pub(super) fn is_in_group(device: &str, group: &str) -> bool {
 
 /// The names in `/dev/GROUP/VOLUME` or `/dev/mapper/GROUP-VOLUME`.
 pub fn volume(device: &str) -> Option<(String<PATH_BYTES_MAX>, String<PATH_BYTES_MAX>)> {
-    let (folder, name) = device.strip_prefix("/dev/")?.split_once('/')?;
-    let mapped = match folder {
+    let (dir, name) = device.strip_prefix("/dev/")?.split_once('/')?;
+    let mapped = match dir {
         "mapper" => name,
         "disk" => name.strip_prefix("by-id/dm-name-")?,
         "block" | "md" => return None,

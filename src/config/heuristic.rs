@@ -103,11 +103,11 @@ pub(super) fn check(qdisk: &Qdisk, report: &mut dyn Report) {
 }
 
 fn target(at: usize, probe: &Probe) -> Result<(), CheckError> {
-    let place = format_args!("qdisk.heuristic[{at}].target");
+    let path = format_args!("qdisk.heuristic[{at}].target");
     match probe {
         Probe::Ping(ip) => machine(at, *ip),
         Probe::Tcp(address) if address.port() == 0 => {
-            refuse!("{place}"; "0 is not a TCP port"; "write the port of a service that is always up, 1 to 65535")
+            refuse!("{path}"; "0 is not a TCP port"; "write the port of a service that is always up, 1 to 65535")
         }
         Probe::Tcp(address) => machine(at, address.ip()),
         Probe::Link(name) => {
@@ -116,16 +116,16 @@ fn target(at: usize, probe: &Probe) -> Result<(), CheckError> {
                 return Ok(());
             }
             refuse!(
-                "{place}";
+                "{path}";
                 "{name:?} is not the name of a network interface";
                 "write a name that `ip link` shows, e.g. \"eth0\""
             )
         }
-        Probe::Disk(name) => device::check(&place, name),
-        Probe::Program(line) => program::check(&place, line),
-        Probe::Shell(line) if !printable(line) => program::not_printable(&place),
+        Probe::Disk(name) => device::check(&path, name),
+        Probe::Program(line) => program::check(&path, line),
+        Probe::Shell(line) if !printable(line) => program::not_printable(&path),
         Probe::Shell(line) if line.trim().is_empty() => {
-            refuse!("{place}"; "the command line is empty"; "write the command that the shell is to run")
+            refuse!("{path}"; "the command line is empty"; "write the command that the shell is to run")
         }
         Probe::Shell(_) => Ok(()),
     }

@@ -69,7 +69,7 @@ impl Kind {
     ];
 
     /// The name in the configuration and in `QUORATE_EVENT`.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Kind::Quorate => "quorate",
             Kind::Inquorate => "inquorate",
@@ -130,7 +130,7 @@ impl fmt::Display for Words {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, kind) in Kind::ALL.into_iter().enumerate() {
             f.write_str(if index > 0 { ", " } else { "" })?;
-            f.write_str(kind.word())?;
+            f.write_str(kind.as_str())?;
         }
         Ok(())
     }
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn every_kind_has_a_bit_of_its_own() {
         let all = Kind::ALL.into_iter().fold(Kinds::NONE, |kinds, kind| {
-            assert_ne!(kinds.with(kind), kinds, "{}", kind.word());
+            assert_ne!(kinds.with(kind), kinds, "{}", kind.as_str());
             kinds.with(kind)
         });
         assert_eq!(all, Kinds::ALL);

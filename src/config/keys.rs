@@ -97,7 +97,7 @@ impl Key {
     }
 
     /// Refuses a number out of range.
-    pub(super) fn check(&self, place: &dyn Display, number: i64) -> Result<(), CheckError> {
+    pub(super) fn check(&self, path: &dyn Display, number: i64) -> Result<(), CheckError> {
         let (least, most) = self.range;
         if (i64::from(least)..=i64::from(most)).contains(&number) {
             return Ok(());
@@ -105,12 +105,12 @@ impl Key {
         if self.default.bytes().all(|byte| byte.is_ascii_digit()) {
             let default = self.default;
             return refuse!(
-                "{place}";
+                "{path}";
                 "{number} is not between {least} and {most}";
                 "write a number in this range, or remove the line to get the default, {default}"
             );
         }
-        refuse!("{place}"; "{number} is not between {least} and {most}"; "write a number in this range")
+        refuse!("{path}"; "{number} is not between {least} and {most}"; "write a number in this range")
     }
 }
 
@@ -163,7 +163,7 @@ setting! {
 }
 
 impl Setting for Demand {
-    const TAKES: Takes = Takes::OneOf(&[Demand::Required.word(), Demand::Preferred.word()]);
+    const TAKES: Takes = Takes::OneOf(&[Demand::Required.as_str(), Demand::Preferred.as_str()]);
 }
 
 impl<const N: usize> Setting for String<N> {
@@ -202,7 +202,7 @@ impl<T: Setting, const N: usize> Setting for Vec<T, N> {
 macro_rules! table {
     (
         $(#[$attribute:meta])*
-        pub struct $table:ident $(= $constant:ident)?, $place:literal {
+        pub struct $table:ident $(= $constant:ident)?, $path:literal {
             $(
                 $(#[doc = $meaning:literal])+
                 $field:ident $(as $name:literal)? : $type:ty
@@ -235,7 +235,7 @@ macro_rules! table {
 
         impl $crate::config::show::Show for $table {
             fn show(&self, key: &'static Key, out: &mut $crate::config::show::Lines<'_>) -> core::fmt::Result {
-                out.table($place, key, &[$(&self.$field),*])
+                out.table($path, key, &[$(&self.$field),*])
             }
         }
 

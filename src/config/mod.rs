@@ -68,7 +68,7 @@ pub enum Demand {
 
 impl Demand {
     /// The word in the configuration.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Demand::Required => "required",
             Demand::Preferred => "preferred",

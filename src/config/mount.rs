@@ -52,10 +52,10 @@ pub enum Workload {
 pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (index, mount) in cluster.mounts.iter().enumerate() {
         let at = index + 1;
-        let place = format_args!("mount[{at}]");
-        let locks = uses_dlm(&mount.kind) && report.trusts(&format_args!("{place}.type"));
-        report.note(disk(&place, &mount.device, locks && report.trusts(&"data"), cluster));
-        report.note(directory(&place, &mount.directory));
+        let path = format_args!("mount[{at}]");
+        let locks = uses_dlm(&mount.kind) && report.trusts(&format_args!("{path}.type"));
+        report.note(disk(&path, &mount.device, locks && report.trusts(&"data"), cluster));
+        report.note(directory(&path, &mount.directory));
         for (earlier, other) in (1..).zip(cluster.mounts.iter().take(index)) {
             let (directory, other) = (&mount.directory, &other.directory);
             if directory == other {
@@ -72,13 +72,13 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
                 refuse!("mount[{at}].type"; "{why}"; "write a file system type that the kernel knows, e.g. \"gfs2\""),
             );
         }
-        report.note(common_options(&place, &mount.options));
+        report.note(common_options(&path, &mount.options));
         if locks {
             let name = report.trusts(&"cluster.name").then_some(cluster.name.as_str());
-            report.note(dlm_options(&place, &mount.options, name));
+            report.note(dlm_options(&path, &mount.options, name));
         }
         let kind = &mount.kind;
-        report.note(known_type(&place, kind));
+        report.note(known_type(&path, kind));
         if !SHARED.contains(&kind.as_str()) {
             report.note(
                 refuse!("mount[{at}].type"; "every node would mount it, and {kind} is destroyed when a second \
@@ -92,14 +92,14 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     }
 }
 
-/// Checks the type of the table at `place` against the usual file systems.
-pub fn known_type(place: &dyn Display, kind: &str) -> Result<(), CheckError> {
+/// Checks the type of the table at `path` against the usual file systems.
+pub fn known_type(path: &dyn Display, kind: &str) -> Result<(), CheckError> {
     match nearest(kind, SHARED.into_iter().chain(OTHERS)) {
         Some(known) if known == kind => Ok(()),
-        Some(known) => refuse!("{place}.type"; "unknown file system type {kind:?}"; "did you mean {known:?}?"),
+        Some(known) => refuse!("{path}.type"; "unknown file system type {kind:?}"; "did you mean {known:?}?"),
         None => {
             refuse!(
-                "{place}.type";
+                "{path}.type";
                 "unknown file system type {kind:?}";
                 "write \"gfs2\" in a [[mount]], or in a service the type that `blkid` shows"
             )
@@ -107,32 +107,32 @@ pub fn known_type(place: &dyn Display, kind: &str) -> Result<(), CheckError> {
     }
 }
 
-/// Checks the device of the table at `place` by its name alone.
-pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster: &Cluster) -> Result<(), CheckError> {
-    device::check(&format_args!("{place}.device"), name)?;
+/// Checks the device of the table at `path` by its name alone.
+pub(super) fn disk(path: &dyn Display, name: &str, needs_fencing: bool, cluster: &Cluster) -> Result<(), CheckError> {
+    device::check(&format_args!("{path}.device"), name)?;
     if name.starts_with("label:") {
         return refuse!(
-            "{place}.device";
+            "{path}.device";
             "only a quorum disk can be found by its label";
             "write the path or the LUN, e.g. \"lun:0\""
         );
     }
     // A path may also contain `=`.
     if let Some((tag, value)) = name.split_once('=').filter(|_| !name.starts_with('/')) {
-        let folder = match tag {
+        let dir = match tag {
             "UUID" => "by-uuid",
             "PARTUUID" => "by-partuuid",
             "PARTLABEL" => "by-partlabel",
             _ => "by-label",
         };
         return refuse!(
-            "{place}.device";
+            "{path}.device";
             "only mount(8) can resolve {tag}=...";
-            "write \"/dev/disk/{folder}/{value}\" on a system with udev, such as Debian, and \"lun:N\" in an image"
+            "write \"/dev/disk/{dir}/{value}\" on a system with udev, such as Debian, and \"lun:N\" in an image"
         );
     }
     if cluster.qdisk.as_ref().is_some_and(|qdisk| qdisk.device == *name) {
-        return refuse!("{place}.device"; "{name} is the quorum disk"; "write the device that has the file system");
+        return refuse!("{path}.device"; "{name} is the quorum disk"; "write the device that has the file system");
     }
     // Other kinds of name could refer to any disk.
     let data = &cluster.data;
@@ -141,7 +141,7 @@ pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster
         .any(|kind| name.starts_with(kind) && data.iter().all(|disk| disk.device.starts_with(kind)));
     if needs_fencing && known && !data.iter().any(|disk| same_lun(&disk.device, name)) {
         return refuse!(
-            "{place}.device";
+            "{path}.device";
             "{name} is not on any [[data]] disk, so an evicted node could still write to it";
             "add a [[data]] table with device = \"{name}\""
         );
@@ -150,12 +150,12 @@ pub(super) fn disk(place: &dyn Display, name: &str, needs_fencing: bool, cluster
 }
 
 /// Checks that a mount point is in canonical form, as in the kernel's mount table.
-pub(super) fn directory(place: &dyn Display, path: &str) -> Result<(), CheckError> {
+pub(super) fn directory(key_path: &dyn Display, path: &str) -> Result<(), CheckError> {
     if path.bytes().all(|byte| byte.is_ascii_graphic()) && path.strip_prefix('/').is_some_and(is_plain) {
         return Ok(());
     }
     refuse!(
-        "{place}.directory";
+        "{key_path}.directory";
         "{path:?} is not an absolute path in its shortest form";
         "write it like \"/srv/storage\": in ASCII, without spaces, \".\", \"..\", \"//\" or a slash at the end"
     )
@@ -172,10 +172,10 @@ pub(super) fn is_below(inner: &str, outer: &str) -> bool {
 }
 
 /// Checks the options of any file system.
-pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), CheckError> {
+pub(super) fn common_options(path: &dyn Display, options: &str) -> Result<(), CheckError> {
     if !options.bytes().all(|byte| byte.is_ascii_graphic()) {
         return refuse!(
-            "{place}.options";
+            "{path}.options";
             "the options contain a space or a non-ASCII character";
             "separate them by commas only, e.g. \"noatime,nodev\""
         );
@@ -183,7 +183,7 @@ pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), C
     for option in options.split(',') {
         if matches!(option, "bind" | "rbind" | "move" | "remount") {
             return refuse!(
-                "{place}.options";
+                "{path}.options";
                 "{option} changes an existing mount instead of making one";
                 "remove it, and let a program do this"
             );
@@ -192,11 +192,11 @@ pub(super) fn common_options(place: &dyn Display, options: &str) -> Result<(), C
     Ok(())
 }
 
-fn dlm_options(place: &dyn Display, options: &str, cluster: Option<&str>) -> Result<(), CheckError> {
+fn dlm_options(path: &dyn Display, options: &str, cluster: Option<&str>) -> Result<(), CheckError> {
     for option in options.split(',') {
         if is_without_dlm(option) {
             return refuse!(
-                "{place}.options";
+                "{path}.options";
                 "{option} turns the DLM off, and two nodes would destroy the file system";
                 "remove it: the lock protocol is in the file system, from mkfs"
             );
@@ -204,7 +204,7 @@ fn dlm_options(place: &dyn Display, options: &str, cluster: Option<&str>) -> Res
         let table = option.strip_prefix("locktable=").map(|table| table.split(':').next().unwrap_or_default());
         if let Some((other, cluster)) = table.zip(cluster).filter(|(table, cluster)| table != cluster) {
             return refuse!(
-                "{place}.options";
+                "{path}.options";
                 "the lock table names the cluster {other:?}, but cluster.name is {cluster:?}, so the DLM would refuse \
                  it";
                 "write locktable={cluster}:NAME, or remove the option"

@@ -33,13 +33,13 @@ pub(super) fn printable(word: &str) -> bool {
 }
 
 /// Checks a path and its arguments.
-pub(super) fn check(place: &dyn Display, words: &str) -> Result<(), CheckError> {
+pub(super) fn check(path: &dyn Display, words: &str) -> Result<(), CheckError> {
     if !words.split('\0').all(printable) {
-        return not_printable(place);
+        return not_printable(path);
     }
     if !words.starts_with('/') {
         return refuse!(
-            "{place}";
+            "{path}";
             "a program must be named by its absolute path";
             "write the path, e.g. \"/usr/bin/true\", and the arguments as arguments = [\"...\"]"
         );
@@ -47,9 +47,9 @@ pub(super) fn check(place: &dyn Display, words: &str) -> Result<(), CheckError> 
     Ok(())
 }
 
-pub(super) fn not_printable(place: &dyn Display) -> Result<(), CheckError> {
+pub(super) fn not_printable(path: &dyn Display) -> Result<(), CheckError> {
     refuse!(
-        "{place}";
+        "{path}";
         "the command contains a character that is not printable ASCII, or a line break";
         "put the command into a script and name the script"
     )

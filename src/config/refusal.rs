@@ -8,17 +8,17 @@ use heapless::String;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckError {
     /// The key path, e.g. `node[2].votes`: the `votes` of the second `[[node]]`.
-    pub place: String<48>,
+    pub path: String<48>,
     /// The reason for the error.
     pub reason: String<224>,
     /// The suggested fix.
-    pub way_out: String<224>,
+    pub hint: String<224>,
 }
 
 impl CheckError {
     /// Texts that do not fit are truncated.
-    pub fn new(place: fmt::Arguments<'_>, reason: fmt::Arguments<'_>, way_out: fmt::Arguments<'_>) -> CheckError {
-        CheckError { place: truncated(place), reason: truncated(reason), way_out: truncated(way_out) }
+    pub fn new(path: fmt::Arguments<'_>, reason: fmt::Arguments<'_>, hint: fmt::Arguments<'_>) -> CheckError {
+        CheckError { path: truncated(path), reason: truncated(reason), hint: truncated(hint) }
     }
 }
 
@@ -37,7 +37,7 @@ fn truncated<const N: usize>(text: fmt::Arguments<'_>) -> String<N> {
 
 impl fmt::Display for CheckError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}; {}", self.place, self.reason, self.way_out)
+        write!(f, "{}: {}; {}", self.path, self.reason, self.hint)
     }
 }
 
@@ -45,8 +45,8 @@ impl core::error::Error for CheckError {}
 
 /// `refuse!("place"; "reason"; "way out")` is an `Err`. The three are format strings that capture variables.
 macro_rules! refuse {
-    ($place:literal; $reason:literal; $way_out:literal) => {
-        Err($crate::config::CheckError::new(format_args!($place), format_args!($reason), format_args!($way_out)))
+    ($path:literal; $reason:literal; $hint:literal) => {
+        Err($crate::config::CheckError::new(format_args!($path), format_args!($reason), format_args!($hint)))
     };
 }
 pub(crate) use refuse;
@@ -58,7 +58,7 @@ pub trait Report {
 
     /// True if nothing at, above or below this key path was refused. A check asks before it relies on another key than
     /// the one it refuses. `node.votes` stands for the votes of all nodes, and the empty path for everything.
-    fn trusts(&self, place: &dyn fmt::Display) -> bool;
+    fn trusts(&self, path: &dyn fmt::Display) -> bool;
 }
 
 /// Keeps the first refusal.

@@ -36,7 +36,7 @@ use names::Value;
 /// Builds a configuration from the entries, fills in the defaults, and cross-checks the keys. Its nodes are in file
 /// order. The result is valid only if there are no findings.
 fn cluster(entries: &Entries, findings: &RefCell<Findings>) -> Result<Cluster, CheckError> {
-    let at = At { entries, findings, key: &show::ROOT, place: "cluster".into() };
+    let at = At { entries, findings, key: &show::ROOT, path: "cluster".into() };
     let Some(mut cluster) = Cluster::read(&at)? else {
         return refuse!(
             "cluster";
@@ -66,7 +66,7 @@ pub struct At<'a> {
     entries: &'a Entries,
     findings: &'a RefCell<Findings>,
     key: &'static Key,
-    place: String,
+    path: String,
 }
 
 /// A type that can be read from the TOML file.
@@ -100,9 +100,9 @@ impl Rows<'_> {
     /// Moves to the next key. False if a part of its value is already refused.
     fn advance(&mut self) -> bool {
         let Some(key) = self.keys.next() else { return false };
-        self.last = At { key, place: names::below(&self.at.place, key), ..*self.at };
+        self.last = At { key, path: names::below(&self.at.path, key), ..*self.at };
         let readable =
-            key.takes.table().is_some() || self.last.places().all(|place| self.at.findings.borrow().trusts(&place));
+            key.takes.table().is_some() || self.last.places().all(|path| self.at.findings.borrow().trusts(&path));
         if !readable {
             self.last.give_up(Ok(()));
         }
@@ -119,55 +119,55 @@ impl Rows<'_> {
 impl At<'_> {
     /// The keys of the table at this path, if the file contains it.
     pub fn table(&self) -> Option<Rows<'_>> {
-        let keys = self.key.takes.table().filter(|_| self.entries.has(&self.place))?;
-        let last = At { place: self.place.clone(), ..*self };
+        let keys = self.key.takes.table().filter(|_| self.entries.has(&self.path))?;
+        let last = At { path: self.path.clone(), ..*self };
         Some(Rows { at: self, keys: keys.iter(), last })
     }
 
     /// The path of this value and, if it is composite, those of its keys.
     fn places(&self) -> impl Iterator<Item = String> {
         let parts = if let Takes::Parts(parts) = self.key.takes { parts } else { &[] };
-        parts.iter().map(|part| self.part(part.name).place).chain([self.place.clone()])
+        parts.iter().map(|part| self.part(part.name).path).chain([self.path.clone()])
     }
 
     /// Reports why this value cannot be read, and excludes it from further checks.
     fn give_up(&self, why: Result<(), CheckError>) {
         let mut findings = self.findings.borrow_mut();
         findings.note(why);
-        self.places().for_each(|place| findings.distrust(&place));
+        self.places().for_each(|path| findings.distrust(&path));
     }
 
     /// Excludes an absent key from further checks if an unknown key of its table may be meant for it.
     fn excuse(&self) {
-        if !self.is_written() && self.entries.has_stray(names::parent(&self.place).0, self.key) {
-            self.findings.borrow_mut().distrust(&self.place);
+        if !self.is_written() && self.entries.has_stray(names::parent(&self.path).0, self.key) {
+            self.findings.borrow_mut().distrust(&self.path);
         }
     }
 
     fn missing<T>(&self) -> Result<T, CheckError> {
         self.excuse();
-        let (place, meaning) = (&self.place, self.key.summary());
-        if place == "cluster.key" {
+        let (path, meaning) = (&self.path, self.key.summary());
+        if path == "cluster.key" {
             return refuse!(
-                "{place}";
+                "{path}";
                 "this key is missing";
                 "let `quorate config new` write a file with one, or add key = \"...\", the same on all nodes, from: \
                  head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
             );
         }
-        if place == "qdisk.signing_key" {
+        if path == "qdisk.signing_key" {
             return refuse!(
-                "{place}";
+                "{path}";
                 "this key is missing";
                 "add signing_key = \"...\", the same on all nodes and different from cluster.key, from: head -c 32 \
                  /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
             );
         }
-        let line = match self.place.starts_with("node[") && self.key.name == "id" {
+        let line = match self.path.starts_with("node[") && self.key.name == "id" {
             true => format!("id = {}", self.free_id()),
             false => names::example(self.key),
         };
-        refuse!("{place}"; "this key is missing"; "add {line} ({meaning})")
+        refuse!("{path}"; "this key is missing"; "add {line} ({meaning})")
     }
 
     /// An unused node id: the highest plus one, since a gap may belong to a removed node.
@@ -183,25 +183,25 @@ impl At<'_> {
 
     /// The elements of a list.
     fn elements(&self) -> impl Iterator<Item = At<'_>> {
-        let element = |at| At { place: format!("{}[{at}]", self.place), ..*self };
-        (1..).map(element).take_while(|at| self.entries.has(&at.place))
+        let element = |at| At { path: format!("{}[{at}]", self.path), ..*self };
+        (1..).map(element).take_while(|at| self.entries.has(&at.path))
     }
 
     /// One key of a composite value.
     fn part(&self, name: &str) -> At<'_> {
         let table = match self.key.takes {
-            Takes::Parts(_) => names::parent(&self.place).0,
-            _ => &self.place,
+            Takes::Parts(_) => names::parent(&self.path).0,
+            _ => &self.path,
         };
-        At { key: self.key.part(name), place: format!("{table}.{name}"), ..*self }
+        At { key: self.key.part(name), path: format!("{table}.{name}"), ..*self }
     }
 
     fn is_written(&self) -> bool {
-        self.entries.has(&self.place)
+        self.entries.has(&self.path)
     }
 
     fn text(&self) -> Option<&str> {
-        match self.entries.value(&self.place) {
+        match self.entries.value(&self.path) {
             Some(Value::Text(text)) => Some(text),
             _ => None,
         }
@@ -213,15 +213,15 @@ impl At<'_> {
     }
 
     fn flag(&self) -> Option<bool> {
-        match self.entries.value(&self.place) {
+        match self.entries.value(&self.path) {
             Some(Value::Flag(flag)) => Some(*flag),
             _ => None,
         }
     }
 
     fn number<T: TryFrom<i64>>(&self) -> Result<Option<T>, CheckError> {
-        let Some(Value::Number(number)) = self.entries.value(&self.place) else { return Ok(None) };
-        self.key.check(&self.place, *number)?;
+        let Some(Value::Number(number)) = self.entries.value(&self.path) else { return Ok(None) };
+        self.key.check(&self.path, *number)?;
         Ok(T::try_from(*number).ok())
     }
 }
@@ -241,7 +241,7 @@ read! {
     u32: |at| at.number();
     ClusterId: |at| Ok(at.number()?.map(ClusterId));
     bool: |at| Ok(at.flag());
-    Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|demand| Some(demand.word()) == at.text()));
+    Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|demand| Some(demand.as_str()) == at.text()));
 }
 
 impl Read for NodeId {
@@ -261,7 +261,7 @@ impl<const N: usize> Read for heapless::String<N> {
 }
 
 fn bounded<const N: usize>(at: &At<'_>, written: &str) -> Result<heapless::String<N>, CheckError> {
-    super::build::text(&at.place, written)
+    super::build::text(&at.path, written)
 }
 
 impl<T: Read> Read for Option<T> {
@@ -285,9 +285,9 @@ impl<T: Read, const N: usize> Read for Vec<T, N> {
             if let Some(value) = T::read(&element)?
                 && list.push(value).is_err()
             {
-                let (place, count) = (&at.place, at.elements().count());
+                let (path, count) = (&at.path, at.elements().count());
                 let surplus = count - N;
-                return refuse!("{place}"; "{count} are listed, and at most {N} are allowed"; "remove {surplus}");
+                return refuse!("{path}"; "{count} are listed, and at most {N} are allowed"; "remove {surplus}");
             }
         }
         Ok(Some(list))
@@ -300,10 +300,10 @@ impl Read for [u8; 32] {
 
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
         let Some(written) = at.text() else { return Ok(None) };
-        let (place, length) = (&at.place, written.chars().count());
+        let (path, length) = (&at.path, written.chars().count());
         if length != 64 {
             return refuse!(
-                "{place}";
+                "{path}";
                 "the key has {length} characters instead of 64";
                 "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
             );
@@ -313,7 +313,7 @@ impl Read for [u8; 32] {
             let Some(digit) = c.to_digit(16) else {
                 let position = index + 1;
                 return refuse!(
-                    "{place}";
+                    "{path}";
                     "character {position} of the key is not a hex digit";
                     "write 64 hex digits; generate a key with: head -c 32 /dev/urandom | od -An -v -tx1 | tr -d ' \\n'"
                 );
@@ -341,9 +341,9 @@ impl Read for [u8; 6] {
         match mac() {
             Some(mac) => Ok(Some(mac)),
             None => {
-                let place = &at.place;
+                let path = &at.path;
                 refuse!(
-                    "{place}";
+                    "{path}";
                     "{written:?} is not a MAC address";
                     "write six pairs of hex digits, e.g. \"52:54:00:00:00:01\""
                 )
@@ -375,9 +375,9 @@ impl Read for Address {
         match address() {
             Some(address) => Ok(Some(address)),
             None => {
-                let place = &at.place;
+                let path = &at.path;
                 refuse!(
-                    "{place}";
+                    "{path}";
                     "{written:?} is not an IP address";
                     "write ip, ip:port, ip/prefix or ip:port/prefix, e.g. \"10.0.0.1/24\" or \"[fd00::1]:5405/64\""
                 )
@@ -394,9 +394,9 @@ impl Read for Kinds {
         let mut kinds = Kinds::NONE;
         for element in at.elements() {
             let word = element.text().unwrap_or_default();
-            let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.word() == word) else {
-                let place = &element.place;
-                return refuse!("{place}"; "there is no event {word:?}"; "write one of {Words}");
+            let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.as_str() == word) else {
+                let path = &element.path;
+                return refuse!("{path}"; "there is no event {word:?}"; "write one of {Words}");
             };
             kinds = kinds.with(kind);
         }
@@ -412,13 +412,13 @@ fn command(program: &At<'_>, arguments: &At<'_>) -> Result<heapless::String<COMM
     for argument in arguments.elements() {
         line = line + "\0" + &word(argument.text().unwrap_or_default());
     }
-    program::check(&program.place, &line)?;
-    let (place, length) = (&arguments.place, line.len());
+    program::check(&program.path, &line)?;
+    let (path, length) = (&arguments.path, line.len());
     match heapless::String::try_from(&*line) {
         Ok(line) => Ok(line),
         Err(_) => {
             refuse!(
-                "{place}";
+                "{path}";
                 "program and arguments have {length} bytes, and at most {COMMAND_BYTES_MAX} are allowed";
                 "put the long command into a script and name the script"
             )
@@ -444,21 +444,21 @@ impl Read for Probe {
         let in_shell = shell.flag() == Some(true);
         for (only, given) in [(&arguments, arguments.elements().next().is_some()), (&shell, in_shell)] {
             if kind != "program" && given {
-                let place = &only.place;
+                let path = &only.path;
                 return refuse!(
-                    "{place}";
+                    "{path}";
                     "only a program can have this key, and kind is {kind:?}";
                     "remove it, or write kind = \"program\""
                 );
             }
         }
-        let place = &target.place;
+        let path = &target.path;
         Ok(Some(match kind {
             "ping" => match written.parse::<IpAddr>() {
                 Ok(ip) => Probe::Ping(ip),
                 Err(_) => {
                     return refuse!(
-                        "{place}";
+                        "{path}";
                         "{written:?} is not an IP address";
                         "write the address, e.g. \"10.0.0.254\": there is no name service in the initramfs"
                     );
@@ -468,7 +468,7 @@ impl Read for Probe {
                 Ok(address) => Probe::Tcp(address),
                 Err(_) => {
                     return refuse!(
-                        "{place}";
+                        "{path}";
                         "{written:?} is not an IP address with a port";
                         "write both, e.g. \"10.0.0.254:22\" or \"[fd00::fe]:22\""
                     );
@@ -479,9 +479,9 @@ impl Read for Probe {
             _ if !in_shell => Probe::Program(command(&target, &arguments)?),
             _ if !arguments.is_written() => Probe::Shell(bounded(&target, written)?),
             _ => {
-                let place = &arguments.place;
+                let path = &arguments.path;
                 return refuse!(
-                    "{place}";
+                    "{path}";
                     "with shell = true the whole command line is in target";
                     "move the arguments there, or remove shell = true"
                 );
@@ -500,9 +500,9 @@ impl Read for Workload {
             return command(&program, &arguments).map(|words| Some(Workload::Program(words)));
         }
         if arguments.elements().next().is_some() {
-            let place = &arguments.place;
+            let path = &arguments.path;
             return refuse!(
-                "{place}";
+                "{path}";
                 "program = \"none\" takes no arguments";
                 "remove them, or name a program by its path"
             );

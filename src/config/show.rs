@@ -205,8 +205,8 @@ show_as! {
     // A key of the cluster or of the quorum disk.
     [u8; 32]: |_| Text(KEY_SET);
     [u8; 6]: |mac: &[u8; 6]| Mac(*mac);
-    Demand: |demand: &Demand| Text(demand.word());
-    Kinds: |kinds: &Kinds| { let kinds = *kinds; List(move || kinds.iter().map(|kind| Text(kind.word()))) };
+    Demand: |demand: &Demand| Text(demand.as_str());
+    Kinds: |kinds: &Kinds| { let kinds = *kinds; List(move || kinds.iter().map(|kind| Text(kind.as_str()))) };
 }
 
 impl<const N: usize> Show for String<N> {
@@ -266,7 +266,7 @@ impl Show for ServiceSet {
 
 impl Show for Kind {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
-        out.text(key.part("kind"), self.word())?;
+        out.text(key.part("kind"), self.as_str())?;
         match self {
             Kind::Lvm(group) => out.text(key.part("group"), group),
             Kind::Mount { device, directory, file_system, options, remove } => {

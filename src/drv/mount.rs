@@ -126,9 +126,9 @@ impl Report {
     }
 }
 
-/// Waits for the device without a time limit, and mounts it. `tell` receives the progress.
-pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Report)) -> Report {
-    tell(Report::Looks);
+/// Waits for the device without a time limit, and mounts it. `emit` receives the progress.
+pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Report)) -> Report {
+    emit(Report::Looks);
     let device = match find(wanted.device) {
         Ok(device) => device,
         Err(fault) => return Report::Failed(fault),
@@ -145,7 +145,7 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, tell: &mut dyn FnMut(Repo
         Ok(prepared) => prepared,
         Err(fault) => return Report::Failed(fault),
     };
-    tell(Report::Asks);
+    emit(Report::Asks);
     let asked_ms = now_ms();
     let (flags, data) = split(wanted.kind, &options);
     match rustix::mount::mount(&device, wanted.directory, wanted.kind, flags, data.as_deref()) {
@@ -177,8 +177,8 @@ fn prepare(wanted: &Wanted<'_>, device: &Path) -> Result<(String, Option<ocfs2::
 }
 
 /// Unmounts the file system on this directory.
-pub fn unmount(directory: &str, now_ms: fn() -> u64, tell: &mut dyn FnMut(Report)) -> Report {
-    tell(Report::Asks);
+pub fn unmount(directory: &str, now_ms: fn() -> u64, emit: &mut dyn FnMut(Report)) -> Report {
+    emit(Report::Asks);
     let asked_ms = now_ms();
     match rustix::mount::unmount(directory, UnmountFlags::NOFOLLOW) {
         Ok(()) => Report::Done { took_ms: since(asked_ms, now_ms), listed: false },
@@ -309,16 +309,16 @@ impl MountTable {
     /// Passes every line to `show`, without heap allocation. The file systems themselves are not accessed.
     pub fn each(&self, show: &mut dyn FnMut(&MountLine<'_>)) -> io::Result<()> {
         let mut line = heapless::Vec::<u8, LINE_BYTES_MAX>::new();
-        let (mut at, mut piece) = (0, [0; 512]);
+        let (mut at, mut chunk) = (0, [0; 512]);
         loop {
-            let count = match self.0.read_at(&mut piece, at) {
+            let count = match self.0.read_at(&mut chunk, at) {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
             at += count as u64;
-            for &byte in &piece[..count] {
+            for &byte in &chunk[..count] {
                 if byte != b'\n' {
                     // The beginning of a longer line is enough.
                     let _ = line.push(byte);
@@ -412,8 +412,8 @@ pub fn use_of(process: &Path, directory: &Path) -> Option<PathBuf> {
             return Some(path);
         }
     }
-    for folder in ["fd", "map_files"] {
-        let Ok(links) = fs::read_dir(process.join(folder)) else { continue };
+    for dir in ["fd", "map_files"] {
+        let Ok(links) = fs::read_dir(process.join(dir)) else { continue };
         for link in links.flatten() {
             if let Some(path) = link_into(&link.path(), directory) {
                 return Some(path);

@@ -200,8 +200,8 @@ impl<const CHUNKS: usize> Arena<CHUNKS> {
 
     /// Confines the process to the arena, and sets the function to call when it is full. Until then, a block that does
     /// not fit comes from the kernel: only the agent has fixed memory.
-    pub fn confine(&self, tell: Exhausted) {
-        *self.exhausted.lock().unwrap_or_else(PoisonError::into_inner) = Some(tell);
+    pub fn confine(&self, emit: Exhausted) {
+        *self.exhausted.lock().unwrap_or_else(PoisonError::into_inner) = Some(emit);
     }
 
     /// Marks the end of start-up.
@@ -318,7 +318,7 @@ pub fn ended_child() -> Option<u32> {
 }
 
 /// Binds a packet socket (packet(7)) to an interface and an EtherType.
-pub fn bind_to_card(socket: BorrowedFd<'_>, index: u32, ethertype: u16) -> io::Result<()> {
+pub fn bind_to_interface(socket: BorrowedFd<'_>, index: u32, ethertype: u16) -> io::Result<()> {
     let address = libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
         sll_protocol: ethertype.to_be(),

@@ -145,7 +145,7 @@ impl Row {
         extra: bool,
         outcome: Outcome,
         took_ms: u64,
-        tell: &mut dyn FnMut(Note),
+        emit: &mut dyn FnMut(Note),
     ) {
         let good = outcome == Outcome::Good;
         self.good_ms = good.then_some(self.began_ms);
@@ -166,7 +166,7 @@ impl Row {
             return;
         }
         (self.state, self.state_since_ms) = (state, now_ms);
-        tell(match state {
+        emit(match state {
             State::Up => Note::Up { heuristic },
             State::Untried | State::Down => Note::Down { heuristic, outcome, failures: self.streak },
         });
@@ -242,7 +242,7 @@ impl Tracker {
     }
 
     /// Counts overdue runs as failures. Call `finished` for completed runs before calling this.
-    pub fn pass(&mut self, now_ms: u64, tell: &mut dyn FnMut(Note)) {
+    pub fn pass(&mut self, now_ms: u64, emit: &mut dyn FnMut(Note)) {
         for (row, heuristic) in self.rows.iter_mut().zip(0..) {
             let Some(mut running) = row.running else { continue };
             if now_ms < row.deadline_ms() {
@@ -250,18 +250,18 @@ impl Tracker {
             }
             if running.late_ms.is_none() {
                 running.late_ms = Some(now_ms);
-                row.result(heuristic, now_ms, running.extra, Outcome::Late, row.timeout_ms, tell);
+                row.result(heuristic, now_ms, running.extra, Outcome::Late, row.timeout_ms, emit);
             } else {
                 if !running.hung {
                     running.hung = true;
-                    tell(Note::Hung { heuristic });
+                    emit(Note::Hung { heuristic });
                 }
-                row.result(heuristic, now_ms, false, Outcome::Late, now_ms - running.started_ms, tell);
+                row.result(heuristic, now_ms, false, Outcome::Late, now_ms - running.started_ms, emit);
                 row.next_ms = now_ms + row.interval_ms;
             }
             row.running = Some(running);
         }
-        self.update_score(tell);
+        self.update_score(emit);
     }
 
     /// The core reports that a peer has been silent since `since_ms`. Heuristics that have not succeeded since are
@@ -302,28 +302,28 @@ impl Tracker {
         outcome: Outcome,
         took_ms: u64,
         output: &[Line],
-        tell: &mut dyn FnMut(Note),
+        emit: &mut dyn FnMut(Note),
     ) {
         let Some(row) = self.rows.get_mut(which.heuristic).filter(|row| row.tries == which.number) else { return };
         let Some(running) = row.running.take() else { return };
         let heuristic = which.heuristic as u8;
         if running.hung {
-            tell(Note::Returned { heuristic });
+            emit(Note::Returned { heuristic });
         }
         if running.late_ms.is_none() {
             let outcome = if took_ms > row.timeout_ms { Outcome::Late } else { outcome };
-            row.result(heuristic, now_ms, running.extra, outcome, took_ms, tell);
+            row.result(heuristic, now_ms, running.extra, outcome, took_ms, emit);
             if row.up() && !running.extra {
                 row.next_ms = running.started_ms + row.interval_ms;
             }
         }
         if row.changed {
-            output.iter().for_each(|line| tell(Note::Output { heuristic, line: *line }));
+            output.iter().for_each(|line| emit(Note::Output { heuristic, line: *line }));
         }
-        self.update_score(tell);
+        self.update_score(emit);
     }
 
-    fn update_score(&mut self, tell: &mut dyn FnMut(Note)) {
+    fn update_score(&mut self, emit: &mut dyn FnMut(Note)) {
         let score = self.score();
         let enough = score >= self.min_score;
         let early = self.sufficient.is_none() && self.rows.iter().any(|row| row.state == State::Untried);
@@ -332,7 +332,7 @@ impl Tracker {
         }
         if self.sufficient != Some(enough) {
             self.sufficient = Some(enough);
-            tell(if enough { Note::Sufficient { score } } else { Note::Insufficient { score } });
+            emit(if enough { Note::Sufficient { score } } else { Note::Insufficient { score } });
         }
         self.was_sufficient |= enough;
     }

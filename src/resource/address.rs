@@ -32,7 +32,7 @@ pub struct Address<'a> {
 struct Held {
     claim: Claim,
     /// All interfaces of this machine. Each may answer for the address.
-    cards: Vec<Interface>,
+    interfaces: Vec<Interface>,
     /// The address brings the route to its network.
     routes: bool,
     had_carrier: bool,
@@ -83,20 +83,21 @@ impl<'a> Address<'a> {
         let is_near = |own: &&Assigned| own.ip != self.ip && !own.leased && in_network(self.ip, own.ip, own.prefix);
         let prefix_of = |index| assigned.iter().filter(is_near).find(|own| own.index == index).map(|own| own.prefix);
         let links = self.links(cx)?.into_iter().filter(|link| link.carrier);
-        let places = links.map(|link| (prefix_of(link.card.index), link.card));
-        let fitting = places.filter(|(prefix, card)| self.interface.map_or(prefix.is_some(), |name| card.name == name));
-        fitting.max_by_key(|(prefix, _)| *prefix).map(|(prefix, card)| (card, prefix)).ok_or(Fault::NoLink)
+        let places = links.map(|link| (prefix_of(link.interface.index), link.interface));
+        let fitting =
+            places.filter(|(prefix, interface)| self.interface.map_or(prefix.is_some(), |name| interface.name == name));
+        fitting.max_by_key(|(prefix, _)| *prefix).map(|(prefix, interface)| (interface, prefix)).ok_or(Fault::NoLink)
     }
 
     fn prepare(&self, cx: &Context<'_>) -> Result<Held, Fault> {
-        let (card, own_prefix) = self.choose(cx)?;
+        let (interface, own_prefix) = self.choose(cx)?;
         // A copy that was added by hand would have no lifetime.
-        self.remove(&|own| (own.index, own.prefix) != (card.index, self.prefix), cx)?;
-        self.spare_secondaries(&card);
-        let claim = Claim::new(&card, self.ip).and_then(Claim::filtered);
+        self.remove(&|own| (own.index, own.prefix) != (interface.index, self.prefix), cx)?;
+        self.spare_secondaries(&interface);
+        let claim = Claim::new(&interface, self.ip).and_then(Claim::filtered);
         Ok(Held {
             claim: claim.map_err(|error| self.cannot("announce", error, cx))?,
-            cards: self.links(cx)?.into_iter().map(|link| link.card).collect(),
+            interfaces: self.links(cx)?.into_iter().map(|link| link.interface).collect(),
             // With IPv6 the node's own route would inherit the lifetime. With IPv4 a narrower route would make this
             // address the source of the node's connections.
             routes: own_prefix.is_none_or(|own| self.ip.is_ipv4() && own >= self.prefix),
@@ -107,9 +108,9 @@ impl<'a> Address<'a> {
     }
 
     /// By default, removing the first IPv4 address of a network removes all later ones, such as the node's own.
-    fn spare_secondaries(&self, card: &Interface) {
+    fn spare_secondaries(&self, interface: &Interface) {
         if self.ip.is_ipv4() {
-            let _ = fs::write(format!("/proc/sys/net/ipv4/conf/{}/promote_secondaries", card.name), "1");
+            let _ = fs::write(format!("/proc/sys/net/ipv4/conf/{}/promote_secondaries", interface.name), "1");
         }
     }
 
@@ -125,8 +126,8 @@ impl<'a> Address<'a> {
 
     fn remove(&self, which: &dyn Fn(&Assigned) -> bool, cx: &Context<'_>) -> Result<(), Fault> {
         for own in self.assigned(cx)?.iter().filter(|own| self.is_movable(own) && which(own)) {
-            if let Some(link) = self.links(cx)?.iter().find(|link| link.card.index == own.index) {
-                self.spare_secondaries(&link.card);
+            if let Some(link) = self.links(cx)?.iter().find(|link| link.interface.index == own.index) {
+                self.spare_secondaries(&link.interface);
             }
             rtnetlink::remove_address(own).map_err(|error| self.cannot("remove", error, cx))?;
         }
@@ -144,9 +145,9 @@ impl Endpoint for Address<'_> {
 
     fn hold(&mut self, left_ms: u64, cx: &Context<'_>) -> Result<(), Fault> {
         let held = self.held.take().map_or_else(|| self.prepare(cx), Ok)?;
-        self.give_way(held.claim.card.index, cx)?;
+        self.give_way(held.claim.interface.index, cx)?;
         let valid_s = (left_ms + EARLY_MS).div_ceil(1_000) as u32;
-        match rtnetlink::lease_address(held.claim.card.index, self.ip, self.prefix, valid_s, held.routes) {
+        match rtnetlink::lease_address(held.claim.interface.index, self.ip, self.prefix, valid_s, held.routes) {
             Ok(()) => self.held = Some(held),
             Err(error) if error.raw_os_error() == Some(libc::ENODEV) => return Err(Fault::NoLink),
             Err(error) => return Err(self.cannot("add", error, cx)),
@@ -157,7 +158,7 @@ impl Endpoint for Address<'_> {
     fn check(&mut self, cx: &Context<'_>) -> Result<(), Fault> {
         let links = self.links(cx)?;
         let Some(held) = &mut self.held else { return Ok(()) };
-        let carrier = links.iter().any(|link| link.card.index == held.claim.card.index && link.carrier);
+        let carrier = links.iter().any(|link| link.interface.index == held.claim.interface.index && link.carrier);
         if !std::mem::replace(&mut held.had_carrier, carrier) {
             held.announced = 0;
         }
@@ -178,7 +179,11 @@ impl Endpoint for Address<'_> {
     fn serve(&mut self, now_ms: u64) -> Option<(BorrowedFd<'_>, u64)> {
         let held = self.held.as_mut()?;
         // One frame from the old owner is enough to take the clients back to it.
-        if held.claim.owner(&held.cards).is_some_and(|mac| held.cards.iter().all(|card| card.mac != mac)) {
+        if held
+            .claim
+            .owner(&held.interfaces)
+            .is_some_and(|mac| held.interfaces.iter().all(|interface| interface.mac != mac))
+        {
             held.announced = 0;
         }
         if now_ms >= held.due_ms() {

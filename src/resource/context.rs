@@ -14,7 +14,7 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::stdio::{stdin, stdout};
 
 use super::task::{self, Memory, Report, TEXT_BYTES_MAX, Task};
-use crate::base::limits::{OUTPUT_LINES_MAX, REMARK_BYTES_MAX};
+use crate::base::limits::{OUTPUT_LINES_MAX, RESOURCE_LINE_BYTES_MAX};
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::drv::os::{clock, program};
 
@@ -29,7 +29,7 @@ pub const RETRY_PERCENT: u64 = 75;
 /// The share of an operation's time after which it no longer waits for a daemon to end.
 pub const WAIT_PERCENT: u64 = 90;
 
-const _: () = assert!((NOTES_MAX + OUTPUT_LINES_MAX) * (REMARK_BYTES_MAX + 1) <= TEXT_BYTES_MAX);
+const _: () = assert!((NOTES_MAX + OUTPUT_LINES_MAX) * (RESOURCE_LINE_BYTES_MAX + 1) <= TEXT_BYTES_MAX);
 
 /// The operations of a kind of resource. `Operation` says what each must do.
 pub trait Resource {
@@ -139,7 +139,7 @@ impl<'a> Context<'a> {
         let last = lines().skip(lines().count().saturating_sub(OUTPUT_LINES_MAX));
         let mut text = Vec::new();
         for line in last.chain(notes.iter().map(String::as_bytes)) {
-            text.extend_from_slice(&line[..line.len().min(REMARK_BYTES_MAX)]);
+            text.extend_from_slice(&line[..line.len().min(RESOURCE_LINE_BYTES_MAX)]);
             text.push(b'\n');
         }
         text.resize(TEXT_BYTES_MAX, b'\n');
@@ -215,11 +215,11 @@ impl<'a> Context<'a> {
         let status = loop {
             wait_readable(&[ended.as_fd(), pipe.as_fd()], None);
             let status = child.try_wait()?;
-            let mut piece = [0; 1 << 16];
+            let mut chunk = [0; 1 << 16];
             if ioctl_fionread(&pipe)? > 0 {
-                let length = read(&pipe, &mut piece)?;
-                keep_end(&mut output, &piece[..length]);
-                self.print(&piece[..length]);
+                let length = read(&pipe, &mut chunk)?;
+                keep_end(&mut output, &chunk[..length]);
+                self.print(&chunk[..length]);
             }
             if let Some(status) = status {
                 break status;
@@ -234,8 +234,8 @@ impl<'a> Context<'a> {
         self.task.operation != Operation::Probe && Errno::from_io_error(error).is_some_and(program::is_shortage)
     }
 
-    fn print(&self, piece: &[u8]) {
-        keep_end(&mut self.output.borrow_mut(), piece);
+    fn print(&self, chunk: &[u8]) {
+        keep_end(&mut self.output.borrow_mut(), chunk);
         self.publish();
     }
 
@@ -247,8 +247,8 @@ impl<'a> Context<'a> {
     }
 }
 
-fn keep_end(output: &mut Vec<u8>, piece: &[u8]) {
-    output.extend_from_slice(&piece[piece.len().saturating_sub(OUTPUT_BYTES_MAX)..]);
+fn keep_end(output: &mut Vec<u8>, chunk: &[u8]) {
+    output.extend_from_slice(&chunk[chunk.len().saturating_sub(OUTPUT_BYTES_MAX)..]);
     output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
 }
 

@@ -43,8 +43,8 @@ pub fn hold(path: &Path, cx: &Context<'_>) {
 /// The device that the resource holds, under the kernel's name. `None` also if the kernel has removed it.
 pub fn held(cx: &Context<'_>) -> Option<PathBuf> {
     let DeviceId { number, inode } = cx.memory().device?;
-    let folder = fs::canonicalize(in_sysfs(number)).ok()?;
-    (fs::metadata(&folder).ok()?.ino() == inode).then_some(Path::new("/dev").join(folder.file_name()?))
+    let dir = fs::canonicalize(in_sysfs(number)).ok()?;
+    (fs::metadata(&dir).ok()?.ino() == inode).then_some(Path::new("/dev").join(dir.file_name()?))
 }
 
 /// Opens a device. The kernel refuses with EBUSY while it is mounted anywhere, even in another mount namespace.

@@ -1,7 +1,7 @@
 //! Addresses and ports. Fencing does not stop them, so they exist only under a lease (rule V5).
 //!
-//! The process that starts one stays as its *lessee*. It has its own clock, and so also withdraws the endpoint if the
-//! agent hangs or dies. The agent kills the lessee before a stop.
+//! The process that starts one stays as its *lease holder*. It has its own clock, and so also withdraws the endpoint if the
+//! agent hangs or dies. The agent kills the lease holder before a stop.
 
 use std::os::fd::BorrowedFd;
 
@@ -9,7 +9,7 @@ use rustix::net::RecvFlags;
 use rustix::stdio::stdin;
 
 use super::context::{Context, wait_readable};
-use super::task::{self, ToLessee};
+use super::task::{self, ToLeaseHolder};
 use crate::base::service::{Fault, Operation, Outcome};
 use crate::drv::os::{clock, process};
 
@@ -30,14 +30,14 @@ pub trait Endpoint {
 pub fn operate(endpoint: &mut dyn Endpoint, cx: &Context<'_>) {
     match cx.task.operation {
         Operation::Probe => cx.report(cx.task.op, endpoint.probe(cx)),
-        Operation::Start => Lessee { endpoint, cx, lease_ms: cx.task.lease_ms, holds: false }.run(),
-        // The agent would have asked the lessee if there were one.
+        Operation::Start => LeaseHolder { endpoint, cx, lease_ms: cx.task.lease_ms, holds: false }.run(),
+        // The agent would have asked the lease holder if there were one.
         Operation::Check => cx.report(cx.task.op, Err(Fault::NotRunning)),
         Operation::Stop => cx.report(cx.task.op, endpoint.withdraw(cx).map(|()| Outcome::Done)),
     }
 }
 
-struct Lessee<'a> {
+struct LeaseHolder<'a> {
     endpoint: &'a mut dyn Endpoint,
     cx: &'a Context<'a>,
     lease_ms: u64,
@@ -45,7 +45,7 @@ struct Lessee<'a> {
     holds: bool,
 }
 
-impl Lessee<'_> {
+impl LeaseHolder<'_> {
     fn run(mut self) {
         process::outlive_parent();
         // A busy machine must neither lose its address nor keep it too long. This process starts no other.
@@ -53,12 +53,12 @@ impl Lessee<'_> {
         self.check(self.cx.task.op);
         while let Ok(message) = task::receive(stdin(), RecvFlags::DONTWAIT) {
             match message {
-                Some(ToLessee::Lease(lease_ms)) => {
+                Some(ToLeaseHolder::Lease(lease_ms)) => {
                     self.lease_ms = lease_ms;
                     // The next check reports a fault that lasts.
                     let _ = self.follow_lease();
                 }
-                Some(ToLessee::Check(op)) => self.check(op),
+                Some(ToLeaseHolder::Check(op)) => self.check(op),
                 None => self.wait(),
             }
         }

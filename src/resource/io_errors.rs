@@ -58,8 +58,8 @@ impl ErrorSources<'_> {
 
     /// The number of errors of an ext4, and whether the last one may be a disk's. Damage that it survives is none.
     fn ext4_errors(&self) -> Option<(u32, bool)> {
-        let folder = Path::new("/sys/fs/ext4").join(self.device.file_name()?);
-        let read = |name| fs::read_to_string(folder.join(name)).ok()?.trim().parse().ok();
+        let dir = Path::new("/sys/fs/ext4").join(self.device.file_name()?);
+        let read = |name| fs::read_to_string(dir.join(name)).ok()?.trim().parse().ok();
         let count = read("errors_count")?;
         Some((
             count,
@@ -83,11 +83,11 @@ impl ErrorSources<'_> {
 
 /// The failed writes and cache flushes on all devices of a btrfs (fs/btrfs/sysfs.c, since Linux 5.14).
 fn btrfs_errors(device: &Path) -> Option<u32> {
-    let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let member = Path::new("devices").join(device.file_name()?);
-    let folder = entries(Path::new("/sys/fs/btrfs")).find(|folder| folder.join(&member).exists())?;
+    let dir = entries(Path::new("/sys/fs/btrfs")).find(|dir| dir.join(&member).exists())?;
     let read = |device: PathBuf| fs::read_to_string(device.join("error_stats")).ok();
-    let stats: String = entries(&folder.join("devinfo")).map(read).collect::<Option<_>>()?;
+    let stats: String = entries(&dir.join("devinfo")).map(read).collect::<Option<_>>()?;
     let counts = stats.lines().filter_map(|line| line.strip_prefix("write_errs ").or(line.strip_prefix("flush_errs ")));
     Some(counts.filter_map(|count| count.parse().ok()).fold(0, u32::saturating_add))
 }

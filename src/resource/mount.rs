@@ -214,10 +214,10 @@ impl Mount<'_> {
 
     /// Deletes a file. The service's user controls the symbolic links on the way, so none may lead out.
     fn remove(root: &OwnedFd, path: &str) -> io::Result<()> {
-        let (folder, name) = path.rsplit_once('/').unwrap_or((".", path));
+        let (dir, name) = path.rsplit_once('/').unwrap_or((".", path));
         let (flags, inside) = (OFlags::PATH | OFlags::CLOEXEC, ResolveFlags::BENEATH | ResolveFlags::NO_XDEV);
-        let folder = rustix::fs::openat2(root, folder, flags, Mode::empty(), inside);
-        match folder.and_then(|folder| rustix::fs::unlinkat(folder, name, AtFlags::empty())) {
+        let dir = rustix::fs::openat2(root, dir, flags, Mode::empty(), inside);
+        match dir.and_then(|dir| rustix::fs::unlinkat(dir, name, AtFlags::empty())) {
             Ok(()) | Err(Errno::NOENT) => Ok(()),
             Err(errno) => Err(errno.into()),
         }
@@ -330,7 +330,7 @@ fn is_free(path: &Path) -> bool {
 
 /// True if the device is mounted in another mount namespace, or still in use after `umount -l`.
 fn is_mounted_out_of_sight(path: &Path) -> bool {
-    let is_listed = |folder: &&str| path.file_name().is_some_and(|name| Path::new(folder).join(name).exists());
+    let is_listed = |dir: &&str| path.file_name().is_some_and(|name| Path::new(dir).join(name).exists());
     ["/sys/fs/ext4", "/sys/fs/xfs"].iter().any(is_listed)
         || device::number(path).is_some_and(|number| users::in_other_namespace(&number).is_some())
 }

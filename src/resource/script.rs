@@ -12,7 +12,7 @@ use crate::base::service::{Fault, Outcome};
 use crate::drv::os::clock;
 
 /// The share of a stop's time that a daemon gets to end after a successful `stop`, before it is signalled.
-const PATIENCE_PERCENT: u64 = 50;
+const RETRY_PERCENT: u64 = 50;
 /// The agent reaps a daemon that has died within this time. Until then `kill -0` finds it.
 const REAPED_WITHIN_MS: u64 = 1_500;
 /// If a check is this late, as after `service freeze`, an empty cgroup no longer shows that the daemon has died.
@@ -74,7 +74,7 @@ impl Scripted<'_> {
             while stopped.is_ok()
                 && cgroup.is_populated(cx)?
                 && self.status_after(stopped, cx) == Status::Running
-                && cx.may_retry_until(PATIENCE_PERCENT)
+                && cx.may_retry_until(RETRY_PERCENT)
             {}
             signalled = cgroup.end_processes(cx)?;
             cgroup.remove();
@@ -150,7 +150,7 @@ impl Resource for Scripted<'_> {
                 cx.remember_contained(false);
             }
             Some(_) if status == Status::Running => {
-                while cx.elapsed_ms() < REAPED_WITHIN_MS && cx.may_retry_until(PATIENCE_PERCENT) {}
+                while cx.elapsed_ms() < REAPED_WITHIN_MS && cx.may_retry_until(RETRY_PERCENT) {}
                 status = self.0.status(cx);
             }
             _ => {}

@@ -48,7 +48,7 @@ pub struct Task {
     pub check_ms: u32,
     /// When the agent kills the process, by CLOCK_BOOTTIME.
     pub deadline_ms: u64,
-    /// The first `ToLessee::Lease`.
+    /// The first `ToLeaseHolder::Lease`.
     pub lease_ms: u64,
     /// Name of this node.
     pub node: String<NAME_BYTES_MAX>,
@@ -98,9 +98,9 @@ pub struct DeviceId {
     pub inode: u64,
 }
 
-/// A message to the lessee of an address or a port: the process that has started it.
+/// A message to the lease holder of an address or a port: the process that has started it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub enum ToLessee {
+pub enum ToLeaseHolder {
     /// Answer clients until this time of CLOCK_BOOTTIME.
     Lease(u64),
     /// Carry out a check with this number.

@@ -57,14 +57,14 @@ impl Properties {
 impl Unit<'_> {
     /// Writes the drop-in. It also makes systemd leave the unit to the agent at shutdown.
     pub fn guard(&self) -> io::Result<()> {
-        let folder = format!("{DROP_INS}/{}.d", self.0);
-        fs::create_dir_all(&folder)?;
+        let dir = format!("{DROP_INS}/{}.d", self.0);
+        fs::create_dir_all(&dir)?;
         let text = format!(
             "# This unit is part of a service of the cluster: see `quorate services`.\n\
              [Unit]\nAssertPathExists={}\nBefore=quorate-services.service\n",
             self.own_file()
         );
-        fs::write(format!("{folder}/{DROP_IN}"), text)
+        fs::write(format!("{dir}/{DROP_IN}"), text)
     }
 
     /// Removes the drop-in.

@@ -68,12 +68,12 @@ impl fmt::Display for Capabilities {
             (self.ptpl_active, "ptpl_active"),
             (self.write_exclusive_registrants_only, "wero"),
         ];
-        let mut said = words.iter().filter(|(yes, _)| *yes);
-        match said.next() {
+        let mut printed = words.iter().filter(|(yes, _)| *yes);
+        match printed.next() {
             None => f.write_str("-"),
             Some((_, word)) => {
                 f.write_str(word)?;
-                said.try_for_each(|(_, word)| write!(f, " {word}"))
+                printed.try_for_each(|(_, word)| write!(f, " {word}"))
             }
         }
     }

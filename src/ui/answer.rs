@@ -4,6 +4,7 @@ use core::fmt::{self, Write};
 
 use super::facts::{Leaving, Snapshot};
 use super::json::Json;
+use super::messages::{Now, When, WithNames};
 use super::query::{Goal, Query, RhcsQuery, SocketQuery};
 use super::refusal::{Consequences, Refusal, refusal};
 use super::render;
@@ -11,7 +12,6 @@ use super::reply::{Outcome, outcome, plain, with_value};
 use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
 use super::usage::{self, Misuse};
-use super::words::{Now, When, WithNames};
 use super::wrap::Wrap;
 use crate::api::Exit;
 use crate::api::State::{Done, Failed, Waiting};
@@ -120,7 +120,7 @@ fn typed(line: &str, query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write
         query => {
             let no = match query {
                 Query::Do(request) | Query::May(request) => refusal(*request, snapshot).is_some(),
-                query => render::says_no(query, snapshot),
+                query => render::is_negative(query, snapshot),
             };
             head(if no { Exit::No } else { Exit::Ok }, out)?;
             text(query, snapshot, out)

@@ -3,7 +3,7 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::date::WallClock;
-use super::remark::Remark;
+use super::output_line::OutputLine;
 use super::request::{NodeName, Request, ServiceName, Word};
 use crate::base::directives::ServiceRequest;
 use crate::base::lockspace::{LockspaceError, LockspaceName};
@@ -283,12 +283,12 @@ pub struct Snapshot<'a> {
     /// From the agent.
     pub facts: &'a AgentFacts<'a>,
     /// The event log.
-    pub traces: &'a Ring<Happening>,
+    pub traces: &'a Ring<AgentEvent>,
 }
 
 /// An event on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Happening {
+pub enum AgentEvent {
     /// An event of the core.
     Core(Trace),
     /// An event of the heuristics.
@@ -310,7 +310,7 @@ pub enum Happening {
     /// This cluster uses the key of the example files, which is public.
     ExampleKey,
     /// A line from an operation on a resource of this service.
-    Remark(ServiceId, Remark),
+    OutputLine(ServiceId, OutputLine),
     /// fcntl failed with ENOLCK: the POSIX lock table is full.
     PlockRefused {
         /// The refused call was an unlock that would have split a lock.

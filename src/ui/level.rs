@@ -1,7 +1,7 @@
 //! How grave an entry of the event log is, and which event it is for hooks.
 
-use super::facts::Happening;
-use super::words::services::needs_repair;
+use super::facts::AgentEvent;
+use super::messages::services::needs_repair;
 use crate::base::NodeId;
 use crate::base::directives::{Amendment, Verb};
 use crate::base::service::State;
@@ -23,16 +23,16 @@ pub enum Level {
 
 impl Level {
     /// The level of this entry.
-    pub fn of(what: &Happening) -> Level {
+    pub fn of(what: &AgentEvent) -> Level {
         match (kind_of(what), what) {
             (Some((Kind::Alarm, _)), _) => Level::Alarm,
             (Some((Kind::Inquorate | Kind::CannotFence | Kind::QdiskDown | Kind::ScoreLow, _)), _) => Level::Warning,
-            (_, Happening::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
-            (_, Happening::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
-            (_, Happening::MountRefused(..) | Happening::PlockRefused { .. }) => Level::Warning,
+            (_, AgentEvent::Fenced(gone)) if gone.reason != DepartureReason::Left => Level::Warning,
+            (_, AgentEvent::Heuristics(Note::Down { .. } | Note::Hung { .. })) => Level::Warning,
+            (_, AgentEvent::MountRefused(..) | AgentEvent::PlockRefused { .. }) => Level::Warning,
             (
                 _,
-                Happening::Core(
+                AgentEvent::Core(
                     Trace::Evicting(..)
                     | Trace::Stalled { .. }
                     | Trace::QdiskHung
@@ -52,7 +52,7 @@ impl Level {
     }
 
     /// Its name in JSON.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Level::Info => "info",
             Level::Warning => "warning",
@@ -62,21 +62,21 @@ impl Level {
 }
 
 /// Maps an event log entry to its hook event and, if it concerns a peer, that peer's id.
-pub fn kind_of(what: &Happening) -> Option<(Kind, Option<NodeId>)> {
+pub fn kind_of(what: &AgentEvent) -> Option<(Kind, Option<NodeId>)> {
     let core = match what {
-        Happening::Core(trace) => trace,
-        Happening::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
-        Happening::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
-        Happening::ExampleKey | Happening::Unfenced(..) => return Some((Kind::Alarm, None)),
-        Happening::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
-        Happening::Heuristics(_)
-        | Happening::Fenced(_)
-        | Happening::JournalRecovered(..)
-        | Happening::MountRefused(..)
-        | Happening::Remark(..)
-        | Happening::Requested(_)
-        | Happening::Applied(_)
-        | Happening::PlockRefused { .. } => {
+        AgentEvent::Core(trace) => trace,
+        AgentEvent::Heuristics(Note::Sufficient { .. }) => return Some((Kind::ScoreOk, None)),
+        AgentEvent::Heuristics(Note::Insufficient { .. }) => return Some((Kind::ScoreLow, None)),
+        AgentEvent::ExampleKey | AgentEvent::Unfenced(..) => return Some((Kind::Alarm, None)),
+        AgentEvent::Mismatch(node, _) => return Some((Kind::Alarm, Some(*node))),
+        AgentEvent::Heuristics(_)
+        | AgentEvent::Fenced(_)
+        | AgentEvent::JournalRecovered(..)
+        | AgentEvent::MountRefused(..)
+        | AgentEvent::OutputLine(..)
+        | AgentEvent::Requested(_)
+        | AgentEvent::Applied(_)
+        | AgentEvent::PlockRefused { .. } => {
             return None;
         }
     };

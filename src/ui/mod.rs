@@ -1,5 +1,5 @@
 //! L4: the user interface: what an agent shows, and what it can be asked. A console and the socket ask for the same
-//! nouns and get the same text.
+//! topics and get the same text.
 
 pub mod answer;
 pub mod console;
@@ -9,23 +9,23 @@ pub mod facts;
 pub mod getopt;
 pub mod json;
 pub mod level;
-pub mod noun;
+pub mod messages;
 pub mod options;
+pub mod output_line;
 pub mod password;
 pub mod printable;
 pub mod query;
 pub mod refusal;
-pub mod remark;
 pub mod render;
 pub mod reply;
 pub mod request;
 pub mod services;
+pub mod topic;
 pub mod usage;
-pub mod words;
 pub mod wrap;
 
 pub use facts::{
-    AgentFacts, Counter, Happening, LockspaceFacts, LockspaceState, LockspaceWait, Memory, Mismatch, MountFacts,
+    AgentEvent, AgentFacts, Counter, LockspaceFacts, LockspaceState, LockspaceWait, Memory, Mismatch, MountFacts,
     MountState, MountWait, Pace, ServiceFacts, Snapshot,
 };
-pub use noun::{Form, Noun};
+pub use topic::{Form, Topic};

@@ -16,10 +16,10 @@ impl<T: Display> Display for Printable<T> {
         struct Filter<'a, 'b>(&'a mut Formatter<'b>);
         impl Write for Filter<'_, '_> {
             fn write_str(&mut self, text: &str) -> fmt::Result {
-                // Whole pieces, because standard error has no buffer.
-                for (at, piece) in text.split(|c| printable(c) != c).enumerate() {
+                // Whole chunks, because standard error has no buffer.
+                for (at, chunk) in text.split(|c| printable(c) != c).enumerate() {
                     self.0.write_str(if at == 0 { "" } else { "?" })?;
-                    self.0.write_str(piece)?;
+                    self.0.write_str(chunk)?;
                 }
                 Ok(())
             }

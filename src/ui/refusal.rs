@@ -4,10 +4,10 @@
 use core::fmt::{self, Display, Formatter};
 
 use super::facts::Snapshot;
+use super::messages::{Age, Count, WithNames};
 use super::request::{NodeName, Request};
 use super::services::requests;
 use super::services::row::rows;
-use super::words::{Age, Count, WithNames};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::ServiceRefused;

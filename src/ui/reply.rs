@@ -23,7 +23,7 @@ pub fn with_value(
     head(Exit::Ok, out)?;
     Json::document(out, |json| {
         let state = json.text_from("text", decide)?;
-        json.text("state", state.word())?;
+        json.text("state", state.as_str())?;
         value(json)
     })
 }

@@ -36,7 +36,7 @@ impl<const N: usize> Word<N> {
 }
 
 /// The word that an operator types for a verb.
-pub const fn verb_word(verb: Verb) -> &'static str {
+pub const fn verb_name(verb: Verb) -> &'static str {
     match verb {
         Verb::Start => "start",
         Verb::Stop => "stop",
@@ -78,7 +78,7 @@ impl ServiceCommand {
         let name = |word: &str| Word::of(word).filter(|_| !word.is_empty() && !word.contains(char::is_whitespace));
         let (word, service) =
             if first == "service" { (words.next()?, Some(name(words.next()?)?)) } else { (first, None) };
-        let verb = Verb::ALL.into_iter().find(|verb| verb_word(*verb) == word)?;
+        let verb = Verb::ALL.into_iter().find(|verb| verb_name(*verb) == word)?;
         let node = match (words.next(), words.next()) {
             (None, _) => None,
             (Some(node), None) => Some(name(node)?),
@@ -107,7 +107,7 @@ impl ServiceCommand {
 /// Formats the request as a command line.
 impl Display for ServiceCommand {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", if self.service.is_some() { "service " } else { "" }, verb_word(self.verb))?;
+        write!(f, "{}{}", if self.service.is_some() { "service " } else { "" }, verb_name(self.verb))?;
         self.service.iter().chain(&self.node).try_for_each(|name| write!(f, " {}", name.as_str()))?;
         f.write_str(if self.force { " --force" } else { "" })
     }

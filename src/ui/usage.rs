@@ -2,7 +2,7 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::noun::Noun;
+use super::topic::Topic;
 use super::wrap::Wrap;
 use crate::base::nearest::nearest;
 
@@ -49,35 +49,35 @@ const fn row(
     Usage { word, takes, does, next, kind }
 }
 
-const fn noun(noun: Noun) -> Usage {
-    row(Kind::Show, noun.word(), "[json]", noun.summary(), &["json"])
+const fn topic(topic: Topic) -> Usage {
+    row(Kind::Show, topic.as_str(), "[json]", topic.summary(), &["json"])
 }
 
 const NODE: &str = "NODE, by its name or its number in `nodes`";
 
 /// All commands, in the order of `help`.
 pub static WORDS: [Usage; 38] = [
-    noun(Noun::Status),
-    noun(Noun::Nodes),
-    noun(Noun::Services),
-    noun(Noun::View),
-    noun(Noun::Votes),
-    noun(Noun::Keys),
-    noun(Noun::Reservation),
-    noun(Noun::Qdisk),
-    noun(Noun::Gate),
-    noun(Noun::Heuristics),
-    noun(Noun::Lockspaces),
-    noun(Noun::Plocks),
+    topic(Topic::Status),
+    topic(Topic::Nodes),
+    topic(Topic::Services),
+    topic(Topic::View),
+    topic(Topic::Votes),
+    topic(Topic::Keys),
+    topic(Topic::Reservation),
+    topic(Topic::Qdisk),
+    topic(Topic::Gate),
+    topic(Topic::Heuristics),
+    topic(Topic::Lockspaces),
+    topic(Topic::Plocks),
     row(
         Kind::Show,
-        Noun::Events.word(),
+        Topic::Events.as_str(),
         "[json | follow]",
         "recent events; `events follow`: new ones as they happen",
         &["follow", "json"],
     ),
-    noun(Noun::Fences),
-    noun(Noun::Stats),
+    topic(Topic::Fences),
+    topic(Topic::Stats),
     row(
         Kind::Show,
         "clustat",
@@ -215,8 +215,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_noun_has_a_row_and_no_word_has_two() {
-        assert!(Noun::ALL.iter().all(|noun| of(noun.word()).is_some()));
+    fn every_topic_has_a_row_and_no_word_has_two() {
+        assert!(Topic::ALL.iter().all(|topic| of(topic.as_str()).is_some()));
         for (at, usage) in WORDS.iter().enumerate() {
             assert!(WORDS[..at].iter().all(|other| other.word != usage.word), "{}", usage.word);
             assert!(usage.does.len() <= 65, "`help` has 80 columns: {}", usage.does);

@@ -137,7 +137,7 @@ pub enum Message {
         offset: u16,
     },
     /// A piece of a configuration.
-    ConfigPiece {
+    ConfigChunk {
         /// The configuration.
         config: ConfigStamp,
         /// Byte offset in the blob.
@@ -146,7 +146,7 @@ pub enum Message {
         total: u16,
         /// The data, padded with zeros after the end of the blob.
         #[serde(with = "serde_array")]
-        bytes: [u8; CONFIG_PIECE_BYTES],
+        bytes: [u8; CONFIG_CHUNK_BYTES],
     },
     /// Announces the sender's nonce, which the receiver must include for its frames to be accepted. Sent in reply to a
     /// rejected frame, and by nodes that are choosing their incarnation.
@@ -193,7 +193,7 @@ pub struct ServicesReport {
 }
 
 /// Bytes of a blob that fit into a frame.
-pub const CONFIG_PIECE_BYTES: usize = 1024;
+pub const CONFIG_CHUNK_BYTES: usize = 1024;
 
 const _: () = assert!(BLOB_BYTES_MAX <= u16::MAX as usize);
 

@@ -111,7 +111,7 @@ impl fmt::Display for Message {
                 write!(f, "greeting known {known_incarnation}, heard {ms} ms ago")
             }
             Message::ConfigAsk { config, offset } => write!(f, "config-ask {config} from {offset}"),
-            Message::ConfigPiece { config, offset, total, .. } => {
+            Message::ConfigChunk { config, offset, total, .. } => {
                 write!(f, "config-piece {config}, {offset} of {total}")
             }
             Message::Services(report) => {

@@ -13,9 +13,9 @@ use quorate::ui::console::Console;
 use quorate::ui::password::{Secret, hash, is_right};
 use quorate::ui::query::Query;
 use quorate::ui::render::render;
-use quorate::ui::{Form, Noun, answer};
+use quorate::ui::{Form, Topic, answer};
 
-/// Requests that are not nouns: the commands of RHCS, metrics, and the configuration.
+/// Requests that are not topics: the commands of RHCS, metrics, and the configuration.
 const REQUESTS: [&str; 15] = [
     "clustat",
     "clustat -x",
@@ -73,12 +73,12 @@ fn rendering_allocates_nothing() {
             // Otherwise the console would page long answers, and the pager would consume the next keys.
             assert_eq!(console.feed(b"terminal length 0\r").1, None);
             let count = taken(|| {
-                for noun in Noun::ALL {
+                for topic in Topic::ALL {
                     for form in [Form::Text, Form::Json] {
                         let mut out = heapless::String::<32_768>::new();
-                        render(noun, form, snapshot, &mut out).unwrap();
+                        render(topic, form, snapshot, &mut out).unwrap();
                     }
-                    let (_, request) = console.feed(noun.word().as_bytes());
+                    let (_, request) = console.feed(topic.as_str().as_bytes());
                     assert_eq!(request, None);
                     let request = console_enter(&mut console);
                     console.answer(&request, snapshot);

@@ -118,7 +118,7 @@ struct Told {
     answer: PrOutcome,
 }
 
-fn told(mut ask: impl FnMut() -> PrOutcome) -> Told {
+fn reported(mut ask: impl FnMut() -> PrOutcome) -> Told {
     let mut attentions = Vec::new();
     loop {
         match ask() {
@@ -131,7 +131,8 @@ fn told(mut ask: impl FnMut() -> PrOutcome) -> Told {
 
 /// PRGENERATION and state, as reported by READ KEYS and READ RESERVATION.
 fn look(mut ask: impl FnMut(PrCommand) -> PrOutcome) -> (u32, State) {
-    let (keys, held) = (told(|| ask(PrCommand::ReadKeys)).answer, told(|| ask(PrCommand::ReadReservation)).answer);
+    let (keys, held) =
+        (reported(|| ask(PrCommand::ReadKeys)).answer, reported(|| ask(PrCommand::ReadReservation)).answer);
     let Ok(PrReply::Keys { generation, keys }) = &keys else { panic!("keys {keys:?}") };
     let held = held.map(|reply| match reply {
         PrReply::Reservation { held, .. } => held,
@@ -165,20 +166,24 @@ impl Pair {
     /// a registration is cleared.
     fn start_anew(&mut self) {
         for path in self.actors.iter().filter(|path| path.1.is_none()) {
-            let gone = told(|| path.out(6, 0, PrKey(0), PrKey(0), false));
+            let gone = reported(|| path.out(6, 0, PrKey(0), PrKey(0), false));
             assert_eq!(gone.answer, Ok(PrReply::Good), "unregister");
         }
         if !self.is_empty() {
             let path = &self.actors[0];
             assert_eq!(
-                told(|| path.ask(Ask::Pr(PrCommand::Register { key: PrKey(1), aptpl: false }.into()))).answer,
+                reported(|| path.ask(Ask::Pr(PrCommand::Register { key: PrKey(1), aptpl: false }.into()))).answer,
                 Ok(PrReply::Good)
             );
-            assert_eq!(told(|| path.ask(Ask::Pr(Request::Clear { key: PrKey(1) }))).answer, Ok(PrReply::Good), "clear");
+            assert_eq!(
+                reported(|| path.ask(Ask::Pr(Request::Clear { key: PrKey(1) }))).answer,
+                Ok(PrReply::Good),
+                "clear"
+            );
         }
         assert!(self.is_empty(), "another initiator is registered, or this target cannot be cleared");
         for path in &self.actors {
-            let ready = told(|| path.ask(Ask::Pr(PrCommand::TestUnitReady.into())));
+            let ready = reported(|| path.ask(Ask::Pr(PrCommand::TestUnitReady.into())));
             assert_eq!(ready.answer, Ok(PrReply::Good));
         }
         self.model = (self.make)();
@@ -194,8 +199,8 @@ impl Pair {
     fn compare(&mut self, nexus: usize, ask: Ask) -> (Vec<Seen>, bool) {
         let (_, before) = self.model_state();
         let registered = self.model.is_registered(nexus as u32);
-        let real = told(|| self.actors[nexus].ask(ask));
-        let model = told(|| match ask {
+        let real = reported(|| self.actors[nexus].ask(ask));
+        let model = reported(|| match ask {
             Ask::Pr(request) => self.model.ask(nexus as u32, request),
             Ask::Block(access) => self.model.access(nexus as u32, access).map(|()| PrReply::Good),
         });
@@ -283,7 +288,7 @@ impl Noise {
 }
 
 fn capabilities(path: &Path) -> Option<Capabilities> {
-    match told(|| path.ask(Ask::Pr(PrCommand::ReportCapabilities.into()))).answer {
+    match reported(|| path.ask(Ask::Pr(PrCommand::ReportCapabilities.into()))).answer {
         Ok(PrReply::Capabilities(capabilities)) => Some(capabilities),
         Err(PrError::IllegalRequest { .. }) => None,
         other => panic!("report capabilities: {other:?}"),
@@ -319,7 +324,7 @@ fn the_model_matches_a_real_target() {
         paths.split(',').map(|path| Path::open(path).unwrap_or_else(|error| panic!("{path}: {error}"))).collect();
     assert!(actors.len() >= 4, "need three nexuses to send commands and one to observe");
     let observer = actors.pop().expect("four");
-    let probe = told(|| actors[0].ask(Ask::Pr(abort_probe(PrKey(0x7_63d2_0001)).into()))).answer;
+    let probe = reported(|| actors[0].ask(Ask::Pr(abort_probe(PrKey(0x7_63d2_0001)).into()))).answer;
     let abort = knows_abort(&probe).expect("a target that answers the probe");
     let capabilities = capabilities(&actors[0]);
     println!("{name}: abort {abort}, capabilities {capabilities:?}");

@@ -208,17 +208,17 @@ struct Lists {
 impl Lists {
     /// The lists of another suite, kept in a directory of the lab. The system's own lists are not changed.
     fn of(suite: &str) -> Result<Self> {
-        let folder = paths::cache()?.join(format!("apt-{suite}"));
-        fs::create_dir_all(folder.join("lists/partial"))?;
-        fs::create_dir_all(folder.join("archives/partial"))?;
-        let sources = folder.join("sources.list");
+        let dir = paths::cache()?.join(format!("apt-{suite}"));
+        fs::create_dir_all(dir.join("lists/partial"))?;
+        fs::create_dir_all(dir.join("archives/partial"))?;
+        let sources = dir.join("sources.list");
         fs::write(&sources, format!("deb [signed-by={KEYRING}] {} {suite} main\n", mirror()))?;
-        let folder = folder.display();
+        let dir = dir.display();
         let options = [
             format!("Dir::Etc::SourceList={}", sources.display()),
             "Dir::Etc::SourceParts=/dev/null".into(),
-            format!("Dir::State::Lists={folder}/lists"),
-            format!("Dir::Cache={folder}"),
+            format!("Dir::State::Lists={dir}/lists"),
+            format!("Dir::Cache={dir}"),
             // Packages installed here must not affect the dependencies in another release.
             "Dir::State::Status=/dev/null".into(),
             "APT::Sandbox::User=root".into(),

@@ -214,11 +214,11 @@ impl Board {
 }
 
 /// `FOLDER/NAME.toml` in the workspace, or `name` itself if it is a path.
-pub fn named_file(folder: &str, name: &str) -> PathBuf {
+pub fn named_file(dir: &str, name: &str) -> PathBuf {
     if name.contains('/') || name.ends_with(".toml") {
         Path::new(name).into()
     } else {
-        paths::workspace().join(folder).join(name).with_extension("toml")
+        paths::workspace().join(dir).join(name).with_extension("toml")
     }
 }
 

@@ -32,9 +32,9 @@ impl Build {
 }
 
 /// A command of cargo's, in this workspace.
-pub fn cargo(words: &[&str]) -> Command {
+pub fn cargo(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
-    command.current_dir(paths::workspace()).args(words);
+    command.current_dir(paths::workspace()).args(args);
     command
 }
 
@@ -98,19 +98,19 @@ pub fn guest() -> Result<PathBuf> {
 fn static_program(package: &str, name: &str) -> Result<PathBuf> {
     // An explicit --target keeps the flags away from build scripts and from plain `cargo test`, whose
     // artifacts lie elsewhere; the same flags in .cargo/config.toml would reach those, too.
-    let words = ["build", "--quiet", "--release", "--package", package, "--bin", name, "--target", TRIPLE];
-    process::run(cargo(&words).env("RUSTFLAGS", FLAGS))?;
+    let args = ["build", "--quiet", "--release", "--package", package, "--bin", name, "--target", TRIPLE];
+    process::run(cargo(&args).env("RUSTFLAGS", FLAGS))?;
     Ok(paths::target().join(TRIPLE).join("release").join(name))
 }
 
 /// Builds one of the package's integration tests as a static program for the lab's guests, and says where it is.
 pub fn static_test(name: &str) -> Result<PathBuf> {
-    let words = ["test", "--no-run", "--quiet", "--package", "quorate", "--test", name, "--target", TRIPLE];
-    let mut build = cargo(&words);
+    let args = ["test", "--no-run", "--quiet", "--package", "quorate", "--test", name, "--target", TRIPLE];
+    let mut build = cargo(&args);
     build.args(["--message-format", "json"]).env("RUSTFLAGS", "-C target-feature=+crt-static -C strip=symbols");
-    let said = process::output(&mut build)?;
-    let said = String::from_utf8_lossy(&said);
-    let built = said.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+    let printed = process::output(&mut build)?;
+    let printed = String::from_utf8_lossy(&printed);
+    let built = printed.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
     let path = built
         .filter(|message| message["target"]["name"] == name)
         .find_map(|message| message["executable"].as_str().map(PathBuf::from));

@@ -81,8 +81,8 @@ mod tests {
 
     #[test]
     fn a_configuration_file_is_read_and_other_files_are_refused() {
-        let folder = std::env::temp_dir();
-        let path = folder.join(format!("quorate-config-file-{}", std::process::id()));
+        let dir = std::env::temp_dir();
+        let path = dir.join(format!("quorate-config-file-{}", std::process::id()));
         std::fs::write(&path, [7; BLOB_BYTES_MAX + 1]).unwrap();
         let mut blob = Blob::from_slice(b"stale").unwrap();
         read(path.to_str().unwrap(), &mut blob).unwrap();
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(blob[..], *b"short");
         std::fs::remove_file(&path).unwrap();
         assert!(read(path.to_str().unwrap(), &mut blob).unwrap_err().contains("No such file"));
-        assert_eq!(read(folder.to_str().unwrap(), &mut blob).unwrap_err(), "not a regular file");
+        assert_eq!(read(dir.to_str().unwrap(), &mut blob).unwrap_err(), "not a regular file");
         assert_eq!(read("/dev/zero", &mut blob).unwrap_err(), "not a regular file");
     }
 }

@@ -18,24 +18,24 @@ use crate::config::service::Kind;
 use crate::config::{Cluster, Probe};
 
 /// The directory for these programs.
-const FOLDER: &str = "/etc/quorate/programs";
+const DIR: &str = "/etc/quorate/programs";
 /// The file that lists the resources which services may use, one on each line.
 const ALLOWED: &str = "/etc/quorate/allowed";
 const ALLOWED_BYTES_MAX: usize = 16 * 1024;
 
 /// Checks that every program of the next configuration is allowed on this machine.
 pub fn in_place(running: &Cluster, next: &Cluster) -> Result<(), Refusal> {
-    check(running, next, Path::new(FOLDER))?;
-    check_services(running, next, Path::new(FOLDER), Path::new(ALLOWED))
+    check(running, next, Path::new(DIR))?;
+    check_services(running, next, Path::new(DIR), Path::new(ALLOWED))
 }
 
 /// The refusal lists as many of the missing lines as it has room for.
-fn check_services(running: &Cluster, next: &Cluster, folder: &Path, file: &Path) -> Result<(), Refusal> {
+fn check_services(running: &Cluster, next: &Cluster, dir: &Path, file: &Path) -> Result<(), Refusal> {
     let mut buffer = [0; ALLOWED_BYTES_MAX];
     let (mut read, mut refusal) = (None, None);
     for service in next.services.iter() {
         for kind in service.kinds() {
-            let (Some(name), word) = (needs_approval(kind, folder), kind.word()) else { continue };
+            let (Some(name), word) = (needs_approval(kind, dir), kind.as_str()) else { continue };
             if running.services.iter().any(|known| known.kinds().any(|known| known == kind)) {
                 continue;
             }
@@ -63,9 +63,9 @@ fn check_services(running: &Cluster, next: &Cluster, folder: &Path, file: &Path)
     refusal.map_or(Ok(()), Err)
 }
 
-/// The name under which a resource must be listed. A program in the folder need not be.
-fn needs_approval<'a>(kind: &'a Kind, folder: &Path) -> Option<&'a str> {
-    kind.approval().filter(|name| !(matches!(kind, Kind::Program(_)) && is_in(folder, name)))
+/// The name under which a resource must be listed. A program in the directory need not be.
+fn needs_approval<'a>(kind: &'a Kind, dir: &Path) -> Option<&'a str> {
+    kind.approval().filter(|name| !(matches!(kind, Kind::Program(_)) && is_in(dir, name)))
 }
 
 /// Reads the list of allowed resources, and returns its length in bytes. A missing file is an empty list.
@@ -76,26 +76,26 @@ fn read_allowed(path: &Path, buffer: &mut [u8]) -> Result<usize, &'static str> {
         Err(rustix::io::Errno::NOENT) => return Ok(0),
         opened => File::from(opened.map_err(|_| UNTRUSTED)?),
     };
-    path.parent().and_then(|folder| folder.metadata().ok()).filter(is_administrators).ok_or(UNTRUSTED)?;
+    path.parent().and_then(|dir| dir.metadata().ok()).filter(is_administrators).ok_or(UNTRUSTED)?;
     let about = file.metadata().ok().filter(|file| file.is_file() && is_administrators(file)).ok_or(UNTRUSTED)?;
     let text = buffer.get_mut(..about.len() as usize).ok_or("is larger than 16 KiB; remove unused lines")?;
     file.read_exact(text).map(|()| text.len()).map_err(|_| UNTRUSTED)
 }
 
-fn check(running: &Cluster, next: &Cluster, folder: &Path) -> Result<(), Refusal> {
+fn check(running: &Cluster, next: &Cluster, dir: &Path) -> Result<(), Refusal> {
     for (index, probe) in probes(next).enumerate() {
         let at = index + 1;
         let missing = match probe {
             Probe::Ping(_) | Probe::Tcp(_) | Probe::Link(_) | Probe::Disk(_) => false,
             _ if probes(running).any(|known| known == probe) => false,
-            Probe::Program(words) => !is_in(folder, words.split('\0').next().unwrap_or_default()),
+            Probe::Program(words) => !is_in(dir, words.split('\0').next().unwrap_or_default()),
             Probe::Shell(_) => true,
         };
         if missing {
-            let folder = folder.display();
+            let dir = dir.display();
             return Err(because(format_args!(
                 "qdisk.heuristic[{at}].target: `{probe}` is not allowed: this node does not already run it, and it is \
-                 not a file in {folder} that only root can write to. Install it there on every node, or boot all \
+                 not a file in {dir} that only root can write to. Install it there on every node, or boot all \
                  nodes with this configuration"
             )));
         }
@@ -108,11 +108,11 @@ fn probes(cluster: &Cluster) -> impl Iterator<Item = &Probe> {
 }
 
 /// True if this is an executable file directly in the directory, and only an administrator can have put it there.
-fn is_in(folder: &Path, program: &str) -> bool {
+fn is_in(dir: &Path, program: &str) -> bool {
     // Compared as text, because `Path` ignores repeated slashes.
-    let name = program.strip_prefix(folder.to_str().unwrap_or_default()).and_then(|rest| rest.strip_prefix('/'));
+    let name = program.strip_prefix(dir.to_str().unwrap_or_default()).and_then(|rest| rest.strip_prefix('/'));
     name.is_some_and(|name| !name.contains('/'))
-        && folder.symlink_metadata().is_ok_and(|folder| folder.is_dir() && is_administrators(&folder))
+        && dir.symlink_metadata().is_ok_and(|dir| dir.is_dir() && is_administrators(&dir))
         // Reject symbolic links: the target may be writable by other users.
         && Path::new(program)
             .symlink_metadata()
@@ -153,18 +153,18 @@ mod tests {
 
     #[test]
     fn new_resources_that_can_run_code_must_be_listed() {
-        let folder = std::env::temp_dir().join(format!("quorate-allowed-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let dir = std::env::temp_dir().join(format!("quorate-allowed-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
         let chmod = |path: &Path, mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
         let put = |path: &Path, text: &str, mode| {
             std::fs::write(path, text).unwrap();
             chmod(path, mode);
         };
-        let (file, installed) = (folder.join("allowed"), folder.join("installed"));
-        chmod(&folder, 0o755);
+        let (file, installed) = (dir.join("allowed"), dir.join("installed"));
+        chmod(&dir, 0o755);
         put(&installed, "", 0o755);
         let running = with_resources("{ kind = 'program', program = '/bin/x' }");
-        let check = |next: &Cluster| check_services(&running, next, &folder, &file);
+        let check = |next: &Cluster| check_services(&running, next, &dir, &file);
         let free = with_resources(&format!(
             "{{ kind = 'lvm', group = 'g' }}, {{ kind = 'port', port = 1 }}, {{ kind = 'address', address = \
              '10.0.0.9/8' }}, \
@@ -186,9 +186,9 @@ mod tests {
         assert_eq!(check(&next), Ok(()));
 
         let is_untrusted = || check(&next).unwrap_err().contains("only root may write");
-        chmod(&folder, 0o777);
+        chmod(&dir, 0o777);
         assert!(is_untrusted());
-        chmod(&folder, 0o755);
+        chmod(&dir, 0o755);
         chmod(&file, 0o664);
         assert!(is_untrusted() && check(&free).is_ok());
         put(&file, &lines.repeat(1000), 0o644);
@@ -197,25 +197,25 @@ mod tests {
         std::fs::remove_file(&file).unwrap();
         std::os::unix::fs::symlink(&installed, &file).unwrap();
         assert!(is_untrusted());
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
     fn only_installed_or_configured_programs_may_run() {
-        let folder = std::env::temp_dir().join(format!("quorate-programs-{}", std::process::id()));
-        std::fs::create_dir_all(folder.join("below")).unwrap();
+        let dir = std::env::temp_dir().join(format!("quorate-programs-{}", std::process::id()));
+        std::fs::create_dir_all(dir.join("below")).unwrap();
         let allow = |path: &Path, mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
         let put = |name: &str, mode| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::write(&path, "").unwrap();
             allow(&path, mode);
             path.to_str().unwrap().to_owned()
         };
-        allow(&folder, 0o755);
+        allow(&dir, 0o755);
         let (there, text, below) = (put("uplink", 0o755), put("README", 0o644), put("below/uplink", 0o755));
         let (everybodys, groups) = (put("everybodys", 0o777), put("groups", 0o775));
-        let at = folder.to_str().unwrap();
-        std::os::unix::fs::symlink("/bin/sh", folder.join("link")).unwrap();
+        let at = dir.to_str().unwrap();
+        std::os::unix::fs::symlink("/bin/sh", dir.join("link")).unwrap();
         let shell = |line: &str| Probe::Shell(line.try_into().unwrap());
         let running = cluster(&[program("/bin/check\0eth0"), shell("check && true")]);
         for (probe, allowed) in [
@@ -239,14 +239,14 @@ mod tests {
             (program(&format!("{at}-other/uplink")), false),
         ] {
             let next = cluster(&[Probe::Ping([127, 0, 0, 1].into()), probe.clone()]);
-            let refused = check(&running, &next, &folder);
+            let refused = check(&running, &next, &dir);
             assert_eq!(refused.is_ok(), allowed, "{probe:?}: {refused:?}");
             if let Err(why) = refused {
                 assert!(why.starts_with("qdisk.heuristic[2].target: ") && why.contains(&probe.to_string()), "{why}");
             }
         }
-        allow(&folder, 0o777);
-        assert!(check(&running, &cluster(&[program(&there)]), &folder).is_err(), "others can write to the folder");
-        std::fs::remove_dir_all(folder).unwrap();
+        allow(&dir, 0o777);
+        assert!(check(&running, &cluster(&[program(&there)]), &dir).is_err(), "others can write to the folder");
+        std::fs::remove_dir_all(dir).unwrap();
     }
 }

@@ -9,7 +9,7 @@ use crate::base::limits::BLOB_BYTES_MAX;
 use crate::base::{ConfigStamp, Key, NodeId};
 use crate::cluster::{Node, Settings};
 use crate::config::{Cluster, blob, change, secrets};
-use crate::wire::message::CONFIG_PIECE_BYTES;
+use crate::wire::message::CONFIG_CHUNK_BYTES;
 use crate::wire::{Keys, Message};
 
 /// Delay before a chunk is requested again.
@@ -255,18 +255,18 @@ impl Configs {
             Message::ConfigAsk { config, offset } => {
                 let blob = self.cover_for(*config, keys.shared_with(from)?)?;
                 let rest = blob.get(usize::from(*offset)..).filter(|rest| !rest.is_empty())?;
-                let mut bytes = [0; CONFIG_PIECE_BYTES];
-                let length = rest.len().min(CONFIG_PIECE_BYTES);
+                let mut bytes = [0; CONFIG_CHUNK_BYTES];
+                let length = rest.len().min(CONFIG_CHUNK_BYTES);
                 bytes[..length].copy_from_slice(&rest[..length]);
-                answer(&Message::ConfigPiece { config: *config, offset: *offset, total: blob.len() as u16, bytes });
+                answer(&Message::ConfigChunk { config: *config, offset: *offset, total: blob.len() as u16, bytes });
                 None
             }
-            Message::ConfigPiece { config, offset, total, bytes } => {
+            Message::ConfigChunk { config, offset, total, bytes } => {
                 let (offset, total) = (usize::from(*offset), usize::from(*total));
                 if self.from != Some((from, *config)) || offset != self.incoming.len() || offset >= total {
                     return None;
                 }
-                let length = (total - offset).min(CONFIG_PIECE_BYTES);
+                let length = (total - offset).min(CONFIG_CHUNK_BYTES);
                 if self.incoming.extend_from_slice(&bytes[..length]).is_err() {
                     self.from = None;
                     self.refuse(now_ms, *config, format_args!("the configuration is too large"));
@@ -354,8 +354,8 @@ mod tests {
         fn operator(&mut self, next: &Cluster) -> Result<ConfigStamp, Refusal> {
             let mut blob = Blob::new();
             encode(next, &mut blob)?;
-            for (number, piece) in blob.chunks(100).enumerate() {
-                let hex: String = piece.iter().map(|byte| format!("{byte:02x}")).collect();
+            for (number, chunk) in blob.chunks(100).enumerate() {
+                let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
                 self.configs.put(0, number * 100, &hex)?;
             }
             let settings = self.configs.apply(&self.node, &self.running)?;
@@ -399,12 +399,12 @@ mod tests {
 
         /// All chunks that this host serves to peer `to`.
         fn gives(&mut self, to: u8, config: ConfigStamp) -> Vec<Message> {
-            let (mut pieces, mut offset) = (Vec::new(), 0);
-            while let (_, Some(piece)) = self.frame(0, to, &Message::ConfigAsk { config, offset }) {
-                offset += CONFIG_PIECE_BYTES as u16;
-                pieces.push(piece);
+            let (mut chunks, mut offset) = (Vec::new(), 0);
+            while let (_, Some(chunk)) = self.frame(0, to, &Message::ConfigAsk { config, offset }) {
+                offset += CONFIG_CHUNK_BYTES as u16;
+                chunks.push(chunk);
             }
-            pieces
+            chunks
         }
 
         /// Reads the blob stored on the quorum disk for this configuration.
@@ -437,36 +437,36 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_is_sent_in_pieces_without_its_key() {
+    fn a_configuration_is_sent_in_chunks_without_its_key() {
         let (mut behind, mut ahead, staged) = behind_and_ahead();
-        let (mut pieces, mut now_ms) = (Vec::new(), OPERATOR_MS);
+        let (mut chunks, mut now_ms) = (Vec::new(), OPERATOR_MS);
         let taken = loop {
             let (to, config, offset) = behind.asks(now_ms).unwrap();
-            assert_eq!((to, config, usize::from(offset)), (2, staged, pieces.len() * CONFIG_PIECE_BYTES));
+            assert_eq!((to, config, usize::from(offset)), (2, staged, chunks.len() * CONFIG_CHUNK_BYTES));
             // The first request for each chunk is lost.
             assert_eq!(behind.asks(now_ms + ASK_AGAIN_MS - 1), None);
             now_ms += ASK_AGAIN_MS;
             assert_eq!(behind.asks(now_ms), Some((to, config, offset)));
-            let (none, piece) = ahead.frame(now_ms, 1, &Message::ConfigAsk { config, offset });
+            let (none, chunk) = ahead.frame(now_ms, 1, &Message::ConfigAsk { config, offset });
             assert!(none.is_none());
-            let piece = piece.unwrap();
-            pieces.push(piece);
+            let chunk = chunk.unwrap();
+            chunks.push(chunk);
             // A chunk is accepted only once, from the peer we asked, for the configuration we requested.
-            assert!(behind.frame(now_ms, 3, &piece).0.is_none());
-            let Message::ConfigPiece { total, bytes, .. } = piece else { panic!("{piece:?} is not a piece") };
+            assert!(behind.frame(now_ms, 3, &chunk).0.is_none());
+            let Message::ConfigChunk { total, bytes, .. } = chunk else { panic!("{chunk:?} is not a piece") };
             let other = ConfigStamp { digest: !config.digest, ..config };
-            assert!(behind.frame(now_ms, 2, &Message::ConfigPiece { config: other, offset, total, bytes }).0.is_none());
-            let behind_the_end = Message::ConfigPiece { config, offset, total: offset, bytes };
+            assert!(behind.frame(now_ms, 2, &Message::ConfigChunk { config: other, offset, total, bytes }).0.is_none());
+            let behind_the_end = Message::ConfigChunk { config, offset, total: offset, bytes };
             assert!(behind.frame(now_ms, 2, &behind_the_end).0.is_none() && behind.configs.may_try(now_ms, config));
-            if let Some(taken) = behind.frame(now_ms, 2, &piece).0 {
+            if let Some(taken) = behind.frame(now_ms, 2, &chunk).0 {
                 break taken;
             }
-            assert!(behind.frame(now_ms, 2, &piece).0.is_none());
+            assert!(behind.frame(now_ms, 2, &chunk).0.is_none());
         };
-        assert!(pieces.len() > 1, "the pieces must not complete out of order");
+        assert!(chunks.len() > 1, "the pieces must not complete out of order");
         assert_eq!((taken.stamp(), behind.configs.next().unwrap().key), (staged, [8; 32]));
-        for piece in pieces {
-            let Message::ConfigPiece { bytes, .. } = piece else { panic!("{piece:?} is not a piece") };
+        for chunk in chunks {
+            let Message::ConfigChunk { bytes, .. } = chunk else { panic!("{chunk:?} is not a piece") };
             for key in [[8; 32], [7; 32]] {
                 assert!(!bytes.windows(32).any(|window| window == key));
             }
@@ -474,10 +474,10 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_without_a_common_key_gets_no_pieces() {
+    fn a_peer_without_a_common_key_gets_no_chunks() {
         let (_, mut ahead, staged) = behind_and_ahead();
         let ask = |config, offset| Message::ConfigAsk { config, offset };
-        let Some(Message::ConfigPiece { total, .. }) = ahead.frame(0, 1, &ask(staged, 0)).1 else { panic!("no piece") };
+        let Some(Message::ConfigChunk { total, .. }) = ahead.frame(0, 1, &ask(staged, 0)).1 else { panic!("no piece") };
         assert_eq!(ahead.frame(0, 1, &ask(staged, total)).1, None);
         assert_eq!(ahead.frame(0, 3, &ask(staged, 0)).1, None);
         assert_eq!(ahead.frame(0, 1, &ask(ConfigStamp { version: 2, digest: 0 }, 0)).1, None);
@@ -486,7 +486,7 @@ mod tests {
 
     /// Two peers are asked in turn, and one of them already has the new key.
     #[test]
-    fn each_peer_gets_pieces_for_its_key() {
+    fn each_peer_gets_chunks_for_its_key() {
         let (_, mut ahead, staged) = behind_and_ahead();
         ahead.keys.expect(Some(Key::new(&[8; 32])));
         ahead.keys.heard(id(3), 2, None);
@@ -512,12 +512,12 @@ mod tests {
     fn a_newer_offer_restarts_the_transfer() {
         let (mut behind, mut ahead, staged) = behind_and_ahead();
         let (now_ms, first) = (OPERATOR_MS, stamp(&behind.running));
-        let Message::ConfigPiece { total, bytes, .. } = ahead.gives(1, staged)[0] else { panic!("no piece") };
+        let Message::ConfigChunk { total, bytes, .. } = ahead.gives(1, staged)[0] else { panic!("no piece") };
         let later = ConfigStamp { version: 3, digest: 0 };
         assert_eq!(behind.asks(now_ms), Some((2, staged, 0)));
         for (config, next) in [(staged, (2, later, 0)), (later, (3, later, 0))] {
-            assert!(behind.frame(now_ms, 2, &Message::ConfigPiece { config, offset: 0, total, bytes }).0.is_none());
-            assert_eq!(behind.asks(now_ms), Some((2, config, CONFIG_PIECE_BYTES as u16)));
+            assert!(behind.frame(now_ms, 2, &Message::ConfigChunk { config, offset: 0, total, bytes }).0.is_none());
+            assert_eq!(behind.asks(now_ms), Some((2, config, CONFIG_CHUNK_BYTES as u16)));
             let offered = if next.0 == 2 { later } else { ConfigStamp::NONE };
             behind.hears(now_ms, 2, first, offered);
             behind.hears(now_ms, 3, first, later);
@@ -559,12 +559,12 @@ mod tests {
         let mut last = false;
         while !last {
             let (_, config, offset) = behind.asks(now_ms).unwrap();
-            let mut piece = ahead.frame(now_ms, 1, &Message::ConfigAsk { config, offset }).1.unwrap();
-            if let Message::ConfigPiece { offset, total, bytes, .. } = &mut piece {
+            let mut chunk = ahead.frame(now_ms, 1, &Message::ConfigAsk { config, offset }).1.unwrap();
+            if let Message::ConfigChunk { offset, total, bytes, .. } = &mut chunk {
                 bytes[0] ^= 1;
-                last = usize::from(*total - *offset) <= CONFIG_PIECE_BYTES;
+                last = usize::from(*total - *offset) <= CONFIG_CHUNK_BYTES;
             }
-            assert!(behind.frame(now_ms, 2, &piece).0.is_none());
+            assert!(behind.frame(now_ms, 2, &chunk).0.is_none());
         }
         assert!(!behind.configs.may_try(now_ms, staged) && behind.configs.next().is_none());
         assert_eq!(behind.asks(now_ms + REFUSED_MS - 1), None);
@@ -581,11 +581,11 @@ mod tests {
         while let Some((_, config, offset)) = behind.asks(now_ms) {
             asked += 1;
             assert!(asked <= BLOB_BYTES_MAX, "it asks for ever");
-            let bytes = [0; CONFIG_PIECE_BYTES];
-            let piece = Message::ConfigPiece { config, offset, total: u16::MAX, bytes };
-            assert!(behind.frame(now_ms, 2, &piece).0.is_none());
+            let bytes = [0; CONFIG_CHUNK_BYTES];
+            let chunk = Message::ConfigChunk { config, offset, total: u16::MAX, bytes };
+            assert!(behind.frame(now_ms, 2, &chunk).0.is_none());
         }
-        assert_eq!((asked, behind.configs.may_try(now_ms, staged)), (BLOB_BYTES_MAX / CONFIG_PIECE_BYTES + 1, false));
+        assert_eq!((asked, behind.configs.may_try(now_ms, staged)), (BLOB_BYTES_MAX / CONFIG_CHUNK_BYTES + 1, false));
         behind.hears(now_ms + REFUSED_MS, 2, stamp(&behind.running.clone()), staged);
         assert_eq!(
             behind.asks(now_ms + REFUSED_MS),
@@ -595,7 +595,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_from_an_operator_take_precedence() {
+    fn chunks_from_an_operator_take_precedence() {
         let (mut behind, _, staged) = behind_and_ahead();
         let now_ms = OPERATOR_MS;
         assert!(behind.asks(now_ms).is_some());
@@ -623,10 +623,10 @@ mod tests {
     #[test]
     fn a_complete_file_replaces_a_pending_transfer() {
         let (mut behind, mut ahead, staged) = behind_and_ahead();
-        let (piece, mut blob) = (ahead.gives(1, staged)[0], Blob::new());
+        let (chunk, mut blob) = (ahead.gives(1, staged)[0], Blob::new());
         for fits in [false, true] {
             assert_eq!(behind.asks(OPERATOR_MS), Some((2, staged, 0)));
-            assert!(behind.frame(OPERATOR_MS, 2, &piece).0.is_none());
+            assert!(behind.frame(OPERATOR_MS, 2, &chunk).0.is_none());
             let name = if fits { "a" } else { "b" }.try_into().unwrap();
             encode(&Cluster { name, ..cluster(2, 59) }, &mut blob).unwrap();
             behind.configs.put_whole(&blob);

@@ -26,7 +26,7 @@ use crate::drv::dlm::plock::{Info, Plocks};
 use crate::drv::dlm::uevent::{Uevent, Uevents};
 use crate::drv::dlm::{self, Dlm, OpenError, SEEN_MAX, Seen, Setup, Withdrawals};
 use crate::drv::os::{clock, process};
-use crate::ui::Happening;
+use crate::ui::AgentEvent;
 
 mod coverage;
 pub mod table;
@@ -82,7 +82,7 @@ struct Heard {
     /// POSIX lock requests in the kernel's order.
     requests: heapless::Deque<(PlockRequest, Plock), REQUESTS_MAX>,
     /// Entries for the event log. Those that do not fit are dropped.
-    news: heapless::Deque<Happening, ENTRIES_MAX>,
+    news: heapless::Deque<AgentEvent, ENTRIES_MAX>,
     waker: Option<Waker>,
 }
 
@@ -184,7 +184,7 @@ impl Lockspaces {
             return Some(Event::LockspaceDone { op, result });
         }
         let under_way = heard.under_way;
-        heard.table.tell(under_way).map(Happened::event)
+        heard.table.next_event(under_way).map(Happened::event)
     }
 
     /// Ready when there is something to collect. Otherwise wakes the task later. POSIX lock requests count only if the
@@ -204,7 +204,7 @@ impl Lockspaces {
     }
 
     /// The next entry for the event log.
-    pub fn take_news(&self) -> Option<Happening> {
+    pub fn take_news(&self) -> Option<AgentEvent> {
         self.shared.heard().news.pop_front()
     }
 
@@ -353,7 +353,7 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
             Uevent::Online(name) => _ = events.entering.push(name),
             Uevent::Offline { name, failed } => shared.heard().table.leaves(name, failed),
             Uevent::Recovered(name, journal) => {
-                _ = shared.heard().news.push_back(Happening::JournalRecovered(name, journal))
+                _ = shared.heard().news.push_back(AgentEvent::JournalRecovered(name, journal))
             }
             Uevent::Withdraws => {}
             Uevent::Lost => {
@@ -435,7 +435,7 @@ mod tests {
     /// A kernel with lockspaces and a log.
     #[derive(Default)]
     struct FakeKernel {
-        folders: Vec<(String, u64)>,
+        dirs: Vec<(String, u64)>,
         log: Vec<String>,
         written: Vec<(String, Vec<u8>)>,
         /// The GFS2 of the lockspace has withdrawn.
@@ -468,12 +468,12 @@ mod tests {
             buffer[..text.len()].copy_from_slice(text.as_bytes());
             Ok(text.len())
         }
-        fn folders(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno> {
+        fn dirs(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno> {
             if path == "/sys/fs/gfs2" {
                 each(b"vault:storage", 7);
                 return Ok(());
             }
-            self.folders.iter().for_each(|(name, inode)| each(name.as_bytes(), *inode));
+            self.dirs.iter().for_each(|(name, inode)| each(name.as_bytes(), *inode));
             Ok(())
         }
         fn hold(&mut self, _: &str) -> Result<(), FileError> {
@@ -526,22 +526,22 @@ mod tests {
     #[test]
     fn a_lost_offline_event_is_found_in_the_log() {
         let (shared, mut kernel) = (shared(), FakeKernel::default());
-        let tell = || shared.heard().table.tell(None);
-        kernel.folders.push(("storage".into(), 1));
+        let emit = || shared.heard().table.next_event(None);
+        kernel.dirs.push(("storage".into(), 1));
         kernel.log.push(LEAVES.into());
         scan(&shared, &mut kernel, 0, &[name()]);
-        assert_eq!(tell(), Some(Happened::Online(name())), "the log line is older than the lockspace");
-        assert_eq!(tell(), None);
+        assert_eq!(emit(), Some(Happened::Online(name())), "the log line is older than the lockspace");
+        assert_eq!(emit(), None);
         kernel.log.push(LEAVES.into());
         scan(&shared, &mut kernel, 1_000, &[]);
-        assert_eq!(tell(), Some(Happened::Offline { name: name(), failed: false }));
+        assert_eq!(emit(), Some(Happened::Offline { name: name(), failed: false }));
         shared.heard().table.begin_release(name());
         // The lockspace has left and another one with the same name is joining before the log is read.
-        kernel.folders[0].1 = 2;
+        kernel.dirs[0].1 = 2;
         kernel.log.push(LEAVES.into());
         scan(&shared, &mut kernel, 2_000, &[name()]);
-        assert_eq!(tell(), Some(Happened::Online(name())));
-        assert_eq!(tell(), None);
+        assert_eq!(emit(), Some(Happened::Online(name())));
+        assert_eq!(emit(), None);
     }
 
     /// The uevent of Linux 7.3 when a GFS2 has withdrawn.
@@ -551,15 +551,15 @@ mod tests {
     /// A lockspace that was joined and reported to the core.
     fn entered() -> (Shared, FakeKernel) {
         let (shared, mut kernel) = (shared(), FakeKernel::default());
-        kernel.folders.push(("storage".into(), 1));
+        kernel.dirs.push(("storage".into(), 1));
         scan(&shared, &mut kernel, 0, &[name()]);
-        assert_eq!(shared.heard().table.tell(None), Some(Happened::Online(name())));
+        assert_eq!(shared.heard().table.next_event(None), Some(Happened::Online(name())));
         (shared, kernel)
     }
 
     /// `Some` if the next event reports the lockspace as leaving; true if it leaves a dirty journal behind.
     fn leaves(shared: &Shared) -> Option<bool> {
-        match shared.heard().table.tell(None)?.event() {
+        match shared.heard().table.next_event(None)?.event() {
             Event::LockspaceOffline { failed, .. } => Some(failed),
             _ => None,
         }
@@ -575,7 +575,7 @@ mod tests {
 
     #[test]
     fn a_gfs2_that_withdraws_on_a_newer_kernel_leaves_its_journal() {
-        for (withdrawn, newer, logged, told) in [
+        for (withdrawn, newer, logged, reported) in [
             (true, true, false, Some(true)),
             (true, true, true, Some(true)),
             (true, false, false, None),
@@ -587,13 +587,13 @@ mod tests {
             (kernel.withdrawn, kernel.newer) = (withdrawn, newer);
             kernel.log.extend(logged.then(|| LEAVES.into()));
             scan(&shared, &mut kernel, 1_000, &[]);
-            assert_eq!(leaves(&shared), told, "withdrawn {withdrawn}, newer {newer}, logged {logged}");
+            assert_eq!(leaves(&shared), reported, "withdrawn {withdrawn}, newer {newer}, logged {logged}");
         }
     }
 
     #[test]
     fn an_older_kernel_leaves_its_journal_if_nobody_replays_it() {
-        for (line, told) in [
+        for (line, reported) in [
             ("gfs2: fsid=vault:storage.2: Journal recovery skipped for jid 2 until next mount.", Some(true)),
             ("gfs2: fsid=vault:storage.2: Journal recovery complete for jid 2.", None),
             ("gfs2: fsid=vault:storage.s: Journal recovery skipped for jid 0 until next mount.", None),
@@ -604,14 +604,14 @@ mod tests {
             assert_eq!(leaves(&shared), Some(false));
             kernel.log.push(line.into());
             scan(&shared, &mut kernel, 1_000, &[]);
-            assert_eq!((leaves(&shared), leaves(&shared)), (told, None), "{line}");
+            assert_eq!((leaves(&shared), leaves(&shared)), (reported, None), "{line}");
         }
     }
 
     #[test]
     fn a_mount_beyond_the_limit_fails_at_once() {
         let (shared, mut kernel) = (shared(), FakeKernel::default());
-        kernel.folders = (0..=ENTRIES_MAX).map(|number| (format!("space{number}"), number as u64)).collect();
+        kernel.dirs = (0..=ENTRIES_MAX).map(|number| (format!("space{number}"), number as u64)).collect();
         scan(&shared, &mut kernel, 0, &[]);
         let path = format!("/sys/kernel/dlm/space{ENTRIES_MAX}/event_done");
         assert_eq!(kernel.written, [(path, b"-28".to_vec())]);
@@ -630,7 +630,7 @@ mod tests {
         shared.heard().waker = Some(Waker::from(Arc::clone(&bell)));
         scan(&shared, &mut kernel, 0, &[]);
         assert!(!bell.0.load(Ordering::SeqCst));
-        kernel.folders.push(("storage".into(), 1));
+        kernel.dirs.push(("storage".into(), 1));
         scan(&shared, &mut kernel, 0, &[name()]);
         assert!(bell.0.load(Ordering::SeqCst));
     }
@@ -665,7 +665,7 @@ mod tests {
 
     const GFS2_ID: &str = "/sys/fs/gfs2/vault:storage/id";
 
-    fn news(shared: &Shared) -> Vec<Happening> {
+    fn news(shared: &Shared) -> Vec<AgentEvent> {
         std::iter::from_fn(|| shared.heard().news.pop_front()).collect()
     }
 
@@ -685,8 +685,8 @@ mod tests {
             ("lvm_global", GFS2_ID, Ok("254:0\n"), 1, None),
         ] {
             let (shared, name) = (shared(), LockspaceName::new(space).unwrap());
-            let (folders, files) = (vec![(space.into(), 1)], vec![(file.into(), text)]);
-            let mut kernel = FakeKernel { folders, files, ..FakeKernel::default() };
+            let (dirs, files) = (vec![(space.into(), 1)], vec![(file.into(), text)]);
+            let mut kernel = FakeKernel { dirs, files, ..FakeKernel::default() };
             let devices = FakeVolume { layout: layout.into(), ..FakeVolume::default() };
             let mut coverage = Coverage::with("vault", &devices);
             // The directory of a refused lockspace stays for a moment.
@@ -695,16 +695,16 @@ mod tests {
             }
             let failed = refusal.map(|_| (format!("/sys/kernel/dlm/{space}/event_done"), b"-13".to_vec()));
             assert_eq!(kernel.written, Vec::from_iter(failed), "{space} {text:?} {layout}");
-            assert_eq!(shared.heard().table.tell(None), refusal.is_none().then_some(Happened::Online(name)));
-            assert_eq!(news(&shared), Vec::from_iter(refusal.map(|device| Happening::MountRefused(name, device))));
+            assert_eq!(shared.heard().table.next_event(None), refusal.is_none().then_some(Happened::Online(name)));
+            assert_eq!(news(&shared), Vec::from_iter(refusal.map(|device| AgentEvent::MountRefused(name, device))));
         }
     }
 
     #[test]
     fn a_volume_that_grows_beyond_the_data_disks_raises_one_alarm() {
         let (shared, devices) = (shared(), FakeVolume::default());
-        let (folders, files) = (vec![("storage".into(), 1)], vec![(GFS2_ID.into(), Ok("254:0\n"))]);
-        let mut kernel = FakeKernel { folders, files, ..FakeKernel::default() };
+        let (dirs, files) = (vec![("storage".into(), 1)], vec![(GFS2_ID.into(), Ok("254:0\n"))]);
+        let mut kernel = FakeKernel { dirs, files, ..FakeKernel::default() };
         let mut coverage = Coverage::with("vault", &devices);
         for (step, (layout, lacks_a_data_disk, is_changing, is_new, is_shown)) in [
             (0, false, false, false, false),
@@ -724,13 +724,13 @@ mod tests {
             devices.lacks_a_data_disk.set(lacks_a_data_disk);
             devices.is_changing.set(is_changing);
             super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
-            assert_eq!(news(&shared), Vec::from_iter(is_new.then(|| Happening::Unfenced(name(), volume()))), "{step}");
+            assert_eq!(news(&shared), Vec::from_iter(is_new.then(|| AgentEvent::Unfenced(name(), volume()))), "{step}");
             assert_eq!(shared.heard().table.entries()[0].unfenced, is_shown.then(volume), "{step}");
         }
         // The next mount with this name is checked anew, even if no scan has seen the last one end.
         devices.layout.set(9);
-        kernel.folders[0].1 = 2;
+        kernel.dirs[0].1 = 2;
         super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
-        assert_eq!(news(&shared), [Happening::MountRefused(name(), Some(volume()))]);
+        assert_eq!(news(&shared), [AgentEvent::MountRefused(name(), Some(volume()))]);
     }
 }

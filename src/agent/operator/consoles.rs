@@ -6,7 +6,7 @@ use std::io;
 
 use rustix::event::PollFd;
 
-use super::lines;
+use super::logger;
 use super::login::Logins;
 use crate::config::Login;
 use crate::drv::os::kmsg;
@@ -110,11 +110,11 @@ impl Consoles {
     /// Sends the queued log lines to all consoles.
     pub fn put_lines(&mut self) {
         if self.is_empty() {
-            lines::to_standard_error();
+            logger::to_standard_error();
             return;
         }
         let Consoles { shells, plain, kernel_log, .. } = self;
-        lines::take(&mut |level, line| {
+        logger::take(&mut |level, line| {
             plain.iter_mut().for_each(|serial| serial.put(line.as_bytes()));
             let line = line.trim_end_matches('\n');
             if let Some(log) = kernel_log {

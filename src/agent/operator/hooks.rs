@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use heapless::{Deque, String};
 
-use super::lines::Truncated;
+use super::logger::Truncated;
 use crate::agent::worker::Worker;
 use crate::base::directives::Amendment;
 use crate::base::limits::{COMMAND_BYTES_MAX, HOOK_QUEUE_MAX, HOOK_TEXT_BYTES_MAX, NAME_BYTES_MAX, NODES_MAX};
@@ -25,9 +25,9 @@ use crate::config::{Cluster, Hook};
 use crate::drv::os::{clock, program};
 use crate::heuristics::{Outcome, Output};
 use crate::ui::level::kind_of;
+use crate::ui::messages::WithNames;
 use crate::ui::render::sentence;
-use crate::ui::words::WithNames;
-use crate::ui::{Happening, Snapshot};
+use crate::ui::{AgentEvent, Snapshot};
 
 /// Text passed to a hook program: the event description, or two digits and a space for each member.
 type Text = String<HOOK_TEXT_BYTES_MAX>;
@@ -126,12 +126,12 @@ impl Hooks {
     }
 
     /// Notifies hooks of an entry in the event log. Call this once for each entry, in order.
-    pub fn hear(&mut self, snapshot: &Snapshot<'_>, entry: &Entry<Happening>) {
+    pub fn hear(&mut self, snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>) {
         if self.hooks.is_empty() {
             return;
         }
         let (service, of_service) = match entry.what {
-            Happening::Core(Trace::Service(event)) => (service_of(event), service_kind(event)),
+            AgentEvent::Core(Trace::Service(event)) => (service_of(event), service_kind(event)),
             _ => (None, None),
         };
         for (kind, node) in of_service.into_iter().chain(kind_of(&entry.what)) {
@@ -146,13 +146,13 @@ impl Hooks {
         // Skip superseded views. Their changes show up when the next view is compared.
         let in_use = snapshot.status.view.as_ref().map(|(view, _)| view);
         match entry.what {
-            Happening::Core(Trace::Committed(id, _)) => {
+            AgentEvent::Core(Trace::Committed(id, _)) => {
                 if let Some(view) = in_use.filter(|view| view.id == id) {
                     let before = self.committed.replace(*view);
                     self.notify_of_fences(snapshot, before.as_ref(), view, false);
                 }
             }
-            Happening::Core(Trace::Activated(id, _)) => {
+            AgentEvent::Core(Trace::Activated(id, _)) => {
                 if let Some(view) = in_use.filter(|view| view.id == id) {
                     let before = self.active.replace(*view);
                     self.notify_of_fences(snapshot, before.as_ref(), view, true);
@@ -242,7 +242,7 @@ impl Hooks {
             let _ = Truncated(&mut notification.text).write_fmt(text);
             let oldest = hook.queue.push(notification);
             if let Some(oldest) = oldest.filter(|_| hook.queue.dropped == 1) {
-                let word = oldest.kind.word();
+                let word = oldest.kind.as_str();
                 log::warn!("{hook}: too slow; {HOOK_QUEUE_MAX} events are waiting, dropping the oldest ({word})");
             }
         }
@@ -278,7 +278,7 @@ impl Hooks {
 
 impl Runner {
     fn report(&mut self, done: &Done) {
-        let (word, took_ms, timeout_ms) = (done.kind.word(), done.took_ms, self.timeout_ms);
+        let (word, took_ms, timeout_ms) = (done.kind.as_str(), done.took_ms, self.timeout_ms);
         match done.outcome {
             Outcome::Good => log::info!("{self}: {word} done in {took_ms} ms"),
             Outcome::Late => log::warn!("{self}: {word} killed after the timeout of {timeout_ms} ms"),
@@ -357,7 +357,7 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
         let _ = write!(id, "{}", notification.node);
         let _ = write!(clock_s, "{}", notification.clock_s);
         let environment = [
-            ("QUORATE_EVENT", notification.kind.word()),
+            ("QUORATE_EVENT", notification.kind.as_str()),
             ("QUORATE_TEXT", &notification.text),
             ("QUORATE_NODE", &notification.name),
             ("QUORATE_NODE_ID", &id),
@@ -368,7 +368,7 @@ fn start(index: usize, hook: &Hook, cluster: &Cluster, me: NodeId) -> io::Result
             ("QUORATE_CLUSTER", &cluster_name),
             ("QUORATE_SELF", &own_name),
         ];
-        let (outcome, output) = program::tell(index, &command, &environment, timeout);
+        let (outcome, output) = program::run_hook(index, &command, &environment, timeout);
         Done { kind: notification.kind, outcome, took_ms: clock::boottime_ms().saturating_sub(started_ms), output }
     })
 }

@@ -77,10 +77,10 @@ struct Client {
 impl Server {
     /// Listens at this path. Members of the group may read.
     pub fn bind(path: &Path, read_group: Option<u32>) -> io::Result<Server> {
-        if let Some(folder) = path.parent().filter(|folder| *folder == Path::new(socket::DIRECTORY)) {
-            fs::create_dir_all(folder)?;
+        if let Some(dir) = path.parent().filter(|dir| *dir == Path::new(socket::DIRECTORY)) {
+            fs::create_dir_all(dir)?;
             // Members of the group need access to the directory, regardless of the umask.
-            fs::set_permissions(folder, Permissions::from_mode(0o755))?;
+            fs::set_permissions(dir, Permissions::from_mode(0o755))?;
         }
         let _lock = lock(path)?;
         let listener = listen(path, read_group)?;

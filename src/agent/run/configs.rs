@@ -69,7 +69,7 @@ impl Agent {
 
     /// Applies an operator's configuration that has passed all checks.
     pub(super) fn apply(&mut self, settings: &Settings) {
-        self.journal.note_applied(clock::boottime_ms(), settings.stamp());
+        self.event_log.note_applied(clock::boottime_ms(), settings.stamp());
         self.stage(settings);
     }
 

@@ -4,8 +4,8 @@
 mod configs;
 mod plocks;
 mod requests;
+mod serve;
 mod services;
-mod talk;
 
 use std::io;
 use std::path::PathBuf;
@@ -27,8 +27,8 @@ use super::machine::{Machine, Refused, STALE};
 use super::net::mismatches::Mismatches;
 use super::net::peers::Peers;
 use super::operator::consoles::Consoles;
+use super::operator::event_log::EventLog;
 use super::operator::hooks::Hooks;
-use super::operator::journal::Journal;
 use super::operator::server::Server;
 use super::probes::Probes;
 use super::services::Resources;
@@ -54,7 +54,7 @@ use crate::heuristics::Note;
 use crate::scsi::PrError;
 use crate::scsi::paths::PathCount;
 use crate::ui::request::Request;
-use crate::ui::{Happening, Pace};
+use crate::ui::{AgentEvent, Pace};
 use crate::wire::{Message, Opened};
 
 /// Delay before output is retried on a console that did not accept all of it.
@@ -101,7 +101,7 @@ pub struct Agent {
     host: Host,
     /// The state of the operating system last reported to the core.
     system: System,
-    journal: Box<Journal>,
+    event_log: Box<EventLog>,
     hooks: Hooks,
     cluster: Box<Cluster>,
     configs: Box<Configs>,
@@ -128,7 +128,7 @@ pub struct Agent {
     started_cpu_ms: u64,
     pace: Pace,
     /// Number of the first entry in the event log that has not been reported yet.
-    events_told: u64,
+    events_reported: u64,
     /// When to next log why the gate is shut.
     gate_line_ms: u64,
     /// When to next check for exited children.
@@ -208,7 +208,7 @@ impl Agent {
             resources: Resources::new(&cluster, node, emulated),
             host: Host::new(emulated, early::is_daemon()),
             system: System::Booting,
-            journal: Box::new(Journal::new()),
+            event_log: Box::new(EventLog::new()),
             hooks,
             cluster,
             configs,
@@ -227,7 +227,7 @@ impl Agent {
             started_ms: now_ms,
             started_cpu_ms: process::cpu_ms(),
             pace: Pace::default(),
-            events_told: 0,
+            events_reported: 0,
             gate_line_ms: now_ms + GATE_LINE_MS,
             reap_ms: now_ms,
             sleeper: Sleeper::new()?,
@@ -235,7 +235,7 @@ impl Agent {
             console_pending: false,
         };
         if [Some(agent.cluster.key), agent.cluster.previous_key].contains(&Some(EXAMPLE_KEY)) {
-            agent.journal.note_example_key(now_ms);
+            agent.event_log.note_example_key(now_ms);
         }
         // There are no results yet, so the score is low. A node that may be isolated must not claim the quorum disk.
         agent.step(Event::Score(agent.score));
@@ -294,7 +294,7 @@ impl Agent {
             self.fit_watchdog(now_ms);
         }
         self.leave_further(now_ms);
-        self.talk(now_ms);
+        self.serve(now_ms);
         self.drive_resources();
         if self.may_exit(now_ms) {
             // `quorate leave` returns when the agent's socket is gone, and an exit may close that one first.
@@ -370,7 +370,7 @@ impl Agent {
         self.follow_config();
         self.resources.follow(self.node.supervised_version(), &self.cluster);
         self.machine.incarnation = self.node.announced_incarnation();
-        self.journal.take_over(&self.log, self.node.departures(), step_ms);
+        self.event_log.take_over(&self.log, self.node.departures(), step_ms);
         for action in self.actions.iter() {
             self.machine.apply(step_ms, action, &self.cluster);
             self.resources.submit(step_ms, action);
@@ -390,8 +390,8 @@ impl Agent {
     /// Processes results of the heuristics, and reports a changed score to the core.
     fn take_heuristics(&mut self) {
         let now_ms = clock::boottime_ms();
-        let Agent { node, probes, journal, .. } = self;
-        probes.turn(node.doubts_since_ms(), &mut |note| journal.note(now_ms, note));
+        let Agent { node, probes, event_log, .. } = self;
+        probes.turn(node.doubts_since_ms(), &mut |note| event_log.note(now_ms, note));
         let score = self.probes.score();
         if score != self.score {
             self.score = score;
@@ -399,8 +399,8 @@ impl Agent {
         }
         if self.probes.tracker().wants_reset() {
             let score = score.sum;
-            self.journal.note(now_ms, Note::Resets { score });
-            self.talk(now_ms);
+            self.event_log.note(now_ms, Note::Resets { score });
+            self.serve(now_ms);
             let min = self.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
             reset::self_fence(format_args!(
                 "the heuristics score is {score}, min_score is {min}, and reboot_on_low_score is set"
@@ -412,7 +412,7 @@ impl Agent {
         let now_ms = clock::boottime_ms();
         let mismatches = self.machine.peers.mismatches(now_ms);
         for (node, why) in mismatches.iter().filter(|mismatch| !self.mismatches.contains(mismatch)) {
-            self.journal.note_mismatch(now_ms, *node, *why);
+            self.event_log.note_mismatch(now_ms, *node, *why);
         }
         self.mismatches = mismatches;
     }
@@ -430,7 +430,7 @@ impl Agent {
                     Some(_) if self.leaving == Leaving::Gone => {}
                     Some(None) => self.greet(network),
                     Some(Some(Opened { from, incarnation, nonce, message })) => match &message {
-                        Message::ConfigAsk { .. } | Message::ConfigPiece { .. } => self.config_frame(from, &message),
+                        Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => self.config_frame(from, &message),
                         Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {
                             self.plock_frame((from, incarnation), &message);
                         }
@@ -491,8 +491,8 @@ impl Agent {
         }
         while let Some(news) = self.machine.spaces.as_ref().and_then(Lockspaces::take_news) {
             // The first mount of a file system reports all of its journals, although no node has failed.
-            if !matches!(news, Happening::JournalRecovered(..)) || !self.node.departures().is_empty() {
-                self.journal.record(clock::boottime_ms(), news);
+            if !matches!(news, AgentEvent::JournalRecovered(..)) || !self.node.departures().is_empty() {
+                self.event_log.record(clock::boottime_ms(), news);
             }
         }
     }

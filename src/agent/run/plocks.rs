@@ -4,7 +4,7 @@ use super::Agent;
 use crate::agent::dlm::lockspaces::Lockspaces;
 use crate::agent::dlm::lockspaces::table::ENTRIES_MAX;
 use crate::agent::machine::Machine;
-use crate::agent::operator::journal::Journal;
+use crate::agent::operator::event_log::EventLog;
 use crate::agent::workload::leaving::Leaving;
 use crate::base::{Incarnation, NodeId, NodeSet, Plock, PlockRequest, PlockResult};
 use crate::drv::os::clock;
@@ -22,7 +22,7 @@ impl Agent {
             return;
         }
         self.follow_plocks();
-        let Agent { plocks, machine, joined, journal, .. } = self;
+        let Agent { plocks, machine, joined, event_log, .. } = self;
         let Machine { spaces, peers, incarnation, .. } = &mut **machine;
         if let Some(spaces) = spaces {
             let now: heapless::Vec<u32, ENTRIES_MAX> = spaces.states().iter().map(|entry| entry.name.id()).collect();
@@ -37,15 +37,15 @@ impl Agent {
         plocks.turn(
             clock::boottime_ms(),
             &mut |to, message| peers.send(NodeSet::of(to), *incarnation, message),
-            &mut answers(spaces.as_ref(), journal),
+            &mut answers(spaces.as_ref(), event_log),
         );
     }
 
     /// Processes a message about POSIX locks. It must be evaluated with the core's current view.
     pub(super) fn plock_frame(&mut self, from: (NodeId, Incarnation), message: &Message) {
         self.follow_plocks();
-        let Agent { plocks, machine, journal, .. } = self;
-        let mut answer = answers(machine.spaces.as_ref(), journal);
+        let Agent { plocks, machine, event_log, .. } = self;
+        let mut answer = answers(machine.spaces.as_ref(), event_log);
         plocks.frame(clock::boottime_ms(), from, message, &mut answer);
     }
 
@@ -59,10 +59,10 @@ impl Agent {
 }
 
 /// Passes answers to the kernel, and logs those with ENOLCK as events.
-fn answers(spaces: Option<&Lockspaces>, journal: &mut Journal) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
+fn answers(spaces: Option<&Lockspaces>, event_log: &mut EventLog) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
     move |request, lock, result| {
         if result == PlockResult::NoRoom {
-            journal.note_plock_refused(clock::boottime_ms(), matches!(request, PlockRequest::Unlock { .. }));
+            event_log.note_plock_refused(clock::boottime_ms(), matches!(request, PlockRequest::Unlock { .. }));
         }
         if let Some(spaces) = spaces {
             spaces.answer(request, lock, result);

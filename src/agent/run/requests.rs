@@ -91,9 +91,9 @@ impl Agent {
 
     /// Executes a confirmed operator request. It is logged first, and reported to the client in its answer.
     pub(super) fn carry_out(&mut self, now_ms: u64, request: Request, node: Option<NodeId>) {
-        self.journal.note_request(now_ms, request);
+        self.event_log.note_request(now_ms, request);
         self.request_pending = true;
-        self.talk(now_ms);
+        self.serve(now_ms);
         self.request_pending = false;
         match request {
             // Services may wait for that machine as well. The core ignores the second event if none does.

@@ -9,7 +9,7 @@ use crate::drv::os::clock;
 impl Agent {
     /// Passes the results of operations to the core.
     pub(super) fn take_resources(&mut self) {
-        while let Some(event) = self.resources.collect(clock::boottime_ms(), &mut self.journal) {
+        while let Some(event) = self.resources.collect(clock::boottime_ms(), &mut self.event_log) {
             self.step(event);
         }
     }

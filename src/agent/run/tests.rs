@@ -9,24 +9,24 @@ use crate::config::build::Loopback;
 /// Node 1 of two, whose peer never starts.
 struct Lone {
     agent: Agent,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Lone {
     fn start(name: &str) -> Lone {
-        let folder = std::env::temp_dir().join(format!("quorate-run-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let dir = std::env::temp_dir().join(format!("quorate-run-{name}-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
         let plan = Loopback { name: "a", id: 1, nodes: 2, first_port: 1, key: [7; 32], data: "d", qdisk: None };
         let mut cluster = Box::new(plan.cluster().unwrap());
         // The kernel chooses the port.
         cluster.nodes[0].addresses[0].port = 0;
-        let (node, emulate, socket) = (cluster.nodes[0].id, Some(folder.display().to_string()), folder.join("socket"));
+        let (node, emulate, socket) = (cluster.nodes[0].id, Some(dir.display().to_string()), dir.join("socket"));
         let setup = Setup { cluster, node, boot_id: 1, emulate, workload: false, socket };
         let mut agent = Agent::start(setup, Consoles::none()).unwrap();
         agent.machine.spaces = Some(Lockspaces::fake());
         // The children of this process belong to other tests.
         agent.reap_ms = u64::MAX;
-        Lone { agent, folder }
+        Lone { agent, dir }
     }
 
     fn spaces(&self) -> &Lockspaces {
@@ -57,7 +57,7 @@ impl DerefMut for Lone {
 
 impl Drop for Lone {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::agent::workload::gate;
 use crate::base::service::Outcome;
 use crate::cluster::event::Op;
 use crate::drv::os::{process, program};
-use crate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLessee};
+use crate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLeaseHolder};
 
 /// The leader of a process group. It must not be reaped while this exists, so that the group's id is not reused.
 pub struct Child {
@@ -30,7 +30,7 @@ pub struct Child {
 pub struct Killed(Pid);
 
 impl Child {
-    pub fn spawn(task: &Task, is_lessee: bool) -> io::Result<Child> {
+    pub fn spawn(task: &Task, is_lease_holder: bool) -> io::Result<Child> {
         // A group exists until its orphans are reaped, and the init of a container may never do that.
         set_child_subreaper(Some(getpid()))?;
         let (socket, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -42,22 +42,22 @@ impl Child {
         command.arg0("quorate").args(["--", "resource"]).process_group(0);
         let child =
             process::spawn_with_priority(command.stdin(theirs).stdout(text.try_clone()?).stderr(Stdio::null()))?;
-        Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_lessee.then_some(task.lease_ms) })
+        Ok(Child { pid: Pid::from_child(&child), socket, text, lease_ms: is_lease_holder.then_some(task.lease_ms) })
     }
 
-    pub fn is_lessee(&self) -> bool {
+    pub fn is_lease_holder(&self) -> bool {
         self.lease_ms.is_some()
     }
 
-    pub fn send(&self, message: ToLessee) -> Result<(), Errno> {
+    pub fn send(&self, message: ToLeaseHolder) -> Result<(), Errno> {
         task::send(self.socket.as_fd(), &message)
     }
 
-    /// Passes the lease on to a lessee: at once if it has shrunk, otherwise when a quarter of it is used up.
+    /// Passes the lease on to a lease holder: at once if it has shrunk, otherwise when a quarter of it is used up.
     pub fn renew(&mut self, lease_ms: u64, now_ms: u64) {
         let Some(sent_ms) = self.lease_ms else { return };
         let (has_ms, gets_ms) = (sent_ms.saturating_sub(now_ms), lease_ms.saturating_sub(now_ms));
-        if (gets_ms < has_ms || has_ms < gets_ms - gets_ms / 4) && self.send(ToLessee::Lease(lease_ms)).is_ok() {
+        if (gets_ms < has_ms || has_ms < gets_ms - gets_ms / 4) && self.send(ToLeaseHolder::Lease(lease_ms)).is_ok() {
             self.lease_ms = Some(lease_ms);
         }
     }
@@ -67,7 +67,7 @@ impl Child {
     pub fn outcome(&self, op: Op, memory: &mut Memory) -> Result<Option<Outcome>, Errno> {
         loop {
             match task::receive::<Report>(self.socket.as_fd(), RecvFlags::DONTWAIT)? {
-                // A lessee has answered an abandoned check.
+                // A lease holder has answered an abandoned check.
                 Some(report) if report.op != op => {}
                 Some(report) => {
                     *memory = report.memory;
@@ -109,8 +109,8 @@ impl Killed {
 mod tests {
     use super::*;
 
-    /// A fake lessee with a lease until 2 s, and its end of the socket.
-    fn lessee() -> (Child, OwnedFd) {
+    /// A fake lease holder with a lease until 2 s, and its end of the socket.
+    fn lease_holder() -> (Child, OwnedFd) {
         let (ours, theirs) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).unwrap();
         let (socket, text) = (ours, memfd_create(c"text", MemfdFlags::CLOEXEC).unwrap());
@@ -121,16 +121,16 @@ mod tests {
     fn a_shorter_lease_is_passed_on_at_once_and_a_longer_one_after_a_quarter() {
         // At 1.1 s it has 900 ms left.
         for (lease_ms, is_sent) in [(0, true), (1_999, true), (2_000, false), (2_300, false), (2_301, true)] {
-            let (mut child, theirs) = lessee();
+            let (mut child, theirs) = lease_holder();
             child.renew(lease_ms, 1_100);
             let message = task::receive(theirs.as_fd(), RecvFlags::DONTWAIT).unwrap();
-            assert_eq!(matches!(message, Some(ToLessee::Lease(ms)) if ms == lease_ms), is_sent, "{lease_ms}");
+            assert_eq!(matches!(message, Some(ToLeaseHolder::Lease(ms)) if ms == lease_ms), is_sent, "{lease_ms}");
         }
     }
 
     #[test]
     fn the_report_of_another_operation_is_no_result() {
-        let ((child, theirs), mut memory) = (lessee(), Memory::default());
+        let ((child, theirs), mut memory) = (lease_holder(), Memory::default());
         for (op, active, want) in [(1, false, None), (2, true, Some(Outcome::Done))] {
             let report = Report { op, outcome: Some(Outcome::Done), memory: Memory { active: true, ..memory } };
             task::send(theirs.as_fd(), &report).unwrap();

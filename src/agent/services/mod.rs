@@ -10,7 +10,7 @@ use rustix::event::PollFd;
 
 use rustix::process::Pid;
 
-use super::operator::journal::Journal;
+use super::operator::event_log::EventLog;
 use super::workload::gate;
 use crate::base::limits::SERVICES_MAX;
 use crate::base::{NodeId, ServiceId};
@@ -88,10 +88,10 @@ impl Resources {
     }
 
     /// The result of an operation that has ended or timed out.
-    pub fn collect(&mut self, now_ms: u64, journal: &mut Journal) -> Option<Event<'static>> {
+    pub fn collect(&mut self, now_ms: u64, event_log: &mut EventLog) -> Option<Event<'static>> {
         self.runners.iter_mut().find_map(|runner| {
             let service = runner.service;
-            let (op, outcome) = runner.collect(now_ms, &mut |line| journal.note_remark(now_ms, service, line))?;
+            let (op, outcome) = runner.collect(now_ms, &mut |line| event_log.note_output(now_ms, service, line))?;
             Some(Event::ResourceDone { op, outcome })
         })
     }

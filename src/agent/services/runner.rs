@@ -1,4 +1,4 @@
-//! The processes of one service: at most one operation, the lessees of its endpoints, and those that were killed.
+//! The processes of one service: at most one operation, the lease holders of its endpoints, and those that were killed.
 
 use rustix::event::PollFd;
 
@@ -12,7 +12,7 @@ use crate::base::service::{Fault, Operation, Outcome};
 use crate::base::{CRC32C, ServiceId};
 use crate::cluster::event::Op;
 use crate::drv::os::program;
-use crate::resource::task::{Memory, TEXT_BYTES_MAX, Task, ToLessee};
+use crate::resource::task::{Memory, TEXT_BYTES_MAX, Task, ToLeaseHolder};
 
 /// Killed probes and checks that may hang at a time. Further ones time out without a process.
 const ABANDONED_MAX: usize = 4;
@@ -40,9 +40,9 @@ pub struct Runner {
     begun: Option<Result<(), Errno>>,
     /// When to try again to start its process, after the machine had none to spare.
     retry_ms: Option<u64>,
-    /// By resource: the process of the job, or a lessee.
+    /// By resource: the process of the job, or a lease holder.
     children: [Option<Child>; RESOURCES_MAX],
-    /// Starts, stops and lessees. No start or stop begins before they are gone, so each resource has one at most.
+    /// Starts, stops and lease holders. No start or stop begins before they are gone, so each resource has one at most.
     killed: Vec<Killed, RESOURCES_MAX>,
     /// Probes and checks.
     abandoned: Vec<Killed, ABANDONED_MAX>,
@@ -59,7 +59,7 @@ impl Runner {
     pub fn submit(&mut self, job: Job) {
         self.abandon();
         if !job.operation.only_reads() {
-            // A lessee would bring its endpoint back.
+            // A lease holder would bring its endpoint back.
             self.kill(job);
         }
         (self.job, self.begun, self.retry_ms) = (Some(job), None, None);
@@ -67,19 +67,19 @@ impl Runner {
 
     /// Drops the probe or the check in flight.
     pub fn abandon(&mut self) {
-        if let Some(job) = self.job.take().filter(|job| !self.has_lessee(job.resource)) {
+        if let Some(job) = self.job.take().filter(|job| !self.has_lease_holder(job.resource)) {
             self.kill(job);
         }
     }
 
-    fn has_lessee(&self, resource: usize) -> bool {
-        self.children[resource].as_ref().is_some_and(Child::is_lessee)
+    fn has_lease_holder(&self, resource: usize) -> bool {
+        self.children[resource].as_ref().is_some_and(Child::is_lease_holder)
     }
 
     /// Kills the process group of the job's resource. `ready` has made sure that there is room.
     fn kill(&mut self, job: Job) {
         let Some(child) = self.children[job.resource].take() else { return };
-        let _ = match job.operation.only_reads() && !child.is_lessee() {
+        let _ = match job.operation.only_reads() && !child.is_lease_holder() {
             true => self.abandoned.push(child.kill()),
             false => self.killed.push(child.kill()),
         };
@@ -103,7 +103,7 @@ impl Runner {
     /// Begins the job that is ready. There is no task if the configuration no longer has its resource.
     pub fn begin(&mut self, job: Job, task: Option<Task>) {
         self.begun = Some(match (&mut self.children[job.resource], task) {
-            (Some(lessee), _) => lessee.send(ToLessee::Check(job.op)),
+            (Some(lease_holder), _) => lease_holder.send(ToLeaseHolder::Check(job.op)),
             (place, Some(task)) => Child::spawn(&task, task.kind.is_endpoint() && job.operation == Operation::Start)
                 .map(|child| *place = Some(child))
                 .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO)),
@@ -140,7 +140,7 @@ impl Runner {
         if self.is_news(job, outcome, text) {
             text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).for_each(log);
         }
-        match (job.operation, outcome, self.has_lessee(job.resource)) {
+        match (job.operation, outcome, self.has_lease_holder(job.resource)) {
             (Operation::Start, Outcome::Done, true) | (Operation::Check, _, true) => {}
             // The group may contain a daemon.
             (Operation::Start, Outcome::Done, false) => self.children[job.resource] = None,
@@ -160,7 +160,7 @@ impl Runner {
     /// False if a probe, a check or a retry repeats its text. Digits do not count: they are times and process ids.
     fn is_news(&mut self, job: Job, outcome: Outcome, text: &[u8]) -> bool {
         let mut digest = CRC32C.digest();
-        text.split(u8::is_ascii_digit).for_each(|piece| digest.update(piece));
+        text.split(u8::is_ascii_digit).for_each(|chunk| digest.update(chunk));
         let digest = digest.finalize();
         let before = std::mem::replace(&mut self.logged[job.resource][job.operation as usize], digest);
         before != digest || (!matches!(outcome, Outcome::Failed(_)) && !job.operation.only_reads())
@@ -171,7 +171,7 @@ impl Runner {
         self.job.is_some_and(|job| !job.operation.only_reads())
     }
 
-    /// True if this child, which has ended, must not be reaped yet. A dead lessee is forgotten: its next check fails.
+    /// True if this child, which has ended, must not be reaped yet. A dead lease holder is forgotten: its next check fails.
     pub fn keeps(&mut self, pid: Pid) -> bool {
         let is_it = |child: &Option<Child>| child.as_ref().is_some_and(|child| child.pid == pid);
         let Some(resource) = self.children.iter().position(is_it) else { return false };

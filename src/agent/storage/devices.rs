@@ -115,12 +115,12 @@ impl Target for EmuDisk {
 /// Returns a function that locates the quorum disk. It searches again on each call.
 fn qdisk_path(cluster: &Cluster, emulate: Option<&str>) -> Option<impl FnMut() -> io::Result<PathBuf> + Send + use<>> {
     let name = cluster.qdisk.as_ref()?.device.clone();
-    let folder = emulate.map(PathBuf::from);
-    let emulated = emulate.map(|folder| emulated_path(folder, &name));
+    let dir = emulate.map(PathBuf::from);
+    let emulated = emulate.map(|dir| emulated_path(dir, &name));
     let data: Vec<_> = cluster.data.iter().map(|data| data.device.clone()).collect();
     let expect = Expect::of(cluster)?;
     Some(move || match (DeviceName::of(&name), &emulated) {
-        (DeviceName::Label(_), _) => labelled(&expect, &data, folder.as_deref()),
+        (DeviceName::Label(_), _) => labelled(&expect, &data, dir.as_deref()),
         (_, Some(path)) => Ok(path.clone()),
         (_, None) => path_of(&name),
     })
@@ -128,7 +128,7 @@ fn qdisk_path(cluster: &Cluster, emulate: Option<&str>) -> Option<impl FnMut() -
 
 /// The emulated LUN shared by quorum disk and data disk, if they share one.
 fn lun_below(cluster: &Cluster, emulate: Option<&str>) -> Option<PathBuf> {
-    emulate.filter(|_| cluster.shares_lun()).map(|folder| emulated_path(folder, &cluster.data[0].device))
+    emulate.filter(|_| cluster.shares_lun()).map(|dir| emulated_path(dir, &cluster.data[0].device))
 }
 
 /// Returns a function that opens the quorum disk; `None` if none is configured.
@@ -215,7 +215,7 @@ pub fn target_opener(
     emulate: Option<&str>,
 ) -> Option<Opener<dyn Target>> {
     let name = cluster.data.get(index)?.device.clone();
-    let emulated = emulate.map(|folder| emulated_path(folder, &name));
+    let emulated = emulate.map(|dir| emulated_path(dir, &name));
     let timeout_ms = cluster.timing.io_timeout_ms;
     let mut reported = None;
     Some(Box::new(move || {
@@ -237,14 +237,14 @@ pub fn target_opener(
 
 /// Finds the quorum disk by label among the disks of this machine, or in emulation among the files in the directory.
 /// Data disks are skipped: they are not the quorum disk, and the search must not block if one of them hangs.
-fn labelled<N: AsRef<str>>(expect: &Expect, data: &[N], folder: Option<&Path>) -> io::Result<PathBuf> {
-    let path_of_data = |name: &N| match folder.and_then(Path::to_str) {
-        Some(folder) => Ok(emulated_path(folder, name.as_ref())),
+fn labelled<N: AsRef<str>>(expect: &Expect, data: &[N], dir: Option<&Path>) -> io::Result<PathBuf> {
+    let path_of_data = |name: &N| match dir.and_then(Path::to_str) {
+        Some(dir) => Ok(emulated_path(dir, name.as_ref())),
         None => path_of(name.as_ref()),
     };
     let data: Vec<PathBuf> = data.iter().filter_map(|name| path_of_data(name).ok()).collect();
-    let disks = match folder {
-        Some(folder) => scan::folder(folder)?,
+    let disks = match dir {
+        Some(dir) => scan::dir(dir)?,
         None => scan::disks(),
     };
     let disks: Vec<PathBuf> = disks.into_iter().filter(|disk| !data.contains(disk)).collect();
@@ -262,8 +262,8 @@ fn nexus_of(node: NodeId) -> u32 {
 
 /// The file that emulates a device. It is always below the directory, so that a configuration with real device paths
 /// never touches them in emulation.
-pub fn emulated_path(folder: &str, device: &str) -> PathBuf {
-    Path::new(folder).join(device.trim_start_matches('/'))
+pub fn emulated_path(dir: &str, device: &str) -> PathBuf {
+    Path::new(dir).join(device.trim_start_matches('/'))
 }
 
 /// Preserves the kind of the errno, so that "not found" is distinguishable from other errors.
@@ -301,8 +301,8 @@ mod tests {
     #[test]
     fn a_quorum_disk_is_found_by_a_unique_label() {
         use crate::disk::{Header, Unit, header};
-        let folder = std::env::temp_dir().join(format!("quorate-label-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+        let dir = std::env::temp_dir().join(format!("quorate-label-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
         let put = |name: &str, cluster: u16, uuid: u128| {
             let header = Header {
                 cluster: ClusterId(cluster),
@@ -317,7 +317,7 @@ mod tests {
             };
             let mut bytes = vec![0; Unit::SMALLEST.area_bytes()];
             header::encode(&header, Unit::SMALLEST, bytes.first_chunk_mut().unwrap());
-            std::fs::write(folder.join(name), bytes).unwrap();
+            std::fs::write(dir.join(name), bytes).unwrap();
         };
         let expect = Expect {
             cluster: ClusterId(7),
@@ -328,17 +328,17 @@ mod tests {
             nodes: NodeSet(1),
             key: Key::new(&[9; 32]),
         };
-        let find = || labelled(&expect, &["data.img"], Some(&folder));
+        let find = || labelled(&expect, &["data.img"], Some(&dir));
         assert_eq!(find().unwrap_err().kind(), io::ErrorKind::NotFound);
         // A quorum disk of another cluster, and a data disk that contains a restored copy of the quorum disk.
         put("other", 8, 1);
         put("data.img", 7, 2);
         assert_eq!(find().unwrap_err().kind(), io::ErrorKind::NotFound);
         put("b", 7, 3);
-        assert_eq!(find().unwrap(), folder.join("b"));
-        std::fs::hard_link(folder.join("b"), folder.join("c")).unwrap();
-        assert_eq!(find().unwrap(), folder.join("b"), "two paths to the same disk");
-        std::fs::remove_file(folder.join("c")).unwrap();
+        assert_eq!(find().unwrap(), dir.join("b"));
+        std::fs::hard_link(dir.join("b"), dir.join("c")).unwrap();
+        assert_eq!(find().unwrap(), dir.join("b"), "two paths to the same disk");
+        std::fs::remove_file(dir.join("c")).unwrap();
         for copy_of in [3, 4] {
             put("a", 7, copy_of);
             let two = find().unwrap_err();
@@ -347,7 +347,7 @@ mod tests {
             assert!(text.contains("/a and ") && text.contains("/b") && text.contains("by its path"), "{text}");
             assert_eq!(text.contains("copies of the same disk"), copy_of == 3, "{text}");
         }
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn emulated_paths_stay_in_their_folder() {
+    fn emulated_paths_stay_in_their_dir() {
         assert_eq!(emulated_path("/tmp/demo", "data.img"), PathBuf::from("/tmp/demo/data.img"));
         assert_eq!(emulated_path("/tmp/demo", "/dev/sda"), PathBuf::from("/tmp/demo/dev/sda"));
         assert_eq!(emulated_path("/tmp/demo", "lun:1"), PathBuf::from("/tmp/demo/lun:1"));

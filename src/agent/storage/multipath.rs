@@ -45,7 +45,7 @@ struct PathThread {
     /// The device is gone. The path is removed when its job has ended.
     gone: bool,
     /// The state that was last logged.
-    told: &'static str,
+    reported: &'static str,
 }
 
 struct Unpark(Thread);
@@ -164,7 +164,7 @@ impl Map {
         }
         match Worker::start("path", move |job| if barred && job != Job::Hold { Err(NO_PATH) } else { run(job) }) {
             Ok(worker) => {
-                self.threads[index] = Some(PathThread { name, worker, busy: false, gone: false, told: "" });
+                self.threads[index] = Some(PathThread { name, worker, busy: false, gone: false, reported: "" });
                 self.paths.add(index);
             }
             Err(error) => refuse(&error),
@@ -203,8 +203,8 @@ impl Map {
                 self.paths.done(index, outcome, clock::boottime_ms());
             }
             let news = if thread.gone { Some("is gone") } else { self.paths.path(index).and_then(describe) };
-            if let Some(news) = news.filter(|news| *news != thread.told) {
-                thread.told = news;
+            if let Some(news) = news.filter(|news| *news != thread.reported) {
+                thread.reported = news;
                 log::warn!("data disk {disk}: path {} {news}", thread.name.node().display());
             }
             if thread.gone && !thread.busy {
@@ -251,28 +251,28 @@ mod tests {
 
     #[test]
     fn a_second_session_of_a_login_to_lio_is_held_and_never_registers() {
-        let folder = std::env::temp_dir().join(format!("quorate-sessions-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        std::fs::write(folder.join("diskseq"), "1").unwrap();
+        let dir = std::env::temp_dir().join(format!("quorate-sessions-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(dir.join("diskseq"), "1").unwrap();
         let paths = Paths::new(600_000, None);
         let mut map = Map { wwid: "naa.61".into(), paths, threads: Default::default(), logins: Vec::new() };
-        let (tell, jobs) = std::sync::mpsc::channel();
+        let (emit, jobs) = std::sync::mpsc::channel();
         for session in ["first", "second"] {
             // A fake path that takes every job.
-            let (tell, mut registered) = (tell.clone(), false);
+            let (emit, mut registered) = (emit.clone(), false);
             let run = move |job| {
-                tell.send((session, job)).unwrap();
+                emit.send((session, job)).unwrap();
                 registered |= matches!(job, Job::Send { command: PrCommand::Register { .. }, .. });
                 let refuses = !registered && matches!(job, Job::Send { command: PrCommand::Confirm { .. }, .. });
                 if refuses { Err(PrError::ReservationConflict) } else { Ok(PrReply::Good) }
             };
-            map.add("disk", Some(("login".into(), session.into())), PathName::of(folder.clone()).unwrap(), run);
+            map.add("disk", Some(("login".into(), session.into())), PathName::of(dir.clone()).unwrap(), run);
         }
         for command in [PrCommand::Register { key: PrKey(1), aptpl: true }, PrCommand::TestUnitReady] {
             assert_eq!(map.command("disk", command, u64::MAX), Ok(PrReply::Good));
         }
         let of_second = jobs.try_iter().filter(|(session, _)| *session == "second").map(|(_, job)| job);
         assert_eq!(of_second.collect::<Vec<_>>(), [Job::Hold]);
-        std::fs::remove_dir_all(&folder).unwrap();
+        std::fs::remove_dir_all(&dir).unwrap();
     }
 }

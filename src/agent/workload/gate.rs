@@ -47,8 +47,8 @@ impl fmt::Display for StaleBoot {
     }
 }
 
-fn marker(folder: &Path, boot_id: u128) -> PathBuf {
-    folder.join(format!("gate-{boot_id:032x}"))
+fn marker(dir: &Path, boot_id: u128) -> PathBuf {
+    dir.join(format!("gate-{boot_id:032x}"))
 }
 
 /// Checks that the shared storage has not been accessible in this boot.

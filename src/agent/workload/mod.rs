@@ -23,11 +23,11 @@ const KILL_MS: u64 = 20_000;
 /// Maximum output line length in bytes; longer lines are split.
 const LINE_BYTES_MAX: usize = 200;
 /// Maximum output reads per turn of the main loop, so that the program cannot block it.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 /// Maximum output reads after the program has exited.
-const LAST_PIECES_MAX: usize = 16;
+const LAST_CHUNKS_MAX: usize = 16;
 /// Bytes per read.
-const PIECE_BYTES: usize = 512;
+const CHUNK_BYTES: usize = 512;
 
 /// Mounts and program of this node.
 pub struct Workload {
@@ -135,7 +135,7 @@ impl Workload {
             self.mounts.close(now_ms);
         }
         if let Some(output) = &mut program.output {
-            output.take(PIECES_MAX);
+            output.take(CHUNKS_MAX);
         }
         if program.start_ms.is_some_and(|start_ms| now_ms >= start_ms) && self.mounts.are_there() {
             program.start(now_ms);
@@ -201,7 +201,7 @@ impl Program {
         // Must happen before the child is reaped. Until then the ids of the process and its group cannot be reused.
         program::kill_group_of(pid);
         if let Some(mut output) = self.output.take() {
-            output.take(LAST_PIECES_MAX);
+            output.take(LAST_CHUNKS_MAX);
             output.end_line();
         }
         let code = process::reap(pid).flatten();
@@ -228,13 +228,13 @@ impl Output {
         Output { pipe, line: heapless::String::new() }
     }
 
-    /// Reads up to `pieces` chunks of output.
-    fn take(&mut self, pieces: usize) {
-        let mut piece = [0; PIECE_BYTES];
-        for _ in 0..pieces {
+    /// Reads up to `chunks` chunks of output.
+    fn take(&mut self, chunks: usize) {
+        let mut chunk = [0; CHUNK_BYTES];
+        for _ in 0..chunks {
             // No output is pending, or all writers have closed the pipe.
-            let Some(count) = self.pipe.read(&mut piece).ok().filter(|count| *count > 0) else { return };
-            piece[..count].iter().for_each(|byte| self.push(*byte));
+            let Some(count) = self.pipe.read(&mut chunk).ok().filter(|count| *count > 0) else { return };
+            chunk[..count].iter().for_each(|byte| self.push(*byte));
         }
     }
 

@@ -11,8 +11,8 @@ use crate::config::{Cluster, Mount};
 use crate::drv::mount::helper::{Heard, Helper, Task};
 use crate::drv::mount::{Fault, MountTable, Report, Wanted};
 use crate::drv::os::process;
-use crate::ui::words::Age;
-use crate::ui::words::mounts::Trouble;
+use crate::ui::messages::Age;
+use crate::ui::messages::mounts::Trouble;
 use crate::ui::{MountFacts, MountState, MountWait};
 
 /// Delay before a failed mount is retried. Doubled after each failure.
@@ -65,7 +65,7 @@ impl Mounts {
     /// Mounts nothing yet. With `by_hand`, only tracks manual mounts.
     pub fn new(cluster: &Cluster, emulate: Option<&str>, by_hand: bool, now_ms: u64) -> io::Result<Mounts> {
         let place = |name: &str| match emulate {
-            Some(folder) => emulated_path(folder, name).display().to_string(),
+            Some(dir) => emulated_path(dir, name).display().to_string(),
             None => name.to_owned(),
         };
         let wanted = cluster.mounts.iter().map(|mount| (place(&mount.device), place(&mount.directory))).collect();

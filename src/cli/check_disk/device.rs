@@ -46,7 +46,7 @@ enum Backend {
 pub struct Device {
     path: PathBuf,
     /// Its directory in sysfs; `None` if it is emulated.
-    folder: Option<PathBuf>,
+    dir: Option<PathBuf>,
     file: BlockFile,
     /// The claim on the multipath map of which `file` is a path.
     _map: Option<BlockFile>,
@@ -64,9 +64,9 @@ fn needs_force(contents: &dyn std::fmt::Display) -> Failure {
 impl Device {
     /// Claims the disk. A regular file is an emulated disk, which is used as this nexus.
     pub fn claim(path: PathBuf, nexus: u32) -> Result<Device, Failure> {
-        let folder = scan::units(&path).pop();
+        let dir = scan::units(&path).pop();
         let map = scan::multipath_map(&path)
-            .and_then(|_| wwid::entries(&folder.as_ref()?.join("holders")).next())
+            .and_then(|_| wwid::entries(&dir.as_ref()?.join("holders")).next())
             .map(device_of);
         let claim =
             BlockFile::open(map.as_ref().unwrap_or(&path), Access::Exclusive).map_err(|error| match error.errno() {
@@ -92,7 +92,7 @@ impl Device {
         } else {
             SgDisk::open(&path).map_or(Backend::Unsupported, Backend::Scsi)
         };
-        Ok(Device { folder, path, file, _map, backend })
+        Ok(Device { dir, path, file, _map, backend })
     }
 
     /// Sends a reservation command. Apart from the CLEAR that cleans up, all are a `PrCommand`.
@@ -138,7 +138,7 @@ impl Device {
             words.extend(disk.change(|target| format!("emulated {}", target.personality())));
         }
         for file in ["device/vendor", "device/model", "device/rev", "device/firmware_rev"] {
-            words.extend(self.folder.as_ref().and_then(|folder| wwid::attribute(folder, file)));
+            words.extend(self.dir.as_ref().and_then(|dir| wwid::attribute(dir, file)));
         }
         format!("{}, {} MiB, {}-byte sectors", words.join(" "), self.file.disk_bytes() >> 20, self.file.sector_bytes())
     }
@@ -147,7 +147,7 @@ impl Device {
     pub fn machine(&self) -> String {
         let driver = |host: &Path| wwid::attribute(&host.join("scsi_host").join(host.file_name()?), "proc_name");
         let mut parts = vec![self.path.display().to_string()];
-        parts.extend(self.folder.as_ref().and_then(|folder| folder.ancestors().find_map(driver)));
+        parts.extend(self.dir.as_ref().and_then(|dir| dir.ancestors().find_map(driver)));
         parts.push(format!("Linux {}", rustix::system::uname().release().to_string_lossy()));
         parts.extend(wwid::attribute(Path::new("/sys/class/dmi/id"), "sys_vendor"));
         parts.join(", ")
@@ -157,7 +157,7 @@ impl Device {
     ///
     /// An idle file system shows no sign of being mounted, so only the operator can allow a disk with data.
     pub fn require_idle(&self, has_data_ok: bool) -> Result<(), Failure> {
-        let partitions = self.folder.iter().flat_map(|folder| wwid::entries(folder));
+        let partitions = self.dir.iter().flat_map(|dir| wwid::entries(dir));
         let sectors = partitions.filter_map(|partition| wwid::attribute(&partition, "start")?.parse::<u64>().ok());
         let starts: Vec<u64> = sectors.map(|sector| sector * 512).chain([0]).collect();
         let mut buffer = AlignedBuf::zeroed(PROBE_BYTES);
@@ -232,8 +232,8 @@ pub fn locate(name: &str) -> Result<PathBuf, Failure> {
     found.map(device_of).ok_or((Exit::Device, format!("the dm-multipath map {map} has no working SCSI path")))
 }
 
-fn device_of(folder: PathBuf) -> PathBuf {
-    Path::new("/dev").join(folder.file_name().unwrap_or_default())
+fn device_of(dir: PathBuf) -> PathBuf {
+    Path::new("/dev").join(dir.file_name().unwrap_or_default())
 }
 
 /// Is this a data disk of an agent on this machine? Fails if one does not say.

@@ -19,11 +19,11 @@ use crate::cli::term::{Wait, confirm, print_error, print_text};
 use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::config::change::allowed;
+use crate::ui::messages::Count;
 use crate::ui::query::SocketQuery;
-use crate::ui::words::Count;
 
 /// Chunk size in bytes. A hex-encoded chunk must fit in one request.
-const PIECE_BYTES: usize = 100;
+const CHUNK_BYTES: usize = 100;
 const EVERY: Duration = Duration::from_millis(250);
 /// A member that lacks the configuration for this long has probably refused it.
 const REFUSED_AFTER: Duration = Duration::from_secs(3);
@@ -181,9 +181,9 @@ fn send(agent: Client<'_>, blob: &[u8]) -> Result<(), Failure> {
         Reply::<serde::de::IgnoredAny> { state: State::Done, .. } => Ok(()),
         Reply { text, .. } => Err((Exit::Config, format!("refused: {text}"))),
     };
-    for (number, piece) in blob.chunks(PIECE_BYTES).enumerate() {
-        let hex: String = piece.iter().map(|byte| format!("{byte:02x}")).collect();
-        request(SocketQuery::ConfigPut(number * PIECE_BYTES, &hex))?;
+    for (number, chunk) in blob.chunks(CHUNK_BYTES).enumerate() {
+        let hex: String = chunk.iter().map(|byte| format!("{byte:02x}")).collect();
+        request(SocketQuery::ConfigPut(number * CHUNK_BYTES, &hex))?;
     }
     request(SocketQuery::ConfigApply)
 }

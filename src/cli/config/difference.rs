@@ -59,8 +59,8 @@ pub fn differences(before: &Cluster, after: &Cluster) -> Vec<String> {
         ("qdisk.signing_key", signing(before).zip(signing(after)).is_some_and(|(old, new)| old != new)),
         ("console.password", password(before).zip(password(after)).is_some_and(|(old, new)| old != new)),
     ];
-    for (place, _) in secrets.iter().filter(|(_, differs)| *differs) {
-        found.push(format!("{place}: {} -> a new one", show::KEY_SET));
+    for (path, _) in secrets.iter().filter(|(_, differs)| *differs) {
+        found.push(format!("{path}: {} -> a new one", show::KEY_SET));
     }
     for (table, keys) in &old {
         let Some((_, others)) = new.iter().find(|(other, _)| other == table) else {

@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use super::doubts;
+use super::warnings;
 use crate::api::Exit;
 use crate::api::Failure;
 use crate::base::limits::BLOB_BYTES_MAX;
@@ -16,7 +16,7 @@ use crate::config::check::secret_key;
 use crate::config::refusal::Report;
 use crate::config::schema::text::{self, FINDINGS_MAX, Review, TEXT_BYTES_MAX, TextError};
 use crate::drv::os::clock;
-use crate::ui::words::Count;
+use crate::ui::messages::Count;
 
 /// Only the owner may read the file, since it contains the cluster key.
 const MODE: u32 = 0o600;
@@ -86,7 +86,7 @@ fn review(bytes: &[u8], needs_secret: bool) -> Result<Review, FileError> {
         let cluster = Box::new(blob::decode(bytes).map_err(FileError::Blob)?);
         key(&cluster).map_err(|refused| FileError::Blob(BlobError::Check(refused)))?;
         let mut warnings = Vec::new();
-        doubts::all(&cluster, &mut |outcome| {
+        warnings::all(&cluster, &mut |outcome| {
             warnings.extend(outcome.err().map(|doubt| TextError { at: None, what: doubt.to_string() }));
         });
         return Ok(Review { cluster: Ok(cluster), warnings });
@@ -99,7 +99,7 @@ fn review(bytes: &[u8], needs_secret: bool) -> Result<Review, FileError> {
     };
     Ok(text::review(text, &|cluster, findings| {
         findings.note(key(cluster));
-        doubts::all(cluster, &mut |outcome| findings.warn(outcome));
+        warnings::all(cluster, &mut |outcome| findings.warn(outcome));
     }))
 }
 

@@ -195,7 +195,7 @@ impl<'a> Import<'a> {
     }
 
     fn left(&mut self, element: &Element, attribute: &str, reason: &str) {
-        self.notes.push(format!("Not converted: {}, because {reason}.", place(element, attribute)));
+        self.notes.push(format!("Not converted: {}, because {reason}.", key_path(element, attribute)));
     }
 
     /// The numeric value of an optional attribute.
@@ -491,7 +491,7 @@ impl<'a> Import<'a> {
 
     /// Reports everything that was not converted.
     fn rest(&mut self) {
-        let mut told: Vec<(&str, &str)> = Vec::new();
+        let mut reported: Vec<(&str, &str)> = Vec::new();
         // Elements with the same reason share a line.
         let mut whole: Vec<(&str, String)> = Vec::new();
         for element in self.elements {
@@ -499,20 +499,20 @@ impl<'a> Import<'a> {
                 continue;
             }
             if let Some(reason) = left_whole(element) {
-                let place = place(element, if element.get("name").is_some() { "name" } else { "" });
+                let path = key_path(element, if element.get("name").is_some() { "name" } else { "" });
                 match whole.iter_mut().find(|(other, _)| *other == reason) {
-                    Some((_, places)) => *places += &format!(", {place}"),
-                    None => whole.push((reason, place)),
+                    Some((_, places)) => *places += &format!(", {path}"),
+                    None => whole.push((reason, path)),
                 }
                 continue;
             }
             for (attribute, _) in &element.attributes {
                 let fate = fate(&element.name, attribute);
                 // Report an attribute only once, even if many nodes have it.
-                if fate == Some(Fate::Carried) || attribute == "ref" || told.contains(&(&element.name, attribute)) {
+                if fate == Some(Fate::Carried) || attribute == "ref" || reported.contains(&(&element.name, attribute)) {
                     continue;
                 }
-                told.push((&element.name, attribute));
+                reported.push((&element.name, attribute));
                 match fate {
                     Some(Fate::Left(reason)) => self.left(element, attribute, reason),
                     // The value is left out, since it may be a password.
@@ -527,7 +527,7 @@ impl<'a> Import<'a> {
 }
 
 /// Formats an element or attribute with its line number.
-fn place(element: &Element, attribute: &str) -> String {
+fn key_path(element: &Element, attribute: &str) -> String {
     let value = element.get(attribute).map(|value| format!("={}", Text(value))).unwrap_or_default();
     let gap = if attribute.is_empty() { "" } else { " " };
     let more = if element.more > 0 { format!(", and {} more", element.more) } else { String::new() };

@@ -6,7 +6,7 @@ use crate::config::{Cluster, device};
 
 /// The resources of a service and its nodes, in one sentence.
 pub(super) fn summary(service: &Service, cluster: &Cluster) -> String {
-    let kinds: Vec<&str> = service.kinds().map(Kind::word).collect();
+    let kinds: Vec<&str> = service.kinds().map(Kind::as_str).collect();
     let nodes: Vec<&str> = service.nodes.iter().filter_map(|id| Some(cluster.node(*id)?.name.as_str())).collect();
     let nodes = if nodes.is_empty() { "any node".into() } else { nodes.join(", else ") };
     format!("Service {}: {}; on {nodes}", service.name, kinds.join(", "))
@@ -18,7 +18,7 @@ pub(super) fn approvals(running: &Cluster, next: &Cluster) -> String {
     for service in next.services.iter() {
         let is_new = |kind: &&Kind| !running.services.iter().any(|old| old.kinds().any(|old| old == *kind));
         for kind in service.kinds().filter(is_new) {
-            lines.extend(kind.approval().map(|name| format!("\n    {} {name}", kind.word())));
+            lines.extend(kind.approval().map(|name| format!("\n    {} {name}", kind.as_str())));
         }
     }
     lines

@@ -48,7 +48,7 @@ impl std::error::Error for FindError {}
 
 /// The path of a disk: `name` is a path, `wwid:ID`, `lun:N`, `label:LABEL` or `uuid:UUID`. Labels and uuids are looked
 /// for on the disks `among`, or on all disks of this machine if that is empty.
-pub fn find(name: &str, among: &[PathBuf], patience: Duration) -> Result<PathBuf, FindError> {
+pub fn find(name: &str, among: &[PathBuf], timeout: Duration) -> Result<PathBuf, FindError> {
     let absent = |why: String| FindError::Absent(name.into(), why);
     let wanted: Box<dyn Fn(&Kind) -> bool> = match (DeviceName::of(name), name.strip_prefix("uuid:")) {
         (DeviceName::Label(label), _) => {
@@ -70,7 +70,7 @@ pub fn find(name: &str, among: &[PathBuf], patience: Duration) -> Result<PathBuf
     let everywhere = if among.is_empty() { scan::disks() } else { Vec::new() };
     let disks = if among.is_empty() { &everywhere } else { among };
     let mut carriers = Vec::new();
-    for (path, answer) in disks.iter().zip(read_within(disks, Extent::Head, patience)) {
+    for (path, answer) in disks.iter().zip(read_within(disks, Extent::Head, timeout)) {
         match answer {
             Ok(area) => {
                 if let Some(kind) = Kind::of(&area).ok().filter(|kind| wanted(kind)) {
@@ -98,7 +98,7 @@ pub fn expand(devices: &[PathBuf]) -> Result<Vec<PathBuf>, FindError> {
     let mut all = Vec::new();
     for device in devices {
         if device.is_dir() {
-            all.extend(scan::folder(device).map_err(|error| absent(device, &error))?);
+            all.extend(scan::dir(device).map_err(|error| absent(device, &error))?);
         } else {
             all.push(device.clone());
         }

@@ -21,7 +21,7 @@ use crate::disk::{Header, Signature, SlotRead, Unit, header};
 use crate::drv::disk::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::drv::disk::scan;
 use crate::drv::os::boot;
-use crate::ui::words::Count;
+use crate::ui::messages::Count;
 
 /// A running node writes once in each interval. A disk counts as unused after three intervals without a write.
 const INTERVALS_WATCHED: u32 = 3;
@@ -181,7 +181,7 @@ impl Wanted {
             ));
         }
         let device = command.device.as_deref().unwrap_or(&qdisk.device);
-        let device = find(device, &[], command.patience()).map_err(FormatError::Find)?;
+        let device = find(device, &[], command.timeout()).map_err(FormatError::Find)?;
         if let Some(data) = config.data.iter().find(|data| overlaps(&device, &data.device)) {
             return Err(FormatError::DataDisk(device, data.device.as_str().into()));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 
 /// Default disk timeout in seconds.
-const PATIENCE_S: u64 = 10;
+const TIMEOUT_S: u64 = 10;
 
 /// Create the quorum disk of a configuration. Everything on the device is lost.
 #[derive(FromArgs, ArgsInfo, Debug, Default)]
@@ -114,13 +114,13 @@ fn seconds(text: &str) -> Result<u64, String> {
     parsed.ok_or_else(|| format!("`{text}` is not a number of seconds from 1 to 600"))
 }
 
-pub(super) fn patience(timeout: Option<u64>) -> Duration {
-    Duration::from_secs(timeout.unwrap_or(PATIENCE_S))
+pub(super) fn read_timeout(timeout: Option<u64>) -> Duration {
+    Duration::from_secs(timeout.unwrap_or(TIMEOUT_S))
 }
 
 impl FormatCommand {
     /// The disk timeout.
-    pub fn patience(&self) -> Duration {
-        patience(self.timeout)
+    pub fn timeout(&self) -> Duration {
+        read_timeout(self.timeout)
     }
 }

@@ -17,7 +17,7 @@ use crate::cli::tasks;
 use crate::drv::disk::block::{Access, BlockError, BlockFile};
 
 /// A wait that takes longer is reported.
-const TELL_AFTER: Duration = Duration::from_secs(2);
+const PROGRESS_AFTER: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent reader processes.
 const READERS_MAX: usize = 16;
 /// First word of the reader process's output.
@@ -46,10 +46,10 @@ impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ReadError::Failed(why) => f.write_str(why),
-            ReadError::Timeout(patience) => write!(
+            ReadError::Timeout(timeout) => write!(
                 f,
                 "did not answer within {} s; its path may be down. See the kernel log, or wait longer with --timeout",
-                patience.as_secs()
+                timeout.as_secs()
             ),
         }
     }
@@ -95,14 +95,14 @@ pub fn serve(path: &Path, extent: Extent, out: &mut dyn Write) -> io::Result<()>
 }
 
 /// Reads several disks, each in a separate process. The answers are in the order of the paths.
-pub fn read_within(paths: &[PathBuf], extent: Extent, patience: Duration) -> Vec<Result<Area, ReadError>> {
-    read_all(paths, patience, &|path| reader(path, extent))
+pub fn read_within(paths: &[PathBuf], extent: Extent, timeout: Duration) -> Vec<Result<Area, ReadError>> {
+    read_all(paths, timeout, &|path| reader(path, extent))
 }
 
 /// Reads one disk.
-pub fn read_one(path: &Path, extent: Extent, patience: Duration) -> Result<Area, ReadError> {
-    let mut answers = read_within(&[path.to_path_buf()], extent, patience);
-    answers.pop().unwrap_or(Err(ReadError::Timeout(patience)))
+pub fn read_one(path: &Path, extent: Extent, timeout: Duration) -> Result<Area, ReadError> {
+    let mut answers = read_within(&[path.to_path_buf()], extent, timeout);
+    answers.pop().unwrap_or(Err(ReadError::Timeout(timeout)))
 }
 
 fn reader(path: &Path, extent: Extent) -> Command {
@@ -120,7 +120,7 @@ fn read_all(paths: &[PathBuf], timeout: Duration, reader: &dyn Fn(&Path) -> Comm
     tasks::all(paths.iter().map(async |path| {
         let _turn = readers.acquire().await;
         let report = async {
-            Timer::after(TELL_AFTER).await;
+            Timer::after(PROGRESS_AFTER).await;
             eprintln!("waiting for {} ...", path.display());
             pending().await
         };
@@ -154,12 +154,12 @@ mod tests {
     use super::*;
 
     /// Any responsive disk has answered by then, even on a busy machine.
-    const PATIENCE: Duration = Duration::from_secs(5);
+    const TIMEOUT: Duration = Duration::from_secs(5);
 
     #[test]
     fn a_hanging_disk_does_not_delay_the_others() {
         let paths = ["never".into(), "refused".into(), "short".into(), "fine".into()];
-        let answers = read_all(&paths, PATIENCE, &|path| {
+        let answers = read_all(&paths, TIMEOUT, &|path| {
             let script = match path.to_str() {
                 Some("never") => "exec sleep 1000",
                 Some("refused") => "echo cannot open: no",
@@ -170,7 +170,7 @@ mod tests {
             command.args(["-c", script]);
             command
         });
-        assert_eq!(answers[0], Err(ReadError::Timeout(PATIENCE)));
+        assert_eq!(answers[0], Err(ReadError::Timeout(TIMEOUT)));
         assert_eq!(answers[1], Err(ReadError::Failed("cannot open: no".into())));
         assert!(matches!(&answers[2], Err(ReadError::Failed(why)) if why.contains("exited early")));
         let zeros = Area { sector_bytes: 512, disk_bytes: 4096, head: vec![0; HEAD_BYTES], records: Vec::new() };

@@ -13,7 +13,7 @@ use crate::base::{ConfigStamp, NodeId, NodeSet};
 use crate::disk::foreign::{self, RhcsNode, SbdSlot};
 use crate::disk::{Image, Slot, SlotRead};
 use crate::ui::json::Json;
-use crate::ui::words;
+use crate::ui::messages;
 use crate::ui::wrap::Wrap;
 
 /// Number of reads in one disk interval. More reads make the ages more precise.
@@ -21,9 +21,9 @@ const LOOKS_PER_INTERVAL: u32 = 4;
 /// Total number of reads. They span 1.5 intervals, enough for every running node to write.
 const LOOKS: u32 = LOOKS_PER_INTERVAL * 3 / 2;
 /// Limits of the time between two reads, in milliseconds.
-const LOOK_MS: std::ops::RangeInclusive<u32> = 10..=5_000;
+const SCAN_MS: std::ops::RangeInclusive<u32> = 10..=5_000;
 /// If the reads take longer than this, the user is told to wait.
-const TELL_AFTER_MS: u32 = 2_000;
+const PROGRESS_AFTER_MS: u32 = 2_000;
 /// Indentation of continued lines.
 const INDENT: usize = 5;
 
@@ -131,12 +131,12 @@ impl Shown {
     }
 
     /// Watches a quorate disk for somewhat longer than its interval. RHCS and SBD disks are read once.
-    pub fn read(path: &Path, patience: Duration) -> Result<Shown, ReadError> {
+    pub fn read(path: &Path, timeout: Duration) -> Result<Shown, ReadError> {
         let clock = Instant::now();
         let now = || clock.elapsed().as_millis() as u64;
         let look = || {
             let begun = now();
-            read_one(path, Extent::Whole, patience).map(|area| (area, begun, now()))
+            read_one(path, Extent::Whole, timeout).map(|area| (area, begun, now()))
         };
         let (area, begun, ended) = look()?;
         let interval_ms = match Kind::of(&area).map_err(ReadError::Failed)? {
@@ -145,8 +145,8 @@ impl Shown {
         };
         let mut watch = Watch::start(area, begun, ended);
         if let Some(interval_ms) = interval_ms {
-            let pause_ms = (interval_ms / LOOKS_PER_INTERVAL).clamp(*LOOK_MS.start(), *LOOK_MS.end());
-            if pause_ms * LOOKS > TELL_AFTER_MS {
+            let pause_ms = (interval_ms / LOOKS_PER_INTERVAL).clamp(*SCAN_MS.start(), *SCAN_MS.end());
+            if pause_ms * LOOKS > PROGRESS_AFTER_MS {
                 eprintln!("watching {} for {} s ...", path.display(), pause_ms * LOOKS / 1000);
             }
             for _ in 0..LOOKS {
@@ -217,7 +217,7 @@ fn render_slots(image: &Image, watch: &Watch, out: &mut Wrap<'_>) -> fmt::Result
 
 fn render_slot(slot: &Slot, age: SlotAge, out: &mut Wrap<'_>) -> fmt::Result {
     let (node, incarnation, sequence, score) = (slot.node.get(), slot.incarnation.0, slot.sequence, slot.score);
-    let phase = slot.accepted.as_ref().map_or("-", |_| words::phase(slot.phase));
+    let phase = slot.accepted.as_ref().map_or("-", |_| messages::phase(slot.phase));
     writeln!(out, "{node:>4} {incarnation:>11} {sequence:>10} {age:<9} {score:>5} {phase:<9} {}", slot.flags)?;
     let accepted = slot.accepted.as_ref().map_or("-".into(), |proposal| proposal.view.id.to_string());
     writeln!(out, "     promised {}  accepted {accepted}  hears {}", slot.promised, slot.hears)
@@ -294,16 +294,16 @@ fn node_json(image: &Image, watch: &Watch, node: NodeId, json: &mut Json<'_>) ->
         json.text("promised", slot.promised)?;
         let accepted = slot.accepted.as_ref();
         json.maybe_text("accepted", accepted.map(|proposal| proposal.view.id))?;
-        json.maybe_text("phase", accepted.map(|_| words::phase(slot.phase)))?;
+        json.maybe_text("phase", accepted.map(|_| messages::phase(slot.phase)))?;
     }
     Ok(())
 }
 
 /// Reads these quorum disks. Returns the errors separately.
-pub fn show(paths: &[PathBuf], patience: Duration) -> (Vec<Shown>, Vec<(PathBuf, ReadError)>) {
+pub fn show(paths: &[PathBuf], timeout: Duration) -> (Vec<Shown>, Vec<(PathBuf, ReadError)>) {
     let (mut shown, mut failed) = (Vec::new(), Vec::new());
     for path in paths {
-        match Shown::read(path, patience) {
+        match Shown::read(path, timeout) {
             Ok(disk) => shown.push(disk),
             Err(error) => failed.push((path.clone(), error)),
         }

@@ -30,8 +30,8 @@ usage: clusvcadm <options>
     -v                 Display version and exit
 ";
 
-pub fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
-    let options = match Options::of(CLUSVCADM, words) {
+pub fn run(socket: Option<&str>, args: &[&str]) -> ExitCode {
+    let options = match Options::of(CLUSVCADM, args) {
         Ok(options) => options,
         Err(why) => return refuse(TOOL, why),
     };
@@ -39,15 +39,15 @@ pub fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
         print!("{}", if options.has('h') { USAGE } else { concat!(env!("CARGO_PKG_VERSION"), "\n") });
         return ExitCode::SUCCESS;
     }
-    let say = |text: String| {
+    let print = |text: String| {
         if !options.has('q') {
             print!("{text}");
             let _ = std::io::stdout().flush();
         }
     };
-    match Query::parse(&format!("{TOOL} {}", words.join(" "))) {
+    match Query::parse(&format!("{TOOL} {}", args.join(" "))) {
         Query::Do(Request::Service(command)) => {
-            request(Client::new(socket), command, &say).map_or_else(|(_, why)| refuse(TOOL, why), ExitCode::from)
+            request(Client::new(socket), command, &print).map_or_else(|(_, why)| refuse(TOOL, why), ExitCode::from)
         }
         Query::Declined(why) => refuse(TOOL, why),
         _ => refuse(TOOL, "name one operation and one service; -m goes with -e and -r; -h lists the options"),
@@ -55,14 +55,14 @@ pub fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
 }
 
 /// Carries the command out, and returns the exit code.
-fn request(agent: Client<'_>, command: ServiceCommand, say: &dyn Fn(String)) -> Result<u8, Failure> {
+fn request(agent: Client<'_>, command: ServiceCommand, print: &dyn Fn(String)) -> Result<u8, Failure> {
     let verdict = agent.query::<reply::Rhcs>(SocketQuery::Verdict(command))?;
-    let (words, code) = (format!("{}\n", verdict.text), verdict.into_value()?.code);
+    let (args, code) = (format!("{}\n", verdict.text), verdict.into_value()?.code);
     let name = command.service.as_ref().map_or("", |name| name.as_str());
     let service = format!("service:{name}");
-    say(announcement(&command, &service));
+    print(announcement(&command, &service));
     if code != SUCCESS.0 {
-        say(words);
+        print(args);
         if let Ok((Exit::No, why)) = agent.command(Query::May(Request::Service(command))) {
             eprint!("{why}");
         }
@@ -70,16 +70,16 @@ fn request(agent: Client<'_>, command: ServiceCommand, say: &dyn Fn(String)) -> 
     }
     // RHCS waited without a limit.
     if let Err((_, why)) = carry_out(TOOL, command, agent, u64::MAX) {
-        say(format!("{}\n", FAILURE.1));
+        print(format!("{}\n", FAILURE.1));
         eprintln!("{TOOL}: {why}");
         return Ok(FAILURE.0);
     }
-    say(format!("{}\n", SUCCESS.1));
+    print(format!("{}\n", SUCCESS.1));
     if matches!(command.verb, Verb::Start | Verb::Move)
         && let Ok(services) = agent.report::<Services>()
         && let Some(owner) = services.named(name).and_then(|service| service.owner.as_ref())
     {
-        say(format!("{service} is now running on {owner}\n"));
+        print(format!("{service} is now running on {owner}\n"));
     }
     Ok(SUCCESS.0)
 }

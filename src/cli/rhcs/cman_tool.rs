@@ -46,12 +46,12 @@ const CONFIGURED: &str = "votes are part of the configuration, so that all nodes
     and use \
                           `quorate config apply FILE` (docs/reference/configuration.md)";
 
-pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
-    let options = match Options::of(CMAN_TOOL, words) {
+pub(super) fn run(socket: Option<&str>, args: &[&str]) -> ExitCode {
+    let options = match Options::of(CMAN_TOOL, args) {
         Ok(options) => options,
         Err(why) => return refuse(TOOL, why),
     };
-    if options.has('h') || options.words.is_empty() && !options.has('V') {
+    if options.has('h') || options.args.is_empty() && !options.has('V') {
         print!("{USAGE}");
         return if options.has('h') { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
@@ -59,7 +59,7 @@ pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
         println!("cman_tool {}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    match options.words[0] {
+    match options.args[0] {
         "version" if options.has('r') => refuse(
             TOOL,
             "a running cluster is reconfigured from a file: `quorate config apply FILE` (docs/guide/rhcs.md)",
@@ -72,7 +72,7 @@ pub(super) fn run(socket: Option<&str>, words: &[&str]) -> ExitCode {
             refuse(TOOL, format_args!("there is no command `{word}`{}", Meant(nearest(word, WORDS))))
         }
         // Surplus arguments are refused: ignoring one could change the request.
-        word => match (options.words.get(1), word) {
+        word => match (options.args.get(1), word) {
             (Some(extra), "expected" | "votes") => {
                 refuse(TOOL, format_args!("surplus argument `{extra}`: {word} only shows votes; {CONFIGURED}"))
             }
@@ -170,8 +170,8 @@ fn victims(agent: Client<'_>, named: &[&str]) -> Result<Vec<String>, String> {
 /// `leave remove` acts like plain `leave` and prints a note on the difference. `remove` and `force` may be combined, as
 /// in RHCS.
 fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
-    let words = &options.words[1..];
-    if let Some(other) = words.iter().find(|word| !["remove", "force"].contains(word)) {
+    let args = &options.args[1..];
+    if let Some(other) = args.iter().find(|word| !["remove", "force"].contains(word)) {
         return refuse(TOOL, format_args!("leave takes `remove` and `force`, not `{other}`"));
     }
     let timeout_s = match options.seconds('t') {
@@ -179,10 +179,10 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
         Ok(timeout_s) => timeout_s,
         Err(why) => return refuse(TOOL, why),
     };
-    if words.contains(&"remove") {
+    if args.contains(&"remove") {
         eprintln!("{TOOL}: `remove` lowers nothing here: {CONFIGURED}");
     }
-    let now = words.contains(&"force");
+    let now = args.contains(&"force");
     if !options.has('w') {
         return ask(socket, if now { "leave now" } else { "leave" });
     }

@@ -25,16 +25,16 @@ usage: mkqdisk -L | -f <label> | -c <device> -l <label> [-d]
 /// Path of the configuration on a node.
 const CONFIG: &str = "/etc/quorate/config";
 
-pub(super) fn run(mut words: &[&str]) -> ExitCode {
+pub(super) fn run(mut args: &[&str]) -> ExitCode {
     // RHCS had no such option. It is needed on a machine that is not a node.
     let mut config = CONFIG;
-    if let ["--config", file, rest @ ..] = words {
-        (config, words) = (file, rest);
+    if let ["--config", file, rest @ ..] = args {
+        (config, args) = (file, rest);
     }
-    let options = match Options::of("Lc:l:f:dh", words) {
-        Ok(options) if options.words.is_empty() => options,
+    let options = match Options::of("Lc:l:f:dh", args) {
+        Ok(options) if options.args.is_empty() => options,
         Ok(options) => {
-            return refuse(TOOL, format_args!("`{}` is not an option; -h lists the options", options.words[0]));
+            return refuse(TOOL, format_args!("`{}` is not an option; -h lists the options", options.args[0]));
         }
         Err(why) => return refuse(TOOL, why),
     };

@@ -13,16 +13,16 @@ const TIMED_OUT: u8 = 2;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Options<'a> {
     pub given: Vec<(char, &'a str)>,
-    pub words: Vec<&'a str>,
+    pub args: Vec<&'a str>,
 }
 
 impl<'a> Options<'a> {
-    pub fn of(known: &'static str, words: &[&'a str]) -> Result<Options<'a>, String> {
-        let mut options = Options { given: Vec::new(), words: Vec::new() };
-        for part in Parts::new(known, words.iter().copied()) {
+    pub fn of(known: &'static str, args: &[&'a str]) -> Result<Options<'a>, String> {
+        let mut options = Options { given: Vec::new(), args: Vec::new() };
+        for part in Parts::new(known, args.iter().copied()) {
             match part {
                 Part::Option(letter, value) => options.given.push((letter, value)),
-                Part::Word(word) => options.words.push(word),
+                Part::Word(word) => options.args.push(word),
                 Part::Unknown(letter) => return Err(format!("unknown option -{letter}; -h lists the options")),
                 Part::Lacks(letter) => return Err(format!("-{letter} needs a value")),
             }
@@ -70,13 +70,13 @@ mod tests {
     fn options_are_parsed_like_by_getopt() {
         let options = Options::of("xQi:m:", &["-xQ", "-i5", "a", "-m", "n1", "--", "-z"]).unwrap();
         assert_eq!(options.given, [('x', ""), ('Q', ""), ('i', "5"), ('m', "n1")]);
-        assert_eq!(options.words, ["a", "-z"]);
+        assert_eq!(options.args, ["a", "-z"]);
         assert_eq!((options.seconds('i'), options.seconds('x').is_err()), (Ok(Some(5)), true));
         for wrong in [&["-z"][..], &["-m"], &["-:"], &["-xz"], &["-é"]] {
             assert!(Options::of("xQi:m:", wrong).is_err(), "{wrong:?}");
         }
         let options = Options::of("D::r::", &["-D", "-r", "7", "-Dnone"]).unwrap();
         assert_eq!(options.given, [('D', ""), ('r', ""), ('D', "none")]);
-        assert_eq!(options.words, ["7"]);
+        assert_eq!(options.args, ["7"]);
     }
 }

@@ -9,7 +9,7 @@ use crate::api::report::ConfigStatus;
 use crate::cluster::Settings;
 use crate::config::device::lun_of;
 use crate::config::{Cluster, Node};
-use crate::ui::words::Count;
+use crate::ui::messages::Count;
 
 /// The node that a machine is, by its name, or else its MAC address, or else its IP address.
 pub(super) fn node_of<'a>(cluster: &'a Cluster, machine: &Survey) -> Option<&'a Node> {

@@ -67,13 +67,13 @@ pub(super) fn systems(options: &SetupCommand, machines: &[Survey], plan: &mut Pl
     let names: Vec<_> = machines.iter().map(|machine| machine.name().into()).collect();
     distinct(machines, &names, "host name", "Change one with `hostnamectl hostname NAME`.", plan);
     let initiators: Vec<_> = machines.iter().map(|machine| machine.one("initiator").into()).collect();
-    let way_out = "The disk may take them for one machine. Write a name from `iscsi-iname` into \
+    let hint = "The disk may take them for one machine. Write a name from `iscsi-iname` into \
                    /etc/iscsi/initiatorname.iscsi on one of them, and reboot it.";
-    distinct(machines, &initiators, "iSCSI initiator name", way_out, plan);
+    distinct(machines, &initiators, "iSCSI initiator name", hint, plan);
     let hosts: Vec<_> = machines.iter().map(|machine| machine.one("nvme-host").into()).collect();
-    let way_out = "The disk takes them for one machine. Write a new UUID into /etc/nvme/hostid and hostnqn on one of \
+    let hint = "The disk takes them for one machine. Write a new UUID into /etc/nvme/hostid and hostnqn on one of \
                    them, and reboot it.";
-    distinct(machines, &hosts, "NVMe host id", way_out, plan);
+    distinct(machines, &hosts, "NVMe host id", hint, plan);
 }
 
 /// Checks each machine's address in the cluster's network.
@@ -84,7 +84,8 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
     distinct(machines, &each(|own| own.ip.to_string()), "address", "Give each its own static address.", plan);
     distinct(machines, &each(|own| own.mac.into()), "MAC address", "Change one in the settings of its VM.", plan);
     for (machine, address) in machines.iter().zip(addresses) {
-        let (name, Some(Address { ip, card, dynamic, .. }), false) = (machine.name(), address, machine.has("member"))
+        let (name, Some(Address { ip, interface, dynamic, .. }), false) =
+            (machine.name(), address, machine.has("member"))
         else {
             continue;
         };
@@ -94,9 +95,9 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
                  the DHCP server."
             ));
         }
-        if machine.all("virtual").contains(card) {
+        if machine.all("virtual").contains(interface) {
             plan.warn(format!(
-                "{name} has {ip} on {card}, which is no network interface. At boot the agent starts before bridges, \
+                "{name} has {ip} on {interface}, which is no network interface. At boot the agent starts before bridges, \
                  bonds \
                  and VLANs exist: choose the network of a plain interface with --network."
             ));
@@ -105,7 +106,7 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
 }
 
 /// Refuses machines that have the same value, as cloned VMs do.
-fn distinct(machines: &[Survey], values: &[String], what: &str, way_out: &str, plan: &mut Plan) {
+fn distinct(machines: &[Survey], values: &[String], what: &str, hint: &str, plan: &mut Plan) {
     for (at, value) in values.iter().enumerate().filter(|(_, value)| !value.is_empty()) {
         let Some(first) = values[..at].iter().position(|earlier| earlier == value) else { continue };
         let (first, second) = match (&machines[first], &machines[at]) {
@@ -113,7 +114,7 @@ fn distinct(machines: &[Survey], values: &[String], what: &str, way_out: &str, p
             (first, second) if first.host.is_empty() => ("This machine", second.host.as_str()),
             (first, second) => (first.host.as_str(), second.host.as_str()),
         };
-        plan.refuse(format!("{first} and {second} have the same {what}, {value}. {way_out}"));
+        plan.refuse(format!("{first} and {second} have the same {what}, {value}. {hint}"));
     }
 }
 

@@ -155,7 +155,7 @@ impl SetupCommand {
                 if let Ok(services) = Client::new(None).report() {
                     lines.extend(preview(&before, after, &services));
                 }
-                report.say(&format!("Changes:\n  {}", lines.join("\n  ")));
+                report.print(&format!("Changes:\n  {}", lines.join("\n  ")));
             }
             _ if self.dry_run && goal.is_new && !self.json => print!("{}", goal.source.without_secrets()),
             _ => {}

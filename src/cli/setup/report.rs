@@ -23,7 +23,7 @@ pub(super) fn ask(question: &str, proposal: &str) -> String {
 
 impl Report {
     /// Prints a paragraph, except in JSON.
-    pub fn say(&self, text: &str) {
+    pub fn print(&self, text: &str) {
         if !self.json {
             print_text(text);
         }
@@ -44,12 +44,12 @@ impl Report {
     }
 
     fn item(&self, kind: &str, text: &str, members: &dyn Fn(&mut Json<'_>) -> fmt::Result) {
-        self.say(&format!("  {text}"));
+        self.print(&format!("  {text}"));
         self.object(kind, text, members);
     }
 
     pub fn machines(&self, machines: &[Survey]) {
-        self.say("Machines:");
+        self.print("Machines:");
         for machine in machines {
             let (name, system, version) = (machine.name(), machine.one("system"), machine.all("quorate").pop());
             let member = if machine.has("member") { ", member" } else { "" };
@@ -65,7 +65,7 @@ impl Report {
 
     /// Lists the networks and disks to choose from.
     pub fn candidates(&self, machines: &[Survey], choices: &Choices) {
-        self.say("Networks:");
+        self.print("Networks:");
         for network in propose::networks(machines) {
             let addresses = machines.iter().filter_map(|machine| machine.address_in(&network));
             let addresses: Vec<_> = addresses.map(|address| address.ip.to_string()).collect();
@@ -74,7 +74,7 @@ impl Report {
                 json.flag("chosen", network == choices.network)
             });
         }
-        self.say("Disks:");
+        self.print("Disks:");
         for disk in propose::disks(machines) {
             let (name, bytes, shared) = (disk.name.as_str(), disk.volume.bytes, disk.seen_by == machines.len().max(2));
             let (path, model) = (disk.machine.path(name), disk.machine.about_volume("model", name));
@@ -102,19 +102,19 @@ impl Report {
                 json.maybe_text("role", role)
             });
         }
-        self.say("");
+        self.print("");
     }
 
     pub fn problem(&self, Problem { fatal, text }: &Problem) {
-        self.say(&format!("{}: {text}", if *fatal { "Problem" } else { "Warning" }));
+        self.print(&format!("{}: {text}", if *fatal { "Problem" } else { "Warning" }));
         self.object("problem", text, &|json| json.flag("fatal", *fatal));
     }
 
     pub fn plan(&self, steps: &[Step], machines: &[Survey], with_commands: bool) {
-        self.say("\nPlan:");
+        self.print("\nPlan:");
         for (number, step) in (1u64..).zip(steps) {
             let (names, script) = (step_machines(step, machines), script(step, machines));
-            self.say(&format!("{number:2}. {} ({})", step.text, names.join(", ")));
+            self.print(&format!("{number:2}. {} ({})", step.text, names.join(", ")));
             if with_commands && !self.json {
                 // Not wrapped, so that they can be copied.
                 script.lines().for_each(|line| println!("      {line}"));
@@ -126,13 +126,13 @@ impl Report {
                 json.text("command", script.as_str())
             });
         }
-        self.say("");
+        self.print("");
     }
 
     /// Reports the state of the step with index `at`.
     pub fn step(&self, steps: &[Step], at: usize, state: &str) {
         if state == "running" {
-            self.say(&format!("[{}/{}] {}", at + 1, steps.len(), steps[at].text));
+            self.print(&format!("[{}/{}] {}", at + 1, steps.len(), steps[at].text));
         }
         self.object("step", &steps[at].text, &|json| {
             json.number("step", at as u64 + 1)?;
@@ -142,7 +142,7 @@ impl Report {
     }
 
     pub fn done(&self, ok: bool, text: &str, source: Option<&Source>) {
-        self.say(text);
+        self.print(text);
         self.object("done", text, &|json| {
             json.flag("ok", ok)?;
             json.maybe_text("configuration", source.map(Source::without_secrets).as_deref())

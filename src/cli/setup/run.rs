@@ -107,7 +107,7 @@ fn await_reboot(at: usize, hosts: &Hosts, report: &Report) -> Result<(), String>
         return Ok(());
     }
     let (link, machine, start) = (&hosts.links[at], &hosts.surveys[at], Instant::now());
-    report.say(&format!("    waiting for {}", machine.name()));
+    report.print(&format!("    waiting for {}", machine.name()));
     let script = "quorate stats >/dev/null && cat /proc/sys/kernel/random/boot_id";
     loop {
         let why = match smol::block_on(link.log_in()).and_then(|_| smol::block_on(link.run(script, 60))) {

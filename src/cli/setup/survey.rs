@@ -27,7 +27,7 @@ pub struct Survey {
 pub(super) struct Address<'a> {
     pub ip: IpAddr,
     pub prefix: u8,
-    pub card: &'a str,
+    pub interface: &'a str,
     pub mac: &'a str,
     pub dynamic: bool,
 }
@@ -96,9 +96,15 @@ impl Survey {
 
     pub(super) fn addresses(&self) -> Vec<Address<'_>> {
         fn parse(line: &str) -> Option<Address<'_>> {
-            let [address, card, mac, kind] = fields(line);
+            let [address, interface, mac, kind] = fields(line);
             let (ip, prefix) = address.split_once('/').filter(|_| is_plain(mac))?;
-            Some(Address { ip: ip.parse().ok()?, prefix: prefix.parse().ok()?, card, mac, dynamic: kind == "dynamic" })
+            Some(Address {
+                ip: ip.parse().ok()?,
+                prefix: prefix.parse().ok()?,
+                interface,
+                mac,
+                dynamic: kind == "dynamic",
+            })
         }
         self.all("address").into_iter().filter_map(parse).collect()
     }

@@ -91,7 +91,7 @@ impl Node {
             }
             // Handled by the agent, which gives the first two to `cluster::plocks`.
             Message::PlockRequests { .. } | Message::PlockAnswers { .. } => {}
-            Message::ConfigAsk { .. } | Message::ConfigPiece { .. } => {}
+            Message::ConfigAsk { .. } | Message::ConfigChunk { .. } => {}
         }
     }
 

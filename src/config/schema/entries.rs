@@ -11,7 +11,7 @@ use crate::config::keys::{Key, Takes};
 /// A value and its key path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub place: String,
+    pub path: String,
     pub value: Value,
     /// Its byte offset in the file.
     pub at: usize,
@@ -36,12 +36,12 @@ impl Entries {
 
     /// Keeps an entry of `text`, or reports its mistake.
     pub(super) fn admit(&mut self, entry: Entry, text: &str, findings: &mut Findings) {
-        if findings.covers(&entry.place) {
+        if findings.covers(&entry.path) {
             return;
         }
-        let name = general(&entry.place);
+        let name = general(&entry.path);
         let (name, element) = name.strip_suffix("[]").map_or((&*name, false), |list| (list, true));
-        let first = self.list.iter().find(|first| first.place == entry.place);
+        let first = self.list.iter().find(|first| first.path == entry.path);
         let (refused, headless) = match (first, self.key(name)) {
             (Some(first), _) => {
                 let ((line, _), table) = (line_and_column(text, first.at), parent(name).0);
@@ -64,23 +64,23 @@ impl Entries {
             // The sum of the votes lacks those of that table.
             self.headless.iter().for_each(|table| findings.distrust(&format!("{table}.votes")));
         } else {
-            findings.add(entry.at, format!("{}: {refused}", entry.place));
+            findings.add(entry.at, format!("{}: {refused}", entry.path));
         }
-        findings.distrust(&entry.place);
+        findings.distrust(&entry.path);
     }
 
     /// Excludes the key of a line with a syntax error from further checks.
     pub(super) fn skip(&mut self, entry: &Entry, findings: &mut Findings) {
-        if self.key(&general(&entry.place)).is_none() {
+        if self.key(&general(&entry.path)).is_none() {
             self.guess(entry, findings);
         }
-        findings.distrust(&entry.place);
+        findings.distrust(&entry.path);
     }
 
     /// Distrusts the key that an unknown one may stand for. Returns the message, and the tables that have such a key.
     fn guess(&mut self, entry: &Entry, findings: &mut Findings) -> (Option<String>, Vec<String>) {
-        let (what, meant) = unknown(general(&entry.place).trim_end_matches("[]"), &self.keys);
-        let (table, name) = parent(&entry.place);
+        let (what, meant) = unknown(general(&entry.path).trim_end_matches("[]"), &self.keys);
+        let (table, name) = parent(&entry.path);
         match meant {
             Meant::Key(key) => findings.distrust(format!("{table}.{key}").trim_start_matches('.')),
             Meant::Unknown => self.strays.push(entry.clone()),
@@ -109,29 +109,29 @@ impl Entries {
             Value::Text(_) | Value::List => !matches!(key.takes, Takes::Number),
             _ => false,
         };
-        self.strays.iter().any(|stray| parent(&stray.place).0 == table && suits(&stray.value))
+        self.strays.iter().any(|stray| parent(&stray.path).0 == table && suits(&stray.value))
     }
 
     /// The byte offset of a key or, if it is missing, of its table; 0 if that is missing too.
-    pub(super) fn offset(&self, place: &str) -> usize {
-        match self.at(place) {
+    pub(super) fn offset(&self, path: &str) -> usize {
+        match self.at(path) {
             Some(entry) => entry.at,
-            None if place.is_empty() => 0,
-            None => self.offset(parent(place).0),
+            None if path.is_empty() => 0,
+            None => self.offset(parent(path).0),
         }
     }
 
     /// The first entry at or below this path. A table can be written without a header of its own: `cluster.name = "c"`.
-    fn at(&self, place: &str) -> Option<&Entry> {
-        self.list.iter().find(|entry| !place.is_empty() && is_within(&entry.place, place))
+    fn at(&self, path: &str) -> Option<&Entry> {
+        self.list.iter().find(|entry| !path.is_empty() && is_within(&entry.path, path))
     }
 
-    pub(super) fn has(&self, place: &str) -> bool {
-        self.at(place).is_some()
+    pub(super) fn has(&self, path: &str) -> bool {
+        self.at(path).is_some()
     }
 
-    pub(super) fn value(&self, place: &str) -> Option<&Value> {
-        self.list.iter().find(|entry| entry.place == place).map(|entry| &entry.value)
+    pub(super) fn value(&self, path: &str) -> Option<&Value> {
+        self.list.iter().find(|entry| entry.path == path).map(|entry| &entry.value)
     }
 }
 

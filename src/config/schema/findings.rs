@@ -13,15 +13,15 @@ pub const FINDINGS_MAX: usize = 100;
 
 /// A mistake or a warning.
 pub(super) struct Finding {
-    /// Byte offset in the file; `None`: that of `place`.
+    /// Byte offset in the file; `None`: that of `path`.
     pub at: Option<usize>,
-    pub place: String,
+    pub path: String,
     pub what: String,
 }
 
 impl Finding {
     fn of(refused: &CheckError) -> Finding {
-        Finding { at: None, place: refused.place.as_str().into(), what: refused.to_string() }
+        Finding { at: None, path: refused.path.as_str().into(), what: refused.to_string() }
     }
 }
 
@@ -40,7 +40,7 @@ impl Findings {
     /// Takes the outcome of a check whose failure leaves the configuration valid.
     pub fn warn(&mut self, outcome: Result<(), CheckError>) {
         if let Err(doubt) = outcome
-            && !self.covers(&doubt.place)
+            && !self.covers(&doubt.path)
             && self.warnings.len() < FINDINGS_MAX
         {
             self.warnings.push(Finding::of(&doubt));
@@ -50,26 +50,26 @@ impl Findings {
     /// Adds a mistake at a byte offset.
     pub(super) fn add(&mut self, at: usize, what: String) {
         if !self.covers("") {
-            self.mistakes.push(Finding { at: Some(at), place: String::new(), what });
+            self.mistakes.push(Finding { at: Some(at), path: String::new(), what });
         }
     }
 
     /// Adds a mistake, unless a later check refuses `relies_on`.
     pub(super) fn defer(&mut self, refused: &CheckError, relies_on: String) {
         self.deferred.push((Finding::of(refused), relies_on));
-        self.distrust(&refused.place);
+        self.distrust(&refused.path);
     }
 
     /// Drops all further findings at or below this path.
-    pub(super) fn distrust(&mut self, place: &str) {
-        if !self.covers(place) {
-            self.distrusted.push(place.into());
+    pub(super) fn distrust(&mut self, path: &str) {
+        if !self.covers(path) {
+            self.distrusted.push(path.into());
         }
     }
 
     /// Would a finding at this path be dropped?
-    pub(super) fn covers(&self, place: &str) -> bool {
-        self.mistakes.len() >= FINDINGS_MAX || self.distrusted.iter().any(|outer| is_within(place, outer))
+    pub(super) fn covers(&self, path: &str) -> bool {
+        self.mistakes.len() >= FINDINGS_MAX || self.distrusted.iter().any(|outer| is_within(path, outer))
     }
 
     /// The mistakes and the warnings.
@@ -86,20 +86,20 @@ impl Findings {
 impl Report for Findings {
     fn note(&mut self, outcome: Result<(), CheckError>) {
         if let Err(refused) = outcome
-            && !self.covers(&refused.place)
+            && !self.covers(&refused.path)
         {
-            self.distrust(&refused.place);
+            self.distrust(&refused.path);
             self.mistakes.push(Finding::of(&refused));
         }
     }
 
-    fn trusts(&self, place: &dyn Display) -> bool {
-        let place = place.to_string();
+    fn trusts(&self, path: &dyn Display) -> bool {
+        let path = path.to_string();
         let touches = |other: &String| {
             let name = general(other);
-            let other = if place.contains('[') { other } else { name.trim_end_matches("[]") };
-            is_within(other, &place) || is_within(&place, other)
+            let other = if path.contains('[') { other } else { name.trim_end_matches("[]") };
+            is_within(other, &path) || is_within(&path, other)
         };
-        !self.covers(&place) && !self.distrusted.iter().any(touches)
+        !self.covers(&path) && !self.distrusted.iter().any(touches)
     }
 }

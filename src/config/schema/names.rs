@@ -16,9 +16,9 @@ pub fn keys() -> Vec<(String, &'static Key)> {
                 add(table, parts, all);
                 continue;
             }
-            let place = below(table, key);
-            all.push((place.clone(), key));
-            add(&place, key.takes.table().unwrap_or_default(), all);
+            let path = below(table, key);
+            all.push((path.clone(), key));
+            add(&path, key.takes.table().unwrap_or_default(), all);
         }
     }
     let mut all = vec![(ROOT.name.into(), &ROOT)];
@@ -47,9 +47,9 @@ pub(super) enum Value {
 }
 
 /// Strips the indices: `node[2].votes` becomes `node.votes`, `node[2].addresses[1]` becomes `node.addresses[]`.
-pub(super) fn general(place: &str) -> String {
+pub(super) fn general(path: &str) -> String {
     let mut name = String::new();
-    let mut parts = place.split('[');
+    let mut parts = path.split('[');
     name += parts.next().unwrap_or_default();
     for part in parts {
         match part.split_once(']') {
@@ -62,13 +62,13 @@ pub(super) fn general(place: &str) -> String {
 }
 
 /// Splits a path into its parent table and its last component.
-pub(super) fn parent(place: &str) -> (&str, &str) {
-    place.rsplit_once('.').unwrap_or(("", place))
+pub(super) fn parent(path: &str) -> (&str, &str) {
+    path.rsplit_once('.').unwrap_or(("", path))
 }
 
-/// Is `place` the path `outer`, or below it? Everything is below the empty path.
-pub(super) fn is_within(place: &str, outer: &str) -> bool {
-    outer.is_empty() || place.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+/// Is `path` the path `outer`, or below it? Everything is below the empty path.
+pub(super) fn is_within(path: &str, outer: &str) -> bool {
+    outer.is_empty() || path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 /// The error message if the value does not match the key's type. `element`: the value is an element of the key's list.

@@ -20,7 +20,7 @@ use crate::config::keys::Takes;
 /// Maximum number of tables and values. Reading takes time in proportion to its square.
 const ENTRIES_MAX: usize = 3072;
 /// Maximum length of a key path in bytes. All valid ones are shorter.
-const PLACE_BYTES_MAX: usize = 64;
+const KEY_PATH_BYTES_MAX: usize = 64;
 /// Maximum nesting of lists and tables: `service = [{ resource = [{ remove = [] }] }]`.
 const DEPTH_MAX: u32 = 6;
 
@@ -138,9 +138,9 @@ impl Reader<'_> {
         } else if let Some(name) = first.and_then(|token| self.source.get(token.span()))
             && !self.findings.covers(&self.table)
         {
-            let mut place = self.table.clone();
-            join(&mut place, name.as_str());
-            self.entries.skip(&Entry { place, value: Value::Other("not TOML"), at }, self.findings);
+            let mut path = self.table.clone();
+            join(&mut path, name.as_str());
+            self.entries.skip(&Entry { path, value: Value::Other("not TOML"), at }, self.findings);
         }
     }
 
@@ -179,13 +179,13 @@ impl Reader<'_> {
         } else if double == Some(!list) {
             self.findings.add(at, format!("{name}: this table needs {brackets} brackets; write {right}"));
         }
-        let mut place = if in_list { self.numbered(outer, 0) } else { outer.into() };
-        if place.ends_with("[0]") && !self.findings.covers(&place) {
+        let mut path = if in_list { self.numbered(outer, 0) } else { outer.into() };
+        if path.ends_with("[0]") && !self.findings.covers(&path) {
             self.findings.add(at, format!("{name}: there is no [[{outer}]] above it; add one, or move this table"));
-            self.findings.distrust(&place);
+            self.findings.distrust(&path);
         }
-        join(&mut place, inner);
-        self.table = if list { self.numbered(&place, 1) } else { place };
+        join(&mut path, inner);
+        self.table = if list { self.numbered(&path, 1) } else { path };
         self.put(self.table.clone(), Value::Table, at);
     }
 
@@ -200,8 +200,8 @@ impl Reader<'_> {
     }
 
     /// Path of the next value.
-    fn place(&mut self) -> String {
-        let mut place = match self.open.last_mut() {
+    fn path(&mut self) -> String {
+        let mut path = match self.open.last_mut() {
             Some((list, Some(elements))) => {
                 *elements += 1;
                 return format!("{list}[{elements}]");
@@ -209,8 +209,8 @@ impl Reader<'_> {
             Some((table, None)) => table.clone(),
             None => self.table.clone(),
         };
-        self.key.drain(..).for_each(|part| join(&mut place, &part));
-        place
+        self.key.drain(..).for_each(|part| join(&mut path, &part));
+        path
     }
 
     /// Where an error in the next value is reported: at its key, or at the value if it is an element of a list.
@@ -223,14 +223,14 @@ impl Reader<'_> {
 
     fn opens(&mut self, span: Span, value: Value) -> bool {
         let at = self.place_at(span);
-        let place = self.place();
+        let path = self.path();
         let elements = (value == Value::List).then_some(0);
-        self.open.push((place.clone(), elements));
-        self.put(place, value, at);
+        self.open.push((path.clone(), elements));
+        self.put(path, value, at);
         true
     }
 
-    fn put(&mut self, place: String, value: Value, at: usize) {
+    fn put(&mut self, path: String, value: Value, at: usize) {
         if self.dry_run {
             return;
         }
@@ -238,20 +238,20 @@ impl Reader<'_> {
         if self.values > ENTRIES_MAX {
             self.findings.add(at, format!("the file has more than {ENTRIES_MAX} values, which no configuration needs"));
             self.findings.distrust("");
-        } else if place.len() > PLACE_BYTES_MAX && !self.findings.covers(&place) {
+        } else if path.len() > KEY_PATH_BYTES_MAX && !self.findings.covers(&path) {
             self.findings.add(at, "no key has such a long name; look for an extra dot or bracket".into());
-            self.findings.distrust(&place);
+            self.findings.distrust(&path);
         } else {
-            self.entries.admit(Entry { place, value, at }, self.source.input(), self.findings);
+            self.entries.admit(Entry { path, value, at }, self.source.input(), self.findings);
         }
     }
 }
 
-fn join(place: &mut String, part: &str) {
-    if !place.is_empty() {
-        place.push('.');
+fn join(path: &mut String, part: &str) {
+    if !path.is_empty() {
+        path.push('.');
     }
-    place.push_str(part);
+    path.push_str(part);
 }
 
 impl EventReceiver for Reader<'_> {
@@ -282,7 +282,7 @@ impl EventReceiver for Reader<'_> {
         // Sanitize the name so that it cannot pass for a dotted path or a list index.
         let odd = |c: char| !(c.is_alphanumeric() || matches!(c, '_' | '-'));
         // With more parts the path is too long anyway.
-        if self.key.len() <= PLACE_BYTES_MAX {
+        if self.key.len() <= KEY_PATH_BYTES_MAX {
             self.key.push(part.replace(odd, "?"));
         }
     }
@@ -302,7 +302,7 @@ impl EventReceiver for Reader<'_> {
             ScalarKind::DateTime => Value::Other("a date"),
         };
         let at = self.place_at(span);
-        let place = self.place();
-        self.put(place, value, at);
+        let path = self.path();
+        self.put(path, value, at);
     }
 }

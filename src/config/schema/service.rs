@@ -36,9 +36,9 @@ impl Read for Services {
         let mut services = Services::NONE;
         for element in at.elements() {
             if Service::read(&element)?.is_some_and(|service| !services.push(&service)) {
-                let place = &element.place;
+                let path = &element.path;
                 return refuse!(
-                    "{place}";
+                    "{path}";
                     "with this one the services take more than {SERVICES_BYTES_MAX} bytes";
                     "use shorter paths, or move long arguments and parameters into scripts"
                 );
@@ -54,13 +54,13 @@ fn index_of(at: &At<'_>, table: &str) -> Result<usize, CheckError> {
         Some(Value::Text(name)) => Some(name.as_str()),
         _ => at.entries.has(&format!("{table}[{number}]")).then_some(""),
     };
-    let (place, written) = (&at.place, at.needed()?);
+    let (path, written) = (&at.path, at.needed()?);
     if let Some(index) = (1..).map_while(name).position(|name| name == written) {
         return Ok(index);
     }
     let refused = match nearest(written, (1..).map_while(name)) {
-        Some(other) => refuse!("{place}"; "there is no {table} {written:?}"; "did you mean {other:?}?"),
-        None => refuse!("{place}"; "there is no {table} {written:?}"; "write the name of a [[{table}]]"),
+        Some(other) => refuse!("{path}"; "there is no {table} {written:?}"; "did you mean {other:?}?"),
+        None => refuse!("{path}"; "there is no {table} {written:?}"; "write the name of a [[{table}]]"),
     };
     // The mistake may be in the name that was meant, which is checked later.
     refused.inspect_err(|refused| at.findings.borrow_mut().defer(refused, format!("{table}.name")))
@@ -68,8 +68,8 @@ fn index_of(at: &At<'_>, table: &str) -> Result<usize, CheckError> {
 
 /// Reads the name of a node, and returns its id.
 pub(super) fn node(at: &At<'_>) -> Result<Option<NodeId>, CheckError> {
-    let place = format!("node[{}].id", index_of(at, "node")? + 1);
-    NodeId::read(&At { place, ..*at })
+    let path = format!("node[{}].id", index_of(at, "node")? + 1);
+    NodeId::read(&At { path, ..*at })
 }
 
 impl Read for ServiceSet {
@@ -85,9 +85,9 @@ impl Read for Kind {
         let kind = at.part("kind");
         let kind = kind.needed()?;
         for (other, keys) in KEYS.iter().filter(|(other, _)| *other != kind) {
-            if let Some(At { place, .. }) = keys.iter().map(|key| at.part(key)).find(At::is_written) {
+            if let Some(At { path, .. }) = keys.iter().map(|key| at.part(key)).find(At::is_written) {
                 return refuse!(
-                    "{place}";
+                    "{path}";
                     "this key belongs to kind = {other:?}, and kind is {kind:?}";
                     "remove it, or give it a [[service.resource]] of its own"
                 );
@@ -124,12 +124,12 @@ fn words<const N: usize>(at: &At<'_>) -> Result<String<N>, CheckError> {
 
 /// Reads `ip/prefix`. The prefix has no default, since a wrong one would change the node's routes.
 fn address(at: &At<'_>, interface: &At<'_>) -> Result<Kind, CheckError> {
-    let (place, written) = (&at.place, at.needed()?);
+    let (path, written) = (&at.path, at.needed()?);
     match written.split_once('/').map(|(ip, prefix)| (ip.parse(), prefix.parse())) {
         Some((Ok(address), Ok(prefix))) => Ok(Kind::Address { address, prefix, interface: Read::read(interface)? }),
         _ => {
             refuse!(
-                "{place}";
+                "{path}";
                 "{written:?} is not an IP address with a prefix length";
                 "write ip/prefix, e.g. \"10.0.0.50/24\" or \"fd00::50/64\""
             )

@@ -64,8 +64,8 @@ pub fn review(text: &str, more: &dyn Fn(&Cluster, &mut Findings)) -> Review {
         Ok(cluster) => more(cluster, &mut findings),
         Err(refused) => findings.note(Err(refused.clone())),
     }
-    let locate = |Finding { at, place, what }| TextError {
-        at: Some(line_and_column(text, at.unwrap_or_else(|| entries.offset(&place)))),
+    let locate = |Finding { at, path, what }| TextError {
+        at: Some(line_and_column(text, at.unwrap_or_else(|| entries.offset(&path)))),
         what,
     };
     let [mistakes, warnings]: [Vec<_>; 2] = findings.finish().map(|list| list.into_iter().map(locate).collect());

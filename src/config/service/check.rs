@@ -21,16 +21,15 @@ pub(in crate::config) fn check(cluster: &Cluster, report: &mut dyn Report) {
             report.note(refuse!("service[{at}]"; "the service has no resource"; "add a [[service.resource]] below it"));
         }
         for (index, Resource { kind, trust_stop, .. }) in service.resources.iter().enumerate() {
-            let place = format_args!("service[{at}].resource[{}]", index + 1);
+            let path = format_args!("service[{at}].resource[{}]", index + 1);
             if *trust_stop && !matches!(kind, Kind::Agent { .. } | Kind::Program(_)) {
-                report
-                    .note(refuse!("{place}.trust_stop"; "only an agent or a program has a stop action that could be \
+                report.note(refuse!("{path}.trust_stop"; "only an agent or a program has a stop action that could be \
                     trusted"; "remove it"));
             }
-            report.note(overlap::with_cluster(&place, kind, cluster));
-            let outcome = resource(&place, kind, cluster, report);
+            report.note(overlap::with_cluster(&path, kind, cluster));
+            let outcome = resource(&path, kind, cluster, report);
             report.note(outcome);
-            report.note(overlap::within_service(&place, kind, &service.resources[..index]));
+            report.note(overlap::within_service(&path, kind, &service.resources[..index]));
         }
         for other in cluster.services.iter().take(at - 1) {
             report.note(overlap::between_services(at, &service, &other));
@@ -96,32 +95,34 @@ fn placement(at: usize, service: &Service, cluster: &Cluster, report: &mut dyn R
 }
 
 /// Mistakes that do not end the check of the resource go to `report`.
-fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dyn Report) -> Result<(), CheckError> {
+fn resource(key_path: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dyn Report) -> Result<(), CheckError> {
     match kind {
         Kind::Lvm(group) if !is_word(group, "-_.+") => {
             refuse!(
-                "{place}.group";
+                "{key_path}.group";
                 "{group:?} is not the name of a volume group";
                 "write a name that `vgs` shows, without /dev and without a volume"
             )
         }
         Kind::Mount { device, directory, file_system, options, remove } => {
-            report.note(mount::disk(place, device, report.trusts(&"data"), cluster));
+            report.note(mount::disk(key_path, device, report.trusts(&"data"), cluster));
             if device.starts_with('-') || !mount::is_plain(device.strip_prefix('/').unwrap_or(device)) {
-                report
-                    .note(refuse!("{place}.device"; "{device:?} is not a path in its shortest form"; "write it like \
-                    \"/dev/my-vg1/www\""));
+                report.note(
+                    refuse!("{key_path}.device"; "{device:?} is not a path in its shortest form"; "write it like \
+                    \"/dev/my-vg1/www\""),
+                );
             }
-            report.note(mount::directory(place, directory));
-            report.note(mount::common_options(place, options));
+            report.note(mount::directory(key_path, directory));
+            report.note(mount::common_options(key_path, options));
             if !file_system.is_empty() && (!is_word(file_system, "-_.") || file_system == "auto") {
-                report.note(refuse!("{place}.type"; "{file_system:?} is not a type of file system"; "write one such \
+                report
+                    .note(refuse!("{key_path}.type"; "{file_system:?} is not a type of file system"; "write one such \
                     as \"ext4\", or remove the line to have it detected"));
             }
             match words(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
                 Some(path) => {
                     refuse!(
-                        "{place}.remove";
+                        "{key_path}.remove";
                         "{path:?} is not a path below {directory}";
                         "write it like \"main/postmaster.pid\": in ASCII, without \".\", \"..\" or a slash at either \
                          end"
@@ -132,7 +133,7 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dy
         }
         Kind::Address { address, .. } if !is_unicast(*address) || address.to_canonical() != *address => {
             refuse!(
-                "{place}.address";
+                "{key_path}.address";
                 "{address} cannot be given to a network interface";
                 "write a free unicast address in the clients' network"
             )
@@ -141,7 +142,7 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dy
             let bits = if address.is_ipv4() { 32 } else { 128 };
             if !(1..=bits).contains(prefix) {
                 return refuse!(
-                    "{place}.address";
+                    "{key_path}.address";
                     "/{prefix} is not a prefix length for {address}";
                     "write one from 1 to {bits}"
                 );
@@ -149,7 +150,7 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dy
             match interface {
                 Some(name) if !is_word(name, "-_.") => {
                     refuse!(
-                        "{place}.interface";
+                        "{key_path}.interface";
                         "{name:?} is not the name of a network interface";
                         "write a name that `ip link` shows, e.g. \"eth0\""
                     )
@@ -157,32 +158,32 @@ fn resource(place: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut dy
                 _ => Ok(()),
             }
         }
-        Kind::Unit(name) => unit(place, name),
-        Kind::Agent { agent: name, parameters } => agent(place, name, parameters),
-        Kind::Program(words) => program::check(&format_args!("{place}.program"), words),
+        Kind::Unit(name) => unit(key_path, name),
+        Kind::Agent { agent: name, parameters } => agent(key_path, name, parameters),
+        Kind::Program(words) => program::check(&format_args!("{key_path}.program"), words),
         Kind::Lvm(_) | Kind::Port(_) => Ok(()),
     }
 }
 
-fn unit(place: &dyn Display, name: &str) -> Result<(), CheckError> {
+fn unit(path: &dyn Display, name: &str) -> Result<(), CheckError> {
     let (stem, suffix) = name.rsplit_once('.').unwrap_or_default();
     if !is_word(stem, "-_.:@\\") || stem.ends_with('@') || !UNIT_TYPES.contains(&suffix) {
         return refuse!(
-            "{place}.unit";
+            "{path}.unit";
             "{name:?} is not the full name of a unit that can be started";
             "write it as `systemctl list-units` shows it, e.g. \"apache2.service\""
         );
     }
     if matches!(stem, "quorate" | "quorate-active" | "quorate-services") {
-        return refuse!("{place}.unit"; "{name} must run on every node"; "write the unit of the application");
+        return refuse!("{path}.unit"; "{name} must run on every node"; "write the unit of the application");
     }
     Ok(())
 }
 
-fn agent(place: &dyn Display, name: &str, parameters: &str) -> Result<(), CheckError> {
+fn agent(path: &dyn Display, name: &str, parameters: &str) -> Result<(), CheckError> {
     if !name.split_once(':').is_some_and(|(provider, kind)| is_word(provider, "-_.") && is_word(kind, "-_.")) {
         return refuse!(
-            "{place}.agent";
+            "{path}.agent";
             "{name:?} is not the name of a resource agent";
             "write provider:type, e.g. \"heartbeat:apache\" for /usr/lib/ocf/resource.d/heartbeat/apache"
         );
@@ -192,13 +193,13 @@ fn agent(place: &dyn Display, name: &str, parameters: &str) -> Result<(), CheckE
         // The value is not quoted, since it may be a password.
         if bad_name(name).is_some() {
             return refuse!(
-                "{place}.parameters[{at}]";
+                "{path}.parameters[{at}]";
                 "this is not name=value in printable ASCII";
                 "write it like \"port=80\", without spaces around the ="
             );
         }
         if names().take(at - 1).any(|earlier| earlier == name) {
-            return refuse!("{place}.parameters[{at}]"; "{name} is listed twice"; "remove one");
+            return refuse!("{path}.parameters[{at}]"; "{name} is listed twice"; "remove one");
         }
     }
     Ok(())

@@ -164,7 +164,7 @@ impl Kind {
     }
 
     /// `kind` in the configuration.
-    pub const fn word(&self) -> &'static str {
+    pub const fn as_str(&self) -> &'static str {
         match self {
             Kind::Lvm(_) => "lvm",
             Kind::Mount { .. } => "mount",

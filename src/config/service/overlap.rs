@@ -10,7 +10,7 @@ use crate::config::mount::is_below;
 use crate::config::refusal::{CheckError, refuse};
 
 /// Checks a resource against the disks, mounts and addresses that nodes use whether or not they own the service.
-pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), CheckError> {
+pub(super) fn with_cluster(path: &dyn Display, kind: &Kind, cluster: &Cluster) -> Result<(), CheckError> {
     let qdisk = cluster.qdisk.iter().map(|qdisk| &qdisk.device);
     let mut shared = qdisk.chain(cluster.mounts.iter().map(|mount| &mount.device));
     match kind {
@@ -18,7 +18,7 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
             let data = cluster.data.iter().map(|disk| &disk.device);
             if let Some(device) = shared.chain(data).find(|device| is_in_group(device, group)) {
                 return refuse!(
-                    "{place}.group";
+                    "{path}.group";
                     "the group would be active on one node, and every node needs {device}";
                     "give the service a volume group of its own"
                 );
@@ -27,7 +27,7 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
         Kind::Mount { device, directory, .. } => {
             if let Some(other) = shared.find(|other| overlap(device, other)) {
                 return refuse!(
-                    "{place}.device";
+                    "{path}.device";
                     "every node uses {other}, as quorum disk or [[mount]]";
                     "give the service a disk, partition or volume of its own"
                 );
@@ -39,7 +39,7 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
                 .find(|other| other.starts_with('/') && nest(directory, other))
             {
                 return refuse!(
-                    "{place}.directory";
+                    "{path}.directory";
                     "it overlaps {other}, which every node mounts";
                     "write a directory that is neither above nor below it"
                 );
@@ -49,7 +49,7 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
             if let Some(node) = cluster.nodes.iter().find(|node| node.addresses.iter().any(|own| own.ip == *address)) {
                 let name = &node.name;
                 return refuse!(
-                    "{place}.address";
+                    "{path}.address";
                     "{address} is the address of node {name}";
                     "write an address that no machine has"
                 );
@@ -61,18 +61,18 @@ pub(super) fn with_cluster(place: &dyn Display, kind: &Kind, cluster: &Cluster) 
 }
 
 /// Checks a resource against those that its service starts before it.
-pub(super) fn within_service(place: &dyn Display, kind: &Kind, earlier: &[Resource]) -> Result<(), CheckError> {
+pub(super) fn within_service(path: &dyn Display, kind: &Kind, earlier: &[Resource]) -> Result<(), CheckError> {
     for (at, other) in (1..).zip(earlier) {
         if let Some(key) = same(kind, &other.kind) {
             return refuse!(
-                "{place}.{key}";
+                "{path}.{key}";
                 "resource[{at}] of this service already uses this {key}";
                 "remove one of the two"
             );
         }
         if let Some(inner) = contains(kind, &other.kind) {
             return refuse!(
-                "{place}";
+                "{path}";
                 "it contains {inner}, which resource[{at}] mounts before it";
                 "move this [[service.resource]] before the other one"
             );
@@ -121,7 +121,7 @@ fn same(one: &Kind, other: &Kind) -> Option<&'static str> {
             let is_theirs = |pair| theirs.split('\0').any(|other| other == pair);
             (a == b && ours.len() == theirs.len() && ours.split('\0').all(is_theirs)).then_some("agent")
         }
-        _ => (one == other).then_some(one.word()),
+        _ => (one == other).then_some(one.as_str()),
     }
 }
 

@@ -83,7 +83,7 @@ pub fn paths_of(wwid: &str) -> Vec<PathName> {
 /// not registered.
 pub fn permit_only(device: &Path) -> io::Result<()> {
     let Some(path) = scan::units(device).pop().and_then(PathName::of) else { return Ok(()) };
-    let Some(wwid) = attribute(&path.folder, "device/wwid").filter(|wwid| is_unique(wwid)) else { return Ok(()) };
+    let Some(wwid) = attribute(&path.dir, "device/wwid").filter(|wwid| is_unique(wwid)) else { return Ok(()) };
     fs::create_dir_all(PERMITS)?;
     fs::write(path.permit(Path::new(PERMITS)), "")?;
     fs::write(Path::new(PERMITS).join(wwid), "")
@@ -97,14 +97,14 @@ fn is_unique(wwid: &str) -> bool {
 /// Identifies a path device. The kernel reuses names, but not sequence numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PathName {
-    folder: PathBuf,
+    dir: PathBuf,
     sequence: u64,
 }
 
 impl PathName {
     /// The device with this directory in sysfs, if it exists.
-    pub fn of(folder: PathBuf) -> Option<PathName> {
-        Some(PathName { sequence: attribute(&folder, "diskseq")?.parse().ok()?, folder })
+    pub fn of(dir: PathBuf) -> Option<PathName> {
+        Some(PathName { sequence: attribute(&dir, "diskseq")?.parse().ok()?, dir })
     }
 
     fn permit(&self, permits: &Path) -> PathBuf {
@@ -113,22 +113,22 @@ impl PathName {
 
     /// The device node.
     pub fn node(&self) -> PathBuf {
-        Path::new("/dev").join(self.folder.file_name().unwrap_or_default())
+        Path::new("/dev").join(self.dir.file_name().unwrap_or_default())
     }
 
     /// Does the device still exist?
     pub fn exists(&self) -> bool {
-        PathName::of(self.folder.clone()).as_ref() == Some(self)
+        PathName::of(self.dir.clone()).as_ref() == Some(self)
     }
 
     /// For an iSCSI path to LIO: the names by which LIO grants access, and the name of the session.
     pub fn lio_login(&self) -> Option<(String, String)> {
-        let page = fs::read(self.folder.join("device/vpd_pg83")).ok()?;
+        let page = fs::read(self.dir.join("device/vpd_pg83")).ok()?;
         (identity::reply(&page) == Ok(PrReply::Identity { lio: true })).then_some(())?;
-        let device = fs::canonicalize(&self.folder).ok()?;
+        let device = fs::canonicalize(&self.dir).ok()?;
         let session = device.iter().filter_map(|part| part.to_str()).find(|part| part.starts_with("session"))?;
-        let folder = Path::new("/sys/class/iscsi_session").join(session);
-        let names = ["initiatorname", "targetname", "tpgt"].map(|file| attribute(&folder, file).unwrap_or_default());
+        let dir = Path::new("/sys/class/iscsi_session").join(session);
+        let names = ["initiatorname", "targetname", "tpgt"].map(|file| attribute(&dir, file).unwrap_or_default());
         Some((names.join(" "), session.into()))
     }
 }
@@ -274,7 +274,7 @@ impl<U: Unit> PathDevice<U> {
     fn announce(&mut self, action: &'static str) -> io::Result<()> {
         let now_ms = clock::boottime_ms();
         if self.announced.0 != action || now_ms >= self.announced.1 + REPEAT_MS {
-            fs::write(self.name.folder.join("uevent"), action)?;
+            fs::write(self.name.dir.join("uevent"), action)?;
             self.announced = (action, now_ms);
         }
         Ok(())
@@ -282,7 +282,7 @@ impl<U: Unit> PathDevice<U> {
 
     fn is_mapped(&self) -> bool {
         let _turn = lock_listing();
-        entries(&self.name.folder.join("holders")).next().is_some()
+        entries(&self.name.dir.join("holders")).next().is_some()
     }
 }
 
@@ -336,16 +336,16 @@ mod tests {
 
     impl FakePath {
         fn new(test: &str) -> FakePath {
-            let folder = std::env::temp_dir().join(format!("quorate-path-{test}-{}", std::process::id()));
-            fs::create_dir_all(folder.join("holders")).unwrap();
-            fs::write(folder.join("diskseq"), "7").unwrap();
-            fs::write(folder.join("node"), "naa.61").unwrap();
-            let device = PathDevice::new(PathName::of(folder.clone()).unwrap(), "naa.61", 0);
-            FakePath(PathDevice { node: folder.join("node"), permits: folder.join("permits"), ..device })
+            let dir = std::env::temp_dir().join(format!("quorate-path-{test}-{}", std::process::id()));
+            fs::create_dir_all(dir.join("holders")).unwrap();
+            fs::write(dir.join("diskseq"), "7").unwrap();
+            fs::write(dir.join("node"), "naa.61").unwrap();
+            let device = PathDevice::new(PathName::of(dir.clone()).unwrap(), "naa.61", 0);
+            FakePath(PathDevice { node: dir.join("node"), permits: dir.join("permits"), ..device })
         }
 
         fn file(&self, name: &str) -> PathBuf {
-            self.0.name.folder.join(name)
+            self.0.name.dir.join(name)
         }
 
         fn set_mapped(&self, mapped: bool) {
@@ -363,7 +363,7 @@ mod tests {
 
     impl Drop for FakePath {
         fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0.name.folder);
+            let _ = fs::remove_dir_all(&self.0.name.dir);
         }
     }
 

@@ -78,7 +78,7 @@ fn describe(unit: &Path, rescap: u8) -> io::Result<(Namespace, u32)> {
 /// The time that the kernel allows a write to this namespace. Cloud images set minutes, to outlast stalls of their
 /// storage. A namespace with several paths has no timeout of its own.
 fn io_timeout_ms(unit: &Path, driver: &Path) -> u32 {
-    let number = |folder, file| attribute(folder, file)?.parse::<u32>().ok();
+    let number = |dir, file| attribute(dir, file)?.parse::<u32>().ok();
     let of_driver = || Some(number(driver, "io_timeout")?.saturating_mul(1000));
     number(unit, "queue/io_timeout").or_else(of_driver).unwrap_or(0)
 }
@@ -87,8 +87,8 @@ fn io_timeout_ms(unit: &Path, driver: &Path) -> u32 {
 /// controllers. The other nodes are assumed to use the same keep-alive time.
 fn connection(device: &Path) -> io::Result<(Option<HostId>, SlowAbort)> {
     let below = fs::read_dir(device)?.flatten().map(|entry| entry.path());
-    let folders: Vec<PathBuf> = below.chain([device.into()]).collect();
-    let all = |name| folders.iter().filter_map(move |folder| fs::read_to_string(folder.join(name)).ok());
+    let dirs: Vec<PathBuf> = below.chain([device.into()]).collect();
+    let all = |name| dirs.iter().filter_map(move |dir| fs::read_to_string(dir.join(name)).ok());
     let mut hosts = all("hostid").filter_map(|text| u128::from_str_radix(&text.trim().replace('-', ""), 16).ok());
     let host = hosts.next();
     if hosts.any(|other| Some(other) != host) {
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn the_core_learns_that_an_abort_is_slow_and_no_command_times_out_before_it() {
         let unit = std::env::temp_dir().join(format!("quorate-nvme-unit-{}", std::process::id()));
-        ["device", "queue"].iter().for_each(|folder| fs::create_dir_all(unit.join(folder)).unwrap());
+        ["device", "queue"].iter().for_each(|dir| fs::create_dir_all(unit.join(dir)).unwrap());
         for (rescap, ptpl, wero, write_ms, want_ms) in
             [(0x01, true, false, 1, 30_000), (0x08, false, true, 90_000, 90_000)]
         {

@@ -23,11 +23,11 @@ pub fn disks() -> Vec<PathBuf> {
 }
 
 /// The files and block devices in a directory, sorted by name.
-pub fn folder(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
+pub fn dir(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
     let is_disk = |path: &PathBuf| {
         fs::metadata(path).is_ok_and(|metadata| metadata.is_file() || metadata.file_type().is_block_device())
     };
-    let mut found: Vec<PathBuf> = fs::read_dir(folder)?.flatten().map(|entry| entry.path()).filter(is_disk).collect();
+    let mut found: Vec<PathBuf> = fs::read_dir(dir)?.flatten().map(|entry| entry.path()).filter(is_disk).collect();
     found.sort();
     Ok(found)
 }
@@ -129,12 +129,12 @@ pub fn same_disk(a: &Path, b: &Path) -> bool {
 
 /// True if both paths lead to the same disk, or one to a partition of the other.
 pub fn overlap(a: &Path, b: &Path) -> bool {
-    let folder = |path| {
+    let dir = |path| {
         let device = fs::metadata(path).ok().filter(|meta| meta.file_type().is_block_device())?.rdev();
         fs::canonicalize(format!("/sys/dev/block/{}:{}", rustix::fs::major(device), rustix::fs::minor(device))).ok()
     };
     // A partition's directory is in the directory of its disk.
-    same_disk(a, b) || folder(a).zip(folder(b)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
+    same_disk(a, b) || dir(a).zip(dir(b)).is_some_and(|(a, b)| a.starts_with(&b) || b.starts_with(&a))
 }
 
 /// True if both are on the same logical unit: the same disk, its partitions, or multipath and other mapped devices on

@@ -41,8 +41,8 @@ pub fn of(path: &Path) -> Option<String> {
 }
 
 /// The text of a file in a directory of sysfs.
-pub fn attribute(folder: &Path, file: &str) -> Option<String> {
-    fs::read(folder.join(file)).ok().map(|bytes| String::from_utf8_lossy(&bytes).trim().into())
+pub fn attribute(dir: &Path, file: &str) -> Option<String> {
+    fs::read(dir.join(file)).ok().map(|bytes| String::from_utf8_lossy(&bytes).trim().into())
 }
 
 /// SCSI disks have the first file, NVMe namespaces the second.
@@ -56,7 +56,7 @@ pub fn find(name: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> 
 }
 
 fn find_in(disks: &Path, name: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> {
-    let device = |folder: &Path| Path::new("/dev").join(folder.file_name().unwrap_or_default());
+    let device = |dir: &Path| Path::new("/dev").join(dir.file_name().unwrap_or_default());
     // The paths of an NVMe namespace are hidden disks with its identifier.
     let is_it =
         |disk: &PathBuf| of_disk(disk).as_deref() == Some(name) && attribute(disk, "hidden").as_deref() != Some("1");
@@ -100,8 +100,8 @@ fn holder(disk: &Path, kind: &str) -> Option<PathBuf> {
 }
 
 /// The entries of a directory; none if it cannot be read.
-pub fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+pub fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::base::limits::NODES_MAX;
 use crate::base::{Incarnation, Incarnations, NodeId, NodeSet};
 use crate::drv::file_error::{FileError, Path, path};
 
-const FOLDER: &str = "/sys/kernel/config/dlm/cluster/comms";
+const DIR: &str = "/sys/kernel/config/dlm/cluster/comms";
 
 /// `struct sockaddr_storage`, which the kernel requires in full (fs/dlm/config.c comm_addr_store).
 const SOCKADDR_BYTES: usize = 128;
@@ -43,7 +43,7 @@ impl Comms {
     /// would have no id, and the kernel does not check for that.
     pub fn make_own(&self, files: &mut impl Files) -> Result<(), FileError> {
         self.make(files, self.node)?;
-        let local = path(&[&folder(self.node), "/local"]);
+        let local = path(&[&dir(self.node), "/local"]);
         write(files, &local, "1")?;
         match read(files, &local, &mut [0; 16])? {
             "1" => Ok(()),
@@ -59,12 +59,12 @@ impl Comms {
         incarnations: &Incarnations,
     ) -> Result<NodeSet, FileError> {
         let mut kept = NodeSet::EMPTY;
-        for node in nodes_in(files, FOLDER)?.iter() {
+        for node in nodes_in(files, DIR)?.iter() {
             let generations = cluster.contains(node) && self.made[node.index()] == Some(incarnations.of(node));
             if generations || node == self.node {
                 kept.insert(node);
             } else {
-                rmdir(files, &folder(node))?;
+                rmdir(files, &dir(node))?;
                 self.made[node.index()] = None;
             }
         }
@@ -86,38 +86,38 @@ impl Comms {
         }
         let mut wanted = cluster;
         wanted.insert(self.node);
-        match nodes_in(files, FOLDER)? == wanted {
+        match nodes_in(files, DIR)? == wanted {
             true => Ok(()),
-            false => Err(FileError::ignored("fill", FOLDER, "it does not contain the expected nodes")),
+            false => Err(FileError::ignored("fill", DIR, "it does not contain the expected nodes")),
         }
     }
 
     fn make(&self, files: &mut impl Files, node: NodeId) -> Result<(), FileError> {
-        let folder = folder(node);
+        let dir = dir(node);
         let Some(ip) = self.addresses[node.index()] else {
-            return Err(FileError::ignored("make", &folder, "the configuration has no address for this node"));
+            return Err(FileError::ignored("make", &dir, "the configuration has no address for this node"));
         };
-        mkdir_new(files, &folder)?;
-        let filled = fill(files, &folder, node, ip);
+        mkdir_new(files, &dir)?;
+        let filled = fill(files, &dir, node, ip);
         if filled.is_err() {
             // Writing the address again would add a second one, so a retry must start with a new entry.
-            let _ = rmdir(files, &folder);
+            let _ = rmdir(files, &dir);
         }
         filled
     }
 }
 
-fn folder(node: NodeId) -> Path {
-    path(&[FOLDER, "/", &number(node)])
+fn dir(node: NodeId) -> Path {
+    path(&[DIR, "/", &number(node)])
 }
 
-fn fill(files: &mut impl Files, folder: &str, node: NodeId, ip: IpAddr) -> Result<(), FileError> {
+fn fill(files: &mut impl Files, dir: &str, node: NodeId, ip: IpAddr) -> Result<(), FileError> {
     // The id must be set before the address, which is stored under it. Newer kernels take the id from the directory
     // name.
-    write(files, &path(&[folder, "/nodeid"]), &number(node))?;
-    let addr = path(&[folder, "/addr"]);
+    write(files, &path(&[dir, "/nodeid"]), &number(node))?;
+    let addr = path(&[dir, "/addr"]);
     files.write(&addr, &sockaddr(ip)).map_err(|errno| FileError::errno("write", &addr, errno))?;
-    let list = path(&[folder, "/addr_list"]);
+    let list = path(&[dir, "/addr_list"]);
     match read(files, &list, &mut [0; 256])? == shown(ip) {
         true => Ok(()),
         false => Err(FileError::ignored("write", &addr, "addr_list contains another address")),

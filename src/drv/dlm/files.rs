@@ -28,7 +28,7 @@ pub trait Files {
     /// Reads the start of a file and returns the number of bytes.
     fn read(&mut self, path: &str, buffer: &mut [u8]) -> Result<usize, Errno>;
     /// Lists the directories in a directory with their inode numbers.
-    fn folders(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno>;
+    fn dirs(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno>;
     /// Opens a misc device and keeps it open until this value is dropped.
     fn hold(&mut self, device: &str) -> Result<(), FileError>;
     /// Mounts configfs.
@@ -80,10 +80,10 @@ impl Files for System {
         rustix::io::read(&file, buffer)
     }
 
-    fn folders(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno> {
-        let folder = open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+    fn dirs(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno> {
+        let dir = open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         let mut buffer = [MaybeUninit::uninit(); ENTRIES_BYTES];
-        let mut entries = RawDir::new(folder, &mut buffer);
+        let mut entries = RawDir::new(dir, &mut buffer);
         while let Some(entry) = entries.next() {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
@@ -163,7 +163,7 @@ pub fn read<'a>(files: &mut impl Files, path: &str, buffer: &'a mut [u8]) -> Res
 /// Removes all directories in a directory. `inside` is called for each of them first.
 pub fn clear<F: Files>(
     files: &mut F,
-    folder: &str,
+    dir: &str,
     inside: &mut dyn FnMut(&mut F, &str) -> Result<(), FileError>,
 ) -> Result<(), FileError> {
     /// More entries than any cluster software creates. A directory that cannot be removed ends the loop earlier with an
@@ -171,17 +171,17 @@ pub fn clear<F: Files>(
     const ROUNDS_MAX: usize = 1024;
     for _ in 0..ROUNDS_MAX {
         let mut first = Path::new();
-        let listed = files.folders(folder, &mut |name, _| {
+        let listed = files.dirs(dir, &mut |name, _| {
             if first.is_empty()
                 && let Ok(name) = core::str::from_utf8(name)
             {
-                first = path(&[folder, "/", name]);
+                first = path(&[dir, "/", name]);
             }
         });
         match listed {
             Ok(()) => {}
             Err(Errno::NOENT) => return Ok(()),
-            Err(errno) => return Err(FileError::errno("list", folder, errno)),
+            Err(errno) => return Err(FileError::errno("list", dir, errno)),
         }
         if first.is_empty() {
             return Ok(());
@@ -189,7 +189,7 @@ pub fn clear<F: Files>(
         inside(files, &first)?;
         rmdir(files, &first)?;
     }
-    Err(FileError::ignored("empty", folder, "it still contains entries"))
+    Err(FileError::ignored("empty", dir, "it still contains entries"))
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_and_files_of_a_real_file_system() {
+    fn dirs_and_files_of_a_real_file_system() {
         let root = std::env::temp_dir().join(format!("quorate-files-{}", std::process::id()));
         let root = root.to_str().unwrap();
         let mut files = System { log: None, held: None };
@@ -213,7 +213,7 @@ mod tests {
         std::fs::write(file.as_str(), "abc\n").unwrap();
         assert_eq!(read(&mut files, &file, &mut [0; 16]).unwrap(), "abc");
         let mut seen = Vec::new();
-        files.folders(root, &mut |name, inode| seen.push((name.to_vec(), inode != 0))).unwrap();
+        files.dirs(root, &mut |name, inode| seen.push((name.to_vec(), inode != 0))).unwrap();
         seen.sort();
         assert_eq!(seen, [(b"1".to_vec(), true), (b"2".to_vec(), true), (b"3".to_vec(), true)]);
         std::fs::remove_file(file.as_str()).unwrap();

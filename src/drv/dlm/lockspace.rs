@@ -10,7 +10,7 @@ use crate::base::{Incarnation, NodeId};
 use crate::drv::file_error::{FileError, Path, path};
 
 /// The configfs directory with the members of all lockspaces.
-const FOLDER: &str = "/sys/kernel/config/dlm/cluster/spaces";
+const DIR: &str = "/sys/kernel/config/dlm/cluster/spaces";
 /// How long to wait for a start to take effect. The kernel's thread only has to wake up.
 const START_WAIT: Duration = Duration::from_secs(3);
 /// Polling interval.
@@ -34,12 +34,12 @@ impl Members {
         self.name
     }
 
-    fn folder(&self) -> Path {
-        path(&[FOLDER, "/", self.name.as_str()])
+    fn dir(&self) -> Path {
+        path(&[DIR, "/", self.name.as_str()])
     }
 
     fn nodes(&self) -> Path {
-        path(&[&self.folder(), "/nodes"])
+        path(&[&self.dir(), "/nodes"])
     }
 
     fn node(&self, node: NodeId) -> Path {
@@ -56,13 +56,13 @@ impl Members {
     /// Removes the lockspace from configfs.
     pub fn take_away(&mut self, files: &mut impl Files) -> Result<(), FileError> {
         self.clear(files)?;
-        rmdir(files, &self.folder())
+        rmdir(files, &self.dir())
     }
 
     /// Makes the entries match the roster. An entry for another incarnation or join generation is replaced, because the
     /// kernel treats a member with a new entry as having left and rejoined (fs/dlm/member.c dlm_recover_members).
     pub fn set(&mut self, files: &mut impl Files, roster: &Roster) -> Result<(), FileError> {
-        mkdir(files, &self.folder())?;
+        mkdir(files, &self.dir())?;
         let nodes = self.nodes();
         let wanted = |node: NodeId| (roster.incarnations.of(node), roster.generations.of(node));
         let mut kept = roster.members;
@@ -76,13 +76,13 @@ impl Members {
             self.made[node.index()] = None;
         }
         for node in roster.members.without(kept).iter() {
-            let folder = self.node(node);
-            mkdir_new(files, &folder)?;
+            let dir = self.node(node);
+            mkdir_new(files, &dir)?;
             // Writing the id also links the member to its connection, so `comms` must be set first. Newer kernels take
             // the id from the directory name.
-            if let Err(error) = write(files, &path(&[&folder, "/nodeid"]), &number(node)) {
+            if let Err(error) = write(files, &path(&[&dir, "/nodeid"]), &number(node)) {
                 // Remove the entry, or the kernel would see a member without an id.
-                let _ = rmdir(files, &folder);
+                let _ = rmdir(files, &dir);
                 return Err(error);
             }
             self.made[node.index()] = Some(wanted(node));
@@ -135,13 +135,13 @@ pub fn must_be_stopped(files: &mut impl Files, name: LockspaceName) -> Result<()
 pub fn start(files: &mut impl Files, name: LockspaceName) -> Result<(), FileError> {
     files.kernel_log(&mut |_| {});
     control(files, name, "1")?;
-    let mut said = None;
+    let mut printed = None;
     for _ in 0..START_WAIT.as_millis() / START_POLL.as_millis() {
         if progress(files, name)?.status != 0 {
             return Ok(());
         }
-        files.kernel_log(&mut |line| said = said.or(start_said(name, line)));
-        match said {
+        files.kernel_log(&mut |line| printed = printed.or(start_result_in(name, line)));
+        match printed {
             Some(true) => return Ok(()),
             Some(false) => break,
             None => files.pause(START_POLL),
@@ -149,7 +149,7 @@ pub fn start(files: &mut impl Files, name: LockspaceName) -> Result<(), FileErro
     }
     // Without the kernel log, `recover_nodeid` is the only sign that recovery began. The other preconditions have been
     // checked.
-    if said.is_none() && progress(files, name)?.asked != 0 {
+    if printed.is_none() && progress(files, name)?.asked != 0 {
         return Ok(());
     }
     Err(FileError::ignored("start", &file(name, "control"), "recovery did not begin; see dmesg"))
@@ -157,7 +157,7 @@ pub fn start(files: &mut impl Files, name: LockspaceName) -> Result<(), FileErro
 
 /// Evaluates a line of the kernel log: true if the lockspace was started (fs/dlm/recoverd.c ls_recover), false if that
 /// failed (fs/dlm/member.c dlm_ls_start, fs/dlm/config.c dlm_config_nodes).
-fn start_said(name: LockspaceName, line: &str) -> Option<bool> {
+fn start_result_in(name: LockspaceName, line: &str) -> Option<bool> {
     if line == "dlm: zero members_count" {
         return Some(false);
     }

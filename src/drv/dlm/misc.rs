@@ -22,8 +22,8 @@ pub fn open_device(name: &str, flags: OFlags) -> Result<OwnedFd, FileError> {
     let text = core::str::from_utf8(&list[..length]).unwrap_or_default();
     let minor = minor(text, name).ok_or_else(|| FileError::errno("find device", name, Errno::NODEV))?;
     let device = makedev(MAJOR, minor);
-    for folder in ["/dev/", "/dev/misc/"] {
-        let node = path(&[folder, name]);
+    for dir in ["/dev/", "/dev/misc/"] {
+        let node = path(&[dir, name]);
         let is_it = stat(node.as_str()).is_ok_and(|found| {
             FileType::from_raw_mode(found.st_mode) == FileType::CharacterDevice && found.st_rdev == device
         });

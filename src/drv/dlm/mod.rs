@@ -112,7 +112,7 @@ impl<F: Files> Dlm<F> {
     /// this node.
     pub fn open_with(mut files: F, setup: &Setup<'_>) -> Result<Dlm<F>, OpenError> {
         let mut in_use = Path::new();
-        let listed = files.folders(LOCKSPACES, &mut |name, _| {
+        let listed = files.dirs(LOCKSPACES, &mut |name, _| {
             in_use = path(&[LOCKSPACES, "/", core::str::from_utf8(name).unwrap_or("?")]);
         });
         match listed {
@@ -121,7 +121,7 @@ impl<F: Files> Dlm<F> {
             Ok(()) if !in_use.is_empty() => return Err(OpenError::InUse(in_use)),
             Ok(()) => {}
         }
-        if files.folders(CONFIG, &mut |_, _| {}) == Err(Errno::NOENT) {
+        if files.dirs(CONFIG, &mut |_, _| {}) == Err(Errno::NOENT) {
             match files.mount_configfs(CONFIGFS) {
                 Ok(()) | Err(Errno::BUSY) => {}
                 Err(errno) => return Err(FileError::errno("mount configfs on", CONFIGFS, errno).into()),
@@ -293,7 +293,7 @@ pub fn refuse(files: &mut impl Files, name: LockspaceName, errno: Errno) -> Resu
 /// Lists all lockspaces in use, except those with invalid names.
 pub fn scan(files: &mut impl Files, each: &mut dyn FnMut(Seen)) -> Result<(), FileError> {
     let mut found = heapless::Vec::<(LockspaceName, u64), SEEN_MAX>::new();
-    let listed = files.folders(LOCKSPACES, &mut |name, inode| {
+    let listed = files.dirs(LOCKSPACES, &mut |name, inode| {
         if let Some(name) = core::str::from_utf8(name).ok().and_then(LockspaceName::new) {
             let _ = found.push((name, inode));
         }
@@ -307,15 +307,15 @@ pub fn scan(files: &mut impl Files, each: &mut dyn FnMut(Seen)) -> Result<(), Fi
 }
 
 /// The nodes with a directory in this directory.
-fn nodes_in(files: &mut impl Files, folder: &str) -> Result<NodeSet, FileError> {
+fn nodes_in(files: &mut impl Files, dir: &str) -> Result<NodeSet, FileError> {
     let mut nodes = NodeSet::EMPTY;
-    let listed = files.folders(folder, &mut |name, _| {
+    let listed = files.dirs(dir, &mut |name, _| {
         let id = core::str::from_utf8(name).ok().and_then(|name| name.parse().ok());
         if let Some(node) = id.and_then(NodeId::new) {
             nodes.insert(node);
         }
     });
-    listed.map_err(|errno| FileError::errno("list", folder, errno))?;
+    listed.map_err(|errno| FileError::errno("list", dir, errno))?;
     Ok(nodes)
 }
 

@@ -234,13 +234,16 @@ mod tests {
         assert_eq!(Info::answer_to(get, &lock, PlockResult::Free).rv, -2);
         let node = crate::base::NodeId::new(3).unwrap();
         let theirs = Plock { owner: 8, pid: 12, exclusive: false, start: 15, end: 99, ..lock };
-        let told = Info::answer_to(get, &lock, PlockResult::Conflict { node, lock: theirs });
-        assert_eq!((told.rv, told.nodeid, told.pid, told.ex, told.start, told.end), (1, 3, 12, 0, 15, 99));
-        assert_eq!((told.owner, told.number), (7, 66));
+        let reported = Info::answer_to(get, &lock, PlockResult::Conflict { node, lock: theirs });
+        assert_eq!(
+            (reported.rv, reported.nodeid, reported.pid, reported.ex, reported.start, reported.end),
+            (1, 3, 12, 0, 15, 99)
+        );
+        assert_eq!((reported.owner, reported.number), (7, 66));
         let (cancel, lock) = Info { optype: 4, wait: 0, ..asked }.request();
         let answer = |request, result| Info::answer_to(request, &lock, result);
-        let told = [PlockResult::Done, PlockResult::Free].map(|result| answer(cancel, result));
-        assert_eq!(told.map(|info| (info.optype, info.wait, info.rv)), [(4, 0, 0), (4, 0, -2)]);
+        let reported = [PlockResult::Done, PlockResult::Free].map(|result| answer(cancel, result));
+        assert_eq!(reported.map(|info| (info.optype, info.wait, info.rv)), [(4, 0, 0), (4, 0, -2)]);
         let (other, _) = Info { optype: 5, ..asked }.request();
         assert_eq!((answer(other, PlockResult::NoRoom).optype, answer(other, PlockResult::NoRoom).rv), (5, -38));
         let close = Info { optype: OP_UNLOCK, flags: FL_CLOSE, ..asked };

@@ -8,7 +8,7 @@ use crate::base::{Incarnation, JoinGeneration, JoinGenerations};
 
 #[derive(Default)]
 struct FakeKernel {
-    folders: BTreeMap<String, u64>,
+    dirs: BTreeMap<String, u64>,
     files: BTreeMap<String, Vec<u8>>,
     inode: u64,
     done: Vec<String>,
@@ -27,13 +27,13 @@ impl FakeKernel {
     /// A kernel with a loaded DLM that was never used.
     fn new() -> FakeKernel {
         let mut played = FakeKernel { has_log: true, ..FakeKernel::default() };
-        played.folder(LOCKSPACES);
+        played.dir(LOCKSPACES);
         played
     }
 
-    fn folder(&mut self, path: &str) {
+    fn dir(&mut self, path: &str) {
         self.inode += 1;
-        self.folders.insert(path.into(), self.inode);
+        self.dirs.insert(path.into(), self.inode);
     }
 
     fn file(&mut self, path: String, content: &str) {
@@ -42,19 +42,19 @@ impl FakeKernel {
 
     /// A mount begins and waits to join.
     fn enters(&mut self, name: &str) {
-        let folder = format!("{LOCKSPACES}/{name}");
-        self.folder(&folder);
+        let dir = format!("{LOCKSPACES}/{name}");
+        self.dir(&dir);
         for (file, content) in
             [("control", ""), ("event_done", ""), ("id", "0"), ("recover_status", "0"), ("recover_nodeid", "0")]
         {
-            self.file(format!("{folder}/{file}"), content);
+            self.file(format!("{dir}/{file}"), content);
         }
     }
 
     fn vanishes(&mut self, name: &str) {
-        let folder = format!("{LOCKSPACES}/{name}");
-        self.folders.remove(&folder);
-        self.files.retain(|path, _| !path.starts_with(&folder));
+        let dir = format!("{LOCKSPACES}/{name}");
+        self.dirs.remove(&dir);
+        self.files.retain(|path, _| !path.starts_with(&dir));
     }
 
     fn note(&mut self, verb: &str, path: &str, with: &str) -> Result<(), Errno> {
@@ -74,21 +74,21 @@ fn parent(path: &str) -> &str {
 impl Files for FakeKernel {
     fn mkdir(&mut self, path: &str) -> Result<(), Errno> {
         self.note("mkdir", path, "")?;
-        if self.folders.contains_key(path) {
+        if self.dirs.contains_key(path) {
             return Err(Errno::EXIST);
         }
-        if !self.folders.contains_key(parent(path)) {
+        if !self.dirs.contains_key(parent(path)) {
             return Err(Errno::NOENT);
         }
-        self.folder(path);
+        self.dir(path);
         let attributes: &[&str] = match parent(path).rsplit('/').next() {
             Some("dlm") => {
-                self.folder(&format!("{path}/comms"));
-                self.folder(&format!("{path}/spaces"));
+                self.dir(&format!("{path}/comms"));
+                self.dir(&format!("{path}/spaces"));
                 &["cluster_name", "recover_callbacks", "log_info"]
             }
             Some("spaces") => {
-                self.folder(&format!("{path}/nodes"));
+                self.dir(&format!("{path}/nodes"));
                 &[]
             }
             Some("comms") => &["nodeid", "addr", "addr_list", "local"],
@@ -102,13 +102,13 @@ impl Files for FakeKernel {
         self.note("rmdir", path, "")?;
         let inside = format!("{path}/");
         let by_itself = ["comms", "spaces", "nodes"].map(|name| format!("{path}/{name}"));
-        let busy = self.folders.keys().any(|folder| folder.starts_with(&inside) && !by_itself.contains(folder));
+        let busy = self.dirs.keys().any(|dir| dir.starts_with(&inside) && !by_itself.contains(dir));
         if busy {
             return Err(Errno::NOTEMPTY);
         }
-        self.folders.retain(|folder, _| !folder.starts_with(&inside));
+        self.dirs.retain(|dir, _| !dir.starts_with(&inside));
         self.files.retain(|file, _| !file.starts_with(&inside));
-        self.folders.remove(path).map(|_| ()).ok_or(Errno::NOENT)
+        self.dirs.remove(path).map(|_| ()).ok_or(Errno::NOENT)
     }
 
     fn write(&mut self, path: &str, bytes: &[u8]) -> Result<(), Errno> {
@@ -121,15 +121,15 @@ impl Files for FakeKernel {
             let shown = format!("AF_INET\t{}.{}.{}.{}\n", bytes[4], bytes[5], bytes[6], bytes[7]);
             self.files.get_mut(&format!("{path}_list")).unwrap().extend_from_slice(shown.as_bytes());
         }
-        if let Some(folder) = path.strip_suffix("/control") {
-            let name = folder.strip_prefix(LOCKSPACES).unwrap().trim_start_matches('/');
+        if let Some(dir) = path.strip_suffix("/control") {
+            let name = dir.strip_prefix(LOCKSPACES).unwrap().trim_start_matches('/');
             let starts = bytes == b"1" && !self.ignores_starts;
             if starts {
                 self.log.push(format!("dlm: {name}: dlm_recover 1"));
-                self.files.insert(format!("{folder}/recover_nodeid"), b"2\n".into());
+                self.files.insert(format!("{dir}/recover_nodeid"), b"2\n".into());
             }
             let status = if starts && !self.member_unresponsive { "1\n" } else { "0\n" };
-            self.files.insert(format!("{folder}/recover_status"), status.into());
+            self.files.insert(format!("{dir}/recover_status"), status.into());
         }
         Ok(())
     }
@@ -141,12 +141,12 @@ impl Files for FakeKernel {
         Ok(length)
     }
 
-    fn folders(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno> {
-        if !self.folders.contains_key(path) && !self.folders.keys().any(|folder| parent(folder) == path) {
+    fn dirs(&mut self, path: &str, each: &mut dyn FnMut(&[u8], u64)) -> Result<(), Errno> {
+        if !self.dirs.contains_key(path) && !self.dirs.keys().any(|dir| parent(dir) == path) {
             return Err(Errno::NOENT);
         }
-        for (folder, inode) in self.folders.iter().filter(|(folder, _)| parent(folder) == path) {
-            each(&folder.as_bytes()[path.len() + 1..], *inode);
+        for (dir, inode) in self.dirs.iter().filter(|(dir, _)| parent(dir) == path) {
+            each(&dir.as_bytes()[path.len() + 1..], *inode);
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl Files for FakeKernel {
 
     fn mount_configfs(&mut self, path: &str) -> Result<(), Errno> {
         self.note("mount", path, "")?;
-        self.folder(CONFIG);
+        self.dir(CONFIG);
         Ok(())
     }
 
@@ -254,11 +254,11 @@ fn a_kernel_is_set_up_in_the_order_of_dlm_controld() {
 #[test]
 fn entries_of_another_daemon_are_removed_first() {
     let mut played = FakeKernel::new();
-    for folder in ["", "/cluster", "/cluster/comms", "/cluster/spaces", "/cluster/comms/1084811078"] {
-        played.folder(&format!("{CONFIG}{folder}"));
+    for dir in ["", "/cluster", "/cluster/comms", "/cluster/spaces", "/cluster/comms/1084811078"] {
+        played.dir(&format!("{CONFIG}{dir}"));
     }
-    for folder in ["old", "old/nodes", "old/nodes/1084811078"] {
-        played.folder(&format!("{CLUSTER}/spaces/{folder}"));
+    for dir in ["old", "old/nodes", "old/nodes/1084811078"] {
+        played.dir(&format!("{CLUSTER}/spaces/{dir}"));
     }
     let mut dlm = Dlm::open_with(played, &setup()).unwrap();
     let want = ["rmdir C/comms/1084811078", "rmdir C/spaces/old/nodes/1084811078", "rmdir C/spaces/old", "rmdir C"];
@@ -482,7 +482,7 @@ fn a_partial_failure_names_its_file_and_is_repeated_completely() {
 fn a_scan_shows_what_is_in_use() {
     let mut dlm = started();
     dlm.files.enters("other");
-    dlm.files.folder(&format!("{LOCKSPACES}/a name that cannot be"));
+    dlm.files.dir(&format!("{LOCKSPACES}/a name that cannot be"));
     let mut seen = Vec::new();
     scan(&mut dlm.files, &mut |space| seen.push(space)).unwrap();
     let shown: Vec<_> = seen.iter().map(|space| (space.name.as_str(), space.progress.status)).collect();
@@ -494,18 +494,18 @@ fn a_scan_shows_what_is_in_use() {
 fn a_gfs2_that_withdraws_is_answered_once() {
     let mut played = FakeKernel::new();
     let mut withdrawals = Withdrawals::new();
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     let mut look = |played: &mut FakeKernel| {
-        withdrawals.answer(played, &mut |name, result| told.push((name.to_owned(), result.is_ok())));
-        std::mem::take(&mut told)
+        withdrawals.answer(played, &mut |name, result| reported.push((name.to_owned(), result.is_ok())));
+        std::mem::take(&mut reported)
     };
     assert_eq!(look(&mut played), [], "GFS2 is not loaded");
     for (table, protocol) in [("vault:storage", "lock_dlm"), ("local", "lock_nolock")] {
-        let folder = format!("/sys/fs/gfs2/{table}");
-        played.folder(&folder);
-        played.file(format!("{folder}/withdraw"), "0\n");
-        played.file(format!("{folder}/lock_module/proto_name"), &format!("{protocol}\n"));
-        played.file(format!("{folder}/lock_module/withdraw"), "0\n");
+        let dir = format!("/sys/fs/gfs2/{table}");
+        played.dir(&dir);
+        played.file(format!("{dir}/withdraw"), "0\n");
+        played.file(format!("{dir}/lock_module/proto_name"), &format!("{protocol}\n"));
+        played.file(format!("{dir}/lock_module/withdraw"), "0\n");
     }
     assert_eq!(look(&mut played), [], "nothing has withdrawn");
     for table in ["vault:storage", "local"] {

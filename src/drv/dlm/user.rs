@@ -3,7 +3,7 @@
 use rustix::io::Errno;
 
 use super::files::Files;
-use super::withdraw::GFS2_FOLDER;
+use super::withdraw::GFS2_DIR;
 use crate::base::LockspaceName;
 use crate::drv::file_error::path;
 use crate::drv::mount::ocfs2;
@@ -24,7 +24,7 @@ pub enum User {
 /// the journals, so the process that mounts it leaves a note.
 pub fn user_of(files: &mut impl Files, cluster: &str, name: LockspaceName) -> User {
     let mut buffer = [0; 24];
-    let read = match files.read(&path(&[GFS2_FOLDER, "/", cluster, ":", name.as_str(), "/id"]), &mut buffer) {
+    let read = match files.read(&path(&[GFS2_DIR, "/", cluster, ":", name.as_str(), "/id"]), &mut buffer) {
         Err(Errno::NOENT) if ocfs2::is_lockspace(name) => files.read(&ocfs2::note(name.as_str()), &mut buffer),
         Err(Errno::NOENT) => return User::Other,
         read => read,

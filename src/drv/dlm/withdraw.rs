@@ -9,7 +9,7 @@ use crate::base::LockspaceName;
 use crate::drv::file_error::{FileError, path};
 
 /// Contains a directory for each GFS2.
-pub(super) const GFS2_FOLDER: &str = "/sys/fs/gfs2";
+pub(super) const GFS2_DIR: &str = "/sys/fs/gfs2";
 /// More file systems than a node mounts. Beyond that, some would be acknowledged repeatedly.
 const ANSWERED_MAX: usize = super::SEEN_MAX;
 
@@ -25,9 +25,9 @@ impl Withdrawals {
         Withdrawals { answered: heapless::Vec::new() }
     }
 
-    /// Acknowledges every file system that has begun to withdraw, and reports it to `tell`. This checks the file
+    /// Acknowledges every file system that has begun to withdraw, and reports it to `emit`. This checks the file
     /// systems instead of relying on the uevent, which may be lost.
-    pub fn answer(&mut self, files: &mut impl Files, tell: &mut dyn FnMut(&str, Result<(), FileError>)) {
+    pub fn answer(&mut self, files: &mut impl Files, emit: &mut dyn FnMut(&str, Result<(), FileError>)) {
         let found = withdrawn(files);
         self.answered.retain(|answered| found.iter().any(|(_, inode)| inode == answered));
         for (name, inode) in &found {
@@ -36,11 +36,11 @@ impl Withdrawals {
             }
             // 1 tells newer kernels that the device may still execute writes. That is true, because nobody has revoked
             // its access.
-            let answered = write(files, &path(&[GFS2_FOLDER, "/", name, "/lock_module/withdraw"]), "1");
+            let answered = write(files, &path(&[GFS2_DIR, "/", name, "/lock_module/withdraw"]), "1");
             if answered.is_ok() {
                 let _ = self.answered.push(*inode);
             }
-            tell(name, answered);
+            emit(name, answered);
         }
     }
 }
@@ -52,8 +52,7 @@ impl Withdrawals {
 pub fn journals_left(files: &mut impl Files, each: &mut dyn FnMut(LockspaceName)) {
     for (table, _) in withdrawn(files) {
         let mut buffer = [0; 32];
-        let leaves =
-            read(files, &path(&[GFS2_FOLDER, "/", &table, "/tune/withdraw_helper_timeout"]), &mut buffer).is_ok();
+        let leaves = read(files, &path(&[GFS2_DIR, "/", &table, "/tune/withdraw_helper_timeout"]), &mut buffer).is_ok();
         // The lock table name is `cluster:lockspace`.
         if let Some(name) = table.rsplit(':').next().and_then(LockspaceName::new).filter(|_| leaves) {
             each(name);
@@ -76,7 +75,7 @@ pub fn replay_skipped(line: &str) -> Option<LockspaceName> {
 fn withdrawn(files: &mut impl Files) -> heapless::Vec<(heapless::String<128>, u64), ANSWERED_MAX> {
     let mut found = heapless::Vec::<(heapless::String<128>, u64), ANSWERED_MAX>::new();
     // Fails if GFS2 is not loaded, in which case the list is empty.
-    let _ = files.folders(GFS2_FOLDER, &mut |name, inode| {
+    let _ = files.dirs(GFS2_DIR, &mut |name, inode| {
         if let Some(name) = core::str::from_utf8(name).ok().and_then(|name| name.try_into().ok()) {
             let _ = found.push((name, inode));
         }
@@ -84,7 +83,7 @@ fn withdrawn(files: &mut impl Files) -> heapless::Vec<(heapless::String<128>, u6
     found.retain(|(name, _)| {
         let mut is = |file: &str, wanted: &str| {
             let mut buffer = [0; 32];
-            read(files, &path(&[GFS2_FOLDER, "/", name, "/", file]), &mut buffer).is_ok_and(|found| found == wanted)
+            read(files, &path(&[GFS2_DIR, "/", name, "/", file]), &mut buffer).is_ok_and(|found| found == wanted)
         };
         is("withdraw", "1") && is("lock_module/proto_name", "lock_dlm")
     });

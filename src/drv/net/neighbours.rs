@@ -23,7 +23,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 /// Longer frames are truncated. All fields used here lie within this length.
 const FRAME_BYTES_MAX: usize = 96;
 /// Maximum frames read per call: more than a socket buffers, but bounded so that a flood cannot stall the thread.
-const FRAMES_PER_LOOK: usize = 1000;
+const FRAMES_PER_POLL: usize = 1000;
 /// Azure's virtual network answers with this MAC address for every IP address, because there is no Ethernet below it:
 /// <https://www.untangled.eu/2017/07/networking-in-microsoft-azure-part-1/>. It is not documented whether that includes
 /// the sender's own address. Windows probes too and boots there, but no node should depend on that.
@@ -33,7 +33,7 @@ const AZURE: [u8; 6] = [0x12, 0x34, 0x56, 0x78, 0x9a, 0xbc];
 pub struct Claim {
     socket: OwnedFd,
     /// The interface.
-    pub card: Interface,
+    pub interface: Interface,
     /// The address.
     pub ip: IpAddr,
     /// A switch doing proxy ARP/ND (recommended by RFC 9161) still has this machine's entry from before a reboot.
@@ -48,11 +48,11 @@ impl AsFd for Claim {
 
 impl Claim {
     /// Opens the socket. Sends nothing yet.
-    pub fn new(card: &Interface, ip: IpAddr) -> io::Result<Claim> {
+    pub fn new(interface: &Interface, ip: IpAddr) -> io::Result<Claim> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let socket = rustix::net::socket_with(AddressFamily::PACKET, SocketType::RAW, flags, None)?;
-        sys::bind_to_card(socket.as_fd(), card.index, if ip.is_ipv4() { ARP } else { IPV6 })?;
-        Ok(Claim { socket, card: card.clone(), ip, remembered: Cell::new(false) })
+        sys::bind_to_interface(socket.as_fd(), interface.index, if ip.is_ipv4() { ARP } else { IPV6 })?;
+        Ok(Claim { socket, interface: interface.clone(), ip, remembered: Cell::new(false) })
     }
 
     /// Lets the kernel drop most frames that cannot be claims, for a socket that stays open on a busy machine.
@@ -66,33 +66,33 @@ impl Claim {
     pub fn ask(&self) {
         match self.ip {
             IpAddr::V4(ip) => {
-                self.send(&arp(self.card.mac, self.card.mac, Ipv4Addr::UNSPECIFIED, ip));
+                self.send(&arp(self.interface.mac, self.interface.mac, Ipv4Addr::UNSPECIFIED, ip));
                 // A clone of the machine may have the same MAC address. No switch would forward the original's answer
                 // to this port unless it is a broadcast, and Linux answers to the address named in the request.
-                self.send(&arp(self.card.mac, EVERYBODY, Ipv4Addr::UNSPECIFIED, ip));
+                self.send(&arp(self.interface.mac, EVERYBODY, Ipv4Addr::UNSPECIFIED, ip));
             }
-            IpAddr::V6(ip) => self.send(&solicitation(self.card.mac, ip)),
+            IpAddr::V6(ip) => self.send(&solicitation(self.interface.mac, ip)),
         }
     }
 
     /// Announces the address to update stale neighbour caches (RFC 5227, 2.3; RFC 4861, 7.2.6).
     pub fn announce(&self) {
         self.send(&match self.ip {
-            IpAddr::V4(ip) => arp(self.card.mac, self.card.mac, ip, ip),
-            IpAddr::V6(ip) => advertisement(self.card.mac, ip),
+            IpAddr::V4(ip) => arp(self.interface.mac, self.interface.mac, ip, ip),
+            IpAddr::V6(ip) => advertisement(self.interface.mac, ip),
         });
     }
 
-    /// The MAC address of another machine that claimed the address since the last call. `cards` are the interfaces of
+    /// The MAC address of another machine that claimed the address since the last call. `interfaces` are the interfaces of
     /// this machine.
-    pub fn owner(&self, cards: &[Interface]) -> Option<[u8; 6]> {
+    pub fn owner(&self, interfaces: &[Interface]) -> Option<[u8; 6]> {
         let mut frame = [0; FRAME_BYTES_MAX];
         let mut clone = None;
-        for _ in 0..FRAMES_PER_LOOK {
+        for _ in 0..FRAMES_PER_POLL {
             let Ok((length, _)) = rustix::net::recv(&self.socket, &mut frame, RecvFlags::empty()) else { break };
             match owner_in(&frame[..length.min(FRAME_BYTES_MAX)], self.ip) {
                 None | Some(AZURE) => {}
-                Some(mac) if cards.iter().all(|card| card.mac != mac) => return Some(mac),
+                Some(mac) if interfaces.iter().all(|interface| interface.mac != mac) => return Some(mac),
                 Some(mac) if frame.starts_with(&EVERYBODY) => clone = Some(mac),
                 Some(_) => self.remembered.set(true),
             }

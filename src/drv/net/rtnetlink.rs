@@ -77,7 +77,7 @@ pub fn remove_address(address: &Assigned) -> io::Result<()> {
 /// An interface and its state.
 pub struct Link {
     /// The interface. Its MAC address is zero if it has none.
-    pub card: Interface,
+    pub interface: Interface,
     /// The interface is up and has a carrier.
     pub carrier: bool,
 }
@@ -102,8 +102,8 @@ pub fn links() -> io::Result<Vec<Link>> {
         let attributes = message.get(IFINFOMSG_BYTES..)?;
         let name = String::from_utf8_lossy(find(attributes, IFLA_IFNAME)?.strip_suffix(&[0])?).into_owned();
         let mac = find(attributes, IFLA_ADDRESS).and_then(|mac| mac.try_into().ok()).unwrap_or_default();
-        let card = Interface { name, index: u32_at(message, 4)?, mac };
-        Some(Link { card, carrier: u32_at(message, 8)? & IFF_LOWER_UP != 0 })
+        let interface = Interface { name, index: u32_at(message, 4)?, mac };
+        Some(Link { interface, carrier: u32_at(message, 8)? & IFF_LOWER_UP != 0 })
     })
 }
 

@@ -24,23 +24,23 @@ const MOUNTS: [(&str, &str, MountFlags); 5] = [
     ("tmpfs", "/run", MountFlags::NOSUID.union(MountFlags::NODEV)),
 ];
 
-/// Mounts what is not mounted yet. Failures are reported to `tell` and skipped.
-pub fn mount_all(tell: &mut dyn FnMut(std::fmt::Arguments<'_>)) {
+/// Mounts what is not mounted yet. Failures are reported to `emit` and skipped.
+pub fn mount_all(emit: &mut dyn FnMut(std::fmt::Arguments<'_>)) {
     for (kind, target, flags) in MOUNTS {
         let _ = fs::create_dir_all(target);
         match mount(kind, target, kind, flags, None) {
             Ok(()) | Err(rustix::io::Errno::BUSY) => {}
             Err(errno) => {
-                tell(format_args!("cannot mount {kind} on {target}: {errno}; check that the kernel supports it"))
+                emit(format_args!("cannot mount {kind} on {target}: {errno}; check that the kernel supports it"))
             }
         }
     }
 }
 
 /// Loads all modules of a directory in alphabetical order and returns their number. Because that may not be dependency
-/// order, failed ones are retried once at the end. Those that fail again are reported to `tell`.
-pub fn load_modules(folder: &str, tell: &mut dyn FnMut(std::fmt::Arguments<'_>)) -> usize {
-    let Ok(entries) = fs::read_dir(folder) else { return 0 };
+/// order, failed ones are retried once at the end. Those that fail again are reported to `emit`.
+pub fn load_modules(dir: &str, emit: &mut dyn FnMut(std::fmt::Arguments<'_>)) -> usize {
+    let Ok(entries) = fs::read_dir(dir) else { return 0 };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(|path| is_module(path)).collect();
     paths.sort();
     let mut loaded = 0;
@@ -54,7 +54,7 @@ pub fn load_modules(folder: &str, tell: &mut dyn FnMut(std::fmt::Arguments<'_>))
     for path in again {
         match load_module(&path) {
             Ok(()) => loaded += 1,
-            Err(error) => tell(format_args!("module {}: {}", path.display(), module_error(&error))),
+            Err(error) => emit(format_args!("module {}: {}", path.display(), module_error(&error))),
         }
     }
     loaded
@@ -99,8 +99,8 @@ pub struct Interface {
 }
 
 /// All interfaces in a directory like /sys/class/net except loopback, sorted by index.
-pub fn interfaces(folder: &str) -> Vec<Interface> {
-    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+pub fn interfaces(dir: &str) -> Vec<Interface> {
+    let Ok(entries) = fs::read_dir(dir) else { return Vec::new() };
     let mut found: Vec<Interface> = entries.flatten().filter_map(|entry| interface(&entry.path())).collect();
     found.sort_by_key(|interface| interface.index);
     found
@@ -176,11 +176,11 @@ pub fn resolve_device(name: &str) -> io::Result<Option<PathBuf>> {
     }
 }
 
-fn disk_of_lun(folder: &str, lun: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> {
+fn disk_of_lun(dir: &str, lun: &str, partition: Option<&str>) -> io::Result<Option<PathBuf>> {
     let has_lun = |address: &PathBuf| address.to_str().and_then(|address| address.rsplit(':').next()) == Some(lun);
     // A disk that is still being attached has no block device.
     let block = |address: PathBuf| wwid::entries(&address.join("device/block")).next();
-    let disks: Vec<PathBuf> = wwid::entries(Path::new(folder)).filter(has_lun).filter_map(block).collect();
+    let disks: Vec<PathBuf> = wwid::entries(Path::new(dir)).filter(has_lun).filter_map(block).collect();
     if let Some(name) = wwid::of_paths(&disks) {
         return wwid::find(&name, partition);
     }
@@ -232,19 +232,19 @@ mod tests {
         for (address, disk) in [("0:0:0:1", "sda"), ("0:0:0:2", "sdb")] {
             fs::create_dir_all(root.join(address).join("device/block").join(disk)).unwrap();
         }
-        let folder = root.to_str().unwrap();
-        assert_eq!(disk_of_lun(folder, "2", None).unwrap(), Some(PathBuf::from("/dev/sdb")));
-        assert_eq!(disk_of_lun(folder, "3", None).unwrap(), None);
+        let dir = root.to_str().unwrap();
+        assert_eq!(disk_of_lun(dir, "2", None).unwrap(), Some(PathBuf::from("/dev/sdb")));
+        assert_eq!(disk_of_lun(dir, "3", None).unwrap(), None);
         for (name, number) in [("sda1", "1\n"), ("sda12", "12\n")] {
             let partition = root.join("0:0:0:1/device/block/sda").join(name);
             fs::create_dir_all(&partition).unwrap();
             fs::write(partition.join("partition"), number).unwrap();
         }
-        assert_eq!(disk_of_lun(folder, "1", Some("12")).unwrap(), Some(PathBuf::from("/dev/sda12")));
-        assert_eq!(disk_of_lun(folder, "1", Some("2")).unwrap(), None, "not there yet");
+        assert_eq!(disk_of_lun(dir, "1", Some("12")).unwrap(), Some(PathBuf::from("/dev/sda12")));
+        assert_eq!(disk_of_lun(dir, "1", Some("2")).unwrap(), None, "not there yet");
         assert_eq!(DeviceName::of("lun:1-part12"), DeviceName::Lun("1", Some("12")));
         fs::create_dir_all(root.join("1:0:0:2").join("device/block/sdc")).unwrap();
-        assert!(disk_of_lun(folder, "2", None).unwrap_err().to_string().contains("two SCSI disks have LUN 2"));
+        assert!(disk_of_lun(dir, "2", None).unwrap_err().to_string().contains("two SCSI disks have LUN 2"));
         fs::remove_dir_all(&root).unwrap();
         assert_eq!(resolve_device("/dev/sdx").unwrap(), Some(PathBuf::from("/dev/sdx")));
     }
@@ -255,10 +255,10 @@ mod tests {
         fs::create_dir_all(&root).unwrap();
         fs::write(root.join("10-bad.ko"), b"not a module").unwrap();
         fs::write(root.join("README"), b"").unwrap();
-        let mut told = Vec::new();
-        assert_eq!(load_modules(root.to_str().unwrap(), &mut |line| told.push(line.to_string())), 0);
-        assert_eq!(told.len(), 1);
-        assert!(told[0].contains("10-bad.ko"));
+        let mut reported = Vec::new();
+        assert_eq!(load_modules(root.to_str().unwrap(), &mut |line| reported.push(line.to_string())), 0);
+        assert_eq!(reported.len(), 1);
+        assert!(reported[0].contains("10-bad.ko"));
         fs::remove_dir_all(&root).unwrap();
     }
 }

@@ -8,8 +8,8 @@ use std::path::Path;
 /// Opens a file to lock it, and creates it and its directory if necessary. Only its owner can open it, because flock(2)
 /// needs no more than a descriptor for reading.
 pub fn open(path: &Path) -> io::Result<File> {
-    if let Some(folder) = path.parent() {
-        DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
+    if let Some(dir) = path.parent() {
+        DirBuilder::new().recursive(true).mode(0o755).create(dir)?;
     }
     File::options().write(true).create(true).truncate(false).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(path)
 }

@@ -37,7 +37,7 @@ const STARTING: u32 = u32::MAX;
 /// True if a thread waits for this child, or if it may belong to a thread that does not know its process id yet.
 fn is_awaited(child: Pid) -> bool {
     let child = child.as_raw_nonzero().get() as u32;
-    AWAITED.iter().map(|place| place.load(Ordering::SeqCst)).any(|awaited| awaited == child || awaited == STARTING)
+    AWAITED.iter().map(|slot| slot.load(Ordering::SeqCst)).any(|awaited| awaited == child || awaited == STARTING)
 }
 
 /// Reaps one exited child, including adopted orphans. True if there may be more. Returns false without reaping if
@@ -48,23 +48,23 @@ pub fn reap_one(kept: impl FnOnce(Pid) -> bool) -> bool {
 }
 
 /// Occupies a slot in `AWAITED` until dropped.
-struct Place(&'static AtomicU32);
+struct Slot(&'static AtomicU32);
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         self.0.store(0, Ordering::SeqCst);
     }
 }
 
-/// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `place` is a slot
+/// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `slot` is a slot
 /// index below `HEURISTICS_MAX` that no other thread uses.
-pub fn run<'a>(place: usize, words: impl Iterator<Item = &'a str>, timeout: Duration) -> (Outcome, Output) {
-    run_command(place, command(words), timeout)
+pub fn run<'a>(slot: usize, words: impl Iterator<Item = &'a str>, timeout: Duration) -> (Outcome, Output) {
+    run_command(slot, command(words), timeout)
 }
 
 /// Runs the program of hook number `hook`, with only these environment variables and PATH. The agent's own environment
 /// may be arbitrarily large, and copying it would take the agent's memory.
-pub fn tell(hook: usize, words: &str, environment: &[(&str, &str)], timeout: Duration) -> (Outcome, Output) {
+pub fn run_hook(hook: usize, words: &str, environment: &[(&str, &str)], timeout: Duration) -> (Outcome, Output) {
     let mut command = command(words.split('\0'));
     command.env_clear().env("PATH", PATH).envs(environment.iter().copied());
     run_command(HEURISTICS_MAX + hook, command, timeout)
@@ -76,22 +76,22 @@ fn command<'a>(mut words: impl Iterator<Item = &'a str>) -> Command {
     command
 }
 
-fn run_command(place: usize, command: Command, timeout: Duration) -> (Outcome, Output) {
+fn run_command(slot: usize, command: Command, timeout: Duration) -> (Outcome, Output) {
     let until = Instant::now() + timeout;
-    let place = Place(&AWAITED[place]);
-    place.0.store(STARTING, Ordering::SeqCst);
-    let (mut child, mut pipe, ended) = match start(command, &place) {
+    let slot = Slot(&AWAITED[slot]);
+    slot.0.store(STARTING, Ordering::SeqCst);
+    let (mut child, mut pipe, ended) = match start(command, &slot) {
         Ok(started) => started,
         Err(error) => {
             return (Outcome::Os(error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())), Output::new());
         }
     };
-    let mut said = heapless::Vec::<u8, OUTPUT_BYTES_MAX>::new();
-    let in_time = listen(&ended, &mut pipe, &mut said, until);
+    let mut printed = heapless::Vec::<u8, OUTPUT_BYTES_MAX>::new();
+    let in_time = listen(&ended, &mut pipe, &mut printed, until);
     // Must happen before `wait`. Until then the ids of the process and its group cannot be reused.
     kill_group(&child);
     let status = child.wait();
-    _ = (0..READS_AFTER_END_MAX).all(|_| take(&mut pipe, &mut said) == Taken::Piece);
+    _ = (0..READS_AFTER_END_MAX).all(|_| take(&mut pipe, &mut printed) == Taken::Chunk);
     let outcome = match status {
         _ if !in_time => Outcome::Late,
         Err(error) => Outcome::Os(error.raw_os_error().unwrap_or(Errno::CHILD.raw_os_error())),
@@ -101,7 +101,7 @@ fn run_command(place: usize, command: Command, timeout: Duration) -> (Outcome, O
             (None, signal) => Outcome::Signal(signal.unwrap_or(0)),
         },
     };
-    (outcome, lines(&said))
+    (outcome, lines(&printed))
 }
 
 /// Does this error of fork(2), or of the descriptors for a child, mean that the machine has none to spare just now?
@@ -114,12 +114,12 @@ pub fn become_program(program: &str, arguments: &[&str]) -> io::Error {
     Command::new(program).args(arguments).exec()
 }
 
-fn start(mut command: Command, place: &Place) -> io::Result<(Child, PipeReader, OwnedFd)> {
+fn start(mut command: Command, slot: &Slot) -> io::Result<(Child, PipeReader, OwnedFd)> {
     let (pipe, theirs) = io::pipe()?;
     ioctl_fionbio(&pipe, true)?;
     command.stdin(Stdio::null()).stdout(theirs.try_clone()?).stderr(theirs).process_group(0);
     let mut child = command.spawn()?;
-    place.0.store(child.id(), Ordering::SeqCst);
+    slot.0.store(child.id(), Ordering::SeqCst);
     // The agent is protected from the OOM killer. A program that uses too much memory must not be.
     let mut name = heapless::String::<12>::new();
     let _ = core::fmt::write(&mut name, format_args!("{}", child.id()));
@@ -138,7 +138,7 @@ fn start(mut command: Command, place: &Place) -> io::Result<(Child, PipeReader, 
 fn listen(
     ended: &OwnedFd,
     pipe: &mut PipeReader,
-    said: &mut heapless::Vec<u8, OUTPUT_BYTES_MAX>,
+    printed: &mut heapless::Vec<u8, OUTPUT_BYTES_MAX>,
     until: Instant,
 ) -> bool {
     let mut open = true;
@@ -157,27 +157,27 @@ fn listen(
             return true;
         }
         if open && !waits[1].revents().is_empty() {
-            open = take(pipe, said) != Taken::End;
+            open = take(pipe, printed) != Taken::End;
         }
     }
 }
 
 #[derive(PartialEq, Eq)]
 enum Taken {
-    Piece,
+    Chunk,
     Nothing,
     End,
 }
 
 /// Reads one chunk of output and keeps what fits.
-fn take(pipe: &mut PipeReader, said: &mut heapless::Vec<u8, OUTPUT_BYTES_MAX>) -> Taken {
-    let mut piece = [0; 512];
-    match pipe.read(&mut piece) {
+fn take(pipe: &mut PipeReader, printed: &mut heapless::Vec<u8, OUTPUT_BYTES_MAX>) -> Taken {
+    let mut chunk = [0; 512];
+    match pipe.read(&mut chunk) {
         Ok(0) => Taken::End,
         Ok(length) => {
-            let room = said.capacity() - said.len();
-            let _ = said.extend_from_slice(&piece[..length.min(room)]);
-            Taken::Piece
+            let room = printed.capacity() - printed.len();
+            let _ = printed.extend_from_slice(&chunk[..length.min(room)]);
+            Taken::Chunk
         }
         Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => Taken::Nothing,
         Err(_) => Taken::End,

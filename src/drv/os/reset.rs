@@ -28,7 +28,7 @@ pub enum Way {
 /// Maximum length in bytes of the reason in the kernel log.
 const REASON_BYTES_MAX: usize = 240;
 /// After this time the helper thread assumes that the calling thread is stuck.
-const HELPER_PATIENCE: Duration = Duration::from_millis(500);
+const HELPER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The helper thread only waits and makes one system call.
 const HELPER_STACK_BYTES: usize = 16 * 1024;
 
@@ -166,6 +166,6 @@ fn helper() {
         rung = handles.bell.1.wait(rung).unwrap_or_else(PoisonError::into_inner);
     }
     drop(rung);
-    std::thread::sleep(HELPER_PATIENCE);
+    std::thread::sleep(HELPER_TIMEOUT);
     let _ = reboot(RebootCommand::Restart);
 }

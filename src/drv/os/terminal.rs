@@ -44,10 +44,10 @@ impl Terminal {
         raw.make_raw();
         let signals = sys::end_signals()?;
         *SAVED.lock().unwrap_or_else(PoisonError::into_inner) = Some(saved);
-        let told = std::panic::take_hook();
+        let reported = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             put_right();
-            told(panic);
+            reported(panic);
         }));
         tcsetattr(stdin(), OptionalActions::Now, &raw)?;
         Ok(Terminal { signals })

@@ -23,10 +23,10 @@ use heapless::{String, Vec};
 
 use super::answer;
 use super::facts::Snapshot;
-use super::noun::{Form, Noun};
 use super::query::Query;
 use super::refusal::refusal;
 use super::request::Request;
+use super::topic::{Form, Topic};
 use super::usage::{self, Misuse};
 use super::wrap::Wrap;
 use crate::base::limits::{NAME_BYTES_MAX, SERVICES_MAX};
@@ -286,7 +286,7 @@ impl Console {
             }
             Builtin::Follow => {
                 self.mode = Mode::Follow;
-                return Some(Query::Show(Noun::Events, Form::Text));
+                return Some(Query::Show(Topic::Events, Form::Text));
             }
             Builtin::Length(lines) => self.terminal_lines = lines,
             Builtin::Ansi(ansi) => self.ansi = ansi,
@@ -438,7 +438,7 @@ impl Console {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::noun::{Form, Noun};
+    use crate::ui::topic::{Form, Topic};
 
     fn drain(console: &mut Console) -> std::string::String {
         let mut all = std::vec::Vec::new();
@@ -457,7 +457,7 @@ mod tests {
         (request, drain(&mut console))
     }
 
-    const STATUS: Option<Query> = Some(Query::Show(Noun::Status, Form::Text));
+    const STATUS: Option<Query> = Some(Query::Show(Topic::Status, Form::Text));
 
     #[test]
     fn lines_end_with_cr_lf_or_both() {
@@ -466,7 +466,7 @@ mod tests {
         let mut console = Console::new("my-vm1");
         assert_eq!(console.feed(b"status\r\nview\n"), (7, STATUS));
         // The LF after a CR does not end another line.
-        assert_eq!(console.feed(b"\nview\n"), (6, Some(Query::Show(Noun::View, Form::Text))));
+        assert_eq!(console.feed(b"\nview\n"), (6, Some(Query::Show(Topic::View, Form::Text))));
     }
 
     #[test]

@@ -95,7 +95,7 @@ impl Field {
     const ALL: [Field; 7] =
         [Field::Id, Field::Name, Field::Type, Field::Address, Field::Votes, Field::Expected, Field::State];
 
-    const fn word(self) -> &'static str {
+    const fn as_str(self) -> &'static str {
         match self {
             Field::Id => "id",
             Field::Name => "name",
@@ -109,7 +109,7 @@ impl Field {
 
     /// Looks up a column by name.
     pub fn of(word: &str) -> Option<Field> {
-        Field::ALL.into_iter().find(|field| field.word() == word)
+        Field::ALL.into_iter().find(|field| field.as_str() == word)
     }
 }
 
@@ -143,7 +143,7 @@ impl Display for NodeOptions {
         f.write_str(if self.fencing { " -f" } else { "" })?;
         self.only.iter().try_for_each(|name| write!(f, " -n {name}"))?;
         for (at, field) in self.fields.iter().flatten().enumerate() {
-            write!(f, "{}{}", if at > 0 { "," } else { " -F " }, field.word())?;
+            write!(f, "{}{}", if at > 0 { "," } else { " -F " }, field.as_str())?;
         }
         Ok(())
     }

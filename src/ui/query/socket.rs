@@ -66,7 +66,7 @@ pub enum Goal {
 impl Goal {
     const ALL: [Goal; 3] = [Goal::Member, Goal::Quorate, Goal::Active];
 
-    const fn word(self) -> &'static str {
+    const fn as_str(self) -> &'static str {
         match self {
             Goal::Member => "member",
             Goal::Quorate => "quorate",
@@ -77,7 +77,7 @@ impl Goal {
 
 impl Display for Goal {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())
+        f.write_str(self.as_str())
     }
 }
 
@@ -118,7 +118,7 @@ impl<'a> SocketQuery<'a> {
                 } else if let Some(what) = line.strip_prefix("forced ") {
                     SocketQuery::Forced(what)
                 } else if let Some(word) = line.strip_prefix("wait ") {
-                    SocketQuery::Reached(Goal::ALL.into_iter().find(|goal| goal.word() == word)?)
+                    SocketQuery::Reached(Goal::ALL.into_iter().find(|goal| goal.as_str() == word)?)
                 } else if let Some(asked) = line.strip_prefix("fenced ") {
                     let (node, ms) = asked.split_once(' ')?;
                     SocketQuery::Fenced(NodeName::of(node)?, ms.parse().ok()?)
@@ -188,8 +188,8 @@ impl Display for SocketQuery<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ui::noun::{Form, Noun};
     use crate::ui::request::LINES;
+    use crate::ui::topic::{Form, Topic};
 
     const READ: [&str; 27] = [
         "status",
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_client_that_may_only_read_changes_nothing() {
-        for line in READ.into_iter().chain(Noun::ALL.map(Noun::word)) {
+        for line in READ.into_iter().chain(Topic::ALL.map(Topic::as_str)) {
             assert!(!SocketQuery::parse(line).changes(), "{line}");
         }
         for line in
@@ -258,7 +258,7 @@ mod tests {
                 "{line}"
             );
         }
-        let typed = SocketQuery::Typed(Query::Show(Noun::Status, Form::Json));
+        let typed = SocketQuery::Typed(Query::Show(Topic::Status, Form::Json));
         assert_eq!(SocketQuery::parse("status --json"), typed);
     }
 }

@@ -7,8 +7,8 @@ use heapless::Vec;
 use super::rhcs::{FIELDS_MAX, Field, NodeOptions, RhcsQuery, TypedName};
 use crate::ui::declined;
 use crate::ui::getopt::{Part, Parts};
-use crate::ui::noun::{Form, Noun};
 use crate::ui::request::{NodeName, Request, ServiceCommand};
+use crate::ui::topic::{Form, Topic};
 use crate::ui::usage::{self, Kind, Usage};
 
 /// A typed line.
@@ -20,8 +20,8 @@ pub enum Query {
     Help,
     /// The usage of one command.
     HelpOn(&'static Usage),
-    /// One noun.
-    Show(Noun, Form),
+    /// One topic.
+    Show(Topic, Form),
     /// All counters and gauges, for Prometheus.
     Metrics,
     /// The active configuration, without its secrets.
@@ -45,7 +45,7 @@ pub enum Query {
 }
 
 impl Query {
-    /// Parses a line: a noun as `noun`, `noun json` or `noun --json`, a command of RHCS, or a request.
+    /// Parses a line: a topic as `topic`, `topic json` or `topic --json`, a command of RHCS, or a request.
     pub fn parse(line: &str) -> Query {
         let mut words = line.split_ascii_whitespace();
         let Some(first) = words.next() else { return Query::Empty };
@@ -55,7 +55,7 @@ impl Query {
         }
         match usage::of(first).filter(|usage| usage.kind != Kind::Console) {
             // RHCS' word for the expected votes, which `votes` shows as well.
-            None if first == "expected" => Query::Show(Noun::Votes, Form::Text),
+            None if first == "expected" => Query::Show(Topic::Votes, Form::Text),
             Some(usage) => command(first, words).unwrap_or(Query::Misused(usage)),
             None => Query::Unknown,
         }
@@ -75,8 +75,8 @@ impl Query {
 impl Display for Query {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Query::Show(noun, Form::Text) => f.write_str(noun.word()),
-            Query::Show(noun, Form::Json) => write!(f, "{} json", noun.word()),
+            Query::Show(topic, Form::Text) => f.write_str(topic.as_str()),
+            Query::Show(topic, Form::Json) => write!(f, "{} json", topic.as_str()),
             Query::Metrics => f.write_str("metrics"),
             Query::Config => f.write_str("config show"),
             Query::ConfigStatus(Form::Text) => f.write_str("config status"),
@@ -120,7 +120,7 @@ fn command<'a>(first: &str, mut words: impl Iterator<Item = &'a str> + Clone) ->
         ("config", Form::Text) if matches!(second, None | Some("show")) => Query::Config,
         ("metrics", Form::Text) => Query::Metrics,
         ("help", Form::Text) => Query::Help,
-        _ => Query::Show(Noun::from_word(first)?, form),
+        _ => Query::Show(Topic::from_name(first)?, form),
     })
 }
 
@@ -236,7 +236,7 @@ fn cman_tool<'a>(words: impl Iterator<Item = &'a str>) -> Option<Query> {
         ("expected" | "votes", None) if set_votes => Query::Declined(declined::VOTES),
         ("expected", None) => Query::Rhcs(RhcsQuery::CmanExpected),
         ("votes", None) => Query::Rhcs(RhcsQuery::CmanVotes),
-        ("services", None) => Query::Show(Noun::Lockspaces, Form::Text),
+        ("services", None) => Query::Show(Topic::Lockspaces, Form::Text),
         ("kill", None) => Query::Do(Request::Fence(NodeName::of(&nodes.only?)?)),
         ("leave", None | Some("remove")) => Query::Do(Request::Leave),
         ("leave", Some("force")) => Query::Do(Request::LeaveNow),
@@ -262,13 +262,13 @@ mod tests {
     #[test]
     fn only_whole_commands_are_understood() {
         assert_eq!(Query::parse("  "), Query::Empty);
-        assert_eq!(Query::parse(" status  json "), Query::Show(Noun::Status, Form::Json));
-        assert_eq!(Query::parse("keys --json"), Query::Show(Noun::Keys, Form::Json));
+        assert_eq!(Query::parse(" status  json "), Query::Show(Topic::Status, Form::Json));
+        assert_eq!(Query::parse("keys --json"), Query::Show(Topic::Keys, Form::Json));
         assert_eq!(Query::parse("?"), Query::Help);
-        assert_eq!(Query::parse("qdisk status json"), Query::Show(Noun::Qdisk, Form::Json));
+        assert_eq!(Query::parse("qdisk status json"), Query::Show(Topic::Qdisk, Form::Json));
         assert_eq!(Query::parse("config"), Query::Config);
         assert_eq!(Query::parse("reboot"), Query::Do(Request::Reboot));
-        assert_eq!(Query::parse("expected"), Query::Show(Noun::Votes, Form::Text));
+        assert_eq!(Query::parse("expected"), Query::Show(Topic::Votes, Form::Text));
         for line in ["votes 3", "expected 3", "gate open"] {
             assert!(matches!(Query::parse(line), Query::Declined(_)), "{line}");
         }
@@ -346,7 +346,7 @@ mod tests {
         ] {
             assert!(matches!(Query::parse(line), Query::Declined(_)), "{line}");
         }
-        assert_eq!(Query::parse("cman_tool services"), Query::Show(Noun::Lockspaces, Form::Text));
+        assert_eq!(Query::parse("cman_tool services"), Query::Show(Topic::Lockspaces, Form::Text));
     }
 
     #[test]

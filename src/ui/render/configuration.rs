@@ -4,7 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::WithNames;
+use super::super::messages::WithNames;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeSet};
 

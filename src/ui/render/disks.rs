@@ -4,7 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::{Age, Plain, WithNames, qdisk_trouble};
+use super::super::messages::{Age, Plain, WithNames, qdisk_trouble};
 use super::super::wrap::Wrap;
 use super::view::Uuid;
 use crate::base::limits::KEYS_MAX;

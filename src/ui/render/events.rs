@@ -2,11 +2,11 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::facts::{Happening, Snapshot};
+use super::super::facts::{AgentEvent, Snapshot};
 use super::super::json::Json;
 use super::super::level::Level;
-use super::super::words::mounts::Unfenced;
-use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
+use super::super::messages::mounts::Unfenced;
+use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
 use crate::base::NodeId;
 use crate::base::trace::Entry;
@@ -36,7 +36,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("ms_ago", snapshot.facts.now_ms.saturating_sub(entry.at_ms))?;
                 row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(entry.at_ms))?;
                 row.number("times", entry.times)?;
-                row.text("level", Level::of(&entry.what).word())?;
+                row.text("level", Level::of(&entry.what).as_str())?;
                 if let Some(phase) = phase(snapshot, entry, &mut recovery_until_ms) {
                     row.text("phase", phase)?;
                     row.maybe_number("node", subject(snapshot, entry.what).map(NodeId::get))?;
@@ -49,36 +49,36 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 }
 
 /// The node that an event of a fail-over is about.
-fn subject(snapshot: &Snapshot<'_>, what: Happening) -> Option<NodeId> {
+fn subject(snapshot: &Snapshot<'_>, what: AgentEvent) -> Option<NodeId> {
     match what {
-        Happening::Fenced(Departure { node, .. }) | Happening::Core(Trace::PeerUnreachable(node)) => Some(node),
-        Happening::Core(Trace::Service(ServiceEvent::State(_, node, _) | ServiceEvent::Failed(_, node, _))) => {
+        AgentEvent::Fenced(Departure { node, .. }) | AgentEvent::Core(Trace::PeerUnreachable(node)) => Some(node),
+        AgentEvent::Core(Trace::Service(ServiceEvent::State(_, node, _) | ServiceEvent::Failed(_, node, _))) => {
             Some(node)
         }
-        Happening::Core(Trace::Preempted { key, .. }) => Some(key.owner(snapshot.facts.cluster.id)?.0),
+        AgentEvent::Core(Trace::Preempted { key, .. }) => Some(key.owner(snapshot.facts.cluster.id)?.0),
         _ => None,
     }
 }
 
 /// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks
 /// the time after an activation, which the next view or request ends.
-fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &mut u64) -> Option<&'static str> {
+fn phase(snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>, recovery_until_ms: &mut u64) -> Option<&'static str> {
     let departures = snapshot.facts.departures;
     let failed = |gone: &Departure| gone.reason != DepartureReason::Left;
     let is_pending = |gone: &Departure| (gone.since_ms..=gone.activated_ms.unwrap_or(u64::MAX)).contains(&entry.at_ms);
     let fencing = departures.iter().any(|gone| failed(gone) && is_pending(gone));
     let recovering = entry.at_ms < *recovery_until_ms;
     let trace = match entry.what {
-        Happening::Core(trace) => trace,
-        Happening::Fenced(gone) if failed(&gone) => return Some("fence"),
-        Happening::JournalRecovered(..) if recovering => return Some("journal"),
+        AgentEvent::Core(trace) => trace,
+        AgentEvent::Fenced(gone) if failed(&gone) => return Some("fence"),
+        AgentEvent::JournalRecovered(..) if recovering => return Some("journal"),
         _ => return None,
     };
     match trace {
         Trace::PeerUnreachable(node) => {
             // A node also falls silent after it has left or was fenced.
             let was_member = snapshot.traces.iter().rev().find_map(|earlier| match earlier.what {
-                Happening::Core(Trace::Committed(_, members)) if earlier.number < entry.number => {
+                AgentEvent::Core(Trace::Committed(_, members)) if earlier.number < entry.number => {
                     Some(members.contains(node))
                 }
                 _ => None,
@@ -106,43 +106,43 @@ fn phase(snapshot: &Snapshot<'_>, entry: &Entry<Happening>, recovery_until_ms: &
     }
 }
 
-impl Display for WithNames<'_, Happening> {
+impl Display for WithNames<'_, AgentEvent> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {
-            Happening::Core(trace) => WithNames(self.0, trace).fmt(f),
-            Happening::Heuristics(note) => WithNames(self.0, note).fmt(f),
-            Happening::Fenced(Departure { node, reason: DepartureReason::Left, .. }) => {
+            AgentEvent::Core(trace) => WithNames(self.0, trace).fmt(f),
+            AgentEvent::Heuristics(note) => WithNames(self.0, note).fmt(f),
+            AgentEvent::Fenced(Departure { node, reason: DepartureReason::Left, .. }) => {
                 write!(f, "{} has left the cluster.", WithNames(self.0, node))
             }
-            Happening::Fenced(Departure { node, reason, since_ms, activated_ms, .. }) => {
+            AgentEvent::Fenced(Departure { node, reason, since_ms, activated_ms, .. }) => {
                 let took = Age(activated_ms.unwrap_or(since_ms).saturating_sub(since_ms));
                 write!(f, "Fenced {} in {took}: {}.", WithNames(self.0, node), WithNames(self.0, reason))
             }
-            Happening::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),
-            Happening::MountRefused(name, Some(device)) => write!(
+            AgentEvent::JournalRecovered(name, journal) => write!(f, "GFS2 {name} has recovered journal {journal}."),
+            AgentEvent::MountRefused(name, Some(device)) => write!(
                 f,
                 "Refused to mount {name}: {0} is not entirely on [[data]] disks, so an evicted node could still write \
                  to it. `lsblk -s {0}` shows its disks. Move it, or add them to [[data]] while the cluster is stopped.",
                 device.as_str()
             ),
-            Happening::MountRefused(name, None) => write!(
+            AgentEvent::MountRefused(name, None) => write!(
                 f,
                 "Refused to mount {name}: its device is unknown, so fencing may not cover it. Mount an OCFS2 with the \
                  type ocfs2.quorate, or by `quorate mount`."
             ),
-            Happening::Unfenced(name, device) => write!(f, "ALARM: {}.", Unfenced(name, device)),
-            Happening::Requested(request) => write!(f, "An operator requested `{request}`."),
-            Happening::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
-            Happening::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),
-            Happening::Remark(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),
-            Happening::ExampleKey => {
+            AgentEvent::Unfenced(name, device) => write!(f, "ALARM: {}.", Unfenced(name, device)),
+            AgentEvent::Requested(request) => write!(f, "An operator requested `{request}`."),
+            AgentEvent::Applied(config) => write!(f, "An operator requested `config apply` of configuration {config}."),
+            AgentEvent::Mismatch(node, why) => write!(f, "ALARM: {}.", WithNames(self.0, (node, why))),
+            AgentEvent::OutputLine(service, line) => write!(f, "Service {}: {line}", WithNames(self.0, service)),
+            AgentEvent::ExampleKey => {
                 f.write_str("ALARM: this cluster accepts the public example key. `status` says what to do.")
             }
-            Happening::PlockRefused { unlocks: false } => f.write_str(
+            AgentEvent::PlockRefused { unlocks: false } => f.write_str(
                 "The POSIX lock table is full: fcntl fails with ENOLCK. `plocks` shows who holds the \
                     locks.",
             ),
-            Happening::PlockRefused { unlocks: true } => f.write_str(
+            AgentEvent::PlockRefused { unlocks: true } => f.write_str(
                 "The POSIX lock table is full: an unlock failed with ENOLCK. Its range stays locked until the process \
                  closes the \
                  file.",
@@ -152,8 +152,8 @@ impl Display for WithNames<'_, Happening> {
 }
 
 /// The sentence for an event, with a count if it repeated.
-pub fn sentence<'a>(snapshot: &'a Snapshot<'a>, entry: &'a Entry<Happening>) -> impl Display + 'a {
-    struct Sentence<'a>(&'a Snapshot<'a>, &'a Entry<Happening>);
+pub fn sentence<'a>(snapshot: &'a Snapshot<'a>, entry: &'a Entry<AgentEvent>) -> impl Display + 'a {
+    struct Sentence<'a>(&'a Snapshot<'a>, &'a Entry<AgentEvent>);
     impl Display for Sentence<'_> {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             WithNames(self.0, self.1.what).fmt(f)?;

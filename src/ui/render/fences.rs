@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::{Age, Now, TIME_COLUMNS, When, WithNames};
+use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
 use super::super::wrap::Wrap;
 use crate::base::NodeSet;
 use crate::cluster::requests::{Departure, DepartureReason};

@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::{Age, Errno, MaybeAge, Plain, WithNames};
+use super::super::messages::{Age, Errno, MaybeAge, Plain, WithNames};
 use super::super::wrap::Wrap;
 use crate::config::{Heuristic, Probe, Qdisk};
 use crate::heuristics::{Last, Note, Outcome, Row, State};

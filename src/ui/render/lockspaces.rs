@@ -4,7 +4,7 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::{LockspaceState, LockspaceWait, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, WithNames};
+use super::super::messages::{Age, WithNames};
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::NodeSet;

@@ -4,8 +4,8 @@
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::Snapshot;
+use super::super::messages::waiting_kind;
 use super::super::services::row::{Condition, Row, rows};
-use super::super::words::waiting_kind;
 use crate::base::directives::Flags;
 use crate::base::{Durations, Phase};
 use crate::cluster::status::{DataStatus, NodeStatus, Waiting};
@@ -198,7 +198,7 @@ fn services(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     }
     head(out, "service_state", "The labels say in which state the service is, and on which node; always 1.")?;
     for row in rows(snapshot) {
-        let (service, state) = (Label(row.name()), row.condition().word());
+        let (service, state) = (Label(row.name()), row.condition().as_str());
         let owner = Label(row.owner().map_or("", |node| snapshot.name(node)));
         writeln!(out, "quorate_service_state{{service=\"{service}\",state=\"{state}\",owner=\"{owner}\"}} 1")?;
     }

@@ -31,19 +31,19 @@ use core::fmt::{self, Write};
 
 use super::facts::Snapshot;
 use super::json::Json;
-use super::noun::{Form, Noun};
 use super::query::Query;
+use super::topic::{Form, Topic};
 use super::wrap::Wrap;
 use crate::base::NodeSet;
 use crate::config::show;
 
 /// Whether the answer is negative, which sets the command's exit code.
-pub fn says_no(query: &Query, snapshot: &Snapshot<'_>) -> bool {
+pub fn is_negative(query: &Query, snapshot: &Snapshot<'_>) -> bool {
     match query {
-        Query::Show(Noun::Status, _) => !snapshot.status.quorate,
-        Query::Show(Noun::Gate, _) => !snapshot.may_mount(),
+        Query::Show(Topic::Status, _) => !snapshot.status.quorate,
+        Query::Show(Topic::Gate, _) => !snapshot.may_mount(),
         Query::ConfigStatus(_) => configuration::waits(snapshot),
-        Query::Rhcs(query) => rhcs::says_no(query, snapshot),
+        Query::Rhcs(query) => rhcs::is_negative(query, snapshot),
         _ => false,
     }
 }
@@ -51,7 +51,7 @@ pub fn says_no(query: &Query, snapshot: &Snapshot<'_>) -> bool {
 /// Writes the answer to a query. Writes nothing if the answer does not come from the snapshot.
 pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match query {
-        Query::Show(noun, form) => render(*noun, *form, snapshot, out),
+        Query::Show(topic, form) => render(*topic, *form, snapshot, out),
         Query::Metrics => metrics::text(snapshot, out),
         // Lines are not wrapped, so that the text can be copied.
         Query::Config => show::toml(snapshot.facts.cluster, out),
@@ -66,45 +66,45 @@ pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt
 /// Version of the JSON objects. It increases when a member is removed or changes its meaning, not when one is added.
 pub const SCHEMA: u32 = 1;
 
-/// Writes one noun of the snapshot.
-pub fn render(noun: Noun, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
+/// Writes one topic of the snapshot.
+pub fn render(topic: Topic, form: Form, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     match form {
         Form::Text => {
             let mut text = Wrap::new(out, 4);
-            match noun {
-                Noun::Status => status::text(snapshot, &mut text),
-                Noun::Nodes => nodes::text(snapshot, &mut text),
-                Noun::Services => services::text(snapshot, &mut text),
-                Noun::View => view::text(snapshot, &mut text),
-                Noun::Votes => view::votes_text(snapshot, &mut text),
-                Noun::Keys => disks::keys_text(snapshot, &mut text),
-                Noun::Reservation => disks::reservation_text(snapshot, &mut text),
-                Noun::Qdisk => disks::qdisk_text(snapshot, &mut text),
-                Noun::Gate => gate::text(snapshot, &mut text),
-                Noun::Heuristics => heuristics::text(snapshot, &mut text),
-                Noun::Lockspaces => lockspaces::text(snapshot, &mut text),
-                Noun::Plocks => plocks::text(snapshot, &mut text),
-                Noun::Events => events::text(snapshot, &mut text),
-                Noun::Fences => fences::text(snapshot, &mut text),
-                Noun::Stats => stats::text(snapshot, &mut text),
+            match topic {
+                Topic::Status => status::text(snapshot, &mut text),
+                Topic::Nodes => nodes::text(snapshot, &mut text),
+                Topic::Services => services::text(snapshot, &mut text),
+                Topic::View => view::text(snapshot, &mut text),
+                Topic::Votes => view::votes_text(snapshot, &mut text),
+                Topic::Keys => disks::keys_text(snapshot, &mut text),
+                Topic::Reservation => disks::reservation_text(snapshot, &mut text),
+                Topic::Qdisk => disks::qdisk_text(snapshot, &mut text),
+                Topic::Gate => gate::text(snapshot, &mut text),
+                Topic::Heuristics => heuristics::text(snapshot, &mut text),
+                Topic::Lockspaces => lockspaces::text(snapshot, &mut text),
+                Topic::Plocks => plocks::text(snapshot, &mut text),
+                Topic::Events => events::text(snapshot, &mut text),
+                Topic::Fences => fences::text(snapshot, &mut text),
+                Topic::Stats => stats::text(snapshot, &mut text),
             }
         }
-        Form::Json => document(noun.word(), snapshot, out, |json| match noun {
-            Noun::Status => status::json(snapshot, json),
-            Noun::Nodes => nodes::json(snapshot, json),
-            Noun::Services => services::json(snapshot, json),
-            Noun::View => view::json(snapshot, json),
-            Noun::Votes => view::votes_json(snapshot, json),
-            Noun::Keys => disks::keys_json(snapshot, json),
-            Noun::Reservation => disks::reservation_json(snapshot, json),
-            Noun::Qdisk => disks::qdisk_json(snapshot, json),
-            Noun::Gate => gate::json(snapshot, json),
-            Noun::Heuristics => heuristics::json(snapshot, json),
-            Noun::Lockspaces => lockspaces::json(snapshot, json),
-            Noun::Plocks => plocks::json(snapshot, json),
-            Noun::Events => events::json(snapshot, json),
-            Noun::Fences => fences::json(snapshot, json),
-            Noun::Stats => stats::json(snapshot, json),
+        Form::Json => document(topic.as_str(), snapshot, out, |json| match topic {
+            Topic::Status => status::json(snapshot, json),
+            Topic::Nodes => nodes::json(snapshot, json),
+            Topic::Services => services::json(snapshot, json),
+            Topic::View => view::json(snapshot, json),
+            Topic::Votes => view::votes_json(snapshot, json),
+            Topic::Keys => disks::keys_json(snapshot, json),
+            Topic::Reservation => disks::reservation_json(snapshot, json),
+            Topic::Qdisk => disks::qdisk_json(snapshot, json),
+            Topic::Gate => gate::json(snapshot, json),
+            Topic::Heuristics => heuristics::json(snapshot, json),
+            Topic::Lockspaces => lockspaces::json(snapshot, json),
+            Topic::Plocks => plocks::json(snapshot, json),
+            Topic::Events => events::json(snapshot, json),
+            Topic::Fences => fences::json(snapshot, json),
+            Topic::Stats => stats::json(snapshot, json),
         }),
     }
 }

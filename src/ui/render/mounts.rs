@@ -4,8 +4,8 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::{MountFacts, MountState, MountWait, Snapshot};
 use super::super::json::Json;
-use super::super::words::mounts::Trouble;
-use super::super::words::{Age, When};
+use super::super::messages::mounts::Trouble;
+use super::super::messages::{Age, When};
 use super::super::wrap::Wrap;
 use crate::config::Mount;
 

@@ -4,7 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Mismatch, Snapshot};
 use super::super::json::Json;
-use super::super::words::{Age, MaybeAge, WithNames};
+use super::super::messages::{Age, MaybeAge, WithNames};
 use super::super::wrap::Wrap;
 use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Tolerance;

@@ -5,7 +5,7 @@ use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::WithNames;
+use super::super::messages::WithNames;
 use super::super::wrap::Wrap;
 use crate::base::{NodeId, Plock, PlockRequest};
 

@@ -25,7 +25,7 @@ const CLUSTAT_XML: &str = "4.1.1";
 const JOINED_S_MIN: u32 = 1_000_000_000;
 
 /// Whether the answer is negative, which sets the command's exit code.
-pub(super) fn says_no(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
+pub(super) fn is_negative(query: &RhcsQuery, snapshot: &Snapshot<'_>) -> bool {
     match query {
         RhcsQuery::ClustatMember(name) => !rows(snapshot).any(|row| row.name == name.as_str() && row.online),
         RhcsQuery::CmanNodes(NodeOptions { only: Some(name), .. }) => {

@@ -4,10 +4,10 @@ use core::fmt::{self, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
+use super::super::messages::services::obstacle_kind;
+use super::super::messages::{Age, WithNames};
 use super::super::services::notes::{self, OBSTACLES_MAX};
 use super::super::services::row::{Condition, rows};
-use super::super::words::services::obstacle_kind;
-use super::super::words::{Age, WithNames};
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::directives::Flags;
@@ -20,7 +20,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     for row in rows(snapshot) {
         let owner = row.owner().map_or("-", |node| snapshot.name(node));
         let frozen = if row.has(Flags::FROZEN) { " (frozen)" } else { "" };
-        write!(out, "{:width$}  {:8}  {owner}{frozen}", row.name(), row.condition().word())?;
+        write!(out, "{:width$}  {:8}  {owner}{frozen}", row.name(), row.condition().as_str())?;
         row.age_ms().iter().try_for_each(|ms| write!(out, "  (for {})", Age(*ms)))?;
         writeln!(out)?;
     }
@@ -62,8 +62,8 @@ impl Write for Paragraph<'_> {
 pub(super) fn down_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let mut down = rows(snapshot).filter(|row| !matches!(row.condition(), Condition::Running | Condition::Unknown));
     let Some(first) = down.next() else { return Ok(()) };
-    write!(out, "Services NOT running: {} ({})", first.name(), first.condition().word())?;
-    down.try_for_each(|row| write!(out, ", {} ({})", row.name(), row.condition().word()))?;
+    write!(out, "Services NOT running: {} ({})", first.name(), first.condition().as_str())?;
+    down.try_for_each(|row| write!(out, ", {} ({})", row.name(), row.condition().as_str()))?;
     writeln!(out, "; see `services`")
 }
 
@@ -82,7 +82,7 @@ pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::R
         match row.condition() {
             Condition::Running if row.has(Flags::FROZEN) => write!(out, "; {} frozen", row.name())?,
             Condition::Running => {}
-            condition => write!(out, "; {} {}", row.name(), condition.word())?,
+            condition => write!(out, "; {} {}", row.name(), condition.as_str())?,
         }
     }
     writeln!(out, "; see `services`")
@@ -97,7 +97,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         rows(snapshot).try_for_each(|row| {
             list.object("", |json| {
                 json.text("name", row.name())?;
-                json.text("state", row.condition().word())?;
+                json.text("state", row.condition().as_str())?;
                 json.maybe_text("owner", row.owner().map(name))?;
                 json.list("holders", |list| ids(row.holders(), list))?;
                 json.list("tainted", |list| ids(row.tainted(), list))?;

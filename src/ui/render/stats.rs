@@ -4,7 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::Age;
+use super::super::messages::Age;
 use super::super::wrap::Wrap;
 use crate::base::Durations;
 

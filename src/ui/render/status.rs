@@ -5,12 +5,12 @@ use core::fmt::{self, Write};
 
 use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
-use super::super::services::row::rows;
-use super::super::words::mounts::Unfenced;
-use super::super::words::services::some_nodes;
-use super::super::words::{
+use super::super::messages::mounts::Unfenced;
+use super::super::messages::services::some_nodes;
+use super::super::messages::{
     Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
 };
+use super::super::services::row::rows;
 use super::super::wrap::Wrap;
 use super::{stats, summary};
 use crate::base::NodeSet;
@@ -128,10 +128,10 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
 }
 
 /// Faults that do not block this node yet. `Waiting for` names the one that does.
-fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     let witnesses = || snapshot.status.nodes.iter().filter(|node| !node.returned_keys.is_empty());
     if witnesses().next().is_some() {
-        tell(format_args!(
+        emit(format_args!(
             "the key of a fenced node has come back, so {} may have written to the data disks. Find out whether the \
              target has restarted, and check the file systems. Then run `quorate dismiss` on {}",
             some_nodes(snapshot, witnesses().fold(NodeSet::EMPTY, |all, node| all.union(node.returned_keys))),
@@ -139,7 +139,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
         ))?;
     }
     if let times @ 1.. = snapshot.status.alarms.unfinished_steps {
-        tell(format_args!(
+        emit(format_args!(
             "the agent could not finish a decision ({}). This is a bug that may delay a fence, but puts no data at \
              risk. Please report it with `events`, then `quorate dismiss`",
             Count(times as usize, "time")
@@ -147,7 +147,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
     }
     for row in rows(snapshot) {
         for node in row.tainted().iter().filter(|node| row.stranded(*node).is_some()) {
-            tell(format_args!(
+            emit(format_args!(
                 "after a disk fault, service {} can neither run on {} nor leave it without a reset. See `services`",
                 row.name(),
                 snapshot.short_name(node).as_str()
@@ -155,10 +155,10 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
         }
     }
     for mismatch in snapshot.facts.mismatches {
-        tell(format_args!("{}", WithNames(snapshot, *mismatch)))?;
+        emit(format_args!("{}", WithNames(snapshot, *mismatch)))?;
     }
     for node in snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0) {
-        tell(format_args!(
+        emit(format_args!(
             "{0} failed repeatedly and is kept out. It joins after {1} s more of uninterrupted heartbeats, or by \
              `quorate admit {0}` on the coordinator",
             snapshot.short_name(node.id).as_str(),
@@ -166,7 +166,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
         ))?;
     }
     for (disk, paths) in (0..).map(Disk).zip(snapshot.facts.paths).filter(|(_, paths)| paths.in_use < paths.known) {
-        tell(format_args!(
+        emit(format_args!(
             "{} has paths that are not in use: {} of {}. `dmesg | grep 'quorate.*path'` names them",
             WithNames(snapshot, disk),
             paths.known - paths.in_use,
@@ -174,10 +174,10 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
         ))?;
     }
     for (name, device) in snapshot.facts.spaces.iter().filter_map(|space| Some((space.name, space.unfenced?))) {
-        tell(format_args!("{}", Unfenced(name, device)))?;
+        emit(format_args!("{}", Unfenced(name, device)))?;
     }
     if !snapshot.lost_slots().is_empty() {
-        tell(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot)))?;
+        emit(format_args!("the quorum disk's votes do not count: {}", LostSlots(snapshot)))?;
     }
     if matches!(snapshot.status.waiting_for, Waiting::ForeignKey { .. }) {
         return Ok(());
@@ -186,7 +186,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
         let foreign = disk.keys.iter().find(|key| key.owner(snapshot.facts.cluster.id).is_none());
         if let Some(&key) = foreign {
             let disk = index as u8;
-            tell(format_args!(
+            emit(format_args!(
                 "{} has the key {key} of another cluster. If a node fails now, the others may have to wait until this \
                  key is gone. {}",
                 WithNames(snapshot, Disk(disk)),
@@ -198,25 +198,25 @@ fn alarms(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> f
 }
 
 /// The limits of this cluster's fencing, given its configuration and its disks.
-fn warnings(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
     let fencing = snapshot.facts.cluster.fencing;
     if snapshot.facts.emulated {
-        tell(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
+        emit(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
     }
     let cluster = snapshot.facts.cluster;
     if cluster.key == EXAMPLE_KEY {
-        tell(format_args!(
+        emit(format_args!(
             "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
              docs/reference/configuration.md, \"A new key\""
         ))?;
     }
     if cluster.previous_key == Some(EXAMPLE_KEY) {
-        tell(format_args!(
+        emit(format_args!(
             "the public example key is still accepted as `previous_key`. Remove it with another `config apply`"
         ))?;
     }
     if let Some(watchdog) = fencing.watchdog {
-        tell(format_args!(
+        emit(format_args!(
             "watchdogs fence: an evicted node is only known to be reset {} ms after its last renewal. A paused machine \
              is not reset at all, and writes when it is resumed. Use a target with reservations where machines can \
              be paused",
@@ -227,14 +227,14 @@ fn warnings(snapshot: &Snapshot<'_>, mut tell: impl FnMut(fmt::Arguments<'_>) ->
         let device = snapshot.data_device(index);
         if disk.drain_ms > 0 && (disk.lio || (fencing.abort == Demand::Preferred && disk.abort == Some(false))) {
             let target = if disk.lio { "is on LIO, which does not abort" } else { "cannot abort" };
-            tell(format_args!(
+            emit(format_args!(
                 "{device} {target} the queued writes of a fenced node. Each fence waits {} for them \
                  (fencing.drain_ms); a slower write can still reach the disk",
                 Age(disk.drain_ms.into())
             ))?;
         }
         if fencing.persist == Demand::Preferred && disk.persist == Some(false) {
-            tell(format_args!(
+            emit(format_args!(
                 "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then \
                  write \
                  until the disk is reserved again"

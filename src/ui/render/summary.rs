@@ -3,17 +3,17 @@
 use core::fmt::{self, Formatter};
 
 use super::super::facts::{Leaving, Snapshot};
-use super::super::words::{Count, Plain, When};
+use super::super::messages::{Count, Plain, When};
 use crate::base::limits::NODES_MAX;
 use crate::cluster::requests::DepartureReason;
 use crate::cluster::status::{NodeStatus, Stage, Waiting};
 use crate::disk::NodeFlags;
 
-/// Passes each of the lines to `tell`.
-pub(super) fn lines(snapshot: &Snapshot<'_>, tell: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
-    tell(format_args!("Quorate: {}", fmt::from_fn(|f| quorum(snapshot, f))))?;
-    tell(format_args!("Nodes: {}", fmt::from_fn(|f| nodes(snapshot, f))))?;
-    tell(format_args!("Storage: {}", storage(snapshot)))
+/// Passes each of the lines to `emit`.
+pub(super) fn lines(snapshot: &Snapshot<'_>, emit: &mut dyn FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
+    emit(format_args!("Quorate: {}", fmt::from_fn(|f| quorum(snapshot, f))))?;
+    emit(format_args!("Nodes: {}", fmt::from_fn(|f| nodes(snapshot, f))))?;
+    emit(format_args!("Storage: {}", storage(snapshot)))
 }
 
 /// How many more nodes may fail without loss of quorum, whichever they are.

@@ -4,7 +4,7 @@ use core::fmt::{self, Write};
 
 use super::super::facts::Snapshot;
 use super::super::json::Json;
-use super::super::words::{WithNames, phase};
+use super::super::messages::{WithNames, phase};
 use super::super::wrap::Wrap;
 use crate::base::Phase;
 

@@ -9,14 +9,14 @@ use crate::base::{NodeId, ServiceId};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::{StuckNotReset, TaintedNotReset};
 use crate::cluster::status::Stage;
-use crate::ui::words::services::{remedy, some_nodes};
-use crate::ui::words::{Age, Plain, WithNames};
+use crate::ui::messages::services::{remedy, some_nodes};
+use crate::ui::messages::{Age, Plain, WithNames};
 
 /// At most this many different obstacles are shown for a service, so that the answer fits its buffer.
 pub const OBSTACLES_MAX: usize = 6;
 
 /// Receives one note.
-pub type Tell<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
+pub type Emit<'a> = &'a mut dyn FnMut(Arguments<'_>) -> fmt::Result;
 
 /// Writes the notes about a service and its obstacles, each on a line.
 pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
@@ -42,18 +42,18 @@ pub fn write(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
 }
 
 /// Tells everything that needs attention, except the obstacles.
-pub fn each(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+pub fn each(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     match row.condition() {
         Condition::Unknown => return Ok(()),
-        Condition::Waiting | Condition::Failed => waiting(row, tell)?,
-        _ => held(row, tell)?,
+        Condition::Waiting | Condition::Failed => waiting(row, emit)?,
+        _ => held(row, emit)?,
     }
-    row.tainted().iter().try_for_each(|node| tainted(row, node, tell))?;
-    directive(row, tell)
+    row.tainted().iter().try_for_each(|node| tainted(row, node, emit))?;
+    directive(row, emit)
 }
 
 /// Rule V7: what becomes of a service on a node whose disk has failed.
-fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
+fn tainted(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, on) = (row.snapshot, row.snapshot.name(node));
     let fate = fmt::from_fn(|f| {
         let why = match row.stranded(node) {
@@ -80,7 +80,7 @@ fn tainted(row: &Row<'_>, node: NodeId, tell: Tell<'_>) -> fmt::Result {
         };
         write!(f, "That is no reason to reset {on}, because {why}.")
     });
-    tell(format_args!("a disk has failed on {on}, whose last writes may still arrive. {fate}"))
+    emit(format_args!("a disk has failed on {on}, whose last writes may still arrive. {fate}"))
 }
 
 fn is_needed_for_quorum(row: &Row<'_>, node: NodeId) -> bool {
@@ -89,10 +89,10 @@ fn is_needed_for_quorum(row: &Row<'_>, node: NodeId) -> bool {
 }
 
 /// Why a service that should run has no owner.
-fn waiting(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+fn waiting(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (snapshot, unsure) = (row.snapshot, row.nodes_in(State::Unknown));
     if let Some(node) = row.awaited() {
-        tell(format_args!(
+        emit(format_args!(
             "waiting for {0}, which was evicted and may still be running it (`outside`). It starts when {0} rejoins. \
              If that machine is off, confirm it with `take-over {0}`.",
             snapshot.name(node)
@@ -100,22 +100,22 @@ fn waiting(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
     } else if row.has(Flags::FROZEN) || !row.tainted().is_empty() {
         Ok(())
     } else if snapshot.status.stage != Stage::Active {
-        tell(format_args!("waiting for the view to be activated; see `status`."))
+        emit(format_args!("waiting for the view to be activated; see `status`."))
     } else if !unsure.is_empty() {
-        tell(format_args!("waiting for {} to report that it is not active there.", some_nodes(snapshot, unsure)))
+        emit(format_args!("waiting for {} to report that it is not active there.", some_nodes(snapshot, unsure)))
     } else {
         match row.next() {
-            Some(node) => tell(format_args!("about to start on {}.", snapshot.name(node))),
-            None => tell(format_args!("no node can run it now. It starts by itself as soon as one can.")),
+            Some(node) => emit(format_args!("about to start on {}.", snapshot.name(node))),
+            None => emit(format_args!("no node can run it now. It starts by itself as soon as one can.")),
         }
     }
 }
 
 /// The trouble of the nodes that hold the service.
-fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let (name, holders) = (row.name(), row.holders());
     if holders.count() > 1 {
-        tell(format_args!("ACTIVE ON SEVERAL NODES: {}.", some_nodes(row.snapshot, holders)))?;
+        emit(format_args!("ACTIVE ON SEVERAL NODES: {}.", some_nodes(row.snapshot, holders)))?;
     }
     let Some(node) = row.nodes_in(State::Stuck).first().or(row.owner()) else { return Ok(()) };
     let (report, on) = (row.report(node), row.snapshot.name(node));
@@ -125,30 +125,30 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
         let (id, of) = if outdated { (ServiceId::NONE, ", as configured before") } else { (row.service.id(), "") };
         let what = WithNames(row.snapshot, (id, failure));
         let head = if report.state == State::Stuck { "STUCK" } else { "last failure" };
-        tell(format_args!("{head} on {on}{of}: {what}; {}.", remedy(row.snapshot, id, failure)))?;
+        emit(format_args!("{head} on {on}{of}: {what}; {}.", remedy(row.snapshot, id, failure)))?;
     }
     match report.state {
         State::Starting | State::Stopping if node == row.snapshot.status.node => {
             let busy = (row.snapshot.facts.services.busy_resource)(row.service.id());
             let Some(resource) = busy.and_then(|at| row.service.resources.get(usize::from(at))) else { return Ok(()) };
-            tell(format_args!("waiting for {}.", Plain(&resource.kind)))
+            emit(format_args!("waiting for {}.", Plain(&resource.kind)))
         }
-        State::Found => tell(format_args!(
+        State::Found => emit(format_args!(
             "active on {on}, where the cluster has not started it. `service start {name}` adopts it, and \
              `service stop {name}` stops it."
         )),
         State::Stuck => match fate(row, node) {
-            Fate::Reset => tell(format_args!(
+            Fate::Reset => emit(format_args!(
                 "{on} WILL BE RESET unless the stop succeeds first. `service freeze {name}` prevents that."
             )),
-            Fate::Stays(why) => tell(format_args!("{on} is not reset, because {why}.")),
-            Fate::Asks(why) if outdated => tell(format_args!("{on} keeps trying, and is not reset, because {why}.")),
-            Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => tell(format_args!(
+            Fate::Stays(why) => emit(format_args!("{on} is not reset, because {why}.")),
+            Fate::Asks(why) if outdated => emit(format_args!("{on} keeps trying, and is not reset, because {why}.")),
+            Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => emit(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets the \
                  machine {on}; \
                  `undrain {on}`, then `service start {name}` calls the stop off."
             )),
-            Fate::Asks(why) => tell(format_args!(
+            Fate::Asks(why) => emit(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets the machine \
                  {on}; \
                  `service start {name}` calls the stop off.",
@@ -160,31 +160,31 @@ fn held(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
 }
 
 /// Reports the view's directives for the service.
-fn directive(row: &Row<'_>, tell: Tell<'_>) -> fmt::Result {
+fn directive(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     let name = row.name();
     if row.has(Flags::CONFLICT) {
-        tell(format_args!(
+        emit(format_args!(
             "stays stopped, because it was active on several nodes at once. Find out what started it, check its \
              data, then `service start {name}`."
         ))?;
     } else if row.condition() == Condition::Stopped {
-        tell(format_args!("stopped by an operator, until `service start {name}`."))?;
+        emit(format_args!("stopped by an operator, until `service start {name}`."))?;
     }
     if row.has(Flags::FROZEN) && row.holders().is_empty() && !row.has(Flags::STOPPED) {
-        tell(format_args!("DOWN: it is frozen and has no owner. No node starts it until `service thaw {name}`."))?;
+        emit(format_args!("DOWN: it is frozen and has no owner. No node starts it until `service thaw {name}`."))?;
     } else if row.has(Flags::FROZEN) {
-        tell(format_args!("frozen: not checked, started, stopped or failed over until `service thaw {name}`."))?;
+        emit(format_args!("frozen: not checked, started, stopped or failed over until `service thaw {name}`."))?;
     }
     if let Some(node) = row.directive().moved_to.filter(|node| row.report(*node).state == State::Running) {
-        tell(format_args!("moved to {} by an operator, for as long as it can run there.", row.snapshot.name(node)))?;
+        emit(format_args!("moved to {} by an operator, for as long as it can run there.", row.snapshot.name(node)))?;
     }
     let preferred = row.service.nodes.iter().take_while(|node| row.owner().is_some_and(|owner| owner != **node));
     if let Some(node) = preferred.copied().find(|node| row.service.failback && row.report(*node).give_ups > 0) {
         let node = row.snapshot.name(node);
-        tell(format_args!("does not fail back to {node}, where it has failed, until `service start {name}`."))?;
+        emit(format_args!("does not fail back to {node}, where it has failed, until `service start {name}`."))?;
     }
     if row.has(Flags::RESET_USED) {
-        tell(format_args!(
+        emit(format_args!(
             "a node was reset because it could not stop it, and no second one will be. Remove the cause, then \
              `service start {name}` allows a reset again."
         ))?;

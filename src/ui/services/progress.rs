@@ -13,36 +13,36 @@ use crate::base::service::{Obstacle, Order, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
-use crate::ui::facts::{Happening, Snapshot};
+use crate::ui::facts::{AgentEvent, Snapshot};
+use crate::ui::messages::WithNames;
+use crate::ui::messages::services::some_nodes;
 use crate::ui::reply::{Outcome, outcome};
 use crate::ui::request::{Request, ServiceCommand};
-use crate::ui::words::WithNames;
-use crate::ui::words::services::some_nodes;
 
 const UNCONFIRMED: &str = "Waiting for all members to confirm; see `status`.";
 
 /// Answers a client that waits for this command.
 pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
-    let mut say = |state, text: &str| outcome(state, text, out);
+    let mut print = |state, text: &str| outcome(state, text, out);
     let (status, services) = (snapshot.status, &snapshot.facts.services);
     let Some(asked) = resolve(command, snapshot) else {
-        return say(Failed, "The configuration has no such service or node any more.");
+        return print(Failed, "The configuration has no such service or node any more.");
     };
     let row = rows(snapshot).find(|row| row.service.id() == asked.service);
     if let Some(row) = row.as_ref().filter(|row| is_local_stop(asked, row)) {
         return match row.report(status.node).state.holds() {
-            true => say(Waiting, "It is still stopping on this node."),
-            false => say(Done, "It is stopped on this node. Without quorum it may still run on another."),
+            true => print(Waiting, "It is still stopping on this node."),
+            false => print(Done, "It is stopped on this node. Without quorum it may still run on another."),
         };
     }
     if snapshot.facts.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
-        return say(Waiting, "Waiting for the cluster to agree; see `status`.");
+        return print(Waiting, "Waiting for the cluster to agree; see `status`.");
     }
     let Some(request) = carried_out(command, asked, snapshot) else {
-        return say(Failed, "The cluster has not agreed on the request in time, but still may; see `status`.");
+        return print(Failed, "The cluster has not agreed on the request in time, but still may; see `status`.");
     };
     if !all_know(snapshot) {
-        return say(Waiting, UNCONFIRMED);
+        return print(Waiting, UNCONFIRMED);
     }
     match row {
         Some(row) => describe(of_service(request, &row), &row, out),
@@ -52,12 +52,12 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
 
 /// Answers a client that waits until a new configuration has taken effect on this service.
 pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
-    let mut say = |state, text: &str| outcome(state, text, out);
+    let mut print = |state, text: &str| outcome(state, text, out);
     let Some(row) = Row::named(snapshot, name) else {
-        return say(Failed, "The configuration has no such service any more.");
+        return print(Failed, "The configuration has no such service any more.");
     };
     if !all_know(snapshot) {
-        return say(Waiting, UNCONFIRMED);
+        return print(Waiting, UNCONFIRMED);
     }
     if !row.outdated().is_empty() {
         let holds_old = |other: &Row<'_>| !other.outdated().intersection(other.holders()).is_empty();
@@ -99,13 +99,13 @@ fn is_same(asked: ServiceRequest, other: ServiceRequest) -> bool {
 fn carried_out(command: &ServiceCommand, asked: ServiceRequest, snapshot: &Snapshot<'_>) -> Option<ServiceRequest> {
     for entry in snapshot.traces.iter().rev() {
         match entry.what {
-            Happening::Core(Trace::Service(ServiceEvent::Amended(done)))
+            AgentEvent::Core(Trace::Service(ServiceEvent::Amended(done)))
                 if done.by == snapshot.status.node && is_same(asked, done.request) =>
             {
                 return Some(done.request);
             }
-            Happening::Core(Trace::Service(ServiceEvent::NotDone(request))) if is_same(asked, request) => return None,
-            Happening::Requested(Request::Service(made)) if made == *command => return None,
+            AgentEvent::Core(Trace::Service(ServiceEvent::NotDone(request))) if is_same(asked, request) => return None,
+            AgentEvent::Requested(Request::Service(made)) if made == *command => return None,
             _ => {}
         }
     }
@@ -200,7 +200,7 @@ fn describe(progress: Progress, row: &Row<'_>, out: &mut dyn Write) -> Outcome {
     match row.condition() {
         Condition::Failed => write!(out, "Service {name} has failed")?,
         Condition::Conflict => write!(out, "Service {name} is in conflict")?,
-        condition => write!(out, "Service {name} is {}", condition.word())?,
+        condition => write!(out, "Service {name} is {}", condition.as_str())?,
     }
     if !row.holders().is_empty() {
         write!(out, " on {}", some_nodes(snapshot, row.holders()))?;

@@ -8,8 +8,8 @@ use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::services::ServiceRefused;
 use crate::ui::facts::Snapshot;
+use crate::ui::messages::WithNames;
 use crate::ui::request::ServiceCommand;
-use crate::ui::words::WithNames;
 
 /// Turns the names of a command into ids. `None` if the configuration lacks one of them.
 pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<ServiceRequest> {

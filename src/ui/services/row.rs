@@ -6,7 +6,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::service::Service;
-use crate::ui::facts::{Happening, Snapshot};
+use crate::ui::facts::{AgentEvent, Snapshot};
 
 /// The state of a service in the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub enum Condition {
 
 impl Condition {
     /// The word in text, JSON and metrics.
-    pub const fn word(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Condition::Running => "running",
             Condition::Starting => "starting",
@@ -147,7 +147,7 @@ impl<'a> Row<'a> {
             .iter()
             .rev()
             .filter_map(|entry| match entry.what {
-                Happening::Core(Trace::Service(ServiceEvent::State(of, node, state))) if of == id => {
+                AgentEvent::Core(Trace::Service(ServiceEvent::State(of, node, state))) if of == id => {
                     Some((entry.at_ms, state.holds().then_some((node, state))))
                 }
                 _ => None,

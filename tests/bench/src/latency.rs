@@ -14,9 +14,9 @@ use xtask::build;
 
 const NODES: u8 = 5;
 /// The timeout for the cluster to form.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between two status queries. Each node in turn is queried every 100 ms.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 /// The queries of the clients: `quorate status --json`, that of `watch nodes`, and one larger than that of `events
 /// follow`, which reads only new events.
 const QUESTIONS: [&str; 3] = ["status json", "nodes", "events"];
@@ -40,7 +40,7 @@ impl Latency {
     pub fn run(self) -> Result<()> {
         ensure!(self.seconds > 0, "--seconds must be at least 1");
         let binary = self.binary.map_or_else(build::local, Ok)?;
-        let mut cluster = Cluster::prepare(NODES, &Options { binary: &binary, workload: false, patience: PATIENCE })?;
+        let mut cluster = Cluster::prepare(NODES, &Options { binary: &binary, workload: false, timeout: TIMEOUT })?;
         let done = measure(&mut cluster, Duration::from_secs(self.seconds), self.clients);
         match done {
             Ok(()) => cluster.remove_files(),
@@ -160,8 +160,8 @@ struct Row {
 
 /// Queries each node in turn for this time.
 fn watched(sockets: &[Socket], time: Duration) -> Result<Vec<Row>> {
-    let told = |socket: &Socket| socket.ask::<Told>()?.context("an agent has exited");
-    let before = sockets.iter().map(told).collect::<Result<Vec<_>>>()?;
+    let reported = |socket: &Socket| socket.ask::<Told>()?.context("an agent has exited");
+    let before = sockets.iter().map(reported).collect::<Result<Vec<_>>>()?;
     let mut answers_us = vec![Vec::new(); sockets.len()];
     let until = Instant::now() + time;
     for index in (0..sockets.len()).cycle() {
@@ -169,11 +169,11 @@ fn watched(sockets: &[Socket], time: Duration) -> Result<Vec<Row>> {
         if asked >= until {
             break;
         }
-        told(&sockets[index])?;
+        reported(&sockets[index])?;
         answers_us[index].push(asked.elapsed().as_micros() as u64);
-        std::thread::sleep(LOOK_EVERY.saturating_sub(asked.elapsed()));
+        std::thread::sleep(POLL_EVERY.saturating_sub(asked.elapsed()));
     }
-    let after = sockets.iter().map(told).collect::<Result<Vec<_>>>()?;
+    let after = sockets.iter().map(reported).collect::<Result<Vec<_>>>()?;
     let rows = before.into_iter().zip(after).zip(answers_us);
     Ok(rows.map(|((before, after), answers_us)| Row { before, after, answers_us }).collect())
 }

@@ -48,10 +48,10 @@ pub fn toml(bytes: &[u8]) {
     match text::cluster(text) {
         Ok(cluster) => usable(&cluster),
         Err(error) => {
-            let told = error.to_string();
-            assert!(!told.contains('\n'), "{told:?}");
+            let reported = error.to_string();
+            assert!(!reported.contains('\n'), "{reported:?}");
             let key = text.split_once("key = \"").and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
-            assert!(key.len() < 32 || !told.contains(key), "a message contains the cluster key");
+            assert!(key.len() < 32 || !reported.contains(key), "a message contains the cluster key");
         }
     }
 }

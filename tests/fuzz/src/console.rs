@@ -13,7 +13,7 @@ use quorate::heuristics::Tracker;
 use quorate::ui::console::{Console, OUTPUT_BYTES};
 use quorate::ui::password::Secret;
 use quorate::ui::query::{Query, SocketQuery};
-use quorate::ui::{AgentFacts, Form, Happening, Memory, Noun, Pace, ServiceFacts, Snapshot, answer, usage};
+use quorate::ui::{AgentEvent, AgentFacts, Form, Memory, Pace, ServiceFacts, Snapshot, Topic, answer, usage};
 
 use crate::input::Input;
 use crate::values::node_id;
@@ -71,7 +71,7 @@ pub fn with_snapshot<T>(
         emulated,
     };
     let mut traces = Ring::new();
-    log.iter().for_each(|entry| traces.record(entry.at_ms, Happening::Core(entry.what)));
+    log.iter().for_each(|entry| traces.record(entry.at_ms, AgentEvent::Core(entry.what)));
     let status = node.status(now_ms);
     look(&Snapshot { status: &status, facts: &facts, traces: &traces })
 }
@@ -86,7 +86,7 @@ pub fn console(bytes: &[u8]) {
 
 fn play(bytes: &[u8], snapshot: &Snapshot<'_>) {
     let mut input = Input::new(bytes);
-    let (mut pieces, mut keys) = (Console::new("alpha-1"), Console::new("alpha-1"));
+    let (mut chunks, mut keys) = (Console::new("alpha-1"), Console::new("alpha-1"));
     let mut locked = Console::new("alpha-1");
     locked.lock(1000);
     for now_ms in 0..64 {
@@ -100,7 +100,7 @@ fn play(bytes: &[u8], snapshot: &Snapshot<'_>) {
                 check_locked_console(&mut locked, typed, now_ms * 1000);
                 let mut wanted = Vec::new();
                 while !typed.is_empty() {
-                    let (used, request) = pieces.feed(typed);
+                    let (used, request) = chunks.feed(typed);
                     assert!((1..=typed.len()).contains(&used), "feed() made no progress");
                     for (index, &key) in typed[..used].iter().enumerate() {
                         let (one, asked) = keys.feed(&[key]);
@@ -110,7 +110,7 @@ fn play(bytes: &[u8], snapshot: &Snapshot<'_>) {
                         }
                     }
                     if let Some(request) = request {
-                        pieces.answer(&request, snapshot);
+                        chunks.answer(&request, snapshot);
                         wanted.push(request);
                     }
                     typed = &typed[used..];
@@ -118,19 +118,19 @@ fn play(bytes: &[u8], snapshot: &Snapshot<'_>) {
             }
             0xe0..0xf0 => {
                 let count = input.u8();
-                read(&mut pieces, &mut keys, count.into());
+                read(&mut chunks, &mut keys, count.into());
             }
             0xf0..0xf8 => {
-                [&mut pieces, &mut keys].map(|console| console.note(format_args!("a note"))).into_iter().collect()
+                [&mut chunks, &mut keys].map(|console| console.note(format_args!("a note"))).into_iter().collect()
             }
-            _ => [&mut pieces, &mut keys].map(|console| console.greet("0.1.0")).into_iter().collect(),
+            _ => [&mut chunks, &mut keys].map(|console| console.greet("0.1.0")).into_iter().collect(),
         }
-        assert!(pieces.pending().len() <= OUTPUT_BYTES);
+        assert!(chunks.pending().len() <= OUTPUT_BYTES);
     }
-    read(&mut pieces, &mut keys, usize::MAX);
+    read(&mut chunks, &mut keys, usize::MAX);
     // Whatever was typed, ^C starts a new line, even after an incomplete escape sequence.
-    assert_eq!(pieces.feed(b"\x1b[A\x03"), (4, None));
-    assert_eq!(pieces.feed(b"status\r"), (7, Some(Query::Show(Noun::Status, Form::Text))));
+    assert_eq!(chunks.feed(b"\x1b[A\x03"), (4, None));
+    assert_eq!(chunks.feed(b"status\r"), (7, Some(Query::Show(Topic::Status, Form::Text))));
 }
 
 /// Without the password no key may be executed as a command, and none may unlock the console.
@@ -143,19 +143,19 @@ fn check_locked_console(locked: &mut Console, keys: &[u8], now_ms: u64) {
 }
 
 /// Reads from both consoles. Their output must be equal and must not contain terminal control sequences.
-fn read(pieces: &mut Console, keys: &mut Console, mut most: usize) {
-    while most > 0 && !pieces.pending().is_empty() {
-        let count = pieces.pending().len().min(most);
-        assert_eq!(pieces.pending()[..count], keys.pending()[..count]);
+fn read(chunks: &mut Console, keys: &mut Console, mut most: usize) {
+    while most > 0 && !chunks.pending().is_empty() {
+        let count = chunks.pending().len().min(most);
+        assert_eq!(chunks.pending()[..count], keys.pending()[..count]);
         let harmless = |byte: &u8| matches!(byte, b' '..=b'~' | b'\r' | b'\n' | 0x08 | 0x07 | 0x1b);
-        assert!(pieces.pending()[..count].iter().all(harmless));
-        let escapes = pieces.pending()[..count].iter().filter(|byte| **byte == 0x1b).count();
+        assert!(chunks.pending()[..count].iter().all(harmless));
+        let escapes = chunks.pending()[..count].iter().filter(|byte| **byte == 0x1b).count();
         assert!(escapes <= OUTPUT_BYTES / 6, "only a redrawn prompt may contain escape sequences");
-        pieces.sent(count);
+        chunks.sent(count);
         keys.sent(count);
         most -= count;
     }
-    assert!(most > 0 || pieces.pending().len() == keys.pending().len());
+    assert!(most > 0 || chunks.pending().len() == keys.pending().len());
 }
 
 /// Checks a client's request line, as read by console and socket.
@@ -185,8 +185,8 @@ pub fn request(line: &str) {
             Query::Names | Query::Empty | Query::Misused(_) | Query::Unknown => assert_eq!(code, Some(2)),
         }
         let first = line.split_ascii_whitespace().next();
-        let said = first.is_none_or(|word| matches!(word, "?" | "expected") || usage::of(word).is_some());
-        assert!(said || code == Some(2), "an unknown command was executed");
+        let printed = first.is_none_or(|word| matches!(word, "?" | "expected") || usage::of(word).is_some());
+        assert!(printed || code == Some(2), "an unknown command was executed");
     });
     const { assert!(NODES_MAX == 64) };
 }

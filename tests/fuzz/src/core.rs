@@ -13,7 +13,7 @@ use quorate::config::{Cluster, Demand, check};
 use quorate::disk::{DiskError, HeaderFacts, HeaderFault, NodeFlags, SlotRead};
 use quorate::scsi::{Capabilities, Target};
 use quorate::ui::render::render;
-use quorate::ui::{Form, Noun};
+use quorate::ui::{Form, Topic};
 use quorate::wire::{EvictionRequest, Heartbeat, Message};
 
 use crate::console::{cluster, with_snapshot};
@@ -368,13 +368,13 @@ fn stale(input: &mut Input<'_>, driver: &mut Driver, disk: usize) {
 /// Checks that every state can be displayed within the available space, and that the JSON output is valid.
 fn shown(driver: &Driver, cluster: &Cluster) {
     with_snapshot(&driver.node, &driver.log, cluster, driver.now_ms, |snapshot| {
-        for noun in Noun::ALL {
+        for topic in Topic::ALL {
             let mut out = Box::new(heapless::String::<{ socket::ANSWER_BYTES_MAX }>::new());
-            render(noun, Form::Text, snapshot, &mut *out).expect("it fits");
+            render(topic, Form::Text, snapshot, &mut *out).expect("it fits");
             out.clear();
-            render(noun, Form::Json, snapshot, &mut *out).expect("it fits");
+            render(topic, Form::Json, snapshot, &mut *out).expect("it fits");
             let json: serde_json::Value = serde_json::from_str(&out).expect("the output is valid JSON");
-            assert_eq!(json["kind"], noun.word());
+            assert_eq!(json["kind"], topic.as_str());
         }
     });
 }

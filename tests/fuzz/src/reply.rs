@@ -27,8 +27,8 @@ fn all(data: &[u8]) {
     assert!(matches!(identity, Ok(PrReply::Identity { .. }) | Err(PrError::Malformed)), "{identity:?}");
     for read in [reply::keys as Read, reply::reservation, reply::capabilities, reply::registrants] {
         // Copied to the heap with its exact size, so that the sanitizer detects a read beyond the end.
-        let told = read(&data.to_vec().into_boxed_slice());
-        let used = match &told {
+        let reported = read(&data.to_vec().into_boxed_slice());
+        let used = match &reported {
             Ok(PrReply::Keys { generation, keys }) => {
                 let list: Vec<u8> = keys.iter().flat_map(|key| key.0.to_be_bytes()).collect();
                 assert_eq!((be32(0), be32(4)), (Some(*generation), Some(list.len() as u32)));
@@ -48,8 +48,8 @@ fn all(data: &[u8]) {
                 assert!(all.iter().all(|one| one.key.0 != 0));
                 8 + be32(4).expect("it was read") as usize
             }
-            Ok(PrReply::Capabilities(told)) => {
-                assert_eq!((told.ptpl_capable, told.ptpl_active), (data[2] & 1 == 1, data[3] & 1 == 1));
+            Ok(PrReply::Capabilities(reported)) => {
+                assert_eq!((reported.ptpl_capable, reported.ptpl_active), (data[2] & 1 == 1, data[3] & 1 == 1));
                 8
             }
             Ok(PrReply::Good | PrReply::Identity { .. }) => unreachable!("the answer to another command"),
@@ -66,7 +66,7 @@ fn all(data: &[u8]) {
         assert_eq!(read(&data[..used - 1]), Err(PrError::Malformed));
         let (short, _) = data.split_at(data[0] as usize % used);
         assert_eq!(read(short), Err(PrError::Malformed));
-        assert_eq!(read(&[&data[..used], &[0xa5; 64]].concat()), told);
+        assert_eq!(read(&[&data[..used], &[0xa5; 64]].concat()), reported);
     }
 }
 
@@ -117,14 +117,14 @@ pub fn sense(bytes: &[u8]) {
             assert!(error.outcome_unknown());
         }
     }
-    let told = came.as_ref().map_or_else(ToString::to_string, ToString::to_string);
-    assert!(!told.contains('\n') && !command.to_string().contains('\n'));
+    let reported = came.as_ref().map_or_else(ToString::to_string, ToString::to_string);
+    assert!(!reported.contains('\n') && !command.to_string().contains('\n'));
     // Bytes beyond the reported length of the sense data are ignored.
     if let Some(known) = parsed {
         let fixed = sense[0] & 0x7f < 0x72;
-        let said = if fixed { 8 + usize::from(sense.get(7).copied().unwrap_or(0)) } else { 4 };
-        if said <= sense.len() {
-            assert_eq!(Sense::parse(&[&sense[..said], &[0xa5; 64]].concat()), Some(known));
+        let printed = if fixed { 8 + usize::from(sense.get(7).copied().unwrap_or(0)) } else { 4 };
+        if printed <= sense.len() {
+            assert_eq!(Sense::parse(&[&sense[..printed], &[0xa5; 64]].concat()), Some(known));
         }
     }
 }

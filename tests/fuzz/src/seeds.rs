@@ -88,9 +88,9 @@ fn short(mut bytes: Vec<u8>) -> Vec<u8> {
 
 /// The golden files with this prefix.
 fn golden(prefix: &str, change: fn(Vec<u8>) -> Vec<u8>) -> Vec<Seed> {
-    let folder = root().join("tests/data/golden");
+    let dir = root().join("tests/data/golden");
     let mut seeds = Vec::new();
-    for entry in std::fs::read_dir(folder).expect("tests/data/golden").flatten() {
+    for entry in std::fs::read_dir(dir).expect("tests/data/golden").flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if let Some(stem) = name.strip_suffix(".hex").filter(|stem| stem.starts_with(prefix)) {
             let text = std::fs::read_to_string(entry.path()).expect("a golden file");

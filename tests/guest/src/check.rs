@@ -49,7 +49,7 @@ pub struct Report {
     /// The number of anomalies.
     pub anomalies: u64,
     /// Descriptions of the first ones.
-    pub told: Vec<String>,
+    pub reported: Vec<String>,
 }
 
 impl Report {
@@ -76,24 +76,24 @@ impl Report {
             self.records += 1;
             let Record { node, incarnation, counter } = record;
             let writer = Writer { node, incarnation };
-            let told = |what: &str| {
+            let reported = |what: &str| {
                 format!("{name}, record {place}: {what}: node {node}, run {incarnation:x}, record {counter}")
             };
             if owner.is_some_and(|owner| owner != node) {
-                self.odd(told("written by another node"));
+                self.odd(reported("written by another node"));
             }
             let before = counters.get(&writer).copied();
             if present.get(&node) != Some(&incarnation) {
                 if before.is_some() {
-                    self.odd(told("written by an earlier run"));
+                    self.odd(reported("written by an earlier run"));
                 }
                 present.insert(node, incarnation);
             }
             let before = before.unwrap_or(0);
             if counter <= before {
-                self.odd(told("duplicate or out of order"));
+                self.odd(reported("duplicate or out of order"));
             } else if counter != before + 1 {
-                self.odd(told(&format!("gap after {before}")));
+                self.odd(reported(&format!("gap after {before}")));
             }
             counters.insert(writer, counter.max(before));
         }
@@ -109,8 +109,8 @@ impl Report {
     /// Records an anomaly.
     pub fn odd(&mut self, what: String) {
         self.anomalies += 1;
-        if self.told.len() < TOLD_MAX {
-            self.told.push(what);
+        if self.reported.len() < TOLD_MAX {
+            self.reported.push(what);
         }
     }
 }
@@ -123,7 +123,7 @@ impl fmt::Display for Report {
         for (Writer { node, incarnation }, Highest { own, shared }) in &self.writers {
             write!(f, " {node}/{incarnation:x}/{own}/{shared}")?;
         }
-        self.told.iter().try_for_each(|what| write!(f, " | {what}"))
+        self.reported.iter().try_for_each(|what| write!(f, " | {what}"))
     }
 }
 
@@ -151,7 +151,7 @@ impl FromStr for Report {
             let (writer, highest) = writer(word).ok_or(NoReport)?;
             report.writers.insert(writer, highest);
         }
-        report.told = parts.map(str::to_owned).collect();
+        report.reported = parts.map(str::to_owned).collect();
         Ok(report)
     }
 }
@@ -208,7 +208,7 @@ mod tests {
         for (name, records, words) in cases {
             let report = checked(name, &bytes(records));
             assert_eq!(report.anomalies, 1, "{report}");
-            assert!(report.told[0].contains(words), "{report}");
+            assert!(report.reported[0].contains(words), "{report}");
         }
     }
 
@@ -219,8 +219,8 @@ mod tests {
         file.extend_from_slice(b"rec");
         let report = checked("node-3", &file);
         assert_eq!((report.records, report.anomalies), (2, 3), "{report}");
-        assert!(report.told[0].ends_with("zeros") && report.told[1].contains("gap after 1"), "{report}");
-        assert!(report.told[2].ends_with("ends with 3 bytes of a record"), "{report}");
+        assert!(report.reported[0].ends_with("zeros") && report.reported[1].contains("gap after 1"), "{report}");
+        assert!(report.reported[2].ends_with("ends with 3 bytes of a record"), "{report}");
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
         let mut report = checked(SHARED, &bytes(&[(3, 7, 1), (1, u64::MAX, 5)]));
         assert_eq!(report.to_string().parse(), Ok(report.clone()));
         (0..20).for_each(|number| report.odd(format!("number {number}: odd")));
-        assert_eq!((report.anomalies, report.told.len()), (21, TOLD_MAX));
+        assert_eq!((report.anomalies, report.reported.len()), (21, TOLD_MAX));
         assert_eq!(report.to_string().parse(), Ok(report));
         for text in ["", "files=1 records=2", "files=1 records=2 anomalies=0 3/x/1/1"] {
             assert_eq!(text.parse::<Report>(), Err(NoReport), "{text}");

@@ -99,8 +99,8 @@ impl Guest {
         };
         let wire = Arc::clone(&self.wire);
         let voice = std::thread::spawn(move || {
-            for said in BufReader::new(output).lines().map_while(Result::ok) {
-                let (word, text) = said.split_once(' ').unwrap_or((&said, ""));
+            for printed in BufReader::new(output).lines().map_while(Result::ok) {
+                let (word, text) = printed.split_once(' ').unwrap_or((&printed, ""));
                 wire.star(word, &format!("{incarnation:x} {text}"));
             }
         });
@@ -164,8 +164,8 @@ fn run(program: &str, arguments: &[String]) -> Result<String, String> {
         .stdin(Stdio::null())
         .output()
         .map_err(|error| format!("{program}: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(said) } else { Err(format!("{}: {said}", output.status)) }
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    if output.status.success() { Ok(printed) } else { Err(format!("{}: {printed}", output.status)) }
 }
 
 /// Separates the flags of mount(2) from the options for the file system, as mount(8) does.
@@ -188,9 +188,9 @@ fn mount_options(options: &str) -> (MountFlags, String) {
 fn check(directory: &Path) -> Result<Report, String> {
     let mut report = Report::default();
     let mut names = Vec::new();
-    let say = |error: std::io::Error| format!("{}: {error}", directory.display());
-    for entry in fs::read_dir(directory).map_err(say)? {
-        names.push(entry.map_err(say)?.file_name().to_string_lossy().into_owned());
+    let print = |error: std::io::Error| format!("{}: {error}", directory.display());
+    for entry in fs::read_dir(directory).map_err(print)? {
+        names.push(entry.map_err(print)?.file_name().to_string_lossy().into_owned());
     }
     names.sort();
     for name in names {

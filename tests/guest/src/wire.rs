@@ -34,22 +34,22 @@ impl Wire {
     /// Replies to a request.
     pub fn answer(&self, number: &str, answer: Result<String, String>) {
         match answer {
-            Ok(text) => self.say(&format!("{number} ok {}\n", fold(&text))),
-            Err(text) => self.say(&format!("{number} error {}\n", fold(&text))),
+            Ok(text) => self.print(&format!("{number} ok {}\n", fold(&text))),
+            Err(text) => self.print(&format!("{number} error {}\n", fold(&text))),
         }
     }
 
     /// Sends an unsolicited line.
     pub fn star(&self, word: &str, text: &str) {
-        self.say(&format!("* {word} {}\n", fold(text)));
+        self.print(&format!("* {word} {}\n", fold(text)));
     }
 
     /// Ends a line that was begun by an earlier process.
     pub fn end_line(&self) {
-        self.say("\n");
+        self.print("\n");
     }
 
-    fn say(&self, line: &str) {
+    fn print(&self, line: &str) {
         let mut output = self.output.lock().expect("the lock is not poisoned");
         // A failure of the line itself cannot be reported.
         let _ = output.write_all(line.as_bytes());

@@ -28,15 +28,15 @@ pub fn run(words: &[&str]) -> Result<(), String> {
     let pause =
         Duration::from_millis(pause_ms.parse().map_err(|_| format!("`{pause_ms}` is not a number of milliseconds"))?);
     let stop = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&stop);
+    let reported = Arc::clone(&stop);
     std::thread::spawn(move || {
         // Standard input carries no data; it only ends when the guest closes it or dies.
         let _ = io::stdin().read(&mut [0]);
-        told.store(true, Ordering::Relaxed);
+        reported.store(true, Ordering::Relaxed);
     });
     let done = work(Path::new(directory), Record { node, incarnation, counter: 0 }, lock, pause, &stop);
     if let Err(error) = &done {
-        say(FAILED, &error.to_string());
+        print(FAILED, &error.to_string());
     }
     done.map_err(|error| error.to_string())
 }
@@ -53,7 +53,7 @@ fn work(directory: &Path, last: Record, lock: Lock, pause: Duration, stop: &Atom
         take(&shared, lock)?;
         put(&shared, &record)?;
         release(&shared, lock)?;
-        say(ACKNOWLEDGED, &record.counter.to_string());
+        print(ACKNOWLEDGED, &record.counter.to_string());
         // Limits the load; no other code depends on it.
         std::thread::sleep(pause);
     }
@@ -87,7 +87,7 @@ fn release(file: &File, lock: Lock) -> io::Result<()> {
     Ok(())
 }
 
-fn say(word: &str, text: &str) {
+fn print(word: &str, text: &str) {
     let mut output = io::stdout().lock();
     // A failure of the pipe itself cannot be reported.
     let _ = writeln!(output, "{word} {text}").and_then(|()| output.flush());

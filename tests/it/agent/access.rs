@@ -35,7 +35,7 @@ impl Guarded {
 
     /// The name of the socket.
     fn socket(&self) -> &str {
-        self.lab.folder.file_name().unwrap().to_str().unwrap()
+        self.lab.dir.file_name().unwrap().to_str().unwrap()
     }
 
     fn socket_path(&self) -> PathBuf {
@@ -48,7 +48,7 @@ impl Guarded {
 
     fn start_at(&self, socket: &Path, mut command: Command) -> Agent {
         command.args(["agent", "--die-with-parent", "--node", "1", "--socket"]).arg(socket);
-        command.arg("--config").arg(self.lab.folder.join("config")).arg("--emulate").arg(&self.lab.folder);
+        command.arg("--config").arg(self.lab.dir.join("config")).arg("--emulate").arg(&self.lab.dir);
         let mut agent = Agent::start(&mut command);
         agent.wait_line("Opened the gate");
         agent
@@ -166,8 +166,8 @@ fn the_socket_is_a_path_that_only_root_controls() {
     let root = ["--reuid=0", "--regid=0", "--clear-groups"];
     assert_eq!(lab.quorate(&root, &["wait", "--active", "--timeout", "1"]).0, Some(0));
     drop(squatters);
-    let folder = fs::metadata(socket::DIRECTORY).unwrap();
-    assert_eq!((folder.uid(), folder.mode() & 0o022), (0, 0), "only root may create, replace or remove entries there");
+    let dir = fs::metadata(socket::DIRECTORY).unwrap();
+    assert_eq!((dir.uid(), dir.mode() & 0o022), (0, 0), "only root may create, replace or remove entries there");
     assert_eq!(fs::metadata(lab.socket_path()).unwrap().mode() & 0o777, 0o600);
     // A container that shares the network of the host, but not /run.
     let mut container = Command::new("unshare");
@@ -218,12 +218,12 @@ fn only_root_can_read_the_memory_of_an_agent_of_another_user() {
     need_root();
     let lab = Guarded::new("access-memory", None);
     let user: u32 = USER.parse().unwrap();
-    let folder = &lab.lab.folder;
-    for path in [folder, &folder.join("data.img"), &folder.join("config")] {
+    let dir = &lab.lab.dir;
+    for path in [dir, &dir.join("data.img"), &dir.join("config")] {
         std::os::unix::fs::chown(path, Some(user), Some(GROUP)).unwrap();
     }
     // Only root can create a socket in /run/quorate.
-    let socket = folder.join("socket");
+    let socket = dir.join("socket");
     let mut command = Command::new(&lab.binary);
     command.uid(user).gid(GROUP);
     let agent = lab.start_at(&socket, command);

@@ -41,17 +41,17 @@ fn programs_in_an_applied_configuration_are_not_run() {
     }
     agents.iter_mut().for_each(|agent| _ = agent.wait_line("Opened the gate"));
 
-    let marker = lab.folder.join("was-here");
+    let marker = lab.dir.join("was-here");
     let next = |version, path: &str| Cluster { version, ..with_heuristic(&lab.cluster, program(path)) };
-    let (code, said) = apply(&lab, &next(2, &format!("/bin/touch\0{}", marker.display())), "5");
+    let (code, printed) = apply(&lab, &next(2, &format!("/bin/touch\0{}", marker.display())), "5");
     assert!(
-        code == Some(5) && said.contains("refused: qdisk.heuristic[1].target: ") && said.contains("/bin/touch"),
-        "{said}"
+        code == Some(5) && printed.contains("refused: qdisk.heuristic[1].target: ") && printed.contains("/bin/touch"),
+        "{printed}"
     );
 
     // Node 1 runs this program already. Node 2 does not, so the cluster keeps its configuration.
-    let (code, said) = apply(&lab, &next(2, "/bin/true"), "5");
-    assert!(code == Some(7) && said.contains("It is still missing on my-vm2."), "{said}");
+    let (code, printed) = apply(&lab, &next(2, "/bin/true"), "5");
+    assert!(code == Some(7) && printed.contains("It is still missing on my-vm2."), "{printed}");
     agents[1].wait_line("refused: qdisk.heuristic[1].target");
     let status = unwrapped(&lab.quorate(2, &["config", "status"]).1);
     assert!(status.contains(": qdisk.heuristic[1].target: ") && status.contains("`/bin/true`"), "{status}");
@@ -67,13 +67,13 @@ fn config_apply_reports_failing_heuristics() {
         let probe = Probe::Link(link.try_into().unwrap());
         Cluster { version, ..with_heuristic(&lab.cluster, probe) }
     };
-    let (code, said) = apply(&lab, &next(2, "ol"), "60");
+    let (code, printed) = apply(&lab, &next(2, "ol"), "60");
     let stamp = Settings::from_cluster(&next(2, "ol")).stamp();
-    assert!(code == Some(1) && !said.contains(&format!("Configuration {stamp} is active")), "{said}");
-    assert!(said.contains("Heuristic 1 (link ol) fails on this node: no such interface."), "{said}");
-    assert!(said.contains("the score of my-vm1"), "{said}");
-    let (code, said) = apply(&lab, &next(3, "lo"), "60");
-    assert!(code == Some(0) && said.contains("is active here."), "{said}");
+    assert!(code == Some(1) && !printed.contains(&format!("Configuration {stamp} is active")), "{printed}");
+    assert!(printed.contains("Heuristic 1 (link ol) fails on this node: no such interface."), "{printed}");
+    assert!(printed.contains("the score of my-vm1"), "{printed}");
+    let (code, printed) = apply(&lab, &next(3, "lo"), "60");
+    assert!(code == Some(0) && printed.contains("is active here."), "{printed}");
 }
 
 /// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of
@@ -88,10 +88,10 @@ fn a_removed_node_learns_of_its_removal_and_stays_out() {
     drop(agents.pop());
     let mut next = Cluster { version: 2, ..lab.cluster.clone() };
     next.nodes.retain(|node| node.id.get() != 3);
-    let (code, said) = apply(&lab, &next, "60");
+    let (code, printed) = apply(&lab, &next, "60");
     assert!(
-        code == Some(0) && said.contains("Delete the images of my-vm3 before these machines start again"),
-        "{said}"
+        code == Some(0) && printed.contains("Delete the images of my-vm3 before these machines start again"),
+        "{printed}"
     );
     let mut removed = lab.start(3);
     removed.wait_line("This node was removed from the cluster, which runs configuration 2");
@@ -112,8 +112,8 @@ fn a_node_with_another_key_is_reported() {
     let _other = lab.start(2);
     let named = format!("my-vm2 ({}) uses a different cluster key", lab.cluster.nodes[1].addresses[0].ip);
     agent.wait_line(&named);
-    for noun in ["status", "nodes", "events"] {
-        let said = unwrapped(&lab.quorate(1, &[noun]).1);
-        assert!(said.contains(&named), "{noun}: {said}");
+    for topic in ["status", "nodes", "events"] {
+        let printed = unwrapped(&lab.quorate(1, &[topic]).1);
+        assert!(printed.contains(&named), "{topic}: {printed}");
     }
 }

@@ -20,9 +20,9 @@ impl Drop for Ended<'_> {
 
 #[test]
 fn an_early_agent_survives_the_initramfs_and_starts_once() {
-    let folder = std::env::temp_dir().join(format!("quorate-early-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    let at = |name: &str| folder.join(name).display().to_string();
+    let dir = std::env::temp_dir().join(format!("quorate-early-{}", std::process::id()));
+    fs::create_dir_all(&dir).unwrap();
+    let at = |name: &str| dir.join(name).display().to_string();
     // Addresses that no other process uses.
     let process = std::process::id();
     let own = format!("127.{}.{}.1:", 1 + process / 256 % 250, process % 256);
@@ -59,7 +59,7 @@ fn an_early_agent_survives_the_initramfs_and_starts_once() {
     assert_eq!(quorate(&words), (Some(0), "quorate agent: already running\n".into(), String::new()));
     assert_eq!(quorate(&["status", "-q", "--socket", &socket]).0, Some(1), "one of five");
     drop(agent);
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
 }
 
 #[test]

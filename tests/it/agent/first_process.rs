@@ -3,18 +3,18 @@
 use std::process::Command;
 
 use crate::support::lab::Lab;
-use crate::support::process::PATIENCE;
+use crate::support::process::TIMEOUT;
 
 #[test]
 fn a_command_does_not_become_init() {
     let lab = Lab::new("first-process", 1, |_| {});
     let binary = lab.copy_binary();
-    let init = lab.folder.join("init");
+    let init = lab.dir.join("init");
     std::os::unix::fs::symlink(&binary, &init).unwrap();
     for (program, word, code) in [(&binary, "version", 0), (&init, "version", 0), (&binary, "stauts", 2)] {
         // Without root's rights, a process that does become init cannot harm this machine.
         let mut command = Command::new("timeout");
-        command.args(["--signal=KILL", &PATIENCE.as_secs().to_string(), "unshare", "--pid", "--kill-child", "setpriv"]);
+        command.args(["--signal=KILL", &TIMEOUT.as_secs().to_string(), "unshare", "--pid", "--kill-child", "setpriv"]);
         command.args(["--reuid=65534", "--regid=65534", "--clear-groups", "--pdeathsig=KILL"]);
         let output = command.arg(program).arg(word).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{program:?} {word}: {output:?}");

@@ -10,7 +10,7 @@ use quorate::base::trace::Entry;
 use quorate::cluster::trace::Trace;
 use quorate::config::Hook;
 use quorate::config::hook::{Kind, Kinds};
-use quorate::ui::Happening;
+use quorate::ui::AgentEvent;
 
 use crate::support::lab::Lab;
 use crate::support::process::{wait_for, wait_until};
@@ -22,14 +22,14 @@ const NOTES: &str = "echo \"$QUORATE_EVENT $QUORATE_NODE $QUORATE_NODE_ID of $QU
 /// A cluster without a quorum disk. `hooks` receives the path of its directory.
 fn lab(name: &str, nodes: u8, hooks: impl FnOnce(&str) -> Vec<Hook>) -> Lab {
     let mut lab = Lab::new(name, nodes, |cluster| cluster.qdisk = None);
-    lab.cluster.hooks.extend(hooks(lab.folder.to_str().unwrap()));
+    lab.cluster.hooks.extend(hooks(lab.dir.to_str().unwrap()));
     lab.write_config("config", &lab.cluster);
     lab
 }
 
 /// The events that this node's hooks received, in order.
 fn events(lab: &Lab, node: u8) -> Vec<String> {
-    let text = fs::read_to_string(lab.folder.join(format!("my-vm{node}"))).unwrap_or_default();
+    let text = fs::read_to_string(lab.dir.join(format!("my-vm{node}"))).unwrap_or_default();
     text.lines().map(str::to_owned).collect()
 }
 
@@ -49,7 +49,7 @@ fn hook(on: Kinds, words: &[&str], timeout_ms: u32) -> Hook {
 
 #[test]
 fn hooks_are_informed_of_joins_leaves_and_fences() {
-    let lab = lab("hooks-nodes", 3, |folder| vec![hook(Kinds::ALL, &["/bin/sh", "-c", NOTES, folder], 10_000)]);
+    let lab = lab("hooks-nodes", 3, |dir| vec![hook(Kinds::ALL, &["/bin/sh", "-c", NOTES, dir], 10_000)]);
     let (_first, _second) = (lab.start(1), lab.start(2));
     let open = wait_event(&lab, 1, 0, "gate-open my-vm1 1 of 1 2");
     let start = &events(&lab, 1)[..open];
@@ -81,12 +81,12 @@ fn hooks_are_informed_of_joins_leaves_and_fences() {
 
 #[test]
 fn a_hanging_hook_is_killed_and_delays_no_other() {
-    let lab = lab("hooks-hang", 1, |folder| {
+    let lab = lab("hooks-hang", 1, |dir| {
         let gate = Kinds::NONE.with(Kind::Quorate).with(Kind::GateOpen);
         vec![
             // The timeout is long enough for the output on a busy machine.
             hook(gate, &["/bin/sh", "-c", "echo $$; trap '' TERM; sleep 1000 & echo $!; wait"], 3_000),
-            hook(Kinds::ALL, &["/bin/sh", "-c", NOTES, folder], 10_000),
+            hook(Kinds::ALL, &["/bin/sh", "-c", NOTES, dir], 10_000),
             hook(gate, &["/bin/sh", "-c", "echo no $0; echo \"$QUORATE_TEXT\"; exit 3", "mail"], 10_000),
             hook(gate, &["/nonexistent/program"], 10_000),
             hook(gate, &["/bin/sh", "-c", "kill -SEGV $$"], 10_000),
@@ -148,31 +148,31 @@ fn a_full_queue_drops_its_oldest_events_and_logs_that() {
     static LINES: Lines = Lines(Mutex::new(Vec::new()));
     log::set_logger(&LINES).unwrap();
     log::set_max_level(log::LevelFilter::Info);
-    let folder = std::env::temp_dir().join(format!("quorate-hooks-slow-{}", std::process::id()));
-    fs::create_dir_all(&folder).unwrap();
-    assert!(Command::new("mkfifo").arg(folder.join("bell")).status().unwrap().success());
+    let dir = std::env::temp_dir().join(format!("quorate-hooks-slow-{}", std::process::id()));
+    fs::create_dir_all(&dir).unwrap();
+    assert!(Command::new("mkfifo").arg(dir.join("bell")).status().unwrap().success());
     let mut cluster = scene::cluster();
     let script = "[ -e $0/rung ] || read ring < $0/bell; echo \"$QUORATE_TEXT\" >> $0/told";
-    let words = ["/bin/sh", "-c", script, folder.to_str().unwrap()];
+    let words = ["/bin/sh", "-c", script, dir.to_str().unwrap()];
     let on = Kinds::NONE.with(Kind::Inquorate);
     cluster.hooks.push(hook(on, &words, 60_000)).unwrap();
     let mut hooks = Hooks::start(&cluster, scene::node(1)).unwrap();
     let events = HOOK_QUEUE_MAX as u32 + 4;
     scene::with(&scene::active(), &cluster, |snapshot| {
         for have in 1..=events {
-            let what = Happening::Core(Trace::Inquorate { have, need: 100 });
+            let what = AgentEvent::Core(Trace::Inquorate { have, need: 100 });
             hooks.hear(snapshot, &Entry { number: have.into(), at_ms: 0, times: 1, what });
             hooks.turn();
         }
         // The hook is not registered for this event.
-        let what = Happening::Core(Trace::Quorate);
+        let what = AgentEvent::Core(Trace::Quorate);
         hooks.hear(snapshot, &Entry { number: u64::from(events) + 1, at_ms: 0, times: 1, what });
     });
     assert!(!hooks.are_idle());
     // Blocks until the first program reads from the FIFO. The next one starts only in `turn`, so it sees the file
     // `rung`.
-    fs::write(folder.join("bell"), "ring\n").unwrap();
-    fs::write(folder.join("rung"), "").unwrap();
+    fs::write(dir.join("bell"), "ring\n").unwrap();
+    fs::write(dir.join("rung"), "").unwrap();
     wait_until("all events are processed", || {
         hooks.turn();
         hooks.are_idle()
@@ -180,11 +180,11 @@ fn a_full_queue_drops_its_oldest_events_and_logs_that() {
     let want = [1].into_iter().chain(5..=events);
     let want: String =
         want.map(|have| format!("Lost quorum: {have} votes present, 100 needed; activity is blocked.\n")).collect();
-    assert_eq!(fs::read_to_string(folder.join("told")).unwrap(), want.replace(" 1 votes", " 1 vote"));
+    assert_eq!(fs::read_to_string(dir.join("told")).unwrap(), want.replace(" 1 votes", " 1 vote"));
     let lines = LINES.0.lock().unwrap();
     let of = |part: &str| lines.iter().filter(|line| line.contains(part)).count();
     let dropped = "hook[1] (/bin/sh): too slow; 16 events are waiting, dropping the oldest (inquorate)";
     assert_eq!((of(dropped), of("hook[1] (/bin/sh): 3 events were dropped")), (1, 1), "{lines:#?}");
     assert_eq!(of(": inquorate done in "), HOOK_QUEUE_MAX + 1, "{lines:#?}");
-    fs::remove_dir_all(&folder).unwrap();
+    fs::remove_dir_all(&dir).unwrap();
 }

@@ -16,7 +16,7 @@ const MACHINE: &str = "for place in /run /sys/kernel /sys/fs; do mount -t tmpfs 
 fn agent(lab: &Lab, words: &[&str]) -> Command {
     let mut command = lab.command();
     command.args(["agent", "--die-with-parent", "--node", "1", "--self-fence", "exit", "--config"]);
-    command.arg(lab.folder.join("config")).args(words);
+    command.arg(lab.dir.join("config")).args(words);
     command
 }
 
@@ -44,8 +44,11 @@ fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
         (&["--early"], 0),
         (&["--early", "--socket", "other"], 8),
     ] {
-        let (exit, said) = run(&mut agent(&lab, words));
-        assert!(exit == Some(code) && said.contains("quorate agent: already running"), "{words:?}: {exit:?} {said}");
+        let (exit, printed) = run(&mut agent(&lab, words));
+        assert!(
+            exit == Some(code) && printed.contains("quorate agent: already running"),
+            "{words:?}: {exit:?} {printed}"
+        );
     }
     assert!(answers() && !fs::exists("/run/pid").unwrap());
 
@@ -53,11 +56,11 @@ fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
     // A user who could take one of the locks would keep every agent from starting.
     for file in ["machine-lock", "quorate.lock", "other.starting"].map(|name| format!("/run/quorate/{name}")) {
         let nobody = ["--reuid=65534", "--regid=65534", "--clear-groups", "flock", "--nonblock", &file, "true"];
-        let (_, said) = run(Command::new("setpriv").args(nobody).env("LC_ALL", "C"));
-        assert!(fs::exists(&file).unwrap() && said.contains("Permission denied"), "{file}: {said}");
+        let (_, printed) = run(Command::new("setpriv").args(nobody).env("LC_ALL", "C"));
+        assert!(fs::exists(&file).unwrap() && printed.contains("Permission denied"), "{file}: {printed}");
     }
-    let (exit, said) = run(&mut agent(&lab, &[]));
-    assert!(exit == Some(85) && said.contains("the gate was already opened in this boot"), "{exit:?} {said}");
+    let (exit, printed) = run(&mut agent(&lab, &[]));
+    assert!(exit == Some(85) && printed.contains("the gate was already opened in this boot"), "{exit:?} {printed}");
 }
 
 #[test]
@@ -100,7 +103,7 @@ fn a_node_without_a_lease_does_not_feed_its_watchdog() {
     let lab = Lab::new("lease", 2, fence_by_watchdog);
     let mut agents = lab.start_all();
     // Without its peer and its quorum disk, node 1 cannot learn whether it was evicted.
-    fs::write(lab.folder.join("qdisk.img"), "").unwrap();
+    fs::write(lab.dir.join("qdisk.img"), "").unwrap();
     drop(agents.pop());
     agents[0].wait_line("self-fence: the emulated watchdog was not fed");
 }

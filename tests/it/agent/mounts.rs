@@ -20,12 +20,12 @@ impl Gate {
     fn start(name: &str, nodes: u8, edit: impl FnOnce(&mut Cluster, &str)) -> Gate {
         assert!(rustix::process::geteuid().is_root(), "run it as root: sudo -E cargo test --test it mounts::");
         let mut lab = Lab::new(name, nodes, |cluster| cluster.qdisk = None);
-        lab.folder = lab.folder.canonicalize().unwrap();
-        edit(&mut lab.cluster, lab.folder.to_str().unwrap());
+        lab.dir = lab.dir.canonicalize().unwrap();
+        edit(&mut lab.cluster, lab.dir.to_str().unwrap());
         lab.write_config("config", &lab.cluster);
         let node = lab.agent(1);
         let mut command = Command::new("unshare");
-        command.arg("--mount").arg(node.get_program()).args(node.get_args()).arg("--emulate").arg(&lab.folder);
+        command.arg("--mount").arg(node.get_program()).args(node.get_args()).arg("--emulate").arg(&lab.dir);
         Gate { agent: Agent::start(&mut command), lab }
     }
 
@@ -45,7 +45,7 @@ impl Gate {
     }
 
     fn path(&self, name: &str) -> String {
-        self.lab.folder.join(name).display().to_string()
+        self.lab.dir.join(name).display().to_string()
     }
 
     /// Waits until the first mount has been retried this many times. Each attempt refreshes its state.
@@ -81,11 +81,11 @@ fn mount(device: &str, directory: &str, kind: &str) -> Mount {
 
 #[test]
 fn mounts_are_made_in_their_order_before_the_workload_starts() {
-    let mut gate = Gate::start("mounts-order", 1, |cluster, folder| {
+    let mut gate = Gate::start("mounts-order", 1, |cluster, dir| {
         cluster.mounts.push(mount("disk", "/storage", "tmpfs")).unwrap();
         cluster.mounts.push(mount("data.img", "/storage/logs", "tmpfs")).unwrap();
         // The workload keeps the mount busy.
-        let inside = format!("{folder}/storage");
+        let inside = format!("{dir}/storage");
         let script = "cd $0 && mountpoint -q logs && echo ready && printf 'it is \\33there' && exec sleep 1000";
         let words = ["/bin/sh", "-c", script, &inside].join("\0");
         cluster.workload = Workload::Program(words.as_str().try_into().unwrap());
@@ -94,7 +94,7 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
     assert_eq!((&first["device"], &first["directory"]), (&"disk".into(), &"/storage".into()));
     gate.agent.wait_line("mount /storage: device disk not found after");
     assert_eq!(gate.wait_state("waiting")["reason"], "waiting for its device");
-    std::fs::write(gate.lab.folder.join("disk"), b"").unwrap();
+    std::fs::write(gate.lab.dir.join("disk"), b"").unwrap();
     gate.agent.wait_line("mount /storage: mounting disk as tmpfs");
     gate.agent.wait_line("mount /storage: mounted in ");
     gate.agent.wait_line("mount /storage/logs: mounted in ");
@@ -123,9 +123,9 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
     assert!(Command::new("kill").arg(pid).status().unwrap().success());
     gate.agent.wait_line("workload: it is ?there");
     gate.agent.wait_line("workload was killed by a signal; restarting in 1000 ms");
-    let (code, said, why) = gate.quorate(&["umount", &storage]);
+    let (code, printed, why) = gate.quorate(&["umount", &storage]);
     assert_eq!(code, Some(0), "{why}");
-    assert!(said.starts_with(&format!("{storage} is unmounted; the kernel took ")), "{said}");
+    assert!(printed.starts_with(&format!("{storage} is unmounted; the kernel took ")), "{printed}");
     let unmounted = gate.wait_state("unmounted");
     assert_eq!(unmounted["reason"], "by hand; `quorate mount /storage` mounts it again");
 
@@ -134,9 +134,9 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
         let disk = format!("{}:{directory}:size=1m", gate.path("disk"));
         gate.ask(&["mount", &disk, "--type", "tmpfs", "--timeout", "60"])
     };
-    let (code, said, why) = again(&gate, &storage);
+    let (code, printed, why) = again(&gate, &storage);
     assert_eq!(code, Some(0), "{why}");
-    assert!(said.starts_with(&format!("{storage} is mounted; the kernel took ")), "{said}");
+    assert!(printed.starts_with(&format!("{storage} is mounted; the kernel took ")), "{printed}");
     assert_eq!(again(&gate, &storage).1, format!("{storage} is already mounted\n"));
     assert_eq!(again(&gate, &logs).0, Some(0));
     gate.agent.wait_line("mount /storage/logs: mounted by another process");
@@ -191,8 +191,8 @@ fn nothing_is_mounted_before_the_gate_is_open() {
     });
     assert_eq!(gate.wait_state("waiting")["reason"], "waiting for the gate");
     let what = format!("{}:{}", gate.path("data.img"), gate.path("here"));
-    let (code, said, why) = gate.ask(&["mount", &what, "--type", "tmpfs", "--timeout", "2"]);
-    assert_eq!((code, said.as_str()), (Some(7), ""), "{why}");
+    let (code, printed, why) = gate.ask(&["mount", &what, "--type", "tmpfs", "--timeout", "2"]);
+    assert_eq!((code, printed.as_str()), (Some(7), ""), "{why}");
     assert!(why.contains("quorate mount: gave up. The gate is shut; waiting for votes: 1 present, 2 needed."), "{why}");
-    assert!(!gate.lab.folder.join("here").exists());
+    assert!(!gate.lab.dir.join("here").exists());
 }

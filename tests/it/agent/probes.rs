@@ -15,7 +15,7 @@ use quorate::drv::probe;
 use quorate::heuristics::{Line, Outcome, State};
 use rustix::io::Errno;
 
-use crate::support::folder::Folder;
+use crate::support::dir::TestDir;
 use crate::support::namespace::inside;
 use crate::support::process::wait_until;
 
@@ -116,17 +116,20 @@ fn the_owner_of_an_address_is_found() {
     let ip = |words: &str| {
         assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success(), "ip {words}");
     };
-    let owner = |name: &str, address: &str, patience| {
-        let cards = boot::interfaces(probe::INTERFACES);
-        let card = |name: &str| cards.iter().find(|card| card.name == name).unwrap().clone();
-        let (own, begun) = ([card(name)], Instant::now());
+    let owner = |name: &str, address: &str, timeout| {
+        let interfaces = boot::interfaces(probe::INTERFACES);
+        let interface = |name: &str| interfaces.iter().find(|interface| interface.name == name).unwrap().clone();
+        let (own, begun) = ([interface(name)], Instant::now());
         let claim = Claim::new(&own[0], address.parse().unwrap()).unwrap();
         // Only a timeout can show that an address is unused.
-        while begun.elapsed() < patience {
+        while begun.elapsed() < timeout {
             claim.ask();
             std::thread::sleep(Duration::from_millis(10));
             if let Some(mac) = claim.owner(&own) {
-                return cards.iter().rfind(|card| card.mac == mac).map(|card| card.name.clone());
+                return interfaces
+                    .iter()
+                    .rfind(|interface| interface.mac == mac)
+                    .map(|interface| interface.name.clone());
             }
         }
         None
@@ -160,8 +163,8 @@ fn open_and_closed_ports_are_distinguished() {
 
 #[test]
 fn a_disk_is_opened_again_after_an_error() {
-    let folder = Folder::new("probes-disk");
-    let path = folder.0.join("disk");
+    let dir = TestDir::new("probes-disk");
+    let path = dir.0.join("disk");
     let mut disk = probe::Disk::default();
     let mut read = || disk.read(|| Ok(path.clone()));
     assert_eq!(read(), os(Errno::NOENT));
@@ -191,17 +194,17 @@ fn wait_killed(pid: &str) {
 
 #[test]
 fn exit_status_and_output_of_a_program_are_returned() {
-    let (outcome, said) = run(0, "echo all is well; exit 0", LONG);
-    assert_eq!((outcome, said), (Outcome::Good, vec!["all is well".to_owned()]));
-    let (outcome, said) = run(0, "echo no router >&2; exit 3", LONG);
-    assert_eq!((outcome, said), (Outcome::Exit(3), vec!["no router".to_owned()]));
+    let (outcome, printed) = run(0, "echo all is well; exit 0", LONG);
+    assert_eq!((outcome, printed), (Outcome::Good, vec!["all is well".to_owned()]));
+    let (outcome, printed) = run(0, "echo no router >&2; exit 3", LONG);
+    assert_eq!((outcome, printed), (Outcome::Exit(3), vec!["no router".to_owned()]));
     assert_eq!(run(0, "kill -SEGV $$", LONG).0, Outcome::Signal(11));
     // More output than a pipe holds must not block the program.
-    let (outcome, said) = run(0, "head -c 1000000 /dev/zero | tr '\\0' x; exit 4", LONG);
-    assert_eq!((outcome, said.len()), (Outcome::Exit(4), 1));
+    let (outcome, printed) = run(0, "head -c 1000000 /dev/zero | tr '\\0' x; exit 4", LONG);
+    assert_eq!((outcome, printed.len()), (Outcome::Exit(4), 1));
     let words = ["/bin/echo", "two words", ""].into_iter();
-    let (outcome, said) = program::run(0, words, LONG);
-    assert_eq!((outcome, said[0].as_str()), (Outcome::Good, "two words"));
+    let (outcome, printed) = program::run(0, words, LONG);
+    assert_eq!((outcome, printed[0].as_str()), (Outcome::Good, "two words"));
     assert_eq!(program::run(0, ["/nonexistent/program"].into_iter(), LONG).0, os(Errno::NOENT));
     assert_eq!(program::run(0, ["/etc/passwd"].into_iter(), LONG).0, os(Errno::ACCESS));
 }
@@ -210,19 +213,19 @@ fn exit_status_and_output_of_a_program_are_returned() {
 fn a_hanging_program_is_killed_with_its_children() {
     // Long enough for its output on a busy machine.
     let timeout = Duration::from_secs(3);
-    let (outcome, said) = run(1, "trap '' TERM HUP INT; sleep 1000 & echo $!; echo $$; wait; sleep 1000", timeout);
+    let (outcome, printed) = run(1, "trap '' TERM HUP INT; sleep 1000 & echo $!; echo $$; wait; sleep 1000", timeout);
     assert_eq!(outcome, Outcome::Late);
-    assert_eq!(said.len(), 2, "its output is still returned");
-    said.iter().for_each(|pid| wait_killed(pid));
+    assert_eq!(printed.len(), 2, "its output is still returned");
+    printed.iter().for_each(|pid| wait_killed(pid));
 }
 
 #[test]
 fn a_child_that_keeps_the_pipe_open_is_killed() {
     let begun = Instant::now();
-    let (outcome, said) = run(2, "(while :; do echo noise; sleep 0.01; done) & echo $!; exit 0", LONG * 10);
+    let (outcome, printed) = run(2, "(while :; do echo noise; sleep 0.01; done) & echo $!; exit 0", LONG * 10);
     assert_eq!(outcome, Outcome::Good);
     assert!(begun.elapsed() < LONG * 5, "waited for the child");
-    said.iter().filter(|line| *line != "noise").for_each(|pid| wait_killed(pid));
+    printed.iter().filter(|line| *line != "noise").for_each(|pid| wait_killed(pid));
 }
 
 /// The thread that reaps orphans leaves a program's exit status to the thread that waits for it.

@@ -91,11 +91,11 @@ fn applied_configurations_are_recorded() {
     let order = format!("config apply {}", lab.write_config("third", &third));
     assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&order).unwrap().0, Exit::Ok);
     agents[0].wait_line(&applied(&third));
-    let none = format!("config apply {}", lab.folder.join("none").display());
+    let none = format!("config apply {}", lab.dir.join("none").display());
     assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&none).unwrap().0, Exit::Ok);
     agents[0].wait_line("refused: No such file");
-    let told = |order: &str| format!("An operator requested `{order}`.");
-    assert_eq!(lab.requests(1), [applied(&second), told(&order), applied(&third), told(&none)]);
+    let reported = |order: &str| format!("An operator requested `{order}`.");
+    assert_eq!(lab.requests(1), [applied(&second), reported(&order), applied(&third), reported(&none)]);
 }
 
 /// An emulated agent would refuse. `--self-fence exit` lets this one end only its process, and it runs as a user
@@ -111,8 +111,8 @@ fn a_requested_reset_is_recorded_before_it_happens() {
     // With a limit above 0 the agent could lock its memory but then create no threads. A refusal causes only a warning.
     let mut command = Command::new("prlimit");
     command.arg("--memlock=0");
-    fs::set_permissions(lab.folder.join("config"), fs::Permissions::from_mode(0o644)).unwrap();
-    fs::set_permissions(&lab.folder, fs::Permissions::from_mode(0o777)).unwrap();
+    fs::set_permissions(lab.dir.join("config"), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(&lab.dir, fs::Permissions::from_mode(0o777)).unwrap();
     command.args(["setpriv", "--reuid", USER, "--regid", USER, "--clear-groups", "--bounding-set=-all"]);
     command.arg(lab.copy_binary()).args(agent.get_args());
     let mut agent = Agent::start(command.args(["--self-fence", "exit", "--watchdog", "none"]));
@@ -144,8 +144,8 @@ fn confirm_off_ends_the_wait_for_a_watchdog() {
     );
     drop(agents.pop());
     agents[0].wait_line("is on the quorum disk");
-    let (code, _, told) = confirm();
-    assert_eq!((code, told.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
+    let (code, _, reported) = confirm();
+    assert_eq!((code, reported.as_str()), (Some(0), "Accepted. `fences` shows when fencing is complete.\n"));
     agents[0].wait_line("An operator requested `confirm-off my-vm2`.");
     agents[0].wait_line("an operator confirmed that");
     agents[0].wait_line("is active: ");
@@ -158,10 +158,10 @@ fn confirm_off_ends_the_wait_for_a_watchdog() {
 fn the_agent_warns_if_other_users_can_read_its_configuration() {
     for (mode, warned) in [(0o640, true), (0o604, true), (0o600, false), (0o400, false)] {
         let lab = Lab::new("open", 1, |_| ());
-        fs::set_permissions(lab.folder.join("config"), fs::Permissions::from_mode(mode)).unwrap();
+        fs::set_permissions(lab.dir.join("config"), fs::Permissions::from_mode(mode)).unwrap();
         let mut agent = lab.start(1);
         agent.wait_line("Started as incarnation");
-        let warning = format!("chmod 600 {}", lab.folder.join("config").display());
+        let warning = format!("chmod 600 {}", lab.dir.join("config").display());
         assert_eq!(agent.log.contains(&warning), warned, "{mode:o}:\n{}", agent.log);
     }
 }
@@ -182,19 +182,19 @@ fn the_example_key_raises_an_alarm_and_can_only_be_replaced() {
         let (code, out, err) = lab.quorate(1, &["config", "apply", "--yes", &lab.write_config("next", &next)]);
         (code, unwrapped(&(out + &err)))
     };
-    let is_refused = |(code, said): (Option<i32>, String), place: &str| {
+    let is_refused = |(code, printed): (Option<i32>, String), place: &str| {
         assert!(
-            code == Some(5) && said.contains(&format!("refused: {place}: this is the public key of the example")),
-            "{said}"
+            code == Some(5) && printed.contains(&format!("refused: {place}: this is the public key of the example")),
+            "{printed}"
         );
     };
     is_refused(apply(EXAMPLE_KEY, None), "cluster.key");
-    let (code, said) = apply([1; 32], Some(EXAMPLE_KEY));
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = apply([1; 32], Some(EXAMPLE_KEY));
+    assert_eq!(code, Some(0), "{printed}");
     assert!(status().contains("is still accepted as `previous_key`"), "{}", status());
     is_refused(apply([1; 32], Some(EXAMPLE_KEY)), "cluster.previous_key");
-    let (code, said) = apply([1; 32], None);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = apply([1; 32], None);
+    assert_eq!(code, Some(0), "{printed}");
     assert!(!status().contains("example"), "{}", status());
 }
 

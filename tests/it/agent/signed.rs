@@ -29,7 +29,7 @@ fn a_destroyed_header_is_written_again() {
         cluster.qdisk.as_mut().unwrap().signing_key = KEY;
         cluster.qdisk.as_mut().unwrap().device = "label:myqdisk".try_into().unwrap();
     });
-    let disk = File::options().read(true).write(true).open(lab.folder.join("qdisk.img")).unwrap();
+    let disk = File::options().read(true).write(true).open(lab.dir.join("qdisk.img")).unwrap();
     let mut agents = lab.start_all();
     drop(agents.pop());
     agents[0].wait_line("Evicting my-vm3");
@@ -61,6 +61,6 @@ fn a_destroyed_header_is_written_again() {
     let mut agents = [1, 2].map(|node| lab.start(node));
     agents.iter_mut().for_each(|agent| _ = agent.wait_line("Opened the gate"));
     wait_until("the header is written again", || signed(&disk, 0));
-    let shown = lab.command().args(["qdisk", "show"]).arg(lab.folder.join("qdisk.img")).output().unwrap();
+    let shown = lab.command().args(["qdisk", "show"]).arg(lab.dir.join("qdisk.img")).output().unwrap();
     assert!(String::from_utf8_lossy(&shown.stdout).contains("Created  unknown\n"), "{shown:?}");
 }

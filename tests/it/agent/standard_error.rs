@@ -10,18 +10,18 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::io::Errno;
 
 use crate::support::lab::Lab;
-use crate::support::process::{PATIENCE, wait_for};
+use crate::support::process::{TIMEOUT, wait_for};
 
 /// Starts the only node of a lab with this standard error.
 fn start(lab: &Lab, standard_error: OwnedFd) -> Agent {
     let mut command = lab.agent(1);
-    command.arg("--emulate").arg(&lab.folder);
+    command.arg("--emulate").arg(&lab.dir);
     Agent(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(standard_error).spawn().unwrap())
 }
 
 /// Runs a command on the lab's disk.
 fn disk(lab: &Lab, words: &[&str]) -> String {
-    let output = lab.command().args(words).current_dir(&lab.folder).output().unwrap();
+    let output = lab.command().args(words).current_dir(&lab.dir).output().unwrap();
     assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
@@ -40,7 +40,7 @@ impl Drop for Agent {
 fn the_log_can_go_to_a_socket() {
     let lab = Lab::new("stderr-socket", 1, |_| ());
     let (ours, theirs) = UnixStream::pair().unwrap();
-    ours.set_read_timeout(Some(PATIENCE)).unwrap();
+    ours.set_read_timeout(Some(TIMEOUT)).unwrap();
     let _agent = start(&lab, theirs.into());
     let mut lines = BufReader::new(ours).lines().map_while(Result::ok);
     assert!(lines.any(|line| line.contains("Opened the gate")), "the log was closed or went silent");
@@ -50,7 +50,7 @@ fn the_log_can_go_to_a_socket() {
 #[test]
 fn other_writers_of_the_log_file_overwrite_nothing() {
     let lab = Lab::new("stderr-file", 1, |_| ());
-    let path = lab.folder.join("log");
+    let path = lab.dir.join("log");
     let file = std::fs::File::create(&path).unwrap();
     let _agent = start(&lab, file.try_clone().unwrap().into());
     let read = || std::fs::read_to_string(&path).unwrap();

@@ -25,12 +25,12 @@ use quorate::scsi::PrError;
 use quorate::ui::console::Console;
 use quorate::ui::facts::DeviceNode;
 use quorate::ui::facts::Leaving;
+use quorate::ui::messages::gate_line;
 use quorate::ui::query::Query;
 use quorate::ui::render::render;
-use quorate::ui::words::gate_line;
 use quorate::ui::{
-    AgentFacts, Form, Happening, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState, MountWait,
-    Noun, Snapshot, answer, usage,
+    AgentEvent, AgentFacts, Form, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState, MountWait,
+    Snapshot, Topic, answer, usage,
 };
 use quorate::wire::Message;
 
@@ -40,16 +40,16 @@ use crate::support::text::{fits, golden, unwrapped};
 fn show(name: &str, status: &Status, cluster: &Cluster) {
     with(status, cluster, |snapshot| {
         let (mut texts, mut objects) = (String::new(), String::new());
-        for noun in Noun::ALL {
+        for topic in Topic::ALL {
             let mut text = String::new();
-            render(noun, Form::Text, snapshot, &mut text).unwrap();
+            render(topic, Form::Text, snapshot, &mut text).unwrap();
             fits(&text);
-            write!(texts, "> {}\n{text}\n", noun.word()).unwrap();
+            write!(texts, "> {}\n{text}\n", topic.as_str()).unwrap();
             let mut json = String::new();
-            render(noun, Form::Json, snapshot, &mut json).unwrap();
+            render(topic, Form::Json, snapshot, &mut json).unwrap();
             assert_eq!(json.matches('\n').count(), 1, "one line");
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
-            assert_eq!((&value["schema"], &value["kind"]), (&1.into(), &noun.word().into()));
+            assert_eq!((&value["schema"], &value["kind"]), (&1.into(), &topic.as_str().into()));
             writeln!(objects, "{}", crate::support::text::sorted_json(&value)).unwrap();
         }
         golden(&format!("{name}.txt"), &texts);
@@ -63,7 +63,7 @@ fn status_of_a_healthy_cluster() {
     show("active", &active(), &cluster);
     with(&active(), &cluster, |snapshot| {
         let mut text = String::new();
-        render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
+        render(Topic::Status, Form::Text, snapshot, &mut text).unwrap();
         for line in [
             "Nodes: 5 of 5 online",
             "Expected votes: 9",
@@ -153,7 +153,7 @@ fn every_result_of_a_heuristic_is_shown() {
         status.score = tracker.score();
         scene::with_heuristics(&status, &cluster, &tracker, &Ring::new(), |snapshot| {
             let mut text = String::new();
-            render(Noun::Heuristics, Form::Text, snapshot, &mut text).unwrap();
+            render(Topic::Heuristics, Form::Text, snapshot, &mut text).unwrap();
             fits(&text);
             writeln!(all, "# {outcome:?}\n{text}").unwrap();
         });
@@ -180,14 +180,14 @@ fn every_result_of_a_heuristic_is_shown() {
         Note::Resets { score: 3 },
     ]);
     for note in notes {
-        ring.record(95_000, Happening::Heuristics(note));
+        ring.record(95_000, AgentEvent::Heuristics(note));
     }
     scene::with_heuristics(&status, &cluster, &tracker, &ring, |snapshot| {
         let mut text = String::new();
-        render(Noun::Events, Form::Text, snapshot, &mut text).unwrap();
+        render(Topic::Events, Form::Text, snapshot, &mut text).unwrap();
         fits(&text);
         let mut json = String::new();
-        render(Noun::Heuristics, Form::Json, snapshot, &mut json).unwrap();
+        render(Topic::Heuristics, Form::Json, snapshot, &mut json).unwrap();
         let value: serde_json::Value = serde_json::from_str(&json).unwrap();
         golden("heuristics-events.txt", &text);
         golden("heuristics.json", &format!("{}\n", crate::support::text::sorted_json(&value)));
@@ -219,7 +219,7 @@ fn every_fault_of_a_disk_is_shown() {
         flags.set(NodeFlags::QDISK_OK, qdisk.usable);
         status.qdisk = Some(qdisk);
         status.nodes[2].slot_ms_ago = None;
-        let shown = texts(&status, &cluster, &[Noun::Status, Noun::Qdisk]);
+        let shown = texts(&status, &cluster, &[Topic::Status, Topic::Qdisk]);
         let lines = shown.lines().skip_while(|line| !line.starts_with("Quorum disk: "));
         let lines = lines.take_while(|line| line.starts_with("Quorum disk: ") || line.starts_with("    "));
         let lines: Vec<&str> = lines.collect();
@@ -227,7 +227,7 @@ fn every_fault_of_a_disk_is_shown() {
         writeln!(all, "# {qdisk:?}\n{}\n", lines.join("\n")).unwrap();
         assert!(shown.contains(if qdisk == well { "State: usable\n" } else { "State: NOT " }), "{shown}");
         assert!(shown.contains("my-vm3 (node 3): slot not seen yet"), "{shown}");
-        assert_eq!(texts(&status, &cluster, &[Noun::Nodes]).contains("Online, no qdisk\n"), !qdisk.usable);
+        assert_eq!(texts(&status, &cluster, &[Topic::Nodes]).contains("Online, no qdisk\n"), !qdisk.usable);
     }
     golden("qdisk-trouble.txt", &all);
     let mut status = active();
@@ -235,7 +235,7 @@ fn every_fault_of_a_disk_is_shown() {
     status.disks[0].hung = true;
     status.nodes[0].flags.remove(NodeFlags::DATA_OK);
     status.nodes[3].flags.remove(NodeFlags::DATA_OK | NodeFlags::QDISK_OK);
-    let shown = texts(&status, &cluster, &[Noun::Keys, Noun::Nodes]);
+    let shown = texts(&status, &cluster, &[Topic::Keys, Topic::Nodes]);
     assert!(shown.contains("Hung: a command is overdue; check the host's path to the disk.\n"), "{shown}");
     assert!(shown.contains("Online, Local, no data disk\n") && shown.contains("Online, no disks\n"), "{shown}");
     for (error, words) in [
@@ -243,14 +243,14 @@ fn every_fault_of_a_disk_is_shown() {
         (PrError::NoUnit, "Last error: the target no longer maps this LUN to this machine;"),
     ] {
         status.disks[0].error = Some(error);
-        assert!(texts(&status, &cluster, &[Noun::Keys]).contains(words), "{words}");
+        assert!(texts(&status, &cluster, &[Topic::Keys]).contains(words), "{words}");
     }
 }
 
-fn texts(status: &Status, cluster: &Cluster, nouns: &[Noun]) -> String {
+fn texts(status: &Status, cluster: &Cluster, topics: &[Topic]) -> String {
     let mut text = String::new();
     with(status, cluster, |snapshot| {
-        nouns.iter().for_each(|noun| render(*noun, Form::Text, snapshot, &mut text).unwrap());
+        topics.iter().for_each(|topic| render(*topic, Form::Text, snapshot, &mut text).unwrap());
     });
     fits(&text);
     text
@@ -278,7 +278,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
         let mounts = [MountFacts { state, since_ms }; 2];
         scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &[]), |snapshot| {
             let mut text = String::new();
-            render(Noun::Status, Form::Text, snapshot, &mut text).unwrap();
+            render(Topic::Status, Form::Text, snapshot, &mut text).unwrap();
             fits(&text);
             let lines = text.lines().skip_while(|line| !line.starts_with("Mounts: "));
             let lines: Vec<&str> = lines.take_while(|line| line.starts_with(['M', ' '])).collect();
@@ -328,7 +328,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     ];
     scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &spaces), |snapshot| {
         let mut text = String::new();
-        render(Noun::Lockspaces, Form::Text, snapshot, &mut text).unwrap();
+        render(Topic::Lockspaces, Form::Text, snapshot, &mut text).unwrap();
         fits(&text);
         golden("lockspaces.txt", &text);
         text.clear();
@@ -338,9 +338,9 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
         }
         golden("dlm-tool.txt", &text);
         let mut objects = String::new();
-        for (noun, part) in [(Noun::Lockspaces, "lockspaces"), (Noun::Status, "mounts")] {
+        for (topic, part) in [(Topic::Lockspaces, "lockspaces"), (Topic::Status, "mounts")] {
             let mut json = String::new();
-            render(noun, Form::Json, snapshot, &mut json).unwrap();
+            render(topic, Form::Json, snapshot, &mut json).unwrap();
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
             writeln!(objects, "{}", crate::support::text::sorted_json(&value[part])).unwrap();
         }
@@ -374,12 +374,12 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
         let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
         scene::with_plocks(&status, &cluster, (&tracker, &Ring::new()), (&[], &[space], plocks), |snapshot| {
             let mut shown = String::new();
-            render(Noun::Plocks, Form::Text, snapshot, &mut shown).unwrap();
+            render(Topic::Plocks, Form::Text, snapshot, &mut shown).unwrap();
             fits(&shown);
             write!(text, "# {what}\n{shown}").unwrap();
             answer::answer("dlm_tool plocks storage", snapshot, &mut text).unwrap();
             let mut json = String::new();
-            render(Noun::Plocks, Form::Json, snapshot, &mut json).unwrap();
+            render(Topic::Plocks, Form::Json, snapshot, &mut json).unwrap();
             let value: serde_json::Value = serde_json::from_str(&json).unwrap_or_else(|e| panic!("{e}: {json}"));
             writeln!(objects, "{}", crate::support::text::sorted_json(&value)).unwrap();
         });
@@ -438,14 +438,14 @@ fn a_full_table_of_posix_locks_is_shown() {
     assert_eq!(refused, 1);
     let mut ring = Ring::new();
     for unlocks in [false, true] {
-        ring.record(0, Happening::PlockRefused { unlocks });
+        ring.record(0, AgentEvent::PlockRefused { unlocks });
     }
     let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
     scene::with_plocks(&status, &cluster, (&tracker, &ring), (&[], &[], &plocks), |snapshot| {
         let (mut text, mut events, mut json) = (String::new(), String::new(), String::new());
-        render(Noun::Plocks, Form::Text, snapshot, &mut text).unwrap();
-        render(Noun::Plocks, Form::Json, snapshot, &mut json).unwrap();
-        render(Noun::Events, Form::Text, snapshot, &mut events).unwrap();
+        render(Topic::Plocks, Form::Text, snapshot, &mut text).unwrap();
+        render(Topic::Plocks, Form::Json, snapshot, &mut json).unwrap();
+        render(Topic::Events, Form::Text, snapshot, &mut events).unwrap();
         fits(&text);
         fits(&events);
         let head: Vec<_> = text.lines().take(3).collect();
@@ -537,14 +537,14 @@ fn console_and_socket_give_the_same_answer() {
         console.greet("0.1.0");
         // No user is there to page through the output.
         assert_eq!(console.feed(b"terminal length 0\r").1, None);
-        for (command, request) in [("help", Query::Help), ("nodes", Query::Show(Noun::Nodes, Form::Text))] {
+        for (command, request) in [("help", Query::Help), ("nodes", Query::Show(Topic::Nodes, Form::Text))] {
             let (_, got) = console.feed(format!("{command}\r").as_bytes());
             assert_eq!(got.as_ref(), Some(&request));
             console.answer(&request, snapshot);
         }
         golden("console.txt", &String::from_utf8(console.pending().to_vec()).unwrap().replace('\r', ""));
         let (mut rendered, mut answered) = (String::new(), String::new());
-        render(Noun::Nodes, Form::Text, snapshot, &mut rendered).unwrap();
+        render(Topic::Nodes, Form::Text, snapshot, &mut rendered).unwrap();
         answer::answer("nodes", snapshot, &mut answered).unwrap();
         assert_eq!(answered, format!("quorate 1 0\n{rendered}"));
         for shell in [false, true] {
@@ -634,14 +634,14 @@ fn the_largest_cluster_fits_into_80_columns() {
         cluster.data.push(quorate::config::DataDisk { device: device.as_str().try_into().unwrap() }).unwrap();
     }
     with(&status, &cluster, |snapshot| {
-        for noun in Noun::ALL {
+        for topic in Topic::ALL {
             let mut text = String::new();
-            render(noun, Form::Text, snapshot, &mut text).unwrap();
+            render(topic, Form::Text, snapshot, &mut text).unwrap();
             fits(&text);
-            if noun != Noun::Keys {
-                assert!(text.len() < quorate::ui::console::OUTPUT_BYTES, "{noun:?} does not fit a console's ring");
+            if topic != Topic::Keys {
+                assert!(text.len() < quorate::ui::console::OUTPUT_BYTES, "{topic:?} does not fit a console's ring");
             }
-            for request in [noun.word().to_string(), format!("{} json", noun.word())] {
+            for request in [topic.as_str().to_string(), format!("{} json", topic.as_str())] {
                 let mut answer = String::new();
                 answer::answer(&request, snapshot, &mut answer).unwrap();
                 assert!(answer.len() < socket::ANSWER_BYTES_MAX, "{request}: {} bytes", answer.len());
@@ -744,7 +744,7 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
         (row.member, row.alive, row.heard_ms_ago) = (false, false, Some(9_000));
     }
     status.nodes[3].slot_ms_ago = Some(9_000);
-    let shown = texts(&status, &cluster, &[Noun::Status, Noun::Nodes]);
+    let shown = texts(&status, &cluster, &[Topic::Status, Topic::Nodes]);
     assert!(shown.contains("\nUnreachable: my-vm3, still writing to the quorum disk; check the network\n"), "{shown}");
     let state =
         |name: &str| shown.lines().find(|line| line.get(4..).is_some_and(|rest| rest.starts_with(name))).unwrap();
@@ -766,14 +766,14 @@ fn a_pending_request_or_departure_refuses_others() {
         for line in
             ["fence my-vm3", "confirm-off my-vm3", "leave", "leave now", "reboot", "config apply /run/new.config"]
         {
-            let said = answer(line, true, None);
+            let printed = answer(line, true, None);
             assert!(
-                said.starts_with("quorate 1 1\nNothing was done: another request was just accepted"),
-                "{line}: {said}"
+                printed.starts_with("quorate 1 1\nNothing was done: another request was just accepted"),
+                "{line}: {printed}"
             );
         }
-        let said = answer("fence my-vm3", false, Some(Leaving::Closing));
-        assert!(said.starts_with("quorate 1 1\nNothing was done: this node is already leaving"), "{said}");
+        let printed = answer("fence my-vm3", false, Some(Leaving::Closing));
+        assert!(printed.starts_with("quorate 1 1\nNothing was done: this node is already leaving"), "{printed}");
     });
 }
 
@@ -827,7 +827,7 @@ fn status_names_the_known_cause_of_a_silence() {
             let mismatches: Vec<_> = other_key.iter().map(|node| (node, quorate::ui::Mismatch::Key)).collect();
             let (facts, mut text) =
                 (AgentFacts { mismatches: &mismatches, leaving, now_ms, ..*snapshot.facts }, String::new());
-            render(Noun::Status, Form::Text, &Snapshot { facts: &facts, ..*snapshot }, &mut text).unwrap();
+            render(Topic::Status, Form::Text, &Snapshot { facts: &facts, ..*snapshot }, &mut text).unwrap();
             write!(all, "# {case}\n{}", text.split("\nCluster:").next().unwrap()).unwrap();
         });
     }
@@ -835,7 +835,7 @@ fn status_names_the_known_cause_of_a_silence() {
     golden("known-causes.txt", &all);
     status.waiting_for = Waiting::Copy;
     status.qdisk = status.qdisk.map(|qdisk| QdiskStatus { usable: false, good_ms_ago: None, ..qdisk });
-    let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
+    let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Status]));
     assert!(shown.contains("Quorum disk: not used while another machine runs as this node"), "{shown}");
 }
 
@@ -868,7 +868,7 @@ fn a_lost_slot_is_named_with_the_remedy() {
 fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
     let mut status = active();
     status.nodes[2].kept_out_ms = 30_000;
-    let shown = unwrapped(&texts(&status, &cluster(), &[Noun::Status]));
+    let shown = unwrapped(&texts(&status, &cluster(), &[Topic::Status]));
     assert!(shown.contains("`quorate admit my-vm3`"), "{shown}");
 }
 
@@ -887,12 +887,12 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
         unfenced: Some(device),
     };
     let alarm = "storage on /dev/dm-3 is no longer entirely on [[data]] disks";
-    assert_eq!(quorate::ui::level::kind_of(&Happening::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
+    assert_eq!(quorate::ui::level::kind_of(&AgentEvent::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
     with(&active(), &cluster(), |snapshot| {
         let snapshot = Snapshot { facts: &AgentFacts { spaces: &[space], ..*snapshot.facts }, ..*snapshot };
         for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {
             let mut text = String::new();
-            render(Noun::Status, form, &snapshot, &mut text).unwrap();
+            render(Topic::Status, form, &snapshot, &mut text).unwrap();
             assert!(text.contains(&format!("{start}{alarm}")), "{text}");
         }
     });

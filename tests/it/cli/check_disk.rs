@@ -19,7 +19,7 @@ use crate::support::text::{fits, golden, unwrapped};
 const PLAIN: &str = r#"sh -c "$command""#;
 
 struct Rig {
-    folder: PathBuf,
+    dir: PathBuf,
     /// A third machine.
     third: EmuDisk,
     data: Vec<u8>,
@@ -27,22 +27,22 @@ struct Rig {
 
 impl Rig {
     fn new(name: &str, personality: Personality) -> Rig {
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("check-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("check-{name}-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
         let mut data = b"old!".repeat(1 << 18);
         data[..4096].fill(0);
-        fs::write(folder.join("disk"), &data).unwrap();
-        symlink(env!("CARGO_BIN_EXE_quorate"), folder.join("quorate")).unwrap();
-        symlink(fs::canonicalize("tests/data/samples/ssh").unwrap(), folder.join("ssh")).unwrap();
-        let third = EmuDisk::open(&folder.join("disk"), 3).unwrap();
+        fs::write(dir.join("disk"), &data).unwrap();
+        symlink(env!("CARGO_BIN_EXE_quorate"), dir.join("quorate")).unwrap();
+        symlink(fs::canonicalize("tests/data/samples/ssh").unwrap(), dir.join("ssh")).unwrap();
+        let third = EmuDisk::open(&dir.join("disk"), 3).unwrap();
         third.change(|target| *target = personality.target()).unwrap();
-        Rig { folder, third, data }
+        Rig { dir, third, data }
     }
 
     fn command(&self, remote: &str, options: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["check-disk", "disk", "--with", "web2"]).args(options).current_dir(&self.folder);
-        command.env("PATH", format!("{}:/usr/bin:/bin", self.folder.display())).env("REMOTE", remote);
+        command.args(["check-disk", "disk", "--with", "web2"]).args(options).current_dir(&self.dir);
+        command.env("PATH", format!("{}:/usr/bin:/bin", self.dir.display())).env("REMOTE", remote);
         command.stdin(Stdio::null()).process_group(0);
         command
     }
@@ -69,13 +69,13 @@ impl Rig {
                 self.third.execute(PrCommand::ReportCapabilities),
                 Ok(PrReply::Capabilities(c)) if c.ptpl_active && c.slow_abort.is_none()
             )
-            && fs::read(self.folder.join("disk")).unwrap() == self.data
+            && fs::read(self.dir.join("disk")).unwrap() == self.data
     }
 }
 
 impl Drop for Rig {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -166,9 +166,9 @@ fn a_live_quorum_disk_is_refused_even_if_forced() {
     let rig = Rig::new("live", Personality::Spc4);
     let mut format = Command::new(env!("CARGO_BIN_EXE_quorate"));
     format.args(["qdisk", "format", "--force", "--yes", "--config", "configs/five-node.toml", "--device"]);
-    let formatted = format.arg(rig.folder.join("disk")).output().unwrap();
+    let formatted = format.arg(rig.dir.join("disk")).output().unwrap();
     assert!(formatted.status.success(), "{formatted:?}");
-    let disk = fs::File::options().write(true).open(rig.folder.join("disk")).unwrap();
+    let disk = fs::File::options().write(true).open(rig.dir.join("disk")).unwrap();
     std::thread::scope(|scope| {
         let check = scope.spawn(|| rig.fails(PLAIN, &["--force"], "some machine is writing to it"));
         for beat in (0u64..).take_while(|_| !check.is_finished()) {

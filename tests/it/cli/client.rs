@@ -18,9 +18,9 @@ fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
 
 /// Runs a command in this directory. Relative paths make the output, and where it is wrapped, the same on every
 /// machine.
-fn quorate_in(folder: impl AsRef<Path>, words: &[&str]) -> (Option<i32>, String, String) {
+fn quorate_in(dir: impl AsRef<Path>, words: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let Output { status, stdout, stderr } = command.current_dir(folder).args(words).output().unwrap();
+    let Output { status, stdout, stderr } = command.current_dir(dir).args(words).output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -88,17 +88,17 @@ fn config_apply_shows_differences_before_it_asks() {
     let extras =
         "[[mount]]\ndevice = \"lun:0\"\ndirectory = \"/s\"\n[[hook]]\non = [\"alarm\"]\nprogram = \"/bin/tell\"\n";
     let new = old.replace("version = 1\n", "version = 2\n").replace("score = 2", "score = 3") + extras;
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("apply-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("apply-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
     let write = |name: &str, text: &str| {
-        std::fs::write(folder.join(name), text).unwrap();
-        std::fs::set_permissions(folder.join(name), PermissionsExt::from_mode(0o600)).unwrap();
+        std::fs::write(dir.join(name), text).unwrap();
+        std::fs::set_permissions(dir.join(name), PermissionsExt::from_mode(0o600)).unwrap();
     };
     write("next.toml", &new);
     let (name, server) = serve("apply", running(&old));
-    let (code, out, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
+    let (code, out, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
     assert_eq!(server.join().unwrap(), "config running\n");
-    let told = "next.toml: version 2, 5 nodes, 9 votes expected
+    let reported = "next.toml: version 2, 5 nodes, 9 votes expected
 Differs from the running configuration:
 cluster.version: 1 -> 2
 qdisk.heuristic[1].score: 2 -> 3
@@ -107,14 +107,14 @@ mount[1]: added: device = \"lun:0\", directory = \"/s\", type = \"gfs2\", option
 hook[1]: added: program = \"/bin/tell\", on = [\"alarm\"], timeout_ms = 10000
 The running cluster switches to this configuration, and no node restarts.
 ";
-    assert_eq!((code, out.as_str()), (Some(2), told));
+    assert_eq!((code, out.as_str()), (Some(2), reported));
     assert_eq!(err, "quorate config: no terminal to confirm on; use --yes\n");
     // The agent does not show its key, but its id reveals that the file has a different one.
     let key = &old[old.find("key = \"").unwrap() + 7..][..64];
     let other = new.replace(key, &format!("{}\"\nprevious_key = \"{key}", "ab".repeat(32)));
     write("key.toml", &other);
     let (name, server) = serve("apply-key", running(&old));
-    let (code, out, _) = quorate_in(&folder, &["config", "apply", "key.toml", "--socket", &name]);
+    let (code, out, _) = quorate_in(&dir, &["config", "apply", "key.toml", "--socket", &name]);
     server.join().unwrap();
     assert_eq!(code, Some(2));
     assert!(out.contains("\ncluster.key: (set) -> a new one\n"), "{out}");
@@ -133,7 +133,7 @@ The running cluster switches to this configuration, and no node restarts.
     ] {
         write("signed.toml", &text.replace(signing_key, key));
         let (name, server) = serve("apply-signed", running(&old));
-        let (_, out, _) = quorate_in(&folder, &["config", "apply", "signed.toml", "--socket", &name]);
+        let (_, out, _) = quorate_in(&dir, &["config", "apply", "signed.toml", "--socket", &name]);
         server.join().unwrap();
         assert_eq!(out.contains("\nqdisk.signing_key: (set) -> a new one\n"), signing_differs, "{out}");
         assert_eq!(out.contains("\ncluster.key: (set) -> a new one\n"), key_differs, "{out}");
@@ -142,41 +142,39 @@ The running cluster switches to this configuration, and no node restarts.
     for (text, warns) in [(&other, false), (&only_key, true)] {
         write("drop.toml", &text.replace("version = 2\n", "version = 3\n"));
         let (name, server) = serve("apply-drop", running(&other));
-        let (_, _, err) = quorate_in(&folder, &["config", "apply", "drop.toml", "--socket", &name]);
+        let (_, _, err) = quorate_in(&dir, &["config", "apply", "drop.toml", "--socket", &name]);
         server.join().unwrap();
         assert_eq!(err.starts_with("Dropping the previous key locks out"), warns, "{err}");
     }
     // The request is still sent to an agent of a different version whose output cannot be parsed.
     let (name, server) =
         serve("apply-odd", b"quorate 1 0\n{\"state\":\"done\",\"text\":\"new = 1\",\"value\":{\"key\":1}}");
-    let (code, _, err) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", &name]);
+    let (code, _, err) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", &name]);
     server.join().unwrap();
     assert!(code == Some(2) && err.starts_with("Cannot show the differences: the agent's configuration: "), "{err}");
-    let (code, out, _) = quorate_in(&folder, &["config", "apply", "next.toml", "--socket", "nobody-listens-here"]);
+    let (code, out, _) = quorate_in(&dir, &["config", "apply", "next.toml", "--socket", "nobody-listens-here"]);
     assert_eq!((code, out.contains("Differs")), (Some(3), false));
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(dir).unwrap();
 }
 
 /// `qdisk format` runs as root with any file that `--config` names, and the file contains the cluster key. It must warn
 /// of the same permissions as the commands of `config`.
 #[test]
 fn format_warns_if_other_users_can_read_the_configuration() {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("open-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    let path = folder.join("open.toml");
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("open-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let path = dir.join("open.toml");
     std::fs::write(&path, std::fs::read_to_string("configs/five-node.toml").unwrap()).unwrap();
     for (mode, warned) in [(0o644, true), (0o640, true), (0o600, false)] {
         std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
-        let (code, _, err) = quorate_in(
-            &folder,
-            &["qdisk", "format", "--config", "open.toml", "--device", "/nonexistent/disk", "--yes"],
-        );
+        let (code, _, err) =
+            quorate_in(&dir, &["qdisk", "format", "--config", "open.toml", "--device", "/nonexistent/disk", "--yes"]);
         assert_eq!(code, Some(6), "{err}");
-        let same = quorate_in(&folder, &["config", "show", "open.toml"]).2;
+        let same = quorate_in(&dir, &["config", "show", "open.toml"]).2;
         assert!(err.starts_with(&same), "`config show` warns with {same}, this command with {err}");
         assert_eq!(same.contains("chmod 600"), warned, "{mode:o}: {same}");
     }
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(dir).unwrap();
 }
 
 #[test]
@@ -211,10 +209,10 @@ fn an_agent_that_drops_a_client_is_still_there() {
 fn a_stopped_agent_blocks_no_command() {
     let (name, listener) = listen("stopped");
     rustix::net::listen(&listener, 0).unwrap();
-    let told = format!("quorate: the agent at {name} did not answer within 2 s; is it stopped?");
+    let reported = format!("quorate: the agent at {name} did not answer within 2 s; is it stopped?");
     for queue in ["has a place", "is full"] {
         let (code, out, err) = quorate(&["status", "--socket", &name]);
-        assert_eq!((code, out, unwrapped(&err)), (Some(7), String::new(), told.clone()), "{queue}");
+        assert_eq!((code, out, unwrapped(&err)), (Some(7), String::new(), reported.clone()), "{queue}");
     }
     std::fs::remove_file(name).unwrap();
 }
@@ -337,10 +335,10 @@ fn every_command_exits_with_a_documented_code() {
 /// Started under the name of an old tool, the binary acts as that tool and uses its name in messages.
 #[test]
 fn a_link_selects_the_tool_of_rhcs() {
-    let folder = std::env::temp_dir().join(format!("quorate-link-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).unwrap();
+    let dir = std::env::temp_dir().join(format!("quorate-link-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
     let linked = |tool: &str, words: &[&str]| {
-        let link = folder.join(tool);
+        let link = dir.join(tool);
         if !link.exists() {
             std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quorate"), &link).unwrap();
         }
@@ -375,7 +373,7 @@ fn a_link_selects_the_tool_of_rhcs() {
     }
     let (code, out, _) = linked("mkqdisk", &["-h"]);
     assert!(code == Some(0) && out.starts_with("usage: mkqdisk "), "{out}");
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 /// Scripts rely on the exit code of `clustat -Q` and expect no output, whatever fails.

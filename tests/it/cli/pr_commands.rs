@@ -84,7 +84,7 @@ fn golden_session() {
     let disk = Scratch::new("session");
     let other = EmuDisk::open(&disk.0, 7).unwrap();
     let victim = PrKey(0x63d2_0005);
-    let mut told = String::new();
+    let mut reported = String::new();
     for words in [
         "keys",
         "reservation",
@@ -116,9 +116,9 @@ fn golden_session() {
         // The wrapping depends on the length of the path.
         let err = if err.is_empty() { err } else { unwrapped(&err) + "\n" };
         let text = format!("{out}{err}").replace(disk.0.to_str().unwrap(), "DISK");
-        told.push_str(&format!("$ quorate pr {words}\n{text}({})\n\n", code.unwrap()));
+        reported.push_str(&format!("$ quorate pr {words}\n{text}({})\n\n", code.unwrap()));
     }
-    golden("pr-session.txt", &told);
+    golden("pr-session.txt", &reported);
     assert_eq!(other.change(|target| (target.held(), target.registrations().count())).unwrap(), (None, 0));
 }
 

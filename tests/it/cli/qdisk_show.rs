@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::support::folder::Folder;
+use crate::support::dir::TestDir;
 use crate::support::samples::*;
 use crate::support::text::{self, fits, unwrapped};
 use quorate::cli::qdisk::{
@@ -23,8 +23,8 @@ const DISK_BYTES: usize = 2 << 20;
 struct Disk(PathBuf);
 
 impl Disk {
-    fn blank(folder: &Folder, name: &str) -> Disk {
-        let disk = Disk(folder.0.join(name));
+    fn blank(dir: &TestDir, name: &str) -> Disk {
+        let disk = Disk(dir.0.join(name));
         fs::write(&disk.0, vec![0; DISK_BYTES]).unwrap();
         disk
     }
@@ -60,16 +60,16 @@ impl Disk {
     }
 }
 
-fn ours(folder: &Folder, name: &str) -> Disk {
-    let disk = Disk::blank(folder, name);
+fn ours(dir: &TestDir, name: &str) -> Disk {
+    let disk = Disk::blank(dir, name);
     disk.format(header());
     disk
 }
 
 /// A disk as mkqdisk and qdiskd of cman 3 write it: common headers in little-endian, data in big-endian, one page for
 /// each block.
-fn rhcs(folder: &Folder) -> Disk {
-    let disk = Disk::blank(folder, "rhcs");
+fn rhcs(dir: &TestDir) -> Disk {
+    let disk = Disk::blank(dir, "rhcs");
     let block = |magic: u32, length: usize| {
         let mut bytes = vec![0; 32 + length];
         bytes[..4].copy_from_slice(&0x00de_bb1e_u32.to_le_bytes());
@@ -96,8 +96,8 @@ fn rhcs(folder: &Folder) -> Disk {
 }
 
 /// A disk as `sbd create` and `sbd allocate` write it.
-fn sbd(folder: &Folder) -> Disk {
-    let disk = Disk::blank(folder, "sbd");
+fn sbd(dir: &TestDir) -> Disk {
+    let disk = Disk::blank(dir, "sbd");
     let mut head = [0; 49];
     head[..10].copy_from_slice(b"SBD_SBD_\x02\xff");
     for (at, word) in [(12, 512_u32), (16, 5), (20, 2), (24, 1), (28, 10)] {
@@ -120,9 +120,9 @@ fn pretty(json: &str) -> String {
 
 #[test]
 fn list_names_every_kind_of_quorum_disk() {
-    let folder = Folder::new("qdisk-show-list");
-    let (ours, rhcs, sbd) = (ours(&folder, "ours"), rhcs(&folder), sbd(&folder));
-    let blank = Disk::blank(&folder, "blank");
+    let dir = TestDir::new("qdisk-show-list");
+    let (ours, rhcs, sbd) = (ours(&dir, "ours"), rhcs(&dir), sbd(&dir));
+    let blank = Disk::blank(&dir, "blank");
     let read = |path: &Path| read_here(path, Extent::Head);
     let answers = [("/dev/sdb", &ours), ("/dev/sdc", &rhcs), ("/dev/sdd", &sbd), ("/dev/sde", &blank)];
     let answers = answers.map(|(name, disk)| (name.into(), read(&disk.0)));
@@ -140,8 +140,8 @@ fn list_names_every_kind_of_quorum_disk() {
 
 #[test]
 fn show_describes_every_slot() {
-    let folder = Folder::new("qdisk-show-show");
-    let (disk, rhcs, sbd) = (ours(&folder, "ours"), rhcs(&folder), sbd(&folder));
+    let dir = TestDir::new("qdisk-show-show");
+    let (disk, rhcs, sbd) = (ours(&dir, "ours"), rhcs(&dir), sbd(&dir));
     let mut far = slot(2, 123_456_789);
     if let Some(proposal) = &mut far.accepted {
         proposal.view.id.sequence = 150_580_000_000_000_000;
@@ -163,7 +163,7 @@ fn show_describes_every_slot() {
     assert_eq!(watch.age(node(1)), SlotAge { min_ms: 245, max_ms: Some(375) });
     assert_eq!(watch.age(node(3)), SlotAge { min_ms: 371, max_ms: None });
     let once = |name: &str, disk: &Disk| Shown::of(name.as_ref(), Watch::start(disk.area(), 0, 1)).unwrap();
-    let silent = once("/dev/sde", &ours(&folder, "silent"));
+    let silent = once("/dev/sde", &ours(&dir, "silent"));
     let shown =
         [Shown::of("/dev/sdb".as_ref(), watch).unwrap(), once("/dev/sdc", &rhcs), once("/dev/sdd", &sbd), silent];
     let text = render_shown(&shown);
@@ -174,10 +174,10 @@ fn show_describes_every_slot() {
 
 #[test]
 fn a_duplicate_label_is_reported() {
-    let folder = Folder::new("qdisk-show-twice");
-    let (a, b) = (ours(&folder, "a"), Disk::blank(&folder, "b"));
+    let dir = TestDir::new("qdisk-show-twice");
+    let (a, b) = (ours(&dir, "a"), Disk::blank(&dir, "b"));
     b.format(Header { uuid: 7, ..header() });
-    let other = Disk::blank(&folder, "c");
+    let other = Disk::blank(&dir, "c");
     other.format(Header { cluster: quorate::base::ClusterId(9), ..header() });
     let name = |disk: &Disk| disk.found(disk.0.to_str().unwrap());
     let two = same_label(&[name(&a), name(&b), name(&other)]);
@@ -200,21 +200,21 @@ fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[test]
-fn list_and_show_read_a_folder() {
-    let folder = Folder::new("qdisk-show-binary");
-    let (disk, _, _) = (ours(&folder, "a"), rhcs(&folder), sbd(&folder));
+fn list_and_show_read_a_dir() {
+    let dir = TestDir::new("qdisk-show-binary");
+    let (disk, _, _) = (ours(&dir, "a"), rhcs(&dir), sbd(&dir));
     disk.write(&slot(1, 6));
     let path = disk.0.to_str().unwrap();
-    let (code, out, _) = quorate(&["list", folder.0.to_str().unwrap(), "--label", "alpha-qdisk"]);
+    let (code, out, _) = quorate(&["list", dir.0.to_str().unwrap(), "--label", "alpha-qdisk"]);
     assert!(code == Some(0) && out.starts_with(path) && out.lines().next() == Some(path), "{out}");
     let by_uuid =
-        quorate(&["list", folder.0.to_str().unwrap(), "--json", "--uuid", "00112233-4455-6677-8899-aabbccddeeff"]);
+        quorate(&["list", dir.0.to_str().unwrap(), "--json", "--uuid", "00112233-4455-6677-8899-aabbccddeeff"]);
     assert!(by_uuid.0 == Some(0) && by_uuid.1.contains("\"kind\":\"quorate\""), "{by_uuid:?}");
-    let nobody = quorate(&["list", folder.0.to_str().unwrap(), "--label", "nobody"]);
+    let nobody = quorate(&["list", dir.0.to_str().unwrap(), "--label", "nobody"]);
     assert!(nobody.0 == Some(6) && nobody.2.contains("label:nobody: no quorum disk here has it"), "{nobody:?}");
     // `show` lists all three kinds of disks in a directory, and does not write to them.
     let before = fs::read(&disk.0).unwrap();
-    let (code, out, err) = quorate(&["show", folder.0.to_str().unwrap()]);
+    let (code, out, err) = quorate(&["show", dir.0.to_str().unwrap()]);
     assert_eq!(code, Some(0), "{err}");
     for part in ["In use   no", "device of SBD", "quorum disk of RHCS", "   1  1795000001          6 >"] {
         assert!(out.contains(part), "{part}: {out}");
@@ -224,17 +224,17 @@ fn list_and_show_read_a_folder() {
     assert!(code == Some(6) && err.contains("/dev/null: not a block device or regular file"), "{err}");
     assert_eq!(quorate(&["show", path, "--timeout", "0"]).0, Some(2));
     // A second disk with the same label makes the label ambiguous.
-    Disk::blank(&folder, "b").format(Header { uuid: 7, ..header() });
-    let (code, out, err) = quorate(&["list", folder.0.to_str().unwrap(), "--label", "alpha-qdisk"]);
+    Disk::blank(&dir, "b").format(Header { uuid: 7, ..header() });
+    let (code, out, err) = quorate(&["list", dir.0.to_str().unwrap(), "--label", "alpha-qdisk"]);
     assert!(code == Some(6) && out.is_empty() && err.contains("several disks have the label `alpha-qdisk`"), "{err}");
-    let (code, out, err) = quorate(&["list", folder.0.to_str().unwrap()]);
+    let (code, out, err) = quorate(&["list", dir.0.to_str().unwrap()]);
     assert!(code == Some(0) && out.contains("/b\n") && err.contains("several disks have"), "{err}");
 }
 
 #[test]
 fn show_detects_a_writing_node() {
-    let folder = Folder::new("qdisk-show-alive");
-    let disk = Disk::blank(&folder, "a");
+    let dir = TestDir::new("qdisk-show-alive");
+    let disk = Disk::blank(&dir, "a");
     disk.format(Header { disk_interval_ms: 400, ..header() });
     std::thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel::<()>();
@@ -262,8 +262,8 @@ fn show_detects_a_writing_node() {
 
 #[test]
 fn format_exits_with_documented_codes() {
-    let folder = Folder::new("qdisk-show-format");
-    let disk = Disk::blank(&folder, "a");
+    let dir = TestDir::new("qdisk-show-format");
+    let disk = Disk::blank(&dir, "a");
     let path = disk.0.to_str().unwrap();
     let words = ["--config", "configs/five-node.toml"];
     let format = |more: &[&str]| quorate(&[&["format", "--device", path], &words[..], more].concat());
@@ -278,8 +278,8 @@ fn format_exits_with_documented_codes() {
 /// The answer may come from a pipe, as in `echo y | mkqdisk`. The end of input means no.
 #[test]
 fn mkqdisk_formats_the_disk_of_the_configuration() {
-    let folder = Folder::new("qdisk-show-mkqdisk");
-    let (disk, config) = (Disk::blank(&folder, "a"), "configs/five-node.toml");
+    let dir = TestDir::new("qdisk-show-mkqdisk");
+    let (disk, config) = (Disk::blank(&dir, "a"), "configs/five-node.toml");
     let path = disk.0.to_str().unwrap();
     let make = |config: &str, answer: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
@@ -317,9 +317,9 @@ fn mkqdisk_formats_the_disk_of_the_configuration() {
 fn a_command_has_memory_for_many_disks() {
     let lab = crate::support::lab::Lab::new("many-disks", 2, |_| ());
     for (command, count) in [("show", 24), ("list", 800)] {
-        let disks = (0..count).map(|number| lab.folder.join(format!("{command}{number}")));
+        let disks = (0..count).map(|number| lab.dir.join(format!("{command}{number}")));
         let disks: Vec<_> =
-            disks.inspect(|disk| std::fs::hard_link(lab.folder.join("qdisk.img"), disk).unwrap()).collect();
+            disks.inspect(|disk| std::fs::hard_link(lab.dir.join("qdisk.img"), disk).unwrap()).collect();
         let output = lab.command().args(["qdisk", command, "--json"]).args(disks).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     }

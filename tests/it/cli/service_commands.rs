@@ -44,13 +44,13 @@ impl Operator {
     fn new(name: &str) -> Operator {
         let mut lab = Lab::new(name, 3, |cluster| cluster.qdisk = None);
         tolerate_stalls(&mut lab.cluster);
-        let [web, hook] = [WEB, HOOK].map(|text| text.replace("FOLDER", lab.folder.to_str().unwrap()));
+        let [web, hook] = [WEB, HOOK].map(|text| text.replace("FOLDER", lab.dir.to_str().unwrap()));
         let text = fs::read_to_string("configs/five-node.toml").unwrap() + &web;
         lab.cluster.services = schema::text::cluster(&text).unwrap().services;
         let command = hook.as_str().try_into().unwrap();
         lab.cluster.hooks.extend([Hook { on: Kinds::ALL, command, timeout_ms: 60_000 }]);
         lab.write_config("config", &lab.cluster);
-        fs::write(lab.folder.join("script"), SCRIPT).unwrap();
+        fs::write(lab.dir.join("script"), SCRIPT).unwrap();
         Operator(lab)
     }
 
@@ -72,7 +72,7 @@ impl Operator {
     /// Checks without waiting on which nodes the daemon runs: a command that has returned is done.
     #[track_caller]
     fn finds_it_on(&self, nodes: &[u8]) {
-        let runs = |node: &u8| self.0.folder.join(format!("my-vm{node}.runs")).exists();
+        let runs = |node: &u8| self.0.dir.join(format!("my-vm{node}.runs")).exists();
         assert_eq!((1..=3).filter(runs).collect::<Vec<_>>(), nodes);
     }
 
@@ -88,11 +88,11 @@ impl Operator {
     }
 
     fn reads(&self, file: &str) -> String {
-        fs::read_to_string(self.0.folder.join(file)).unwrap_or_default()
+        fs::read_to_string(self.0.dir.join(file)).unwrap_or_default()
     }
 
     fn sets(&self, file: &str, present: bool) {
-        let path = self.0.folder.join(file);
+        let path = self.0.dir.join(file);
         if present { fs::write(path, "") } else { fs::remove_file(path) }.unwrap();
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use quorate::agent::operator::journal::Journal;
+use quorate::agent::operator::event_log::EventLog;
 use quorate::api::Reply;
 use quorate::api::State::{self as Progress, Done, Failed, Waiting};
 use quorate::api::{Exit, socket};
@@ -19,10 +19,10 @@ use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::config::service::{Kind, Service, Services};
 use quorate::config::{Cluster, Node, hook, schema};
 use quorate::ui::level::kind_of;
+use quorate::ui::messages::WithNames;
 use quorate::ui::query::Query;
 use quorate::ui::request::ServiceName;
-use quorate::ui::words::WithNames;
-use quorate::ui::{AgentFacts, Happening, ServiceFacts, Snapshot, answer};
+use quorate::ui::{AgentEvent, AgentFacts, ServiceFacts, Snapshot, answer};
 use quorate::wire::ServicesReport;
 
 use crate::support::scene::{self, node, set};
@@ -60,7 +60,7 @@ struct World {
     reports: Reports,
     pending: Option<ServiceRequest>,
     names: Vec<ServiceName>,
-    traces: Ring<Happening>,
+    traces: Ring<AgentEvent>,
 }
 
 /// A change of the world in which `web` runs on node 1.
@@ -110,7 +110,7 @@ impl World {
     }
 
     fn log(&mut self, event: ServiceEvent) -> &mut World {
-        self.and(|w| w.traces.record(90_000, Happening::Core(Trace::Service(event))))
+        self.and(|w| w.traces.record(90_000, AgentEvent::Core(Trace::Service(event))))
     }
 
     fn agreed(&mut self, verb: Verb, to: Option<u8>) -> &mut World {
@@ -237,7 +237,7 @@ fn every_situation_is_explained() {
                 let reply: Reply<serde_json::Value> = world.look(|snapshot| scene::reply(line, snapshot));
                 let value = reply.value.map(|value| format!(", {value}")).unwrap_or_default();
                 let out = &mut quorate::ui::wrap::Wrap::new(&mut text, 4);
-                writeln!(out, "> {line} ({}{value})\n{}", reply.state.word(), reply.text.trim_end()).unwrap();
+                writeln!(out, "> {line} ({}{value})\n{}", reply.state.as_str(), reply.text.trim_end()).unwrap();
                 continue;
             }
             let (exit, answer) = world.ask(line);
@@ -312,7 +312,7 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
     ];
     for (index, (line, edit, want)) in cases.iter().enumerate() {
         let (mut world, Query::Do(typed)) = (World::new(), Query::parse(line)) else { panic!("{line}") };
-        world.traces.record(0, Happening::Requested(typed));
+        world.traces.record(0, AgentEvent::Requested(typed));
         let Reply { state, text, .. }: Reply =
             edit(&mut world).look(|snapshot| scene::reply(&format!("progress {line}"), snapshot));
         assert_eq!(state, *want, "case {index}, {line}: {text}");
@@ -333,18 +333,18 @@ fn events_name_the_service_and_alarms_reach_the_hooks() {
     }
     world.log(ServiceEvent::GaveUp(web, 5_000)).log(ServiceEvent::NotDone(request(Verb::Stop, None)));
     world.log(ServiceEvent::LeaseLost).log(ServiceEvent::LeaseRenewed);
-    world.traces.record(90_000, Happening::Core(Trace::SelfFence(SelfFence::ServiceStuck(web))));
+    world.traces.record(90_000, AgentEvent::Core(Trace::SelfFence(SelfFence::ServiceStuck(web))));
     golden("services-events.txt", &world.ask("events").1);
     for entry in world.traces.iter() {
         let text = world.look(|snapshot| WithNames(snapshot, entry.what).to_string());
         assert_eq!(text.starts_with("ALARM"), matches!(kind_of(&entry.what), Some((hook::Kind::Alarm, _))), "{text}");
     }
 
-    let mut journal = Journal::new();
-    journal.learn_service_names(&world.cluster);
+    let mut event_log = EventLog::new();
+    event_log.learn_service_names(&world.cluster);
     world.cluster.services = Services::NONE;
-    journal.learn_service_names(&world.cluster);
-    world.names = journal.service_names().to_vec();
+    event_log.learn_service_names(&world.cluster);
+    world.names = event_log.service_names().to_vec();
     assert!(world.ask("events").1.contains("Service web is stopped on my-vm2."), "a removed service keeps its name");
 }
 

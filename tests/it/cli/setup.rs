@@ -9,20 +9,20 @@ use quorate::drv::EmuDisk;
 use quorate::scsi::target::Personality;
 use serde_json::Value;
 
-use crate::support::folder::Folder;
+use crate::support::dir::TestDir;
 use crate::support::namespace::inside;
 
 const SETUP: &str = "setup n1 n2 n3 --service web:/srv/web --start later";
 
-struct Machines(Folder);
+struct Machines(TestDir);
 
 impl Machines {
     fn new(test: &str) -> Option<Machines> {
         inside("true").then(|| {
-            let folder = Folder::new(test);
+            let dir = TestDir::new(test);
             let arguments = ["-c", include_str!("machines.sh"), "sh", env!("CARGO_BIN_EXE_quorate")];
-            assert!(Command::new("sh").args(arguments).current_dir(&folder.0).status().unwrap().success());
-            Machines(folder)
+            assert!(Command::new("sh").args(arguments).current_dir(&dir.0).status().unwrap().success());
+            Machines(dir)
         })
     }
 
@@ -165,9 +165,9 @@ fn text_from_disks_and_machines_is_data() {
     let output = machines.expect("setup n2 n3 --qdisk none --yes", 1, &texts);
     assert!(output.contains("cannot stand in /etc/fstab") && output.matches(r#""problem""#).count() == 1, "{output}");
     machines.run("n3", "[ ! -e /etc/fstab ]");
-    let said = machines
+    let printed = machines
         .run("n1", "quorate setup \"$(printf '\\033[2J')\" --dry-run 2>&1; quorate \"-$(printf '\\033')\" 2>&1; :");
-    assert!(said.contains("?[2J") && !said.contains('\x1b'), "{said:?}");
+    assert!(printed.contains("?[2J") && !printed.contains('\x1b'), "{printed:?}");
 }
 
 #[test]

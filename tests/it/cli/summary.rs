@@ -8,7 +8,7 @@ use quorate::cluster::status::{Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::disk::NodeFlags;
 use quorate::ui::date::WallClock;
-use quorate::ui::{AgentFacts, Happening, Snapshot, answer};
+use quorate::ui::{AgentEvent, AgentFacts, Snapshot, answer};
 use serde_json::Value;
 
 use crate::support::lab::Lab;
@@ -17,9 +17,9 @@ use crate::support::scene::{active, cluster, departures, node, set, view_id, wit
 
 /// Whether the answer is positive, and its text.
 fn ask(line: &str, snapshot: &Snapshot<'_>) -> (bool, String) {
-    let mut said = String::new();
-    answer::answer(line, snapshot, &mut said).unwrap();
-    let (head, text) = said.split_once('\n').unwrap();
+    let mut printed = String::new();
+    answer::answer(line, snapshot, &mut printed).unwrap();
+    let (head, text) = printed.split_once('\n').unwrap();
     (head.ends_with(" 0"), text.into())
 }
 
@@ -62,14 +62,14 @@ fn a_question_before_a_fence_names_the_victim_and_its_state() {
 /// In the sample, node 4 was fenced from 10,000 to 10,733 ms, and node 3 left at 30,000 ms.
 #[test]
 fn only_the_events_of_a_fail_over_have_a_phase() {
-    let (core, view, members) = (Happening::Core, view_id(), set(&[1, 2]));
+    let (core, view, members) = (AgentEvent::Core, view_id(), set(&[1, 2]));
     let service = core(Trace::Service(ServiceEvent::State(ServiceId::of("web"), node(2), State::Running)));
     let events = [
         (9_990, core(Trace::PeerUnreachable(node(4))), Some("silence")),
         (10_000, core(Trace::Committed(view, members)), Some("view")),
-        (10_733, Happening::Fenced(departures()[0]), Some("fence")),
+        (10_733, AgentEvent::Fenced(departures()[0]), Some("fence")),
         (10_733, core(Trace::Activated(view, members)), Some("activation")),
-        (11_000, Happening::JournalRecovered(LockspaceName::new("storage").unwrap(), 3), Some("journal")),
+        (11_000, AgentEvent::JournalRecovered(LockspaceName::new("storage").unwrap(), 3), Some("journal")),
         (12_000, service, Some("service")),
         (30_000, core(Trace::Committed(view, members)), None),
         (30_250, core(Trace::Activated(view, members)), None),
@@ -153,7 +153,7 @@ fn times_have_a_zone_and_a_date_unless_they_are_today() {
 fn all_members_tell_a_fail_over_and_count_views_alike() {
     let lab = Lab::new("timeline", 3, |cluster| cluster.qdisk = None);
     let mut agents = lab.start_all();
-    let json = |node, noun| serde_json::from_str::<Value>(&lab.quorate(node, &[noun, "--json"]).1).unwrap();
+    let json = |node, topic| serde_json::from_str::<Value>(&lab.quorate(node, &[topic, "--json"]).1).unwrap();
     let number = |node| json(node, "view")["view"]["number"].as_u64().unwrap();
     drop(agents.pop());
     for node in [1, 2] {

@@ -155,7 +155,7 @@ fn removing_a_node_names_the_votes_that_the_others_need() {
     after.version += 1;
     after.qdisk.as_mut().unwrap().votes = 1;
     let why = change::allowed(&before, &after, node(1)).unwrap_err();
-    assert_eq!(why.way_out, "write votes = 2 in [qdisk], and votes = 2 in each [[node]]");
+    assert_eq!(why.hint, "write votes = 2 in [qdisk], and votes = 2 in each [[node]]");
     after.qdisk.as_mut().unwrap().votes = 2;
     after.nodes.iter_mut().for_each(|node| node.votes = 2);
     assert_eq!(judged(&before, &after), (String::new(), true));

@@ -10,7 +10,7 @@ use quorate::cli::config::{self, Given, Imported, differences};
 use quorate::config::schema::text;
 use quorate::config::{Cluster, show};
 
-use crate::support::folder::Folder;
+use crate::support::dir::TestDir;
 use crate::support::samples::Noise;
 use crate::support::text::{golden, unwrapped};
 
@@ -228,7 +228,7 @@ fn import(text: impl AsRef<[u8]>, given: &Given<'_>) -> Result<Imported, (Exit, 
     config::import(&mut text.as_ref(), given)
 }
 
-fn told(imported: &Imported) -> String {
+fn reported(imported: &Imported) -> String {
     let refused = imported.refused.as_deref().unwrap_or("nothing is missing");
     format!("{}\n{refused}\n", imported.notes.join("\n"))
 }
@@ -239,10 +239,13 @@ fn cluster_conf_samples_are_imported() {
         let imported = import(sample(name), &Given::default()).unwrap();
         assert!(imported.refused.is_some(), "{name}: there is no key");
         for secret in ["secret", "admin"] {
-            assert!(!imported.toml.contains(secret) && !told(&imported).contains(secret), "{name} leaks a password");
+            assert!(
+                !imported.toml.contains(secret) && !reported(&imported).contains(secret),
+                "{name} leaks a password"
+            );
         }
         golden(&format!("import-{name}.toml"), &imported.toml);
-        golden(&format!("import-{name}.txt"), &told(&imported));
+        golden(&format!("import-{name}.txt"), &reported(&imported));
     }
 }
 
@@ -281,8 +284,8 @@ fn become_cluster(nodes: &[&str], inside: &str) -> (Cluster, String) {
     let list =
         if inside.contains("<clusternode ") { String::new() } else { format!("<clusternodes>{list}</clusternodes>") };
     let imported = import(format!("<cluster name=\"c\">{list}{inside}</cluster>"), &given).unwrap();
-    assert_eq!(imported.refused, None, "{inside}: {}", told(&imported));
-    (text::cluster(&imported.toml).unwrap(), told(&imported))
+    assert_eq!(imported.refused, None, "{inside}: {}", reported(&imported));
+    (text::cluster(&imported.toml).unwrap(), reported(&imported))
 }
 
 const DISK: &str = "<fencedevices><fencedevice agent=\"fence_scsi\" name=\"pr\" devices=\"/dev/sdb\"/></fencedevices>";
@@ -306,20 +309,20 @@ fn an_imported_quorum_disk_gets_valid_votes() {
         ("", 2, false),
     ] {
         let disk = format!("<cman expected_votes=\"6\"/>{DISK}<quorumd label=\"q\" {written}/>");
-        let (cluster, told) = become_cluster(&["a", "b", "c"], &disk);
+        let (cluster, reported) = become_cluster(&["a", "b", "c"], &disk);
         assert_eq!(cluster.qdisk.as_ref().unwrap().votes, votes, "{written}");
         assert_eq!(
-            told.contains(&format!("it gets {votes}, with which the last node continues alone")),
+            reported.contains(&format!("it gets {votes}, with which the last node continues alone")),
             is_told,
-            "{told}"
+            "{reported}"
         );
         let sum = cluster.expected_votes();
-        assert!(told.contains(&format!("it is always the sum of all votes, {sum}.")), "{told}");
+        assert!(reported.contains(&format!("it is always the sum of all votes, {sum}.")), "{reported}");
     }
     let two = format!("<cman expected_votes=\"1\" two_node=\"1\"/>{DISK}<quorumd label=\"q\"/>");
-    let (cluster, told) = become_cluster(&["a", "b"], &two);
+    let (cluster, reported) = become_cluster(&["a", "b"], &two);
     assert_eq!((cluster.expected_votes(), cluster.quorum()), (3, 2));
-    assert!(told.contains("Not converted: cman two_node=\"1\""), "{told}");
+    assert!(reported.contains("Not converted: cman two_node=\"1\""), "{reported}");
 }
 
 /// `ccs --addfenceinst` writes the disks into each node. If the nodes have different ones, the shared disks are
@@ -336,19 +339,19 @@ fn fence_devices_may_be_configured_per_node() {
     let devices = "<fencedevice agent=\"fence_scsi\" name=\"pr\"/><fencedevice agent=\"fence_ipmilan\" name=\"ipmi\"/>";
     let (both, one) = ("devices=\"/dev/sdc,/dev/sdb\"", "devices=\"/dev/sdb\"");
     let same = format!("{}{}{devices}", node("a", both, both), node("b", one, both));
-    let (cluster, told) = become_cluster(&["a", "b"], &same);
+    let (cluster, reported) = become_cluster(&["a", "b"], &same);
     assert!(cluster.data.iter().map(|disk| disk.device.as_str()).eq(["/dev/sdc", "/dev/sdb"]), "{:?}", cluster.data);
-    assert!(!told.contains("devices"), "{told}");
+    assert!(!reported.contains("devices"), "{reported}");
     for (other, unfence) in [(one, one), ("", "")] {
         let differ =
             format!("<cluster name=\"c\">{}\n{}{devices}</cluster>", node("a", both, both), node("b", other, unfence));
         let imported = import(differ, &Given::default()).unwrap();
-        let told = self::told(&imported);
+        let reported = self::reported(&imported);
         assert!(
-            told.contains("clusternode name=\"b\" (line 2), because fence_scsi has different disks there"),
-            "{told}"
+            reported.contains("clusternode name=\"b\" (line 2), because fence_scsi has different disks there"),
+            "{reported}"
         );
-        assert!(!imported.toml.contains("/dev/sd") && told.contains("[[data]] (--data DEVICE)"), "{told}");
+        assert!(!imported.toml.contains("/dev/sd") && reported.contains("[[data]] (--data DEVICE)"), "{reported}");
     }
 }
 
@@ -375,15 +378,18 @@ fn surplus_services_are_reported_in_one_line() {
         "<service name=\"files\"><clusterfs device=\"lun:0\" mountpoint=\"/files\" fstype=\"gfs2\"/></service>";
     let all = format!("{DISK}\n<rm>\n<resources><ip address=\"10.1.0.1\"/></resources>{services}{shared}</rm>");
     assert!(all.len() > 800 << 10);
-    let (cluster, told) = become_cluster(&["a", "b", "c"], &all);
+    let (cluster, reported) = become_cluster(&["a", "b", "c"], &all);
     assert_eq!((cluster.nodes.len(), cluster.data.len(), cluster.mounts.len()), (3, 1, 1));
     assert_eq!(cluster.services.iter().count(), 16);
-    assert!(told.contains("service name=\"s16\" (line 99, and 1984 more), because a cluster has at most 16"), "{told}");
+    assert!(
+        reported.contains("service name=\"s16\" (line 99, and 1984 more), because a cluster has at most 16"),
+        "{reported}"
+    );
     // This needs more memory than the agent has.
-    let folder = Folder::new("config-surplus");
+    let dir = TestDir::new("config-surplus");
     let shared = "<fs name='f' device='/dev/a/b' mountpoint='/m' fstype='ext4' fsid='1' self_fence='1'/>".repeat(999);
     let conf = format!("<cluster>{}</cluster>", all.replace("<resources>", &format!("<resources>{shared}")));
-    let (code, _, err) = quorate(&["import", &write(&folder, "conf", &conf, 0o600)]);
+    let (code, _, err) = quorate(&["import", &write(&dir, "conf", &conf, 0o600)]);
     assert!(code == Some(0) && unwrapped(&err).contains("at most 16 services"), "{err}");
 }
 
@@ -396,7 +402,7 @@ fn only_complete_services_are_imported_to_run() {
     let imported = import(sample("services").replace("</rm>", &more), &given).unwrap();
     let cluster = text::cluster(&imported.toml).unwrap();
     assert!(cluster.services.iter().map(|service| service.name).eq(["web", "db", "homes"]));
-    assert_eq!(told(&imported).matches("Written as a comment").count(), 4);
+    assert_eq!(reported(&imported).matches("Written as a comment").count(), 4);
 }
 
 #[test]
@@ -407,9 +413,9 @@ fn other_encodings_are_refused_with_a_remedy() {
         let mut text = format!("<?xml version=\"1.0\"{declared}?>\n<cluster name=\"c\">\n<!-- cl").into_bytes();
         text.extend(b"\xfaster --></cluster>");
         let (exit, why) = import(text, &Given::default()).unwrap_err();
-        let way_out =
+        let hint =
             format!("line 3: not a cluster.conf: this is not UTF-8; convert it with `iconv -f {encoding} -t UTF-8 ");
-        assert!(exit == Exit::Config && why.starts_with(&way_out), "{why}");
+        assert!(exit == Exit::Config && why.starts_with(&hint), "{why}");
     }
 }
 
@@ -457,16 +463,16 @@ fn damage(noise: &mut Noise, text: &str) -> String {
         match noise.below(5) {
             0 => drop(bytes.drain(at..end)),
             1 => {
-                let piece = bytes[at..end].to_vec();
+                let chunk = bytes[at..end].to_vec();
                 let to = noise.below(bytes.len().max(1));
-                bytes.splice(to..to, piece);
+                bytes.splice(to..to, chunk);
             }
             2 => bytes[at] = b"\"'<>&=[]{}.#,\n\0\\/-x1\xff"[noise.below(21)],
             3 => bytes.truncate(at),
             _ => {
-                let piece: Vec<u8> = bytes.drain(at..end).collect();
+                let chunk: Vec<u8> = bytes.drain(at..end).collect();
                 let to = noise.below(bytes.len().max(1));
-                bytes.splice(to..to, piece);
+                bytes.splice(to..to, chunk);
             }
         }
         if bytes.is_empty() {
@@ -530,8 +536,8 @@ fn damaged_cluster_conf_gets_a_clear_message() {
     assert!(refused > 500, "{refused} of 1000 were refused");
 }
 
-pub fn write(folder: &Folder, name: &str, text: &str, mode: u32) -> String {
-    let path = folder.0.join(name);
+pub fn write(dir: &TestDir, name: &str, text: &str, mode: u32) -> String {
+    let path = dir.0.join(name);
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
     path.display().to_string()
@@ -545,10 +551,10 @@ pub fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn check_compile_show_diff_and_import() {
-    let folder = Folder::new("config-files");
+    let dir = TestDir::new("config-files");
     // A file with the key of the examples can be shown, but neither checked nor compiled.
-    let example = write(&folder, "example.toml", &five_node(), 0o600);
-    let out = folder.0.join("of-example").display().to_string();
+    let example = write(&dir, "example.toml", &five_node(), 0o600);
+    let out = dir.0.join("of-example").display().to_string();
     for words in [&["check", &example][..], &["compile", &example, "-o", &out]] {
         let (code, _, err) = quorate(words);
         assert!(
@@ -560,15 +566,15 @@ fn check_compile_show_diff_and_import() {
     assert!(!Path::new(&out).exists());
     assert_eq!(quorate(&["show", &example]).0, Some(0));
     let five_node = || five_node().replace("6c61622d", "abababab");
-    let good = write(&folder, "good.toml", &five_node(), 0o600);
+    let good = write(&dir, "good.toml", &five_node(), 0o600);
     let (code, out, err) = quorate(&["check", &good]);
     assert_eq!((code, err.as_str()), (Some(0), ""));
     let out = unwrapped(&out);
     assert!(out.contains("cluster my-cluster (25554)") && out.contains("quorum 5"), "{out}");
 
-    let open = write(&folder, "open.toml", &five_node(), 0o644);
-    let written = write(&folder, "written.toml", &five_node(), 0o620);
-    let out = folder.0.join("of-open").display().to_string();
+    let open = write(&dir, "open.toml", &five_node(), 0o644);
+    let written = write(&dir, "written.toml", &five_node(), 0o620);
+    let out = dir.0.join("of-open").display().to_string();
     for (words, warnings) in [
         (&["check", &open][..], 1),
         (&["check", &written], 1),
@@ -582,12 +588,12 @@ fn check_compile_show_diff_and_import() {
         assert!(code == Some(0) && unwrapped(&err).matches("chmod 600 ").count() == warnings, "{words:?}: {err}");
     }
 
-    let bad = write(&folder, "bad.toml", &five_node().replace("min_score", "min_scor"), 0o600);
+    let bad = write(&dir, "bad.toml", &five_node().replace("min_score", "min_scor"), 0o600);
     let (code, out, err) = quorate(&["check", &bad]);
     assert_eq!((code, out.as_str()), (Some(5), ""));
     assert!(unwrapped(&err).contains("bad.toml:19:1: qdisk.min_scor: unknown name"), "{err}");
 
-    let blob = folder.0.join("blob").display().to_string();
+    let blob = dir.0.join("blob").display().to_string();
     assert_eq!(quorate(&["compile", &good, "-o", &blob]).0, Some(0));
     assert_eq!(fs::metadata(&blob).unwrap().permissions().mode() & 0o777, 0o600, "the file contains the key");
     let (code, out, _) = quorate(&["diff", &good, &blob]);
@@ -595,8 +601,8 @@ fn check_compile_show_diff_and_import() {
     let (code, out, _) = quorate(&["show", &blob]);
     assert!(code == Some(0) && out.contains("key = \"(set)\"") && !out.contains("abab"), "{out}");
 
-    let grown = write(&folder, "grown.toml", &five_node().replace("version = 1", "version = 2"), 0o600);
-    let same = write(&folder, "same.toml", &five_node().replace("score = 2", "score = 3"), 0o600);
+    let grown = write(&dir, "grown.toml", &five_node().replace("version = 1", "version = 2"), 0o600);
+    let same = write(&dir, "same.toml", &five_node().replace("score = 2", "score = 3"), 0o600);
     assert_eq!(quorate(&["check", &grown, "--after", &blob]).0, Some(0));
     let (code, out, err) = quorate(&["check", &same, "--after", &blob]);
     assert!(
@@ -608,7 +614,7 @@ fn check_compile_show_diff_and_import() {
     let (code, _, err) = quorate(&["diff", &grown, &same]);
     assert!(code == Some(1) && err.contains("cluster.version"), "{err}");
 
-    let old = write(&folder, "old.conf", &sample("sixteen"), 0o600);
+    let old = write(&dir, "old.conf", &sample("sixteen"), 0o600);
     let (code, _, err) = quorate(&["check", &old]);
     assert!(
         code == Some(5) && unwrapped(&err).contains("this is XML") && unwrapped(&err).contains("quorate config import"),
@@ -625,8 +631,8 @@ fn check_compile_show_diff_and_import() {
     assert_eq!(quorate(&["compile", &good, "-o", "/no/such/folder/blob"]).0, Some(6));
     assert_eq!(quorate(&["show", "--running", "--socket", "nobody-listens-here"]).0, Some(3));
 
-    let conf = write(&folder, "cluster.conf", &sample("walkthrough"), 0o644);
-    let made = folder.0.join("made.toml").display().to_string();
+    let conf = write(&dir, "cluster.conf", &sample("walkthrough"), 0o644);
+    let made = dir.0.join("made.toml").display().to_string();
     let mut words = vec!["import", &conf, "-o", &made, "--new-key", "--data", "lun:0", "--qdisk", "lun:1"];
     let addresses: Vec<String> = (1..=5).map(|n| format!("my-vm{n}=10.0.0.{n}")).collect();
     addresses.iter().for_each(|address| words.extend(["--address", address]));
@@ -640,7 +646,7 @@ fn check_compile_show_diff_and_import() {
 
 #[test]
 fn check_warns_of_a_quorum_disk_without_heuristics() {
-    let folder = Folder::new("config-no-heuristic");
+    let dir = TestDir::new("config-no-heuristic");
     for (network, warns) in [(10, true), (127, false)] {
         let mut text = format!("[cluster]\nname = 'c'\nkey = '{}'\n", "ab".repeat(32));
         text += &format!("[qdisk]\ndevice = 'lun:1'\nlabel = 'q'\nsigning_key = '{}'\n", "cd".repeat(32));
@@ -648,7 +654,7 @@ fn check_warns_of_a_quorum_disk_without_heuristics() {
         for id in 1..=2 {
             text += &format!("[[node]]\nid = {id}\nname = 'n{id}'\naddresses = ['{network}.0.0.{id}']\n");
         }
-        let (code, _, err) = quorate(&["check", &write(&folder, "c.toml", &text, 0o600)]);
+        let (code, _, err) = quorate(&["check", &write(&dir, "c.toml", &text, 0o600)]);
         assert_eq!((code, err.contains("without a heuristic")), (Some(0), warns), "{err}");
     }
 }

@@ -7,7 +7,7 @@ use quorate::cli::config::unfit_for_image;
 use quorate::config::schema::text;
 
 use crate::config::commands::{quorate, write};
-use crate::support::folder::Folder;
+use crate::support::dir::TestDir;
 use crate::support::text::{fits, golden, unwrapped};
 
 /// An example configuration with a key of its own.
@@ -19,14 +19,14 @@ fn example(name: &str) -> String {
 fn one_run_names_the_lines_of_33_mistakes_in_order() {
     let mut check = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let output = check.args(["config", "check", "mistakes.toml"]).current_dir("tests/data/samples").output().unwrap();
-    let told = String::from_utf8(output.stderr).unwrap();
-    golden("config-check.txt", &told);
-    fits(&told);
+    let reported = String::from_utf8(output.stderr).unwrap();
+    golden("config-check.txt", &reported);
+    fits(&reported);
     let sample = fs::read_to_string("tests/data/samples/mistakes.toml").unwrap();
     let marked: Vec<usize> =
         (1..).zip(sample.lines()).filter(|(_, line)| line.contains(" # ")).map(|(at, _)| at).collect();
     let number = |line: &str| line.strip_prefix("mistakes.toml:")?.split(':').next()?.parse().ok();
-    assert_eq!(told.lines().filter_map(number).collect::<Vec<usize>>(), marked);
+    assert_eq!(reported.lines().filter_map(number).collect::<Vec<usize>>(), marked);
     assert_eq!((output.status.code(), marked.len()), (Some(5), 33));
 }
 
@@ -76,17 +76,17 @@ fn a_resource_needs_a_service_above_it() {
 
 #[test]
 fn only_the_first_hundred_mistakes_are_listed() {
-    let folder = Folder::new("config-many-mistakes");
+    let dir = TestDir::new("config-many-mistakes");
     for text in ["?\n".repeat(8000), format!("[cluster]\n{}", "[[node]]\n".repeat(100))] {
-        let (code, _, err) = quorate(&["check", &write(&folder, "c.toml", &text, 0o600)]);
+        let (code, _, err) = quorate(&["check", &write(&dir, "c.toml", &text, 0o600)]);
         assert!(code == Some(5) && unwrapped(&err).contains("has at least 100 mistakes"), "{err}");
     }
 }
 
 #[test]
 fn doubtful_settings_compile_with_a_warning() {
-    let folder = Folder::new("config-doubts");
-    let blob = folder.0.join("blob").display().to_string();
+    let dir = TestDir::new("config-doubts");
+    let blob = dir.0.join("blob").display().to_string();
     for (name, old, new, warning, fits_image) in [
         ("five-node", "lun:0", "/dev/disk/by-id/none", "does not exist on this machine", false),
         ("five-node", "10.0.0.1/", "10.0.1.1/", "node[1].addresses[1]: 10.0.1.1/24 and 10.0.0.2/24", false),
@@ -94,7 +94,7 @@ fn doubtful_settings_compile_with_a_warning() {
         ("web-service", "kind = \"mount\"", "kind = \"mount\"\ntype = \"etx4\"", "did you mean \"ext4\"?", true),
     ] {
         let text = example(name).replace(old, new);
-        for words in [&["compile", &write(&folder, "c.toml", &text, 0o600), "-o", &blob][..], &["check", &blob]] {
+        for words in [&["compile", &write(&dir, "c.toml", &text, 0o600), "-o", &blob][..], &["check", &blob]] {
             let (code, _, err) = quorate(words);
             assert!(code == Some(0) && unwrapped(&err).contains(warning), "{new}: {err}");
             assert_eq!(err.matches("warning:").count(), 1, "{err}");

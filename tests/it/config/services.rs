@@ -8,7 +8,7 @@ use quorate::config::{Cluster, blob, show};
 
 use crate::agent::apply::apply;
 use crate::config::commands::{quorate, write};
-use crate::support::folder::Folder;
+use crate::support::dir::TestDir;
 use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::text::unwrapped;
 
@@ -96,15 +96,15 @@ fn most_services(nodes: usize, padding: usize, stop_ms: u32) -> String {
 /// The commands run in processes of their own, whose heap has a fixed size.
 #[test]
 fn the_most_services_pass_every_command() {
-    let folder = Folder::new("most-services");
-    let toml = write(&folder, "most", &file(NODES_MAX, &most_services(16, 34, 5000)), 0o600);
+    let dir = TestDir::new("most-services");
+    let toml = write(&dir, "most", &file(NODES_MAX, &most_services(16, 34, 5000)), 0o600);
     let (code, out, err) = quorate(&["check", &toml]);
     assert!(code == Some(0) && out.contains("Service s15: mount, mount, "), "{out}{err}");
     let blob = format!("{toml}.blob");
     assert_eq!(quorate(&["compile", &toml, "-o", &blob]).0, Some(0));
     let shown = quorate(&["show", &blob]).1;
     assert!(shown.len() < quorate::api::socket::ANSWER_BYTES_MAX);
-    let shown = write(&folder, "shown", &with_keys(&shown), 0o600);
+    let shown = write(&dir, "shown", &with_keys(&shown), 0o600);
     assert_eq!(quorate(&["diff", &toml, &shown]), (Some(0), String::new(), String::new()));
 
     let probes = format!("[[qdisk.heuristic]]\nkind = 'program'\ntarget = '/{}'\n", "h".repeat(239)).repeat(16);
@@ -116,9 +116,9 @@ fn the_most_services_pass_every_command() {
         (format!("{}a = 1", "abcdefg.".repeat(8100)), "such a long name"),
         ((0..2700).map(|n| format!("[[t{n:018}]]\n")).collect(), "unknown name"),
     ] {
-        let (code, _, err) = quorate(&["diff", &blob, &write(&folder, "large", &text, 0o600)]);
+        let (code, _, err) = quorate(&["diff", &blob, &write(&dir, "large", &text, 0o600)]);
         assert!(matches!(code, Some(1 | 5)), "{why}: {err}");
-        let (code, _, err) = quorate(&["check", &write(&folder, "large", &text, 0o600)]);
+        let (code, _, err) = quorate(&["check", &write(&dir, "large", &text, 0o600)]);
         assert!(code == Some(5) && unwrapped(&err).contains(why), "{why}: {err}");
     }
 }
@@ -131,13 +131,13 @@ fn the_most_services_are_changed_in_a_running_cluster() {
         tolerate_stalls(cluster);
     });
     let _agents = lab.start_all();
-    let (code, said) = apply(&lab, &Cluster { version: 2, services: services(6000), ..lab.cluster.clone() }, "120");
-    assert!(code == Some(0) && said.contains("service[s15].resource[8].stop_ms: 5000 -> 6000"), "{said}");
+    let (code, printed) = apply(&lab, &Cluster { version: 2, services: services(6000), ..lab.cluster.clone() }, "120");
+    assert!(code == Some(0) && printed.contains("service[s15].resource[8].stop_ms: 5000 -> 6000"), "{printed}");
 
     let services =
         cluster("[[service]]\nname = 'new'\nresource = [{ kind = 'unit', unit = 'no-such.service' }]").services;
-    let (code, said) = apply(&lab, &Cluster { version: 3, services, ..lab.cluster.clone() }, "120");
-    assert!(code == Some(5) && said.contains("/etc/quorate/allowed: `unit no-such.service`"), "{said}");
+    let (code, printed) = apply(&lab, &Cluster { version: 3, services, ..lab.cluster.clone() }, "120");
+    assert!(code == Some(5) && printed.contains("/etc/quorate/allowed: `unit no-such.service`"), "{printed}");
 }
 
 #[test]
@@ -149,10 +149,10 @@ fn apply_tells_what_has_become_of_the_services() {
         |version, services: &str| Cluster { version, services: cluster(services).services, ..lab.cluster.clone() };
     lab.write_config("config", &with(1, script));
     let _agents = lab.start_all();
-    let (code, _, said) = lab.quorate(1, &["config", "apply", &lab.write_config("same", &with(1, ""))]);
-    assert!(code == Some(5) && unwrapped(&said).contains("needs a higher version"), "before it asks: {said}");
-    let (code, said) = apply(&lab, &with(2, &script.replace("'a'", "'b'")), "120");
-    assert!(code == Some(1) && said.contains("program /bin/false did not start (exit code 1)"), "{said}");
+    let (code, _, printed) = lab.quorate(1, &["config", "apply", &lab.write_config("same", &with(1, ""))]);
+    assert!(code == Some(5) && unwrapped(&printed).contains("needs a higher version"), "before it asks: {printed}");
+    let (code, printed) = apply(&lab, &with(2, &script.replace("'a'", "'b'")), "120");
+    assert!(code == Some(1) && printed.contains("program /bin/false did not start (exit code 1)"), "{printed}");
 }
 
 #[test]
@@ -167,12 +167,12 @@ fn services_are_compared_by_name() {
 
 #[test]
 fn likely_mistakes_get_a_warning() {
-    let told = |services: &str| {
+    let reported = |services: &str| {
         let cluster = cluster(services);
         cluster.services.iter().flat_map(|service| warnings(&service, &cluster)).collect::<Vec<_>>()
     };
-    assert!(told(EVERY_KEY).is_empty());
-    assert!(told(&EVERY_KEY.replace("fd00::50/64', interface = 'eth1'", "fd01::50/64'")).is_empty());
+    assert!(reported(EVERY_KEY).is_empty());
+    assert!(reported(&EVERY_KEY.replace("fd00::50/64', interface = 'eth1'", "fd01::50/64'")).is_empty());
     for (old, new, warning) in [
         ("'my-vm2', ", "", "cannot fail over"),
         ("group = 'g'", "group = 'g', check_timeout_ms = 5000", "raise check_timeout_ms"),
@@ -182,8 +182,8 @@ fn likely_mistakes_get_a_warning() {
         ("{ kind = 'lvm'", "{ kind = 'unit', unit = 'x.service' }, { kind = 'lvm'", "starts before a mount"),
         ("'d='", "'password=x'", "keep passwords in a file"),
     ] {
-        let told = told(&EVERY_KEY.replace(old, new));
-        assert!(told.len() == 1 && told[0].contains(warning), "{new}: {told:?}");
+        let reported = reported(&EVERY_KEY.replace(old, new));
+        assert!(reported.len() == 1 && reported[0].contains(warning), "{new}: {reported:?}");
     }
 }
 
@@ -191,7 +191,7 @@ fn likely_mistakes_get_a_warning() {
 fn the_preview_names_every_start_stop_and_move() {
     let json = r#"{"services":[{"name":"a","owner":"my-vm1","enabled":true,"frozen":false},
         {"name":"b","owner":"my-vm1","enabled":true,"frozen":false,"moved_to":null}]}"#;
-    let told = |second: &str, json: &str| {
+    let reported = |second: &str, json: &str| {
         let with = |second: &str| cluster(&(service("a", 1, "") + second));
         preview(&with(&service("b", 2, "")), &with(second), &serde_json::from_str(json).unwrap()).join(" ")
     };
@@ -200,7 +200,7 @@ fn the_preview_names_every_start_stop_and_move() {
     let waiting = json.replace("\"my-vm1\"", "null");
     let stopped = waiting.replace("true", "false");
     let failback = "nodes = ['my-vm2', 'my-vm1']\nfailback = true";
-    assert_eq!(told(&service("b", 2, ""), json), "");
+    assert_eq!(reported(&service("b", 2, ""), json), "");
     for (second, json, want) in [
         (service("c", 2, ""), json, "Service b will be stopped on my-vm1 and removed. Service c will be started."),
         (service("b", 3, ""), json, "Service b will be restarted, because its resources change"),
@@ -213,7 +213,7 @@ fn the_preview_names_every_start_stop_and_move() {
         (service("b", 2, failback), &moved, "No running service"),
         (service("b", 2, "apart_from = ['a']"), json, "Service b will be moved from my-vm1, apart from a,"),
     ] {
-        let told = told(&second, json);
-        assert!(told.starts_with(want), "{second}: {told}");
+        let reported = reported(&second, json);
+        assert!(reported.starts_with(want), "{second}: {reported}");
     }
 }

@@ -8,7 +8,7 @@ use quorate::config::Cluster;
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS};
 use quorate::ui::query::Query;
 use quorate::ui::request::{FilePath, NodeName, Request};
-use quorate::ui::{AgentFacts, Form, Noun, Snapshot, answer};
+use quorate::ui::{AgentFacts, Form, Snapshot, Topic, answer};
 
 use crate::support::scene::{active, cluster, with};
 use crate::support::session::{Session, in_session};
@@ -17,7 +17,7 @@ use crate::support::session::{Session, in_session};
 #[test]
 fn config_status_equals_the_answer_of_the_socket() {
     let next = ConfigStamp { version: 2, digest: 0x1234_5678 };
-    let (mut told, mut codes) = (String::new(), Vec::new());
+    let (mut reported, mut codes) = (String::new(), Vec::new());
     for (what, staged) in [("none waits", 0), ("one waits", 3), ("all have it", 5)] {
         let mut status = active();
         status.nodes.iter_mut().take(staged).for_each(|row| row.staged = next);
@@ -28,9 +28,10 @@ fn config_status_equals_the_answer_of_the_socket() {
             let mut answer = String::new();
             answer::answer("config status", snapshot, &mut answer).unwrap();
             let (head, text) = answer.split_once('\n').unwrap();
-            text.lines().for_each(|line| assert!(session.told.contains(line), "{line} is not in {}", session.told));
+            text.lines()
+                .for_each(|line| assert!(session.reported.contains(line), "{line} is not in {}", session.reported));
             codes.push(head.to_string());
-            told.push_str(&session.told);
+            reported.push_str(&session.reported);
         });
     }
     assert_eq!(codes, ["quorate 1 0", "quorate 1 1", "quorate 1 1"]);
@@ -41,11 +42,11 @@ fn config_status_equals_the_answer_of_the_socket() {
             let snapshot = Snapshot { facts: &facts, ..*snapshot };
             let mut session = Session::new(&snapshot);
             session.step("the key was changed; config status", b"config status\r");
-            told.push_str(&session.told);
+            reported.push_str(&session.reported);
         }
     });
     in_session(|session| {
-        session.told = told;
+        session.reported = reported;
         session.golden("console-config-status.txt");
     });
 }
@@ -58,19 +59,19 @@ fn config_show_hides_secrets() {
         let mut session = Session::new(snapshot);
         session.step("config, Enter", b"config\r");
         session.step("q", b"q");
-        assert!(session.told.contains("key = \"(set)\""), "{}", session.told);
+        assert!(session.reported.contains("key = \"(set)\""), "{}", session.reported);
         session.type_in(b"terminal length 0\r");
         session.screen.look();
-        session.told.clear();
+        session.reported.clear();
         session.step("config show", b"config show\r");
         let mut answer = String::new();
         answer::answer("config", snapshot, &mut answer).unwrap();
         answer
             .lines()
             .skip(1)
-            .for_each(|line| assert!(session.told.contains(line), "{line} is not in {}", session.told));
+            .for_each(|line| assert!(session.reported.contains(line), "{line} is not in {}", session.reported));
         let secret = |key: &[u8; 32]| key.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        assert!(!session.told.contains(&secret(&cluster.key)) && !session.told.contains(&secret(&[9; 32])));
+        assert!(!session.reported.contains(&secret(&cluster.key)) && !session.reported.contains(&secret(&[9; 32])));
         assert_eq!(session.asked, [const { Query::Config }; 2]);
     });
 }
@@ -110,7 +111,7 @@ fn long_output_is_paged() {
         session.wait("60 s: the pager ends", 1);
         session.step("terminal length 0, status", b"terminal length 0\rstatus\r");
         session.golden("console-paging.txt");
-        assert_eq!(session.asked, [const { Query::Show(Noun::Status, Form::Text) }; 3]);
+        assert_eq!(session.asked, [const { Query::Show(Topic::Status, Form::Text) }; 3]);
     });
 }
 
@@ -194,7 +195,10 @@ fn a_command_may_begin_with_quorate() {
         for line in ["quorate votes\r", " quorate  view\r", "quorate qdisk status\r"] {
             session.type_in(line.as_bytes());
         }
-        assert_eq!(session.asked, [Noun::Votes, Noun::View, Noun::Qdisk].map(|noun| Query::Show(noun, Form::Text)));
+        assert_eq!(
+            session.asked,
+            [Topic::Votes, Topic::View, Topic::Qdisk].map(|topic| Query::Show(topic, Form::Text))
+        );
     });
 }
 
@@ -248,7 +252,7 @@ fn unsupported_commands_are_refused_with_a_remedy() {
             assert!(answer.starts_with("quorate 1 1\n"), "{answer}");
         }
         session.step("expected", b"expected\r");
-        assert_eq!(session.asked.last(), Some(&Query::Show(Noun::Votes, Form::Text)));
+        assert_eq!(session.asked.last(), Some(&Query::Show(Topic::Votes, Form::Text)));
         session.golden("console-declined.txt");
     });
 }
@@ -262,7 +266,7 @@ fn a_path_that_is_not_in_use_is_an_alarm() {
             let snapshot = Snapshot { facts: &facts, ..*snapshot };
             let mut session = Session::new(&snapshot);
             session.step("status", b"status\r");
-            assert_eq!(session.told.contains("has paths"), alarm, "{}", session.told);
+            assert_eq!(session.reported.contains("has paths"), alarm, "{}", session.reported);
         }
     });
 }

@@ -5,7 +5,7 @@ use quorate::config::Cluster;
 use quorate::ui::console::Console;
 use quorate::ui::query::Query;
 use quorate::ui::request::{NodeName, Request};
-use quorate::ui::{Form, Noun};
+use quorate::ui::{Form, Topic};
 
 use crate::support::scene::{active, cluster, with};
 use crate::support::session::in_session;
@@ -18,7 +18,7 @@ fn line_editing() {
         session.step("End, Ctrl-W", b"\x1b[F\x17");
         session.step("Ctrl-U, view and a blank, json, Left twice, Ctrl-K", b"\x15view json\x02\x02\x0b");
         session.step("Ctrl-W, votes, Enter", b"\x17\x17votes\r");
-        assert_eq!(session.asked, [Query::Show(Noun::Votes, Form::Text)]);
+        assert_eq!(session.asked, [Query::Show(Topic::Votes, Form::Text)]);
         session.step("nonsense, Enter", b"nonsense\r");
         session.step("Up", b"\x1b[A");
         session.step("Up", b"\x10");

@@ -18,7 +18,7 @@ fn start(name: &str, lines: &[&Line], idle_s: u32) -> (Lab, Agent) {
     });
     let mut command = lab.agent(1);
     lines.iter().for_each(|line| _ = command.args(["--console", &line.path]));
-    let agent = Agent::start(command.arg("--emulate").arg(&lab.folder));
+    let agent = Agent::start(command.arg("--emulate").arg(&lab.dir));
     (lab, agent)
 }
 
@@ -95,8 +95,8 @@ fn config_password_reads_a_pipe() {
         ("schwertfisch\u{fc}\n".as_bytes(), "a password must be printable ASCII"),
     ] {
         let Output { status, stdout, stderr } = run(input);
-        let told = String::from_utf8(stderr).unwrap();
-        assert!(status.code() == Some(1) && stdout.is_empty() && told.contains(why), "{told}");
+        let reported = String::from_utf8(stderr).unwrap();
+        assert!(status.code() == Some(1) && stdout.is_empty() && reported.contains(why), "{reported}");
     }
 }
 

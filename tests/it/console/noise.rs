@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use quorate::ui::console::{Console, LINE_BYTES_MAX, OUTPUT_BYTES};
 use quorate::ui::password::Secret;
 use quorate::ui::query::Query;
-use quorate::ui::{Form, Noun};
+use quorate::ui::{Form, Topic};
 
 use crate::support::samples::Noise;
 use crate::support::scene::{active, blocked, cluster, with};
@@ -74,15 +74,15 @@ fn random_commands_change_nothing_and_are_answered() {
                     console.answer(&request, snapshot);
                 }
             }
-            let mut said = Vec::new();
+            let mut printed = Vec::new();
             while !console.pending().is_empty() {
-                said.extend_from_slice(console.pending());
+                printed.extend_from_slice(console.pending());
                 console.sent(console.pending().len());
             }
-            let said = String::from_utf8_lossy(&said);
-            let asks = said.ends_with("Type yes to confirm: ");
-            let answered = asks || said.ends_with("my-vm1> ") || said.contains("Any key stops it.");
-            assert!(answered && said.contains('\n'), "{line:?} produced {said:?}");
+            let printed = String::from_utf8_lossy(&printed);
+            let asks = printed.ends_with("Type yes to confirm: ");
+            let answered = asks || printed.ends_with("my-vm1> ") || printed.contains("Any key stops it.");
+            assert!(answered && printed.contains('\n'), "{line:?} produced {printed:?}");
             questions += u32::from(asks);
         }
         assert!(questions > 50, "{questions}");
@@ -133,6 +133,6 @@ fn random_bytes_change_nothing() {
             console.sent(console.pending().len());
         }
         console.feed(b"\x03\x03q\x03");
-        assert_eq!(console.feed(b"status\r").1, Some(Query::Show(Noun::Status, Form::Text)));
+        assert_eq!(console.feed(b"status\r").1, Some(Query::Show(Topic::Status, Form::Text)));
     });
 }

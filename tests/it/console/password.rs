@@ -3,7 +3,7 @@
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS, WRONG_MS_MAX};
 use quorate::ui::password::{PASSWORD_BYTES_MAX, Secret};
 use quorate::ui::query::Query;
-use quorate::ui::{Form, Noun};
+use quorate::ui::{Form, Topic};
 
 use crate::support::session::{Session, in_session};
 
@@ -63,7 +63,7 @@ fn a_locked_console_accepts_only_the_password() {
         log_in(session, "login again", b"swordfish\r");
         session.step("Ctrl-D", b"\x04");
         assert!(session.console.is_locked() && !session.console.has_ended());
-        assert_eq!(session.asked, [Query::Show(Noun::Votes, Form::Text)], "only one command was executed");
+        assert_eq!(session.asked, [Query::Show(Topic::Votes, Form::Text)], "only one command was executed");
         session.golden("console-password.txt");
     });
 }
@@ -128,7 +128,7 @@ fn an_idle_console_is_logged_out() {
         for _ in 0..IDLE_MS / WATCH_MS - 1 {
             session.now_ms += WATCH_MS;
             let request = session.console.tick(session.now_ms);
-            assert_eq!(request, Some(Query::Show(Noun::Votes, Form::Text)));
+            assert_eq!(request, Some(Query::Show(Topic::Votes, Form::Text)));
             session.answer(request);
             session.read();
         }
@@ -163,14 +163,14 @@ fn a_logout_ends_the_pager() {
         session.type_in(b"terminal length 8\rstatus\r");
         session.screen.look();
         session.wait("30 s", PAGER_MS_MAX / 2);
-        let seen = session.told.split("30 s\n").last().unwrap();
+        let seen = session.reported.split("30 s\n").last().unwrap();
         assert!(seen.contains("[rest not shown: timeout]") && seen.contains("Logged out: idle for 30 s."), "{seen}");
         assert!(seen.ends_with("    Password: |\n"), "{seen}");
         log_in(session, "the next keys are a password", b"swordfish\r");
         assert!(!session.console.is_locked());
         // Output in progress is completed, and the pager consumes no keys.
         session.console.feed(b"status\r");
-        session.console.answer(&Query::Show(Noun::Status, Form::Text), session.snapshot);
+        session.console.answer(&Query::Show(Topic::Status, Form::Text), session.snapshot);
         session.wait("30 s", PAGER_MS_MAX / 2);
         assert!(session.console.is_locked());
         log_in(session, "login again", b"swordfish\r");

@@ -7,7 +7,7 @@ use quorate::api::Exit;
 use rustix::termios::tcgetattr;
 
 use crate::support::lab::Lab;
-use crate::support::process::PATIENCE;
+use crate::support::process::TIMEOUT;
 use crate::support::process::line::Line;
 
 /// Starts a console. The channel receives its exit status.
@@ -49,7 +49,7 @@ fn the_console_shows_events_and_restores_the_terminal() {
 
     line.type_in("events follow\r");
     line.wait("Opened the gate");
-    let none = lab.folder.join("none").display().to_string();
+    let none = lab.dir.join("none").display().to_string();
     let order = format!("config apply {none}");
     assert_eq!(quorate::api::Client::new(Some(&lab.socket(1))).command(&order).unwrap().0, Exit::Ok);
     line.wait("An operator requested `config apply");
@@ -61,7 +61,7 @@ fn the_console_shows_events_and_restores_the_terminal() {
     assert_eq!(line.shown.matches("Opened the gate").count(), 1, "{}", line.shown);
 
     line.type_in(CTRL_D);
-    assert!(shell.recv_timeout(PATIENCE).expect("the shell is still running").success());
+    assert!(shell.recv_timeout(TIMEOUT).expect("the shell is still running").success());
     let after = tcgetattr(&theirs).unwrap();
     assert_eq!((after.input_modes, after.local_modes), (before.input_modes, before.local_modes));
 }
@@ -85,7 +85,7 @@ fn the_console_confirms_requests_and_survives_its_agent() {
     line.wait("Not done: ");
     line.wait("my-vm1> ");
     line.type_in("exit\r");
-    assert!(shell.recv_timeout(PATIENCE).expect("the shell is still running").success());
+    assert!(shell.recv_timeout(TIMEOUT).expect("the shell is still running").success());
 }
 
 /// Scripts have other commands.

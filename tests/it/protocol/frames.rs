@@ -80,7 +80,7 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("config-ask", Message::ConfigAsk { config: ConfigStamp { version: 8, digest: 0x8765_4321 }, offset: 1024 }),
         (
             "config-piece",
-            Message::ConfigPiece {
+            Message::ConfigChunk {
                 config: ConfigStamp { version: 8, digest: 0x8765_4321 },
                 offset: 1024,
                 total: 1100,
@@ -253,7 +253,7 @@ fn the_largest_messages_fit() {
         },
         Message::Accept { round: u32::MAX, proposal },
         Message::Commit { view: view_max(), phase: Phase::Active },
-        Message::ConfigPiece {
+        Message::ConfigChunk {
             config: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             offset: u16::MAX,
             total: u16::MAX,

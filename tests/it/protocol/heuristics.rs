@@ -36,7 +36,7 @@ fn tracker(line: &str) -> Tracker {
     Tracker::new(Some(&qdisk), 0)
 }
 
-fn say(told: &mut String, note: Note) {
+fn print(reported: &mut String, note: Note) {
     let text = match note {
         Note::Up { heuristic } => format!("{} up", heuristic + 1),
         Note::Down { heuristic, outcome: Outcome::Late, failures } => {
@@ -50,18 +50,18 @@ fn say(told: &mut String, note: Note) {
         Note::Insufficient { .. } => "insufficient".into(),
         Note::Resets { .. } => unreachable!("the agent's own note"),
     };
-    write!(told, "{text}, ").unwrap();
+    write!(reported, "{text}, ").unwrap();
 }
 
 /// For each heuristic, the number of the last attempt that was started.
 type Started = [u64; 8];
 
 fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Option<u64>, line: &str) -> String {
-    let (words, said) = line.split_once(" says ").unwrap_or((line, ""));
+    let (words, printed) = line.split_once(" says ").unwrap_or((line, ""));
     let words: Vec<&str> = words.split_whitespace().collect();
     let now_ms: u64 = words[0].parse().unwrap();
-    let mut told = String::new();
-    let mut tell = |note| say(&mut told, note);
+    let mut reported = String::new();
+    let mut tell = |note| print(&mut reported, note);
     if let [_, "doubt", rest @ ..] = &words[..] {
         *doubts_since_ms = rest.first().map(|since| since.parse().unwrap());
     } else if let [which, result, rest @ ..] = &words[1..] {
@@ -69,8 +69,8 @@ fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Op
         let took_ms = rest.get(1).map_or(1, |took| took.parse().unwrap());
         let number = started[heuristic] - u64::from(*result == "old");
         let outcome = if *result == "refused" { Outcome::Os(111) } else { Outcome::Good };
-        let output = Line::new(said.as_bytes());
-        let output = if said.is_empty() { &[][..] } else { std::slice::from_ref(&output) };
+        let output = Line::new(printed.as_bytes());
+        let output = if printed.is_empty() { &[][..] } else { std::slice::from_ref(&output) };
         tracker.finished(Try { heuristic, number }, now_ms, outcome, took_ms, output, &mut tell);
     }
     tracker.pass(now_ms, &mut tell);
@@ -78,25 +78,25 @@ fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Op
     while let Some(Try { heuristic, number }) = tracker.due(now_ms) {
         assert_eq!(number, started[heuristic] + 1);
         started[heuristic] = number;
-        write!(told, "{} tried, ", heuristic + 1).unwrap();
+        write!(reported, "{} tried, ", heuristic + 1).unwrap();
     }
     assert!(tracker.deadline_ms() > now_ms, "everything that was due has been done");
-    write!(told, "score {}", tracker.score()).unwrap();
+    write!(reported, "score {}", tracker.score()).unwrap();
     if doubts_since_ms.is_some() {
-        told += &tracker.passed_ms().map_or(", unanswered".into(), |since_ms| format!(", answered {since_ms}"));
+        reported += &tracker.passed_ms().map_or(", unanswered".into(), |since_ms| format!(", answered {since_ms}"));
     }
-    if tracker.wants_reset() { told + ", RESET" } else { told }
+    if tracker.wants_reset() { reported + ", RESET" } else { reported }
 }
 
 #[test]
 fn golden_table() {
-    let (mut heuristics, mut started, mut doubts) = (Tracker::new(None, 0), Started::default(), None);
+    let (mut heuristics, mut started, mut warnings) = (Tracker::new(None, 0), Started::default(), None);
     table::run("tests/data/tables/heuristics.txt", |line| {
         if line.starts_with("heuristics") {
-            (heuristics, started, doubts) = (tracker(line), Started::default(), None);
+            (heuristics, started, warnings) = (tracker(line), Started::default(), None);
             return String::new();
         }
-        moment(&mut heuristics, &mut started, &mut doubts, line)
+        moment(&mut heuristics, &mut started, &mut warnings, line)
     });
 }
 

@@ -39,7 +39,7 @@ struct Machine {
     nonces: [Nonce; 64],
     incarnations: [Incarnation; 64],
     log: Ring<Trace>,
-    told: u64,
+    reported: u64,
     /// The last logged text of what the node waits for.
     waits_for: String,
 }
@@ -118,7 +118,7 @@ impl World {
             nonces: [Nonce(0); 64],
             incarnations: [Incarnation::NONE; 64],
             log: Ring::new(),
-            told: 0,
+            reported: 0,
             waits_for: String::new(),
         });
     }
@@ -307,8 +307,8 @@ impl World {
         let Some(machine) = &mut self.machines[id.index()] else { return };
         let mut actions = Actions::new();
         machine.node.step(self.now_ms, event, &mut actions, &mut machine.log);
-        let fresh: Vec<Trace> = machine.log.since(machine.told).map(|entry| entry.what).collect();
-        machine.told = machine.log.next_number();
+        let fresh: Vec<Trace> = machine.log.since(machine.reported).map(|entry| entry.what).collect();
+        machine.reported = machine.log.next_number();
         for what in fresh {
             let words = self.names.trace(id, what);
             self.tell(format_args!("{} {words}", self.names.latest(id)));

@@ -565,10 +565,10 @@ impl Lab {
     /// The answer to a request, if it arrives within a few turns.
     fn ask(&mut self, index: usize, request: PlockRequest, lock: Plock) -> Option<PlockResult> {
         self.nodes[index].client.request(request, &lock);
-        self.told(index, request, lock)
+        self.reported(index, request, lock)
     }
 
-    fn told(&mut self, index: usize, request: PlockRequest, lock: Plock) -> Option<PlockResult> {
+    fn reported(&mut self, index: usize, request: PlockRequest, lock: Plock) -> Option<PlockResult> {
         for _ in 0..8 {
             let place = self.answers.iter().position(|(to, asked, of, _)| (*to, *asked, *of) == (index, request, lock));
             if let Some(place) = place {
@@ -610,7 +610,7 @@ fn locks_of_a_full_table_survive_a_change_of_coordinator() {
     assert_eq!(lab.ask(1, UNLOCK, all), None);
     let more = lab.fill(0, 4, 400);
     lab.coordinate(2);
-    assert_eq!(lab.told(1, UNLOCK, all), Some(PlockResult::Done));
+    assert_eq!(lab.reported(1, UNLOCK, all), Some(PlockResult::Done));
     lab.are_held(0, 2, held[1]);
     lab.are_held(1, 3, held[2]);
     lab.are_held(1, 4, more);
@@ -630,7 +630,7 @@ fn a_lock_with_many_holes_survives_a_change_of_coordinator() {
     let unlock = |lab: &mut Lab, at: u64| lab.ask(1, UNLOCK, byte(1, 2 * at + 1)).unwrap();
     let mut results: Vec<_> = (0..900).map(|at| unlock(&mut lab, at)).collect();
     assert_eq!(lab.ask(2, UNLOCK, other), Some(PlockResult::Done));
-    assert_eq!(lab.told(1, waits, other), Some(PlockResult::Done));
+    assert_eq!(lab.reported(1, waits, other), Some(PlockResult::Done));
     // Finally the table is full, and the next unlock fails.
     results.extend((900..1_500).map(|at| unlock(&mut lab, at)));
     assert_eq!(results.iter().position(|result| *result == PlockResult::NoRoom), Some(PLOCK_ENTRIES_MAX - 2));
@@ -658,7 +658,7 @@ fn requests_are_answered_although_the_file_is_closed() {
         lab.nodes[1].client.request(request, &lock);
         let closes = PlockRequest::Unlock { closes: true };
         assert_eq!(lab.ask(1, closes, Plock { end: u64::MAX, ..lock }), None);
-        assert!(lab.told(1, request, lock).is_some(), "{request:?}");
+        assert!(lab.reported(1, request, lock).is_some(), "{request:?}");
         assert!(lab.nodes[1].client.locks().is_empty() && lab.nodes[0].server.locks().is_empty());
     }
 }
@@ -676,8 +676,8 @@ fn locks_are_recorded_in_the_order_of_the_table() {
     assert_eq!(lab.ask(2, UNLOCK, Plock { owner: 9, ..lock }), Some(PlockResult::Done));
     assert_eq!(lab.ask(1, UNLOCK, lock), None);
     lab.deaf = None;
-    assert_eq!(lab.told(1, UNLOCK, lock), Some(PlockResult::Done));
-    assert_eq!(lab.told(1, waits, lock), Some(PlockResult::Done));
+    assert_eq!(lab.reported(1, UNLOCK, lock), Some(PlockResult::Done));
+    assert_eq!(lab.reported(1, waits, lock), Some(PlockResult::Done));
     assert_eq!(lab.nodes[1].client.locks(), lab.nodes[0].server.locks());
 }
 
@@ -704,7 +704,7 @@ fn a_coordinator_that_does_not_know_all_locks_grants_none() {
     let coordinator = &mut lab.nodes[0];
     coordinator.follow(0, INCARNATION, Some(&lab.view), true);
     let mut batch = 0;
-    let mut say = |coordinator: &mut Plocks, item, heard| {
+    let mut print = |coordinator: &mut Plocks, item, heard| {
         batch += 1;
         let mut items = [None; PLOCK_ITEMS];
         items[0] = item;
@@ -713,14 +713,14 @@ fn a_coordinator_that_does_not_know_all_locks_grants_none() {
     };
     let last = 2 * PLOCK_ENTRIES_MAX as u64;
     for start in (0..=last).step_by(2) {
-        say(coordinator, Some(PlockItem::Holds(byte(1, start))), 0);
+        print(coordinator, Some(PlockItem::Holds(byte(1, start))), 0);
     }
-    say(coordinator, Some(PlockItem::Ready), 0);
+    print(coordinator, Some(PlockItem::Ready), 0);
     // Unlocks all but the last lock, which did not fit. The node receives the answer.
     let others = Plock { end: last - 1, ..byte(1, 0) };
     coordinator.turn(0, &mut |_, _| {}, &mut |_, _, _| {});
-    say(coordinator, Some(PlockItem::Request { op: 1, request: UNLOCK, lock: others }), 0);
-    say(coordinator, None, 1);
+    print(coordinator, Some(PlockItem::Request { op: 1, request: UNLOCK, lock: others }), 0);
+    print(coordinator, None, 1);
     assert!(coordinator.server.serves() && coordinator.server.locks().is_empty());
     let mut answers = Vec::new();
     coordinator.client.request(LOCK, &Plock { owner: 9, ..byte(1, last) });

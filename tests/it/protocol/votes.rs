@@ -97,7 +97,7 @@ fn ballots(settings: &Settings) -> Vec<Votes> {
         for index in 0..nodes {
             match code / 3_u32.pow(index) % 3 {
                 0 => {}
-                said => votes.add(node(index as usize + 1), said == 1),
+                printed => votes.add(node(index as usize + 1), printed == 1),
             }
         }
         votes

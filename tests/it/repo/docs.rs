@@ -5,12 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The directories whose files the documents name by their path from the root of the repository.
-const FOLDERS: [&str; 7] = ["src/", "tests/", "xtask/", "docs/", "configs/", "boards/", "dist/"];
+const DIRS: [&str; 7] = ["src/", "tests/", "xtask/", "docs/", "configs/", "boards/", "dist/"];
 
 /// Every file below a directory with this extension, with its text.
-fn files(folder: &str, extension: &str) -> Vec<(PathBuf, String)> {
+fn files(dir: &str, extension: &str) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).unwrap() {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             found.extend(files(path.to_str().unwrap(), extension));
@@ -72,7 +72,7 @@ fn named_files_exist() {
     let mut missing = Vec::new();
     for (path, text) in documents() {
         let words = text.split(|c: char| c.is_whitespace() || "`()|,;:\"'".contains(c));
-        for word in words.filter(|word| FOLDERS.iter().any(|folder| word.starts_with(folder))) {
+        for word in words.filter(|word| DIRS.iter().any(|dir| word.starts_with(dir))) {
             let file = word.split_once('#').map_or(word, |(file, _anchor)| file);
             if !Path::new(file.trim_end_matches('.')).exists() {
                 missing.push(format!("{}: {word}", path.display()));
@@ -149,7 +149,7 @@ fn troubleshooting_explains_every_reason() {
 fn every_hook_event_has_an_entry() {
     let page = fs::read_to_string("docs/guide/alarms.md").unwrap();
     let has_entry = |word: &String| page.lines().any(|line| line.starts_with("### ") && line.contains(word));
-    let words = quorate::config::hook::Kind::ALL.iter().map(|kind| format!("`{}`", kind.word()));
+    let words = quorate::config::hook::Kind::ALL.iter().map(|kind| format!("`{}`", kind.as_str()));
     assert_none("docs/guide/alarms.md lacks", words.filter(|word| !has_entry(word)).collect());
 }
 

@@ -28,8 +28,8 @@ const CORE: [&str; 7] = ["base", "wire", "disk", "scsi", "config", "cluster", "h
 /// Compiled only with the feature `agent`, because it needs a heap.
 const NEEDS_STD: &str = "config/schema";
 
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
+fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => sources(&path, found),

@@ -193,11 +193,11 @@ fn a_service_is_stopped_by_the_configuration_that_started_it() {
         agent.wait_line("Service web is running");
         assert!(!is_open(80) && !exists("/run/my-vm1"));
 
-        let lessee = wait_for("the lessee", || {
+        let lease_holder = wait_for("the lessee", || {
             let sockets = sh("ss --listening --tcp --processes");
             sockets.split(',').find_map(|field| field.strip_prefix("pid=")).map(str::to_owned).ok_or(sockets)
         });
-        sh(&format!("kill -KILL {lessee}"));
+        sh(&format!("kill -KILL {lease_holder}"));
         agent.wait_line("Service web is running");
         wait_until("the port is open again", || is_open(81));
     });

@@ -28,27 +28,27 @@ fn has(address: &str) -> bool {
 }
 
 fn start(rig: &Rig) -> Running {
-    let lessee = rig.begin(Start);
-    lessee.expect(Done);
-    lessee
+    let lease_holder = rig.begin(Start);
+    lease_holder.expect(Done);
+    lease_holder
 }
 
 fn follows_its_lease(rig: &Rig, exists: &dyn Fn() -> bool) {
     rig.expect(Probe, Done);
     rig.expect(Check, Failed(NotRunning));
-    let mut lessee = start(rig);
+    let mut lease_holder = start(rig);
     assert!(exists());
-    lessee.lease(0);
-    lessee.check(Done);
+    lease_holder.lease(0);
+    lease_holder.check(Done);
     assert!(!exists());
-    lessee.lease(LONG_MS);
+    lease_holder.lease(LONG_MS);
     wait_until("it is back", exists);
-    lessee.lease(200);
+    lease_holder.lease(200);
     wait_until("it ends without a word from the agent", || !exists());
-    lessee.lease(LONG_MS);
+    lease_holder.lease(LONG_MS);
     wait_until("it is back", exists);
-    drop(lessee.socket);
-    lessee.process.0.wait().unwrap();
+    drop(lease_holder.socket);
+    lease_holder.process.0.wait().unwrap();
     assert!(!exists(), "the agent is gone");
 }
 
@@ -59,7 +59,7 @@ fn an_address_moves(net: &str, prefix: u8) {
     let misdirect = || sh(&format!("ip -n client neighbour replace {address} dev v1 lladdr 2:0:0:0:0:9 nud stale"));
     let is_directed = || sh(&format!("ip -n client neighbour show {address}")).contains(MAC);
     misdirect();
-    let lessee = start(&rig);
+    let lease_holder = start(&rig);
     wait_until("the client is told", is_directed);
     assert!(sh(&format!("ip route get {net}51")).contains(&format!("src {net}1 ")));
     assert!(!sh("ip -6 route").contains("expires"));
@@ -78,30 +78,30 @@ fn an_address_moves(net: &str, prefix: u8) {
     }
 
     sh("ip -n client link set v1 down");
-    lessee.check(Failed(NoLink));
+    lease_holder.check(Failed(NoLink));
     sh("ip -n client link set v1 up");
-    lessee.check(Done);
-    drop(lessee);
+    lease_holder.check(Done);
+    drop(lease_holder);
     rig.expect(Probe, Found);
     rig.expect(Stop, Done);
     assert!(!has(&address) && has(&format!("{net}1")));
 
-    let lessee = start(&rig);
+    let lease_holder = start(&rig);
     for lease_s in [500, 30] {
-        lessee.lease(lease_s * 1_000);
-        lessee.check(Done);
+        lease_holder.lease(lease_s * 1_000);
+        lease_holder.check(Done);
         let lifetime_s = sh(&format!("ip -oneline address show to {address} | sed 's/.*valid_lft //; s/sec.*//'"));
         // The lower bound leaves room for a busy machine.
         assert!((lease_s / 2..=lease_s + 1).contains(&lifetime_s.parse().unwrap()), "{lifetime_s} s");
     }
-    lessee.lease(1_500);
-    lessee.check(Done);
-    drop(lessee);
+    lease_holder.lease(1_500);
+    lease_holder.check(Done);
+    drop(lease_holder);
     wait_until("the kernel removes the address of a killed lessee", || !has(&address));
 
-    let lessee = start(&rig);
+    let lease_holder = start(&rig);
     sh("ip link delete v0");
-    lessee.check(Failed(NoLink));
+    lease_holder.check(Failed(NoLink));
     rig.expect(Stop, Done);
     rig.expect(Probe, Failed(NoLink));
 }
@@ -166,10 +166,10 @@ fn an_address_that_cannot_be_removed_is_not_stopped() {
 fn addresses_give_way_when_that_of_the_node_returns() {
     isolated(|| {
         let other = Rig::new(Kind::Address { address: [10, 0, 0, 60].into(), prefix: 24, interface: None });
-        let lessees = [start(&network("10.0.0.", 24)), start(&other)];
+        let lease_holders = [start(&network("10.0.0.", 24)), start(&other)];
         for change in ["flush", "add 10.0.0.1/24"] {
             sh(&format!("ip address {change} dev v0"));
-            lessees.iter().for_each(|lessee| lessee.check(Done));
+            lease_holders.iter().for_each(|lease_holder| lease_holder.check(Done));
         }
         assert!(sh("ip route get 10.0.0.51").contains("src 10.0.0.1 ") && has("10.0.0.50") && has("10.0.0.60"));
     });

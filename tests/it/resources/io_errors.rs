@@ -51,10 +51,10 @@ fn must_fail(commands: &str) {
 
 /// Makes ext4 count an error as it does for damage.
 fn damage(disk: &Disk) {
-    let folder = disk.path.replace("/dev", "/sys/fs/ext4");
-    let before = read(&format!("{folder}/errors_count"));
-    sh(&format!("echo test >{folder}/trigger_fs_error"));
-    wait_until("the error is counted", || read(&format!("{folder}/errors_count")) != before);
+    let dir = disk.path.replace("/dev", "/sys/fs/ext4");
+    let before = read(&format!("{dir}/errors_count"));
+    sh(&format!("echo test >{dir}/trigger_fs_error"));
+    wait_until("the error is counted", || read(&format!("{dir}/errors_count")) != before);
 }
 
 #[test]

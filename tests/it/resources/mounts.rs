@@ -211,8 +211,8 @@ fn a_device_is_examined_before_it_is_mounted() {
 
 /// Lets sysfs show a device of the device mapper with this uuid in the place of the disk. Only the VMs have real ones.
 fn pretend_mapped(disk: &Disk, uuid: &str) {
-    let folder = disk.path.replace("/dev", "/sys/block");
-    sh(&format!("mount -t tmpfs none {folder}; mkdir {folder}/dm {folder}/slaves; echo {uuid} >{folder}/dm/uuid"));
+    let dir = disk.path.replace("/dev", "/sys/block");
+    sh(&format!("mount -t tmpfs none {dir}; mkdir {dir}/dm {dir}/slaves; echo {uuid} >{dir}/dm/uuid"));
 }
 
 #[test]

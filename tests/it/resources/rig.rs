@@ -11,7 +11,7 @@ use std::rc::Rc;
 use quorate::base::service::{Operation, Outcome};
 use quorate::config::service::Kind;
 use quorate::drv::os::clock::boottime_ms;
-use quorate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLessee};
+use quorate::resource::task::{self, Memory, Report, TEXT_BYTES_MAX, Task, ToLeaseHolder};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::net::{AddressFamily, RecvFlags, SocketFlags, SocketType, socketpair};
 
@@ -213,13 +213,13 @@ impl Running {
     }
 
     pub fn lease(&self, for_ms: u32) {
-        task::send(self.socket.as_fd(), &ToLessee::Lease(boottime_ms() + u64::from(for_ms))).unwrap();
+        task::send(self.socket.as_fd(), &ToLeaseHolder::Lease(boottime_ms() + u64::from(for_ms))).unwrap();
     }
 
-    /// Asks a lessee. It has carried out all earlier messages when this returns.
+    /// Asks a lease holder. It has carried out all earlier messages when this returns.
     #[track_caller]
     pub fn check(&self, want: Outcome) {
-        task::send(self.socket.as_fd(), &ToLessee::Check(2)).unwrap();
+        task::send(self.socket.as_fd(), &ToLeaseHolder::Check(2)).unwrap();
         self.expect(want);
     }
 }

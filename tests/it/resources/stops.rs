@@ -17,7 +17,7 @@ use crate::support::process::wait_until;
 /// directory have the commands of each action.
 struct Daemon {
     rig: Rig,
-    folder: String,
+    dir: String,
     name: String,
 }
 
@@ -27,17 +27,17 @@ const STATUS_TRUE: &str = "! flock --nonblock lock true || exit 3";
 
 impl Daemon {
     fn new(service: &str) -> Daemon {
-        let (folder, name) = (format!("/run/{service}"), format!("daemon-{}-{service}", std::process::id()));
-        script(&format!("{folder}/init"), &format!("cd {folder}; NAME={name}; . ./$1"));
-        let mut rig = Rig::new(Kind::Program(text(&format!("{folder}/init"))));
+        let (dir, name) = (format!("/run/{service}"), format!("daemon-{}-{service}", std::process::id()));
+        script(&format!("{dir}/init"), &format!("cd {dir}; NAME={name}; . ./$1"));
+        let mut rig = Rig::new(Kind::Program(text(&format!("{dir}/init"))));
         rig.task.service = text(service);
-        let daemon = Daemon { rig, folder, name };
+        let daemon = Daemon { rig, dir, name };
         daemon.on("start", DETACH).on("stop", STOP_WORKS).on("status", STATUS_TRUE);
         daemon
     }
 
     fn on(&self, action: &str, commands: &str) -> &Daemon {
-        fs::write(format!("{}/{action}", self.folder), commands).unwrap();
+        fs::write(format!("{}/{action}", self.dir), commands).unwrap();
         self
     }
 
@@ -62,12 +62,12 @@ impl Daemon {
     }
 
     fn start_by_hand(&self) {
-        sh(&format!("{}/init start >/dev/null 2>&1", self.folder));
+        sh(&format!("{}/init start >/dev/null 2>&1", self.dir));
         self.wait_running();
     }
 
     fn crash(&self) {
-        sh(&format!("cd {}; kill -KILL $(cat pid); flock lock true", self.folder));
+        sh(&format!("cd {}; kill -KILL $(cat pid); flock lock true", self.dir));
         let events = format!("/run/cgroups{}/quorate-{}/cgroup.events", own_cgroup(), self.rig.task.instance());
         wait_until("the daemon is gone", || self.count() == 0 && !read(&events).contains("populated 1"));
     }

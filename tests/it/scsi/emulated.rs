@@ -144,7 +144,7 @@ fn no_write_is_executed_after_its_writer_was_preempted() {
     register(&fencer, 9);
     good(&fencer, PrCommand::Reserve { key: key(9) });
     thread::scope(|scope| {
-        let (tell, told) = mpsc::channel();
+        let (tell, reported) = mpsc::channel();
         // The lock of the file is not fair, so writers without a pause would starve the fencing node. Each write
         // therefore waits for its turn.
         let give_turn = (0..WRITERS).map(|writer| {
@@ -165,7 +165,7 @@ fn no_write_is_executed_after_its_writer_was_preempted() {
         };
         let mut hear = |rounds: u32| {
             let mut taken = [0; WRITERS as usize];
-            for (writer, result) in told.iter().take((rounds * WRITERS) as usize) {
+            for (writer, result) in reported.iter().take((rounds * WRITERS) as usize) {
                 let index = writer as usize;
                 let good = match result {
                     Ok(()) => true,

@@ -26,7 +26,7 @@ pub fn tolerate_stalls(cluster: &mut Cluster) {
 
 /// A directory with the configuration and the disks, which other users can enter. It is removed when this is dropped.
 pub struct Lab {
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     pub cluster: Cluster,
 }
 
@@ -34,9 +34,9 @@ impl Lab {
     /// Creates the files; starts no agent. With more than one node there is a quorum disk, unless `edit` removes it.
     pub fn new(name: &str, nodes: u8, edit: impl FnOnce(&mut Cluster)) -> Lab {
         assert!(nodes <= NODES_MAX);
-        let folder = std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
+        let dir = std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()));
+        fs::create_dir_all(&dir).unwrap();
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
         let plan = Loopback {
             name: "lab",
             id: 0,
@@ -56,15 +56,15 @@ impl Lab {
             node.addresses[0].ip = IpAddr::V4(ip);
         }
         edit(&mut cluster);
-        let lab = Lab { folder, cluster };
+        let lab = Lab { dir, cluster };
         lab.write_config("config", &lab.cluster);
         for disk in ["data.img", "qdisk.img"] {
-            File::create(lab.folder.join(disk)).unwrap().set_len(DISK_BYTES).unwrap();
+            File::create(lab.dir.join(disk)).unwrap().set_len(DISK_BYTES).unwrap();
         }
         if lab.cluster.qdisk.is_some() {
             let mut format = lab.command();
-            format.args(["qdisk", "format", "--yes", "--adopt", "--config"]).arg(lab.folder.join("config"));
-            let formatted = format.arg("--device").arg(lab.folder.join("qdisk.img")).output().unwrap();
+            format.args(["qdisk", "format", "--yes", "--adopt", "--config"]).arg(lab.dir.join("config"));
+            let formatted = format.arg("--device").arg(lab.dir.join("qdisk.img")).output().unwrap();
             assert!(formatted.status.success(), "{formatted:?}");
         }
         lab
@@ -76,7 +76,7 @@ impl Lab {
 
     /// Compiles a configuration into a file of the directory, and returns its path.
     pub fn write_config(&self, name: &str, cluster: &Cluster) -> String {
-        let path = self.folder.join(name);
+        let path = self.dir.join(name);
         let mut buffer = [0; BLOB_BYTES_MAX];
         fs::write(&path, blob::encode(cluster, &mut buffer).unwrap()).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
@@ -86,25 +86,25 @@ impl Lab {
     /// Copies the binary into the directory, where every user can run it. cp(1) does it, because a child of another
     /// test could inherit a descriptor that this process has open for writing, and execve(2) would fail with ETXTBSY.
     pub fn copy_binary(&self) -> PathBuf {
-        let binary = self.folder.join("quorate");
+        let binary = self.dir.join("quorate");
         assert!(Command::new("cp").arg(env!("CARGO_BIN_EXE_quorate")).arg(&binary).status().unwrap().success());
         binary
     }
 
     pub fn socket(&self, node: u8) -> String {
-        self.folder.join(format!("node{node}.socket")).to_str().unwrap().to_owned()
+        self.dir.join(format!("node{node}.socket")).to_str().unwrap().to_owned()
     }
 
     /// The command line of a node's agent, without `--emulate`.
     pub fn agent(&self, node: u8) -> Command {
         let mut command = self.command();
         command.args(["agent", "--die-with-parent", "--node", &node.to_string(), "--socket", &self.socket(node)]);
-        command.arg("--config").arg(self.folder.join("config"));
+        command.arg("--config").arg(self.dir.join("config"));
         command
     }
 
     pub fn start(&self, node: u8) -> Agent {
-        Agent::start(self.agent(node).arg("--emulate").arg(&self.folder))
+        Agent::start(self.agent(node).arg("--emulate").arg(&self.dir))
     }
 
     /// Starts all agents, and waits until each has opened its gate.
@@ -140,6 +140,6 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }

@@ -1,6 +1,6 @@
 //! Helpers that several tests share.
 
-pub mod folder;
+pub mod dir;
 pub mod lab;
 pub mod namespace;
 pub mod process;

@@ -20,7 +20,7 @@ pub fn inside(setup: &str) -> bool {
     command.args(["--net", "--mount", "sh", "-c", &script]).arg(std::env::current_exe().unwrap()).env(INSIDE, "1");
     let output = command.output().expect("unshare of util-linux can be run: apt-get install util-linux iproute2");
     let text = String::from_utf8_lossy(&output.stdout);
-    let said = format!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success() && text.contains("1 passed"), "{said}");
+    let printed = format!("{text}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && text.contains("1 passed"), "{printed}");
     false
 }

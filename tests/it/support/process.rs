@@ -9,15 +9,15 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 /// The deadline of every wait. An idle machine needs a few seconds; the rest is for a busy one.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls until `look` succeeds, for conditions that no event announces. Panics with its last error at the deadline.
 pub fn wait_for<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     loop {
         match look() {
             Ok(found) => return found,
-            Err(why) => assert!(Instant::now() < until, "timed out after {} s: {what}: {why:#?}", PATIENCE.as_secs()),
+            Err(why) => assert!(Instant::now() < until, "timed out after {} s: {what}: {why:#?}", TIMEOUT.as_secs()),
         }
         // Yields the CPU to the processes being waited for.
         std::thread::sleep(Duration::from_millis(20));
@@ -50,7 +50,7 @@ impl Agent {
 
     /// Reads the log up to the next line that contains `part`, and returns that line.
     pub fn wait_line(&mut self, part: &str) -> String {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let line = self.says.recv_timeout(left).unwrap_or_else(|_| panic!("no `{part}` in:\n{}", self.log));

@@ -16,7 +16,7 @@ use quorate::config::schema::text;
 use quorate::disk::{DiskError, HeaderFault, NodeFlags};
 use quorate::heuristics::{Outcome, Tracker};
 use quorate::scsi::{Held, PrError};
-use quorate::ui::{AgentFacts, Counter, Happening, LockspaceFacts, Memory, MountFacts, Pace, Snapshot};
+use quorate::ui::{AgentEvent, AgentFacts, Counter, LockspaceFacts, Memory, MountFacts, Pace, Snapshot};
 
 pub fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
@@ -181,7 +181,7 @@ pub fn blocked() -> Status {
 }
 
 /// Every event of the core, once.
-pub fn every_trace() -> Ring<Happening> {
+pub fn every_trace() -> Ring<AgentEvent> {
     let key = PrKey::new(cluster().id, node(5), Incarnation(7));
     let foreign = PrKey(0xdead_beef);
     let storage = LockspaceName::new("storage").unwrap();
@@ -243,9 +243,9 @@ pub fn every_trace() -> Ring<Happening> {
         Trace::SelfFence(SelfFence::Clone),
     ];
     for (index, trace) in all.into_iter().enumerate() {
-        traces.record(1000 * index as u64, Happening::Core(trace));
+        traces.record(1000 * index as u64, AgentEvent::Core(trace));
     }
-    traces.record(40_000, Happening::Core(all[all.len() - 1]));
+    traces.record(40_000, AgentEvent::Core(all[all.len() - 1]));
     traces
 }
 
@@ -302,7 +302,7 @@ pub fn with_heuristics<T>(
     status: &Status,
     cluster: &Cluster,
     tracker: &Tracker,
-    traces: &Ring<Happening>,
+    traces: &Ring<AgentEvent>,
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
     with_gate(status, cluster, (tracker, traces), (&[], &[]), run)
@@ -311,7 +311,7 @@ pub fn with_heuristics<T>(
 pub fn with_gate<T>(
     status: &Status,
     cluster: &Cluster,
-    (tracker, traces): (&Tracker, &Ring<Happening>),
+    (tracker, traces): (&Tracker, &Ring<AgentEvent>),
     (mounts, spaces): (&[MountFacts], &[LockspaceFacts]),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
@@ -330,7 +330,7 @@ fn pace() -> Pace {
 pub fn with_plocks<T>(
     status: &Status,
     cluster: &Cluster,
-    (tracker, traces): (&Tracker, &Ring<Happening>),
+    (tracker, traces): (&Tracker, &Ring<AgentEvent>),
     (mounts, spaces, plocks): (&[MountFacts], &[LockspaceFacts], &Plocks),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {

@@ -83,7 +83,7 @@ pub struct Session<'a> {
     /// The requests that the console has passed to the agent.
     pub asked: Vec<Query>,
     /// The text for the golden file.
-    pub told: String,
+    pub reported: String,
 }
 
 impl<'a> Session<'a> {
@@ -91,7 +91,7 @@ impl<'a> Session<'a> {
         let mut console = Console::new("my-vm1");
         console.greet("0.1.0");
         let mut session =
-            Session { console, screen: Screen::default(), snapshot, now_ms: 0, asked: vec![], told: String::new() };
+            Session { console, screen: Screen::default(), snapshot, now_ms: 0, asked: vec![], reported: String::new() };
         session.read();
         session.screen.look();
         session
@@ -130,7 +130,7 @@ impl<'a> Session<'a> {
     pub fn step(&mut self, what: &str, keys: &[u8]) {
         self.type_in(keys);
         let seen = self.screen.look();
-        write!(self.told, "{what}\n{seen}").unwrap();
+        write!(self.reported, "{what}\n{seen}").unwrap();
     }
 
     /// Lets time pass.
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
     }
 
     pub fn golden(&self, name: &str) {
-        golden(name, &self.told);
+        golden(name, &self.reported);
     }
 }
 

@@ -100,8 +100,8 @@ mod tests {
 
     #[test]
     fn writes_to_a_partition_stay_inside_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let whole = DiskFile::create(folder.path().join("lun"), 16 << 20).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let whole = DiskFile::create(dir.path().join("lun"), 16 << 20).unwrap();
         let [qdisk, data] = whole.partition(8 << 20).unwrap();
         assert_eq!((qdisk.offset, qdisk.bytes, data.offset), (1 << 20, 8 << 20, 9 << 20));
         for (disk, byte) in [(&qdisk, 1), (&data, 2)] {
@@ -116,10 +116,10 @@ mod tests {
 
     #[test]
     fn a_partition_can_be_modified_as_a_separate_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let whole = DiskFile::create(folder.path().join("lun"), 16 << 20).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let whole = DiskFile::create(dir.path().join("lun"), 16 << 20).unwrap();
         let [qdisk, _] = whole.partition(8 << 20).unwrap();
-        let scratch = folder.path().join("scratch");
+        let scratch = dir.path().join("scratch");
         qdisk.in_file(&scratch, |file| Ok(fs::write(file, b"header")?)).unwrap();
         let mut found = [0; 7];
         qdisk.read_at(&mut found, 0).unwrap();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 /// The polling interval, well below any duration that the lab measures.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Polls until `look` returns a result. An error from `look` ends the wait at once.
 pub fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
@@ -17,6 +17,6 @@ pub fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Result
         if started.elapsed() >= deadline {
             bail!("timed out after {deadline:?} waiting for {what}");
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_EVERY);
     }
 }

@@ -140,8 +140,8 @@ impl<'a, M: Machines> Watch<'a, M> {
     /// Fails if any node except for these has been reset since the marks.
     pub fn check_no_reset_except(&self, losers: &[u8], marks: &Marks) -> Result<()> {
         for id in self.but(losers) {
-            let said = self.said(id, marks)?;
-            let reset = said.lines().find(|line| line.contains(RESETS) || line.contains(BOOTS));
+            let printed = self.printed(id, marks)?;
+            let reset = printed.lines().find(|line| line.contains(RESETS) || line.contains(BOOTS));
             ensure!(reset.is_none(), "NEEDLESS RESET of node {id}: {}", plain(reset.unwrap_or("")));
         }
         Ok(())
@@ -204,7 +204,7 @@ impl<'a, M: Machines> Watch<'a, M> {
     }
 
     /// The console output of a node since the marks, with wrapped lines joined.
-    pub fn said(&self, id: u8, marks: &Marks) -> Result<String> {
+    pub fn printed(&self, id: u8, marks: &Marks) -> Result<String> {
         let start = marks.get(&id).copied().unwrap_or(0);
         Ok(self.lab.log_since(id, start)?.replace("\n    ", " "))
     }
@@ -212,8 +212,8 @@ impl<'a, M: Machines> Watch<'a, M> {
     /// Waits for these words on the console of a node. Returns the matching line.
     pub fn heard(&self, id: u8, words: &str, marks: &Marks, within: Duration) -> Result<String> {
         wait::until(&format!("`{words}` on the console of node {id}"), within, || {
-            let said = self.said(id, marks)?;
-            Ok(said.lines().find(|line| line.contains(words)).map(plain))
+            let printed = self.printed(id, marks)?;
+            Ok(printed.lines().find(|line| line.contains(words)).map(plain))
         })
     }
 
@@ -229,8 +229,8 @@ impl<'a, M: Machines> Watch<'a, M> {
         let words = format!("is active: {}.", self.names(ids));
         wait::until(&format!("`{words}`"), within, || {
             for &id in ids {
-                let said = self.said(id, marks)?;
-                if let Some(line) = said.lines().find(|line| line.contains(&words)) {
+                let printed = self.printed(id, marks)?;
+                if let Some(line) = printed.lines().find(|line| line.contains(&words)) {
                     return Ok(Some((since.elapsed(), format!("node {id}: {}", plain(line)))));
                 }
             }
@@ -242,7 +242,7 @@ impl<'a, M: Machines> Watch<'a, M> {
     pub fn activations(&self, marks: &Marks) -> Result<Vec<(u8, String)>> {
         let mut found = Vec::new();
         for id in self.ids() {
-            for line in self.said(id, marks)?.lines() {
+            for line in self.printed(id, marks)?.lines() {
                 // A line without a full stop is incomplete, and will be read again later.
                 let names = line.split_once("is active: ").and_then(|(_, names)| names.trim_end().strip_suffix('.'));
                 if let Some(names) = names {
@@ -300,8 +300,8 @@ impl<'a, M: Machines> Watch<'a, M> {
     pub fn rebooted(&self, id: u8, marks: &Marks) -> Result<String> {
         wait::until(&format!("node {id} to reset and boot"), BOOT_WITHIN, || {
             self.lab.boot_if_reset(id)?;
-            let said = self.said(id, marks)?;
-            let Some((before, _)) = said.split_once(BOOTS).or(said.split_once(STARTS)) else { return Ok(None) };
+            let printed = self.printed(id, marks)?;
+            let Some((before, _)) = printed.split_once(BOOTS).or(printed.split_once(STARTS)) else { return Ok(None) };
             let cause = before.lines().find_map(|line| line.split_once(RESETS));
             Ok(Some(cause.map_or("its watchdog was not fed", |(_, cause)| cause.trim()).to_owned()))
         })

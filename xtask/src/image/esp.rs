@@ -77,12 +77,12 @@ fn fill(esp: &mut [u8], files: &[File<'_>], identity: &[u8; 32]) -> Result<()> {
     fatfs::format_volume(Cursor::new(&mut *esp), options)?;
     let system = FileSystem::new(Cursor::new(esp), FsOptions::new())?;
     for (path, contents) in files {
-        let mut folder = system.root_dir();
+        let mut dir = system.root_dir();
         let mut parts = path.split('/').peekable();
         while let Some(part) = parts.next() {
             match parts.peek() {
-                Some(_) => folder = folder.create_dir(part)?,
-                None => write(&folder, part, contents)?,
+                Some(_) => dir = dir.create_dir(part)?,
+                None => write(&dir, part, contents)?,
             }
         }
     }
@@ -90,8 +90,8 @@ fn fill(esp: &mut [u8], files: &[File<'_>], identity: &[u8; 32]) -> Result<()> {
     Ok(())
 }
 
-fn write<T: ReadWriteSeek>(folder: &Dir<'_, T>, name: &str, contents: &[u8]) -> Result<()> {
-    let mut file = folder.create_file(name)?;
+fn write<T: ReadWriteSeek>(dir: &Dir<'_, T>, name: &str, contents: &[u8]) -> Result<()> {
+    let mut file = dir.create_file(name)?;
     file.truncate()?;
     file.write_all(contents)?;
     file.flush()?;

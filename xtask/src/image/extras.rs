@@ -182,8 +182,8 @@ pub fn gfs2_program(name: &str) -> Result<Command> {
 
 /// The shared libraries of a program and its loader, in the loader's search order: `tree` before this machine.
 pub fn libraries(program: &Path, tree: &Path) -> Result<Vec<PathBuf>> {
-    let folders = ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "lib"].map(|folder| tree.join(folder));
-    let search = std::env::join_paths(folders).context("a library path")?;
+    let dirs = ["lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu", "lib"].map(|dir| tree.join(dir));
+    let search = std::env::join_paths(dirs).context("a library path")?;
     let listing = process::output(Command::new("ldd").arg(program).env("LD_LIBRARY_PATH", search))?;
     let listing = String::from_utf8_lossy(&listing);
     if listing.contains("not found") {

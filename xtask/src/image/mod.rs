@@ -141,7 +141,7 @@ fn default_out(board: &str, config: &str, format: Format) -> PathBuf {
 }
 
 /// `PATH.extra.d`, the name that the stub expects.
-fn extra_folder(path: &Path) -> PathBuf {
+fn extra_dir(path: &Path) -> PathBuf {
     path.with_added_extension(EXTRA)
 }
 
@@ -175,20 +175,20 @@ impl Bake<'_> {
         }
         let initramfs = self.archive(None)?.pack(self.board.image.compression)?;
         let image = uki::build(&self.board.command_line(&[]), &initramfs, &fs::read(&self.kernel.bzimage)?)?;
-        let folder = extra_folder(Path::new(BOOT)).join(CREDENTIAL);
-        let folder = folder.to_string_lossy();
+        let dir = extra_dir(Path::new(BOOT)).join(CREDENTIAL);
+        let dir = dir.to_string_lossy();
         let mut files: Vec<esp::File<'_>> = vec![(BOOT, &image)];
         if with_config {
-            files.push((&folder, self.blob));
+            files.push((&dir, self.blob));
         }
         if let Some(directory) = out.parent() {
             fs::create_dir_all(directory)?;
         }
         if format == Format::Uki || !with_config {
-            let folder = extra_folder(out);
-            fs::create_dir_all(&folder)?;
-            fs::write(folder.join(CREDENTIAL), self.blob)?;
-            println!("config:    {}", folder.join(CREDENTIAL).display());
+            let dir = extra_dir(out);
+            fs::create_dir_all(&dir)?;
+            fs::write(dir.join(CREDENTIAL), self.blob)?;
+            println!("config:    {}", dir.join(CREDENTIAL).display());
         }
         match format {
             Format::Uki => Ok(fs::write(out, &image)?),
@@ -252,6 +252,6 @@ mod tests {
 
     #[test]
     fn the_stub_finds_the_configuration() {
-        assert_eq!(extra_folder(Path::new(BOOT)), Path::new("EFI/BOOT/BOOTX64.EFI.extra.d"));
+        assert_eq!(extra_dir(Path::new(BOOT)), Path::new("EFI/BOOT/BOOTX64.EFI.extra.d"));
     }
 }

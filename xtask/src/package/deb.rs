@@ -43,8 +43,8 @@ impl Deb {
 }
 
 /// Builds the binary and both packages. Returns their paths.
-fn both(folder: &Path) -> Result<[PathBuf; 2]> {
-    let path = |name: &str, machine: &str| folder.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
+fn both(dir: &Path) -> Result<[PathBuf; 2]> {
+    let path = |name: &str, machine: &str| dir.join(format!("{name}_{}_{machine}.deb", env!("CARGO_PKG_VERSION")));
     let (agent, page) = (path("quorate", "amd64"), path("cockpit-quorate", "all"));
     write(&build::binary()?, &agent)?;
     pack("cockpit-quorate", "cockpit", &page, |_| Ok(()))?;
@@ -79,8 +79,8 @@ fn write(binary: &Path, out: &Path) -> Result<()> {
 
 /// Writes a package from a directory of dist, with the files that `add` puts into its tree.
 fn pack(name: &str, source: &str, out: &Path, add: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
-    if let Some(folder) = out.parent() {
-        fs::create_dir_all(folder)?;
+    if let Some(dir) = out.parent() {
+        fs::create_dir_all(dir)?;
     }
     let scratch = tempfile::tempdir()?;
     let (tree, dist) = (scratch.path().join(name), paths::workspace().join("dist"));
@@ -125,10 +125,10 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 
 fn put(from: &Path, to: &Path, mode: u32) -> Result<()> {
     // Explicit modes, because a restrictive umask would end up in the package.
-    let mut missing: Vec<&Path> = to.ancestors().skip(1).take_while(|folder| !folder.exists()).collect();
-    while let Some(folder) = missing.pop() {
-        fs::create_dir(folder)?;
-        fs::set_permissions(folder, PermissionsExt::from_mode(0o755))?;
+    let mut missing: Vec<&Path> = to.ancestors().skip(1).take_while(|dir| !dir.exists()).collect();
+    while let Some(dir) = missing.pop() {
+        fs::create_dir(dir)?;
+        fs::set_permissions(dir, PermissionsExt::from_mode(0o755))?;
     }
     fs::write(to, fs::read(from)?)?;
     fs::set_permissions(to, PermissionsExt::from_mode(mode))?;
@@ -148,15 +148,15 @@ fn kib(tree: &Path) -> Result<u64> {
 
 /// All files with mode and owner, and the targets of links.
 fn listing(deb: &Path) -> Result<String> {
-    let said = process::output(Command::new("dpkg-deb").arg("--contents").arg(deb))?;
-    let said = String::from_utf8_lossy(&said);
+    let printed = process::output(Command::new("dpkg-deb").arg("--contents").arg(deb))?;
+    let printed = String::from_utf8_lossy(&printed);
     let line = |line: &str| -> Option<String> {
         let mut words = line.split_whitespace();
         let (mode, owner, path) = (words.next()?, words.next()?, words.nth(3)?);
         let target: String = words.flat_map(|word| [" ", word]).collect();
         (!path.ends_with('/')).then(|| format!("{mode} {owner} {path}{target}\n"))
     };
-    Ok(said.lines().filter_map(line).collect())
+    Ok(printed.lines().filter_map(line).collect())
 }
 
 #[cfg(test)]
@@ -165,8 +165,8 @@ mod tests {
 
     #[test]
     fn the_package_is_complete_and_reproducible() {
-        let folder = tempfile::tempdir().unwrap();
-        let (binary, one, two) = (folder.path().join("b"), folder.path().join("1.deb"), folder.path().join("2.deb"));
+        let dir = tempfile::tempdir().unwrap();
+        let (binary, one, two) = (dir.path().join("b"), dir.path().join("1.deb"), dir.path().join("2.deb"));
         fs::write(&binary, "a binary").unwrap();
         write(&binary, &one).unwrap();
         write(&binary, &two).unwrap();
@@ -188,12 +188,12 @@ mod tests {
     /// Files that run as root during boot must be valid shell scripts.
     #[test]
     fn executable_files_are_shell_scripts() {
-        let (mut folders, mut scripts) = (vec![paths::workspace().join("dist/debian")], 0);
-        while let Some(folder) = folders.pop() {
-            for entry in fs::read_dir(folder).unwrap() {
+        let (mut dirs, mut scripts) = (vec![paths::workspace().join("dist/debian")], 0);
+        while let Some(dir) = dirs.pop() {
+            for entry in fs::read_dir(dir).unwrap() {
                 let path = entry.unwrap().path();
                 if path.is_dir() {
-                    folders.push(path);
+                    dirs.push(path);
                     continue;
                 }
                 let text = fs::read_to_string(&path).unwrap();

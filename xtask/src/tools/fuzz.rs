@@ -95,7 +95,7 @@ impl Fuzz {
     }
 
     fn build(&self, targets: &[&Target]) -> Result<PathBuf> {
-        let output = folder().join(if self.no_sanitizer { "plain" } else { "address" });
+        let output = dir().join(if self.no_sanitizer { "plain" } else { "address" });
         let mut flags = COVERAGE.map(String::from).to_vec();
         if !self.no_sanitizer {
             flags.push("-Zsanitizer=address".into());
@@ -111,7 +111,7 @@ impl Fuzz {
 
     /// Fuzzes one target. The error describes a violation.
     fn play(&self, target: &Target, binaries: &Path) -> Result<Tally> {
-        let (grown, log) = (grown(target), folder().join(format!("{}.log", target.name)));
+        let (grown, log) = (grown(target), dir().join(format!("{}.log", target.name)));
         fs::create_dir_all(&grown)?;
         for (number, input) in corpus::unpack(&kept(target))?.iter().enumerate() {
             fs::write(grown.join(format!("packed{number}")), input)?;
@@ -121,16 +121,16 @@ impl Fuzz {
             format!("-max_len={}", target.bytes_max),
             format!("-max_total_time={}", self.seconds),
             format!("-seed={}", self.seed),
-            format!("-artifact_prefix={}/{}-", folder().display(), target.name),
+            format!("-artifact_prefix={}/{}-", dir().display(), target.name),
             "-print_final_stats=1".into(),
         ]);
         command.args([&grown, &kept(target)]);
         eprintln!("+ {}", process::line(&command));
         let begun = Instant::now();
         let mut fuzzer = command.stderr(Stdio::piped()).spawn().context("cannot start the fuzzer")?;
-        let mut said = BufReader::new(fuzzer.stderr.take().context("stderr is piped")?);
+        let mut printed = BufReader::new(fuzzer.stderr.take().context("stderr is piped")?);
         let (mut text, mut line, mut told_at) = (String::new(), Vec::new(), begun);
-        while said.read_until(b'\n', &mut line)? > 0 {
+        while printed.read_until(b'\n', &mut line)? > 0 {
             let new = String::from_utf8_lossy(&line).into_owned();
             if new.contains("cov:") && told_at.elapsed() > PROGRESS {
                 print!("{:>5.0} s  {new}", begun.elapsed().as_secs_f64());
@@ -157,7 +157,7 @@ impl Fuzz {
 /// Rebuilds the saved corpus of a target. Inputs named by a test stay; others must add coverage to the rest of the
 /// corpus.
 fn keep(target: &Target, binaries: &Path) -> Result<()> {
-    let (kept, fresh) = (kept(target), folder().join("fresh").join(target.name));
+    let (kept, fresh) = (kept(target), dir().join("fresh").join(target.name));
     if fresh.exists() {
         fs::remove_dir_all(&fresh)?;
     }
@@ -189,13 +189,13 @@ fn libfuzzer(target: &Target, binaries: &Path) -> Command {
 }
 
 /// The directory for all files that are not kept.
-fn folder() -> PathBuf {
+fn dir() -> PathBuf {
     paths::target().join("fuzz")
 }
 
 /// The inputs that earlier runs found.
 fn grown(target: &Target) -> PathBuf {
-    folder().join("grown").join(target.name)
+    dir().join("grown").join(target.name)
 }
 
 fn kept(target: &Target) -> PathBuf {

@@ -16,7 +16,7 @@ use crate::drv::dlm::files::Files;
 use crate::drv::dlm::{self, SEEN_MAX, Seen, User};
 use crate::drv::os::boot;
 use crate::resource;
-use crate::ui::Happening;
+use crate::ui::AgentEvent;
 use crate::ui::facts::DeviceNode;
 
 /// The block devices of this machine.
@@ -36,9 +36,9 @@ pub struct DataDisks(Vec<String>);
 
 impl Devices for DataDisks {
     fn find(&self, number: &str) -> Option<DeviceNode> {
-        let folder = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
+        let dir = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
         // sysfs writes the slash of a name such as cciss/c0d0 as an exclamation mark.
-        DeviceNode::of(&format!("/dev/{}", folder.file_name()?.to_str()?.replace('!', "/")))
+        DeviceNode::of(&format!("/dev/{}", dir.file_name()?.to_str()?.replace('!', "/")))
     }
 
     fn layout(&self, device: DeviceNode) -> u32 {
@@ -98,14 +98,14 @@ impl<D: Devices> Coverage<D> {
         &mut self,
         files: &mut impl Files,
         seen: &mut heapless::Vec<Seen, SEEN_MAX>,
-        tell: &mut dyn FnMut(Happening),
+        emit: &mut dyn FnMut(AgentEvent),
     ) {
         self.verdicts.retain(|(name, inode, _)| seen.iter().any(|seen| (seen.name, seen.inode) == (*name, *inode)));
         seen.retain(|&Seen { name, inode, .. }| {
             if let Some((.., verdict)) = self.verdicts.iter_mut().find(|known| (known.0, known.1) == (name, inode)) {
                 check_again(&self.devices, verdict)
                     .into_iter()
-                    .for_each(|device| tell(Happening::Unfenced(name, device)));
+                    .for_each(|device| emit(AgentEvent::Unfenced(name, device)));
                 return *verdict != Verdict::Refused;
             }
             let verdict = match self.decide(files, name) {
@@ -116,7 +116,7 @@ impl<D: Devices> Coverage<D> {
                         log::error!("lockspace {name}: {error}");
                         return false;
                     }
-                    tell(Happening::MountRefused(name, device));
+                    emit(AgentEvent::MountRefused(name, device));
                     Verdict::Refused
                 }
             };

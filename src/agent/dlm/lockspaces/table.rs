@@ -193,7 +193,7 @@ impl Table {
 
     /// The next event for a lockspace other than `but`. Events of a lockspace are held back while a command for it is
     /// in progress.
-    pub fn tell(&mut self, but: Option<LockspaceName>) -> Option<Happened> {
+    pub fn next_event(&mut self, but: Option<LockspaceName>) -> Option<Happened> {
         let index = self.entries.iter().position(|entry| Some(entry.name) != but && entry.owed().is_some())?;
         let entry = &mut self.entries[index];
         let owed = entry.owed();
@@ -256,8 +256,8 @@ mod tests {
     }
 
     /// All pending events.
-    fn told(table: &mut Table) -> Vec<Happened> {
-        std::iter::from_fn(|| table.tell(None)).collect()
+    fn reported(table: &mut Table) -> Vec<Happened> {
+        std::iter::from_fn(|| table.next_event(None)).collect()
     }
 
     /// Joined and reported to the core.
@@ -265,7 +265,7 @@ mod tests {
         let mut table = Table::default();
         found(&mut table, &[("a", 1)], 0);
         table.enters(name("a"));
-        assert_eq!(told(&mut table), [Happened::Online(name("a"))]);
+        assert_eq!(reported(&mut table), [Happened::Online(name("a"))]);
         table.done(name("a"), None, true, Ok(()));
         assert_eq!(table.stage(name("a")), Some(Stage::In));
         table
@@ -280,59 +280,59 @@ mod tests {
         let mut table = entered();
         table.enters(name("a"));
         found(&mut table, &[("a", 1)], 5_000);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
         table.leaves(name("a"), false);
         table.leaves(name("a"), false);
-        assert_eq!(told(&mut table), [offline(false)]);
+        assert_eq!(reported(&mut table), [offline(false)]);
         table.leaves(name("a"), false);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
     }
 
     #[test]
-    fn a_folder_without_an_event_is_reported_after_a_second() {
+    fn a_dir_without_an_event_is_reported_after_a_second() {
         let mut table = Table::default();
         found(&mut table, &[("a", 1)], 100);
         found(&mut table, &[("a", 1)], 1_099);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
         found(&mut table, &[("a", 1)], 1_100);
-        assert_eq!(told(&mut table), [Happened::Online(name("a"))]);
+        assert_eq!(reported(&mut table), [Happened::Online(name("a"))]);
         table.enters(name("a"));
-        assert_eq!(told(&mut table), [], "the event comes late");
+        assert_eq!(reported(&mut table), [], "the event comes late");
     }
 
     #[test]
-    fn an_event_without_its_folder_is_outdated() {
+    fn an_event_without_its_dir_is_outdated() {
         let mut table = Table::default();
         table.enters(name("a"));
         table.leaves(name("a"), true);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
         assert!(table.entries().is_empty());
     }
 
     #[test]
-    fn a_disappearing_folder_is_neither_new_nor_gone() {
+    fn a_disappearing_dir_is_neither_new_nor_gone() {
         let mut table = entered();
         table.leaves(name("a"), false);
-        assert_eq!(told(&mut table), [offline(false)]);
+        assert_eq!(reported(&mut table), [offline(false)]);
         table.begin_release(name("a"));
         table.done(name("a"), Some(Stage::Leaves { failed: false }), false, Ok(()));
         found(&mut table, &[("a", 1)], 9_000);
         table.leaves(name("a"), false);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
         found(&mut table, &[], 10_000);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
         assert!(table.entries().is_empty());
     }
 
     #[test]
-    fn a_successor_of_a_disappearing_folder_is_another_lockspace() {
+    fn a_successor_of_a_disappearing_dir_is_another_lockspace() {
         let mut table = entered();
         table.leaves(name("a"), false);
-        told(&mut table);
+        reported(&mut table);
         table.begin_release(name("a"));
         found(&mut table, &[("a", 2)], 9_000);
         table.enters(name("a"));
-        assert_eq!(told(&mut table), [Happened::Online(name("a"))]);
+        assert_eq!(reported(&mut table), [Happened::Online(name("a"))]);
     }
 
     #[test]
@@ -340,11 +340,11 @@ mod tests {
         let mut table = entered();
         found(&mut table, &[("a", 2)], 9_000);
         table.enters(name("a"));
-        assert_eq!(told(&mut table), [Happened::Gone(name("a")), Happened::Online(name("a"))]);
+        assert_eq!(reported(&mut table), [Happened::Gone(name("a")), Happened::Online(name("a"))]);
         // Lockspaces that were never reported are not reported as gone.
         found(&mut table, &[("a", 2), ("b", 3)], 9_000);
         found(&mut table, &[("a", 2)], 9_100);
-        assert_eq!(told(&mut table), []);
+        assert_eq!(reported(&mut table), []);
     }
 
     #[test]
@@ -354,23 +354,23 @@ mod tests {
         table.enters(name("b"));
         table.leaves(name("a"), true);
         assert!(table.has_event(Some(name("a"))));
-        assert_eq!(table.tell(Some(name("a"))), Some(Happened::Online(name("b"))));
+        assert_eq!(table.next_event(Some(name("a"))), Some(Happened::Online(name("b"))));
         assert!(!table.has_event(Some(name("a"))));
-        assert_eq!(table.tell(Some(name("a"))), None);
-        assert_eq!(table.tell(None), Some(offline(true)));
+        assert_eq!(table.next_event(Some(name("a"))), None);
+        assert_eq!(table.next_event(None), Some(offline(true)));
     }
 
     #[test]
     fn after_a_failed_command_the_kernel_still_waits() {
         let mut table = entered();
         table.leaves(name("a"), false);
-        told(&mut table);
+        reported(&mut table);
         let before = table.stage(name("a"));
         table.begin_release(name("a"));
         table.done(name("a"), before, false, Err(LockspaceError::Errno(12)));
         assert_eq!(table.stage(name("a")), before);
         assert_eq!(table.entries()[0].error, Some(LockspaceError::Errno(12)));
-        assert_eq!(told(&mut table), [], "the core repeats the command by itself");
+        assert_eq!(reported(&mut table), [], "the core repeats the command by itself");
     }
 
     #[test]

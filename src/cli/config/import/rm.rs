@@ -4,12 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use super::xml::Element;
-use super::{Import, Node, place};
+use super::{Import, Node, key_path};
 use crate::base::limits::RESOURCES_MAX;
 use crate::config::defaults;
 use crate::config::service::{PREFERRED_MAX, in_network};
 use crate::config::show::Text;
-use crate::ui::words::Count;
+use crate::ui::messages::Count;
 
 /// rgmanager started the children of a service in this order, and then all others in the order of the file.
 const SERVICE_ORDER: [&str; 9] = ["lvm", "fs", "clusterfs", "netfs", "nfsexport", "nfsclient", "ip", "smb", "script"];
@@ -84,7 +84,7 @@ impl<'a> Import<'a> {
     }
 
     fn note_once(&mut self, note: &str) {
-        if !self.notes.iter().any(|told| told == note) {
+        if !self.notes.iter().any(|reported| reported == note) {
             self.notes.push(note.into());
         }
     }
@@ -112,8 +112,8 @@ impl<'a> Import<'a> {
                     Some(keys) if keys.is_empty() || service.resources.contains(&keys) => {}
                     Some(keys) => service.resources.push(keys),
                     None => {
-                        let place = place(child, "");
-                        service.withheld = Some(format!("its {place} could not be converted; add a resource for it"));
+                        let path = key_path(child, "");
+                        service.withheld = Some(format!("its {path} could not be converted; add a resource for it"));
                     }
                 }
                 self.collect(child, defined.filter(|it| it.get("mountpoint").is_some()).or(mounted), service);
@@ -239,7 +239,7 @@ impl<'a> Import<'a> {
             "nfsclient" => {
                 let fsid = get("fsid").or_else(|| mounted?.get("fsid"));
                 if fsid.is_none() {
-                    self.blank.push(format!("the parameter fsid for {}", place(element, "")));
+                    self.blank.push(format!("the parameter fsid for {}", key_path(element, "")));
                 }
                 self.agent(
                     "exportfs",
@@ -299,7 +299,7 @@ impl<'a> Import<'a> {
             self.line(keys);
         }
         if let Some(why) = &service.withheld {
-            self.notes.push(format!("Written as a comment: {}, because {why}.", place(element, "name")));
+            self.notes.push(format!("Written as a comment: {}, because {why}.", key_path(element, "name")));
             let text = self.out.split_off(start);
             for line in format!("\nA comment, because {why}.{text}").lines() {
                 self.out += if line.is_empty() { "" } else { "# " };

@@ -78,11 +78,11 @@ pub fn elements(
     let mut reader = Reader::from_reader(Lines { source, line: 1, room: FILE_BYTES_MAX });
     let mut found: Vec<Element> = Vec::new();
     let mut open: Vec<usize> = Vec::new();
-    let mut piece = Vec::new();
+    let mut chunk = Vec::new();
     loop {
-        piece.clear();
+        chunk.clear();
         let here = reader.get_ref().line;
-        let event = reader.read_event_into(&mut piece).map_err(|error| (here, words(&error, &encoding)))?;
+        let event = reader.read_event_into(&mut chunk).map_err(|error| (here, words(&error, &encoding)))?;
         let (start, empty) = match &event {
             Event::Start(start) => (start, false),
             Event::Empty(start) => (start, true),

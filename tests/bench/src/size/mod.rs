@@ -19,7 +19,7 @@ const CPU_PERCENT_MAX: f64 = 0.5;
 const ACTIVATION_MS_MAX: f64 = 1600.0;
 const MIB: f64 = 1024.0 * 1024.0;
 /// The timeout of each condition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measure binary size, memory, idle CPU load and time to activation. Fails if a budget is exceeded.
 #[derive(FromArgs)]
@@ -55,7 +55,7 @@ impl Size {
     }
 
     fn memory_and_cpu(&self, binary: &Path, idle: Duration, rows: &mut Rows) -> Result<()> {
-        let options = Options { binary, workload: false, patience: PATIENCE };
+        let options = Options { binary, workload: false, timeout: TIMEOUT };
         let mut cluster = Cluster::prepare(5, &options)?;
         let seen = measure::idle(&mut cluster, idle)?;
         rows.at_most(
@@ -71,7 +71,7 @@ impl Size {
     }
 
     fn activation(&self, binary: &Path, pauses: u32, rows: &mut Rows) -> Result<()> {
-        let options = Options { binary, workload: true, patience: PATIENCE };
+        let options = Options { binary, workload: true, timeout: TIMEOUT };
         let mut cluster = Cluster::prepare(5, &options)?;
         match measure::activations(&mut cluster, pauses) {
             Ok(all) => {

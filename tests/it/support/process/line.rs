@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// The user's side of a pty.
 pub struct Line {
@@ -51,7 +51,7 @@ impl Line {
 
     /// Reads the output until it contains `text` after the point where the previous wait stopped.
     pub fn wait(&mut self, text: &str) {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while !self.shown[self.seen..].contains(text) {
             let left = until.saturating_duration_since(Instant::now());
             let byte = self.shows.recv_timeout(left);

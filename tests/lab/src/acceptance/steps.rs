@@ -52,8 +52,8 @@ fn words(watch: &Watch<'_, impl Machines>, id: u8) -> Result<()> {
         let nodes = watch.lab.command(id, "nodes", ANSWER_WITHIN)?;
         let online = nodes.lines().filter(|line| line.contains(" Online")).count();
         let qdisk = nodes.lines().any(|line| line.contains("Online, Quorum Disk"));
-        let said = wanted.iter().all(|words| status.lines().any(|line| line == words));
-        Ok((said && qdisk && online == count + 1).then_some(()))
+        let printed = wanted.iter().all(|words| status.lines().any(|line| line == words));
+        Ok((printed && qdisk && online == count + 1).then_some(()))
     })
 }
 
@@ -125,7 +125,7 @@ pub fn comes_back(
 ) -> Result<()> {
     let cause = watch.rebooted(node, marks)?;
     last.check()?;
-    if let Some(refusal) = watch.said(node, marks)?.lines().find(|line| line.contains("reservation conflict")) {
+    if let Some(refusal) = watch.printed(node, marks)?.lines().find(|line| line.contains("reservation conflict")) {
         story.saw(format_args!("the target refused its write: {}", plain(refusal)));
     }
     story.saw(format_args!("node {node} was reset, and boots: {cause}"));

@@ -18,7 +18,7 @@ use crate::watch::Watch;
 use screen::Screen;
 
 /// The timeout of each condition, generous enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Demonstrate the complete failure behaviour on this machine: five agents on loopback, files as disks, EMULATED
 /// reservations.
@@ -48,7 +48,7 @@ impl Demo {
         println!("A pause is SIGSTOP, and a reset is exit code 86.");
         // Blocked before any thread starts: one that received a signal would end the process without cleanup.
         let signals = self.play.then(end_signals).transpose()?;
-        let options = Options { binary: &binary, workload: !self.play, patience: PATIENCE };
+        let options = Options { binary: &binary, workload: !self.play, timeout: TIMEOUT };
         let mut cluster = Cluster::prepare_on(self.personality, 5, &options)?;
         println!("Files: {}", cluster.files().display());
         let done = match signals {

@@ -9,7 +9,7 @@ use quorate::drv::os::clock::boottime_ms;
 use quorate::ui::console::Console;
 use quorate::ui::query::{Query, SocketQuery};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::screen::{CTRL_C, Input, Screen};
 use crate::local::{Cluster, SELF_FENCE, list};
 
@@ -144,7 +144,7 @@ impl Play<'_> {
     }
 
     fn wait(&mut self) -> Result<String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let running = self.running();
             ensure!(!running.is_empty(), "no node is running");

@@ -15,7 +15,7 @@ use quorate::scsi::{abort_probe, knows_abort};
 use quorate_guest::writer::{EMULATE, LOG, SOCKET};
 
 use super::agent::{Agent, SELF_FENCE};
-use super::disk::{self, DataDisk, QDISK, device, folder, qdisk_name};
+use super::disk::{self, DataDisk, QDISK, device, dir, qdisk_name};
 use super::net::Net;
 use super::paths::Paths;
 use super::status::{Node, Socket, Status, View};
@@ -32,7 +32,7 @@ const DRAIN_MS: u32 = 1000;
 const MEMORY_LOOKS: u32 = 50;
 /// The interval between samples. Together they span several heartbeats and disk cycles, and thus outlast temporary
 /// allocations.
-const MEMORY_LOOK_EVERY: Duration = Duration::from_millis(40);
+const MEMORY_POLL_EVERY: Duration = Duration::from_millis(40);
 /// The number of lines of each log that are printed after a failure.
 const TAIL_LINES: usize = 12;
 
@@ -43,7 +43,7 @@ pub struct Options<'a> {
     /// Start workloads behind open gates.
     pub workload: bool,
     /// The timeout of each condition. It does not affect the measured times.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// Agents, network and disks. Dropping it ends all processes.
@@ -55,7 +55,7 @@ pub struct Cluster {
     pub data: Vec<DataDisk>,
     /// The configuration of the nodes, except for their ports.
     pub config: Config,
-    patience: Duration,
+    timeout: Duration,
     files: PathBuf,
 }
 
@@ -103,7 +103,7 @@ impl Cluster {
         let files = disk::directory()?;
         let nodes = config.nodes.len() as u8;
         let net = Net::start(nodes)?;
-        let mut names: Vec<String> = (0..config.data.len()).map(folder).collect();
+        let mut names: Vec<String> = (0..config.data.len()).map(dir).collect();
         let data = disk::create_all(config, &files)?;
         // A partition uses the paths of its disk.
         if config.qdisk.is_some() && !config.shares_lun() {
@@ -117,27 +117,26 @@ impl Cluster {
             fs::set_permissions(&blob, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
             let socket = Socket(utf8(&files.join(format!("node{id}.socket")))?.into());
             let own = Paths::make(&files, id, &names)?;
-            let words = [
+            let args = [
                 "agent",
                 "--config",
                 utf8(&blob)?,
                 "--node",
                 &id.to_string(),
                 "--emulate",
-                utf8(own.folder())?,
+                utf8(own.dir())?,
                 "--socket",
                 &socket.0,
                 "--die-with-parent",
             ];
-            let (words, log) = (words.map(String::from).into(), files.join(format!("node{id}.log")));
-            let environment =
-                vec![(SOCKET, PathBuf::from(&socket.0)), (EMULATE, own.folder().into()), (LOG, log.clone())];
-            let mut agent = Agent::new(id, options.binary, words, socket, log);
+            let (args, log) = (args.map(String::from).into(), files.join(format!("node{id}.log")));
+            let environment = vec![(SOCKET, PathBuf::from(&socket.0)), (EMULATE, own.dir().into()), (LOG, log.clone())];
+            let mut agent = Agent::new(id, options.binary, args, socket, log);
             agent.environment = environment;
             agents.push(agent);
         }
         disk::format_qdisk(config, &files, options.binary, &files.join("node1.config"))?;
-        Ok(Cluster { agents, net, data, config: config.clone(), patience: options.patience, files })
+        Ok(Cluster { agents, net, data, config: config.clone(), timeout: options.timeout, files })
     }
 
     /// The directory of the disks and logs.
@@ -172,7 +171,7 @@ impl Cluster {
     /// overlap.
     pub fn memory_used(&self, id: u8) -> Result<(u64, u64)> {
         let look = |_| {
-            std::thread::sleep(MEMORY_LOOK_EVERY);
+            std::thread::sleep(MEMORY_POLL_EVERY);
             Ok(self.status(id)?.memory.used)
         };
         let looks = (0..MEMORY_LOOKS).map(look).collect::<Result<Vec<_>>>()?;
@@ -199,12 +198,12 @@ impl Cluster {
     /// Cuts a node's path to a data disk, while no command is in progress. Disks are numbered from 0 as in the
     /// configuration.
     pub fn cut_path(&self, id: u8, disk: usize) -> Result<()> {
-        disk::between_commands(&self.data, || Paths::of(&self.files, id).cut(&folder(disk)))
+        disk::between_commands(&self.data, || Paths::of(&self.files, id).cut(&dir(disk)))
     }
 
     /// Restores that path.
     pub fn mend_path(&self, id: u8, disk: usize) -> Result<()> {
-        Paths::of(&self.files, id).mend(&folder(disk))
+        Paths::of(&self.files, id).mend(&dir(disk))
     }
 
     /// Cuts or restores all links of a node.
@@ -286,8 +285,8 @@ impl Cluster {
 
     /// Waits for a condition, with the cluster's timeout.
     pub fn wait_for<T>(&mut self, what: &str, mut look: impl FnMut(&mut Cluster) -> Result<Option<T>>) -> Result<T> {
-        let patience = self.patience;
-        wait::until(what, patience, || look(self))
+        let timeout = self.timeout;
+        wait::until(what, timeout, || look(self))
     }
 
     /// The tails of all logs with their paths, for diagnosis.
@@ -302,8 +301,8 @@ impl Cluster {
 
 /// Formats node ids as a list.
 pub fn list(ids: &[u8]) -> String {
-    let words: Vec<String> = ids.iter().map(u8::to_string).collect();
-    words.join(", ")
+    let args: Vec<String> = ids.iter().map(u8::to_string).collect();
+    args.join(", ")
 }
 
 /// Removes everything that cannot exist on loopback.

@@ -78,9 +78,9 @@ impl Writes {
 
 impl DataDisk {
     /// Creates the directory and the file, with space for the writes of nodes 1 to `nodes`.
-    pub fn create(folder: &Path, nodes: u8) -> Result<DataDisk> {
-        fs::create_dir(folder)?;
-        let path = folder.join(FILE);
+    pub fn create(dir: &Path, nodes: u8) -> Result<DataDisk> {
+        fs::create_dir(dir)?;
+        let path = dir.join(FILE);
         let last = NodeId::new(nodes).context("no such node id")?;
         Ok(DataDisk { file: DiskFile::create(path, stamp::region_offset(last) + stamp::REGION_BYTES)? })
     }
@@ -152,13 +152,13 @@ pub fn directory() -> Result<PathBuf> {
 }
 
 /// The directory of a data disk, and of the paths to it.
-pub fn folder(disk: usize) -> String {
+pub fn dir(disk: usize) -> String {
     format!("data{}", disk + 1)
 }
 
 /// The name of a data disk in the configuration.
 pub fn device(disk: usize) -> String {
-    format!("{}/{FILE}", folder(disk))
+    format!("{}/{FILE}", dir(disk))
 }
 
 /// The file name of the quorum disk.
@@ -188,7 +188,7 @@ pub fn emulated(config: &Config) -> Result<Config> {
 
 /// Creates the data disks of an [`emulated`] configuration in `files`.
 pub fn create_all(config: &Config, files: &Path) -> Result<Vec<DataDisk>> {
-    (0..config.data.len()).map(|disk| DataDisk::create(&files.join(folder(disk)), config.nodes.len() as u8)).collect()
+    (0..config.data.len()).map(|disk| DataDisk::create(&files.join(dir(disk)), config.nodes.len() as u8)).collect()
 }
 
 /// Creates and formats its quorum disk, if it has one. `compiled` is a file with that configuration.

@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 /// that is down.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// The interval at which a relay checks whether it should exit.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 /// Longer than any frame, so that an oversized datagram stays oversized.
 const DATAGRAM_BYTES_MAX: usize = 4096;
 
@@ -56,7 +56,7 @@ impl Net {
         let senders: BTreeMap<u16, u8> = lines.iter().zip(1..).map(|(line, id)| (line.agent, id)).collect();
         let mut threads = Vec::new();
         for (socket, to) in sockets.into_iter().zip(1..) {
-            socket.set_read_timeout(Some(LOOK_EVERY))?;
+            socket.set_read_timeout(Some(POLL_EVERY))?;
             let relay = Relay {
                 socket,
                 to,

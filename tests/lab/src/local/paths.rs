@@ -9,25 +9,25 @@ use fs_err as fs;
 
 /// The paths of one node.
 pub struct Paths {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Paths {
     /// Creates a node's paths to the disks in `files`.
     pub fn make(files: &Path, node: u8, disks: &[String]) -> Result<Paths> {
         let paths = Paths::of(files, node);
-        fs::create_dir(&paths.folder)?;
+        fs::create_dir(&paths.dir)?;
         disks.iter().try_for_each(|disk| paths.mend(disk))?;
         Ok(paths)
     }
 
     /// The existing paths of a node.
     pub fn of(files: &Path, node: u8) -> Paths {
-        Paths { folder: files.join(format!("node{node}")) }
+        Paths { dir: files.join(format!("node{node}")) }
     }
 
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     /// Restores the path to the disk.
@@ -42,8 +42,8 @@ impl Paths {
 
     /// Atomic, so that the link is never missing.
     fn point(&self, disk: &str, to: &Path) -> Result<()> {
-        let new = self.folder.join("new");
+        let new = self.dir.join("new");
         symlink(to, &new)?;
-        Ok(fs::rename(new, self.folder.join(disk))?)
+        Ok(fs::rename(new, self.dir.join(disk))?)
     }
 }

@@ -12,7 +12,7 @@ use xtask::build;
 use crate::local::{Cluster, Options};
 use draw::{Dice, Kind};
 use report::Report;
-use round::{ALL, PATIENCE};
+use round::{ALL, TIMEOUT};
 
 /// The budget from the split to the active view of the surviving side.
 const ACTIVATION_MS_MAX: u64 = 2500;
@@ -53,7 +53,7 @@ impl Split {
         ensure!(rounds > 0, "--rounds must be at least 1");
         let seed = self.seed.unwrap_or_else(any_seed);
         let binary = build::local()?;
-        let options = Options { binary: &binary, workload: true, patience: PATIENCE };
+        let options = Options { binary: &binary, workload: true, timeout: TIMEOUT };
         let mut dice = Dice::new(seed);
         let mut report = Report::begin(seed, rounds, self.json);
         let mut running: Option<Cluster> = None;

@@ -47,13 +47,13 @@ pub struct Report {
 impl Report {
     pub fn begin(seed: u64, rounds: u32, json: bool) -> Report {
         let report = Report { seed, rounds, json, begun: Instant::now(), open: None, done: Vec::new() };
-        report.say(&format!("{rounds} splits of five agents, EMULATED reservations, default timing, seed {seed}\n"));
-        report.say("round  kind         parts              survives   coordinator      ms\n");
+        report.print(&format!("{rounds} splits of five agents, EMULATED reservations, default timing, seed {seed}\n"));
+        report.print("round  kind         parts              survives   coordinator      ms\n");
         report
     }
 
     /// Prints text. Standard output is reserved for JSON if that is requested.
-    fn say(&self, text: &str) {
+    fn print(&self, text: &str) {
         if self.json {
             eprint!("{text}");
         } else {
@@ -66,7 +66,7 @@ impl Report {
     /// Begins a round with this split.
     pub fn drawn(&mut self, drawn: Drawn) {
         let parts: Vec<String> = drawn.parts.iter().map(|part| spaced(part)).collect();
-        self.say(&format!("{:>5}  {:<11}  {:<17}  ", self.done.len() + 1, drawn.kind, parts.join(" | ")));
+        self.print(&format!("{:>5}  {:<11}  {:<17}  ", self.done.len() + 1, drawn.kind, parts.join(" | ")));
         self.open = Some(drawn);
     }
 
@@ -75,19 +75,19 @@ impl Report {
         let before = self.open.as_ref().map_or(0, |drawn| drawn.coordinator);
         let coordinator = format!("{before} -> {}", outcome.coordinator()?);
         let (winners, ms) = (spaced(&outcome.winners), outcome.took.as_millis());
-        self.say(&format!("{winners:<9}  {coordinator:<11}  {ms:>6}  "));
+        self.print(&format!("{winners:<9}  {coordinator:<11}  {ms:>6}  "));
         Ok(())
     }
 
     /// Ends a successful round.
     pub fn held(&mut self, seen: Seen) {
-        self.say(&format!("{:.1} s\n", self.begun.elapsed().as_secs_f64()));
+        self.print(&format!("{:.1} s\n", self.begun.elapsed().as_secs_f64()));
         self.done.push((self.open.take(), Ok(seen)));
     }
 
     /// Ends a failed round.
     pub fn missed(&mut self, error: &anyhow::Error, cluster: &Cluster) {
-        self.say("FAILED\n");
+        self.print("FAILED\n");
         eprintln!("round {}: {error:#}\n{}", self.done.len() + 1, cluster.log_tails());
         self.done.push((self.open.take(), Err(format!("{error:#}"))));
     }

@@ -10,7 +10,7 @@ use crate::local::{Cluster, Split};
 
 pub const ALL: [u8; 5] = [1, 2, 3, 4, 5];
 /// The timeout of each condition, generous enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// The agent's repeated message while its gate stays closed.
 const SHUT: &str = "The gate is shut; waiting for";
 /// One vote for each node, and 4 for the quorum disk.

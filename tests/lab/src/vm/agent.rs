@@ -6,11 +6,11 @@ use serde_json::Value;
 const UNASKED: &str = "\u{1b}[K";
 
 /// The reply to `line`, in output that ends with the refusal of the unknown command `mark`.
-pub fn answer(said: &str, line: &str, mark: &str) -> String {
+pub fn answer(printed: &str, line: &str, mark: &str) -> String {
     // Typed lines are echoed: after a prompt, or alone if the prompt was printed earlier.
     let prompt = format!("> {line}");
     let is_echo = |shown: &str| shown == line || shown.ends_with(&prompt);
-    let lines: Vec<&str> = said.lines().collect();
+    let lines: Vec<&str> = printed.lines().collect();
     let from = lines.iter().rposition(|shown| is_echo(shown)).map_or(0, |at| at + 1);
     let answer = &lines[from..];
     let kept = answer.iter().copied().filter(|line| !line.contains(UNASKED) && !line.contains(mark));
@@ -18,16 +18,16 @@ pub fn answer(said: &str, line: &str, mark: &str) -> String {
 }
 
 /// The output of a console without the harness's own requests and their replies.
-pub fn without_questions(said: &str) -> String {
+pub fn without_questions(printed: &str) -> String {
     let typed = |line: &str| line.contains("end-of-answer-") || line.contains("terminal length 0");
     let asked = |line: &&str| !line.starts_with('{') && !typed(line) && !line.ends_with(" json");
-    said.lines().filter(asked).collect::<Vec<_>>().join("\n")
+    printed.lines().filter(asked).collect::<Vec<_>>().join("\n")
 }
 
 /// The JSON report of this kind in a reply, if it is complete.
-pub fn report(answer: &str, noun: &str) -> Option<Value> {
+pub fn report(answer: &str, topic: &str) -> Option<Value> {
     let objects = answer.lines().filter(|line| line.starts_with('{'));
-    objects.filter_map(|line| serde_json::from_str::<Value>(line).ok()).find(|report| report["kind"] == noun)
+    objects.filter_map(|line| serde_json::from_str::<Value>(line).ok()).find(|report| report["kind"] == topic)
 }
 
 #[cfg(test)]
@@ -36,16 +36,16 @@ mod tests {
 
     #[test]
     fn a_reply_is_found_among_events() {
-        let said = "sta\u{1b}[K[ 1.0] quorate: Has quorum.\nmy-vm1> status\nNodes: 5\nmy-vm1> \u{1b}[K[ 1.1] quorate: \
+        let printed = "sta\u{1b}[K[ 1.0] quorate: Has quorum.\nmy-vm1> status\nNodes: 5\nmy-vm1> \u{1b}[K[ 1.1] quorate: \
             x\nmy-vm1> m-1\n";
-        assert_eq!(answer(said, "status", "m-1"), "Nodes: 5");
+        assert_eq!(answer(printed, "status", "m-1"), "Nodes: 5");
         assert_eq!(answer("status\nNodes: 5\nmy-vm1> m-1\n", "status", "m-1"), "Nodes: 5");
     }
 
     #[test]
     fn an_incomplete_report_is_ignored() {
-        let said = "{\"kind\":\"keys\",\n{\"kind\":\"view\"}\n{\"kind\":\"keys\",\"disks\":[]}";
-        assert_eq!(report(said, "keys").unwrap()["disks"], serde_json::json!([]));
-        assert_eq!(report(said, "status"), None);
+        let printed = "{\"kind\":\"keys\",\n{\"kind\":\"view\"}\n{\"kind\":\"keys\",\"disks\":[]}";
+        assert_eq!(report(printed, "keys").unwrap()["disks"], serde_json::json!([]));
+        assert_eq!(report(printed, "status"), None);
     }
 }

@@ -64,8 +64,8 @@ impl Console {
 
     /// The last lines, for diagnosis.
     pub fn tail(&self, lines: usize) -> String {
-        let said = self.since(0).unwrap_or_default();
-        process::tail(&agent::without_questions(&text(&said)), lines)
+        let printed = self.since(0).unwrap_or_default();
+        process::tail(&agent::without_questions(&text(&printed)), lines)
     }
 
     /// Connects this terminal to the console, key by key, until the user detaches.
@@ -83,9 +83,9 @@ impl Console {
         write!(input, "{first}\r").context(off)?;
         let mut keys = [0; 64];
         loop {
-            let said = self.since(shown)?;
-            shown += said.len() as u64;
-            out.write_all(&said)?;
+            let printed = self.since(shown)?;
+            shown += printed.len() as u64;
+            out.write_all(&printed)?;
             out.flush()?;
             match terminal.wait(POLL_MS, &mut keys)? {
                 Heard::Nothing => {}
@@ -112,13 +112,13 @@ pub fn length(log: &Path) -> u64 {
 
 /// The contents of a log from byte `start` on.
 pub fn since(log: &Path, start: u64) -> Result<Vec<u8>> {
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     if length(log) > start {
         let mut log = fs::File::open(log)?;
         log.seek(SeekFrom::Start(start))?;
-        log.read_to_end(&mut said)?;
+        log.read_to_end(&mut printed)?;
     }
-    Ok(said)
+    Ok(printed)
 }
 
 /// Converts console output to text.

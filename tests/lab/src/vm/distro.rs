@@ -266,9 +266,9 @@ fn inside(tree: &Path, line: &str) -> Result<()> {
 }
 
 /// The only file whose name begins with `prefix`.
-fn one_of(folder: &Path, prefix: &str) -> Result<PathBuf> {
+fn one_of(dir: &Path, prefix: &str) -> Result<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().starts_with(prefix) {
             found.push(entry.path());
@@ -276,6 +276,6 @@ fn one_of(folder: &Path, prefix: &str) -> Result<PathBuf> {
     }
     match found.len() {
         1 => Ok(found.remove(0)),
-        count => bail!("{} has {count} files {prefix}*, expected one", folder.display()),
+        count => bail!("{} has {count} files {prefix}*, expected one", dir.display()),
     }
 }

@@ -198,8 +198,8 @@ mod tests {
 
     #[test]
     fn replies_are_matched_in_any_order_and_across_boots() {
-        let folder = tempfile::tempdir().unwrap();
-        let (socket, log) = (folder.path().join("socket"), folder.path().join("log"));
+        let dir = tempfile::tempdir().unwrap();
+        let (socket, log) = (dir.path().join("socket"), dir.path().join("log"));
         let line = Line::new(socket.clone(), log).unwrap();
         let listener = UnixListener::bind(&socket).unwrap();
         let (mut guest, _) = listener.accept().unwrap();

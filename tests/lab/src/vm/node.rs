@@ -83,8 +83,8 @@ impl Node {
                 let mark = format!("end-of-answer-{}", self.marks.fetch_add(1, Ordering::Relaxed));
                 let end = format!("There is no command `{mark}`");
                 // Disables the pager.
-                let said = self.vm.ask(&format!("terminal length 0\n{line}\n{mark}"), &end, deadline)?;
-                Ok(agent::answer(&said, line, &mark))
+                let printed = self.vm.ask(&format!("terminal length 0\n{line}\n{mark}"), &end, deadline)?;
+                Ok(agent::answer(&printed, line, &mark))
             }
             Guest::Toolbox | Guest::System => {
                 let (status, answer) = self.shell(line, deadline)?;
@@ -97,22 +97,22 @@ impl Node {
     }
 
     /// Queries one of the agent's reports (docs/reference/status-json.md).
-    pub fn report(&self, noun: &str, deadline: Duration) -> Result<Value> {
+    pub fn report(&self, topic: &str, deadline: Duration) -> Result<Value> {
         let until = Instant::now() + deadline;
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let said = match self.guest {
+            let printed = match self.guest {
                 // The exit status only indicates whether the node has quorum.
-                Guest::System => self.shell(&format!("quorate {noun} --json"), left)?.1,
-                Guest::Agent | Guest::Toolbox => self.command(&format!("{noun} json"), left)?,
+                Guest::System => self.shell(&format!("quorate {topic} --json"), left)?.1,
+                Guest::Agent | Guest::Toolbox => self.command(&format!("{topic} json"), left)?,
             };
-            if let Some(report) = agent::report(&said, noun) {
+            if let Some(report) = agent::report(&printed, topic) {
                 return Ok(report);
             }
             // The kernel or the workload may have written to the console in the middle of the line, so the query is
             // repeated.
             if Instant::now() >= until {
-                bail!("no report `{noun}` in:\n{said}");
+                bail!("no report `{topic}` in:\n{printed}");
             }
         }
     }

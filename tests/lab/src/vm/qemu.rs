@@ -278,10 +278,10 @@ impl Vm {
         let what = format!("`{pattern}` on the console of {}", self.name);
         let mut cursor = lock(&self.cursor);
         let found = wait::until(&what, deadline, || {
-            let said = self.console.since(*cursor)?;
-            if let Some(end) = console::find_end(&said, pattern) {
+            let printed = self.console.since(*cursor)?;
+            if let Some(end) = console::find_end(&printed, pattern) {
                 *cursor += end as u64;
-                return Ok(Some(console::text(&said[..end])));
+                return Ok(Some(console::text(&printed[..end])));
             }
             // Checked after reading, because the last output of a VM that has exited still counts.
             self.check_on()?;

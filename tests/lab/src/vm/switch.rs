@@ -18,7 +18,7 @@ use super::router;
 /// The port of the gateway for clients on this machine, and the last byte of its address.
 pub const GATEWAY_PORT: u8 = 100;
 /// The interval at which an idle port checks whether the switch is being stopped.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// A switch with a port for each node. QEMU sends each Ethernet frame as one datagram.
 pub struct Switch {
@@ -70,7 +70,7 @@ impl Switch {
             let path = socket_paths(run, node).1;
             let port = UnixDatagram::bind(&path)
                 .with_context(|| format!("cannot open a port of the switch at {}", path.display()))?;
-            port.set_read_timeout(Some(LOOK_EVERY))?;
+            port.set_read_timeout(Some(POLL_EVERY))?;
             // A paused VM does not empty its queue. Its frames are dropped instead of blocking the switch, as on a real
             // network.
             let out = UnixDatagram::unbound()?;

@@ -360,13 +360,13 @@ fn undecided(row: &Row, line: &str) -> World {
 }
 
 /// A fault of a disk.
-type Happening = fn(&mut World);
+type AgentEvent = fn(&mut World);
 
 /// A failing disk resets no node, and while all nodes are present the quorum disk is not needed.
 pub(super) fn s7_failing_disks_reset_no_node() {
     let all = set(&[1, 2, 3, 4, 5]);
     let together = "1 12345 all - all N";
-    let bad: [(&str, Happening); 7] = [
+    let bad: [(&str, AgentEvent); 7] = [
         ("the qdisk has seconds of latency for all nodes", |world| world.crawl_qdisk(set(&[1, 2, 3, 4, 5]), true)),
         ("the qdisk has seconds of latency for some nodes", |world| world.crawl_qdisk(set(&[1, 4]), true)),
         ("the qdisk hangs", |world| (1..=5).for_each(|id| world.hang_qdisk(node(id), world.now() + 20 * S))),

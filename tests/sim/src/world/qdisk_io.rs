@@ -329,10 +329,10 @@ impl World {
         let grain = if self.rng.below(8) == 0 { 1 } else { self.qdisk.unit_bytes() / SECTOR_BYTES };
         for first in part.step_by(grain) {
             if self.rng.below(3) == 0 {
-                let piece = first * SECTOR_BYTES..(first + grain) * SECTOR_BYTES;
-                let piece = piece.start..piece.end.min(old.len());
-                if read.bytes[piece.clone()] != old[piece.clone()] {
-                    read.bytes[piece.clone()].copy_from_slice(&old[piece]);
+                let chunk = first * SECTOR_BYTES..(first + grain) * SECTOR_BYTES;
+                let chunk = chunk.start..chunk.end.min(old.len());
+                if read.bytes[chunk.clone()] != old[chunk.clone()] {
+                    read.bytes[chunk.clone()].copy_from_slice(&old[chunk]);
                     self.disk_lied(Mishap::Stale);
                 }
             }

@@ -22,7 +22,7 @@ use quorate_lab::wait;
 use xtask::{build, process};
 
 /// The timeout of each condition. The measured times are printed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const DATA: &str = "data.img";
 const QDISK: &str = "qdisk.img";
 const DISK_BYTES: u64 = 1024 * 1024;
@@ -33,20 +33,20 @@ const KEY: [u8; 32] = *b"the-first-key-of-this-run-------";
 const NEXT_KEY: [u8; 32] = *b"lab-key-that-comes-after-it-----";
 
 pub fn run() -> Result<()> {
-    let folder = tempfile::Builder::new().prefix("quorate-apply-").tempdir()?;
-    let mut stage = Stage { binary: build::local()?, folder: folder.path().into(), agents: Vec::new() };
-    let told = stage.play();
-    if told.is_err() {
+    let dir = tempfile::Builder::new().prefix("quorate-apply-").tempdir()?;
+    let mut stage = Stage { binary: build::local()?, dir: dir.path().into(), agents: Vec::new() };
+    let reported = stage.play();
+    if reported.is_err() {
         for agent in &stage.agents {
             eprintln!("--- node {}\n{}", agent.id, agent.tail(12));
         }
     }
-    told
+    reported
 }
 
 struct Stage {
     binary: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     agents: Vec<Agent>,
 }
 
@@ -88,7 +88,7 @@ fn opened(disk: &[u8], key: &[u8; 32]) -> usize {
 impl Stage {
     fn play(&mut self) -> Result<()> {
         for disk in [DATA, QDISK] {
-            fs::File::create(self.folder.join(disk))?.set_len(DISK_BYTES)?;
+            fs::File::create(self.dir.join(disk))?.set_len(DISK_BYTES)?;
         }
         let old = self.write("old", &config(5, 1, 1_000)?)?;
         let new = self.write("new", &config(6, 2, 2_000)?)?;
@@ -97,7 +97,7 @@ impl Stage {
                 .args(["qdisk", "format", "--yes", "--adopt", "--config"])
                 .arg(&old)
                 .arg("--device")
-                .arg(self.folder.join(QDISK)),
+                .arg(self.dir.join(QDISK)),
         )?;
         for id in 1..=5 {
             self.start(id, &old)?;
@@ -135,7 +135,7 @@ impl Stage {
         self.in_use("all nodes have the new key", 3)?;
 
         self.wait("the quorum disk has configuration 3", |stage| {
-            let disk = stage.folder.join(QDISK);
+            let disk = stage.dir.join(QDISK);
             let shown = process::output(Command::new(&stage.binary).args(["qdisk", "show"]).arg(disk))?;
             Ok(String::from_utf8_lossy(&shown).contains("Kept     configuration 3 "))
         })?;
@@ -151,7 +151,7 @@ impl Stage {
 
         self.stop_all()?;
         let kept = Unit::SMALLEST.area_bytes() as u64..Unit::SMALLEST.whole_bytes() as u64;
-        let qdisk = fs::OpenOptions::new().write(true).open(self.folder.join(QDISK))?;
+        let qdisk = fs::OpenOptions::new().write(true).open(self.dir.join(QDISK))?;
         qdisk.file().write_all_at(&vec![0; (kept.end - kept.start) as usize], kept.start)?;
         self.start_the_first_five()?;
         self.wait("all nodes wait for configuration 3", |stage| {
@@ -166,9 +166,8 @@ impl Stage {
             10,
         )?;
 
-        let opens = |stage: &Stage, key: &[u8; 32]| {
-            Ok::<_, anyhow::Error>(opened(&fs::read(stage.folder.join(QDISK))?, key) > 0)
-        };
+        let opens =
+            |stage: &Stage, key: &[u8; 32]| Ok::<_, anyhow::Error>(opened(&fs::read(stage.dir.join(QDISK))?, key) > 0);
         self.wait("the quorum disk has a copy for the old key too", |stage| opens(stage, &KEY))?;
         // A new configuration without the previous key, which is then invalid everywhere, including the quorum disk.
         let mut last = config(6, 4, 2_000)?;
@@ -202,7 +201,7 @@ impl Stage {
     }
 
     fn write(&self, name: &str, config: &Config) -> Result<PathBuf> {
-        let path = self.folder.join(format!("{name}.config"));
+        let path = self.dir.join(format!("{name}.config"));
         let mut buffer = vec![0; BLOB_BYTES_MAX];
         match blob::encode(config, &mut buffer) {
             Ok(bytes) => fs::write(&path, bytes)?,
@@ -212,7 +211,7 @@ impl Stage {
     }
 
     fn socket(&self, id: u8) -> Socket {
-        Socket(self.folder.join(format!("node{id}.socket")).to_string_lossy().into_owned())
+        Socket(self.dir.join(format!("node{id}.socket")).to_string_lossy().into_owned())
     }
 
     fn start(&mut self, id: u8, config: &Path) -> Result<()> {
@@ -224,22 +223,22 @@ impl Stage {
             "--node",
             &id.to_string(),
             "--emulate",
-            &self.folder.to_string_lossy(),
+            &self.dir.to_string_lossy(),
             "--socket",
             &socket.0,
             "--die-with-parent",
             "--no-workload",
         ];
         let words = words.map(String::from).into();
-        let mut agent = Agent::new(id, &self.binary, words, socket, self.folder.join(format!("node{id}.log")));
+        let mut agent = Agent::new(id, &self.binary, words, socket, self.dir.join(format!("node{id}.log")));
         agent.start()?;
         self.agents.push(agent);
         Ok(())
     }
 
     fn quorate(&self, id: u8, words: &[&str]) -> Result<String> {
-        let said = process::output(Command::new(&self.binary).args(words).args(["--socket", &self.socket(id).0]))?;
-        Ok(String::from_utf8_lossy(&said).into_owned())
+        let printed = process::output(Command::new(&self.binary).args(words).args(["--socket", &self.socket(id).0]))?;
+        Ok(String::from_utf8_lossy(&printed).into_owned())
     }
 
     fn incarnations(&self, nodes: u8) -> Result<Vec<u32>> {
@@ -249,7 +248,7 @@ impl Stage {
 
     fn wait(&mut self, what: &str, look: impl Fn(&Stage) -> Result<bool>) -> Result<()> {
         let begun = Instant::now();
-        wait::until(what, PATIENCE, || Ok(look(self)?.then_some(())))?;
+        wait::until(what, TIMEOUT, || Ok(look(self)?.then_some(())))?;
         println!("{what}: after {} ms", begun.elapsed().as_millis());
         Ok(())
     }

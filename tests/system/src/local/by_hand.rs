@@ -10,7 +10,7 @@ use quorate_lab::local::{Cluster, Options};
 use serde::Deserialize;
 use xtask::build;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const ALL: [u8; 5] = [1, 2, 3, 4, 5];
 
 #[derive(Deserialize)]
@@ -34,7 +34,7 @@ struct Fence {
 #[test]
 fn an_operator_fences_one_node_and_two_leave() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: true, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: true, timeout: TIMEOUT };
     let mut cluster = Cluster::prepare(5, &options).unwrap();
     if let Err(error) = run(&mut cluster, &binary) {
         panic!("{error:#}\n{}", cluster.log_tails());
@@ -58,8 +58,8 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
         (&["fence", &victim.to_string()], "no terminal to confirm on"),
     ] {
         let output = order(cluster, binary, by, words)?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(!output.status.success() && said.contains(why), "{words:?}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(!output.status.success() && printed.contains(why), "{words:?}: {printed}");
     }
     ensure!(cluster.is_active(&ALL)?.is_some(), "a refused request evicted a node");
 
@@ -105,22 +105,21 @@ fn one_of_three_at_once(cluster: &mut Cluster, by: u8, victim: u8, other: u8) ->
     agent.resume()?;
     agent.resume_workload()?;
     for (number, mut stream) in streams.into_iter().enumerate() {
-        let mut said = String::new();
-        stream.read_to_string(&mut said)?;
+        let mut printed = String::new();
+        stream.read_to_string(&mut printed)?;
         let head = match number {
             0 => "quorate 1 0\nThe other members are evicting that node",
             1 | 8 => "quorate 1 1\nNothing was done: another request was just accepted",
             _ => "quorate 1 0\n",
         };
-        ensure!(said.starts_with(head), "{number}: {said}");
+        ensure!(printed.starts_with(head), "{number}: {printed}");
     }
     Ok(())
 }
 
 fn leaves(cluster: &mut Cluster, binary: &Path, leaver: u8, rest: &[u8]) -> Result<()> {
     succeeds(&order(cluster, binary, leaver, &["leave", "--yes"])?)?;
-    let ended =
-        quorate_lab::wait::until("the agent to exit after leaving", PATIENCE, || cluster.agent(leaver).ended())?;
+    let ended = quorate_lab::wait::until("the agent to exit after leaving", TIMEOUT, || cluster.agent(leaver).ended())?;
     ensure!(ended.success(), "the agent that left exited with {ended}");
     let at_end = cluster.data[0].writes(leaver)?;
     cluster.wait_active(rest)?;
@@ -140,8 +139,8 @@ fn order(cluster: &mut Cluster, binary: &Path, on: u8, words: &[&str]) -> Result
 }
 
 fn succeeds(output: &Output) -> Result<()> {
-    let (said, complained) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{}: {said}{complained}", output.status);
+    let (printed, complained) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{}: {printed}{complained}", output.status);
     Ok(())
 }
 

@@ -8,13 +8,13 @@ use quorate_lab::local::{Cluster, Options};
 use xtask::{build, paths};
 
 /// Generous, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const ALL: [u8; 3] = [1, 2, 3];
 
 #[test]
 fn a_paused_holder_is_evicted_resets_and_rejoins() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: true, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: true, timeout: TIMEOUT };
     let mut cluster = Cluster::prepare(3, &options).unwrap();
     if let Err(error) = run(&mut cluster) {
         panic!("{error:#}\n{}", cluster.log_tails());
@@ -65,7 +65,7 @@ fn run(cluster: &mut Cluster) -> anyhow::Result<()> {
 #[test]
 fn a_holder_is_fenced_on_every_platform() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, timeout: TIMEOUT };
     for personality in Personality::ALL {
         let mut cluster = Cluster::prepare_on(personality, 3, &options).unwrap();
         if let Err(error) = loses_its_holder(&mut cluster) {
@@ -95,7 +95,7 @@ fn loses_its_holder(cluster: &mut Cluster) -> anyhow::Result<()> {
 #[test]
 fn every_example_cluster_comes_up() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, timeout: TIMEOUT };
     let mut names: Vec<String> = std::fs::read_dir(paths::workspace().join("configs"))
         .unwrap()
         .filter_map(|entry| entry.unwrap().path().file_stem()?.to_str().map(String::from))
@@ -117,7 +117,7 @@ fn every_example_cluster_comes_up() {
 #[test]
 fn every_imported_cluster_comes_up() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, timeout: TIMEOUT };
     for name in ["walkthrough", "two-node", "gfs2", "sixteen"] {
         let path = paths::workspace().join(format!("tests/data/golden/import-{name}.toml"));
         let written = std::fs::read_to_string(path).unwrap();
@@ -169,7 +169,7 @@ fn comes_up(cluster: &mut Cluster, config: &quorate::config::Cluster) -> anyhow:
 #[test]
 fn sixteen_nodes_shrink_to_two_and_recover() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, timeout: TIMEOUT };
     let config = Config::for_lab("sixteen-node").unwrap().cluster().unwrap();
     let mut cluster = Cluster::of(&config, &options).unwrap();
     if let Err(error) = falls_and_comes_back(&mut cluster) {
@@ -208,7 +208,7 @@ fn falls_and_comes_back(cluster: &mut Cluster) -> anyhow::Result<()> {
 #[test]
 fn one_lun_can_hold_data_and_quorum_disk() {
     let binary = build::local().unwrap();
-    let options = Options { binary: &binary, workload: false, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: false, timeout: TIMEOUT };
     let config = Config::for_lab("same-lun").unwrap().cluster().unwrap();
     assert!(config.shares_lun());
     let mut cluster = Cluster::of(&config, &options).unwrap();
@@ -226,10 +226,10 @@ fn shares_one_disk(cluster: &mut Cluster) -> anyhow::Result<()> {
     cluster.wait_active(&ALL)?;
     cluster.agent(3).kill()?;
     cluster.wait_active(&[1, 2])?;
-    let told = cluster.agent(3).log_text().matches(REFUSED).count();
+    let reported = cluster.agent(3).log_text().matches(REFUSED).count();
     cluster.agent(3).start()?;
     cluster.wait_active(&ALL)?;
-    assert!(cluster.agent(3).log_text().matches(REFUSED).count() > told, "the slot write was not refused");
+    assert!(cluster.agent(3).log_text().matches(REFUSED).count() > reported, "the slot write was not refused");
 
     for id in [2, 3] {
         cluster.agent(id).kill()?;

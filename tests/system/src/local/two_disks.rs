@@ -10,7 +10,7 @@ use serde::Deserialize;
 use xtask::build;
 
 /// Generous, because the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const ALL: [u8; 3] = [1, 2, 3];
 const CANNOT_FENCE: &str = "Could not prove its victims fenced in time";
 
@@ -36,7 +36,7 @@ fn with_two_disks(story: impl FnOnce(&mut Cluster, Roles) -> Result<()>) {
     let mut config = Config::for_lab("two-data-disks").unwrap().cluster().unwrap();
     config.timing.io_timeout_ms = 1000;
     config.timing.fence_timeout_ms = 2000;
-    let options = Options { binary: &binary, workload: true, patience: PATIENCE };
+    let options = Options { binary: &binary, workload: true, timeout: TIMEOUT };
     let mut cluster = Cluster::of(&config, &options).unwrap();
     let done = together(&mut cluster).and_then(|roles| story(&mut cluster, roles));
     if let Err(error) = done {
@@ -116,11 +116,11 @@ fn a_victim_is_fenced_on_both_disks_in_order_before_the_activation() {
         let mark = cluster.agent(roles.coordinator).log_text().len();
         cluster.agent(roles.victim).kill()?;
         cluster.wait_active(&roles.survivors())?;
-        let said = cluster.agent(roles.coordinator).log_text().split_off(mark);
+        let printed = cluster.agent(roles.coordinator).log_text().split_off(mark);
         let steps =
             ["from data disk data1/disk", "from data disk data2/disk", "Verified keys and reservation", " is active: "];
-        let at = steps.map(|step| said.find(step).unwrap_or_else(|| panic!("{step:?} is not in {said}")));
-        assert!(at.is_sorted(), "{said}");
+        let at = steps.map(|step| printed.find(step).unwrap_or_else(|| panic!("{step:?} is not in {printed}")));
+        assert!(at.is_sorted(), "{printed}");
         roles.live_on(cluster)
     });
 }
@@ -153,8 +153,8 @@ fn without_the_second_disk_no_view_is_active() {
         cluster.agent(roles.victim).kill()?;
         says(cluster, roles.coordinator, mark, CANNOT_FENCE)?;
         assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (roles.survivors(), ALL.to_vec()));
-        let said = cluster.agent(roles.coordinator).log_text().split_off(mark);
-        assert!(!said.contains(" is active: "), "{said}");
+        let printed = cluster.agent(roles.coordinator).log_text().split_off(mark);
+        assert!(!printed.contains(" is active: "), "{printed}");
         for id in roles.survivors() {
             cluster.mend_path(id, 1)?;
         }

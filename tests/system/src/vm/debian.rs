@@ -90,12 +90,12 @@ fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     }
     node.wait_ready(watch.lab.boot_within())?;
     story.saw(format_args!("the system accepts commands after {:.1} s", started.elapsed().as_secs_f32()));
-    let told = wait::until(&format!("`{WAITS}` {TOLD} times"), watch.lab.boot_within(), || {
-        let said = watch.said(1, &marks)?;
-        let told: Vec<String> = said.lines().filter(|line| line.contains(WAITS)).map(plain).collect();
-        Ok((told.len() >= TOLD).then_some(told))
+    let reported = wait::until(&format!("`{WAITS}` {TOLD} times"), watch.lab.boot_within(), || {
+        let printed = watch.printed(1, &marks)?;
+        let reported: Vec<String> = printed.lines().filter(|line| line.contains(WAITS)).map(plain).collect();
+        Ok((reported.len() >= TOLD).then_some(reported))
     })?;
-    told.iter().for_each(|line| story.saw(line));
+    reported.iter().for_each(|line| story.saw(line));
     let (status, _) = node.shell(&format!("findmnt {MOUNT_POINT}"), ANSWER_WITHIN)?;
     ensure!(status != 0, "{MOUNT_POINT} is mounted without quorum");
     let units = "quorate.service quorate-active.service lab-served.service";
@@ -109,10 +109,10 @@ fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     let find = "for p in /proc/[0-9]*; do case $(tr '\\0' ' ' < $p/cmdline) in @quorate*) echo agent=${p#/proc/}; \
                 ls -l $p/root $p/cwd $p/fd; esac; done 2>/dev/null";
-    let said = watch.lab.node(id)?.command(find, ANSWER_WITHIN)?;
-    let found: Vec<&str> = said.lines().filter_map(|line| line.split_once("agent=").map(|(_, pid)| pid)).collect();
-    ensure!(found.len() == 1, "expected one agent:\n{said}");
-    let opened: BTreeSet<&str> = said.lines().filter_map(|line| line.split_once(" -> ").map(|(_, to)| to)).collect();
+    let printed = watch.lab.node(id)?.command(find, ANSWER_WITHIN)?;
+    let found: Vec<&str> = printed.lines().filter_map(|line| line.split_once("agent=").map(|(_, pid)| pid)).collect();
+    ensure!(found.len() == 1, "expected one agent:\n{printed}");
+    let opened: BTreeSet<&str> = printed.lines().filter_map(|line| line.split_once(" -> ").map(|(_, to)| to)).collect();
     let opened: Vec<&str> = opened.into_iter().filter(|to| to.starts_with('/')).collect();
     story.saw(format_args!("one agent, process {}; open files: {}", found[0], opened.join(" ")));
     // Device nodes and kernel pseudo-files are the same under every root, and /run is moved to the new one.
@@ -148,8 +148,8 @@ fn serves(story: &Story, watch: &Watch<'_>, id: u8, marks: &Marks, times: usize)
     // Read on another node, if there is one.
     let served = format!("wc -l < {SERVED}node{id}");
     wait::until(&format!("{times} runs of the service on node {id}"), RECOVERED_WITHIN, || {
-        let said = watch.lab.node(1)?.command(&served, RECOVERED_WITHIN)?;
-        Ok(said.lines().any(|line| line.trim() == times.to_string()).then_some(()))
+        let printed = watch.lab.node(1)?.command(&served, RECOVERED_WITHIN)?;
+        Ok(printed.lines().any(|line| line.trim() == times.to_string()).then_some(()))
     })?;
     story.saw(format_args!("the service has run {times} times in total, as read on node 1"));
     Ok(())
@@ -180,8 +180,8 @@ fn resume(story: &mut Story, watch: &Watch<'_>, id: u8, incarnation: u32) -> Res
     watch.lab.node(id)?.resume()?;
     story.did(format_args!("resumed node {id}"));
     let awake = watch.heard(id, AWAKE, &marks, watch.lab.boot_within())?;
-    let said = watch.said(id, &marks)?;
-    let why = said.lines().find(|line| line.contains(RESETS)).map(plain);
+    let printed = watch.printed(id, &marks)?;
+    let why = printed.lines().find(|line| line.contains(RESETS)).map(plain);
     story.saw(why.unwrap_or_else(|| "it was reset by its watchdog".into()));
     story.saw(format_args!("it boots: {awake}"));
     returns(story, watch, id, incarnation, &marks)
@@ -189,7 +189,7 @@ fn resume(story: &mut Story, watch: &Watch<'_>, id: u8, incarnation: u32) -> Res
 
 fn returns(story: &Story, watch: &Watch<'_>, id: u8, incarnation: u32, marks: &Marks) -> Result<()> {
     wait::until(&format!("node {id} to finish booting"), watch.lab.boot_within(), || {
-        Ok(watch.said(id, marks)?.contains(quorate_lab::vm::toolbox::READY).then_some(()))
+        Ok(watch.printed(id, marks)?.contains(quorate_lab::vm::toolbox::READY).then_some(()))
     })?;
     let members = watch.together(&watch.ids())?;
     ensure!(members[&id] > incarnation, "node {id} has rejoined with the same incarnation {incarnation}");

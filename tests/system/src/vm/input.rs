@@ -13,7 +13,7 @@ use quorate_lab::watch::Watch;
 use super::Run;
 
 /// The timeout for the first report of a problem. Repetitions follow every few seconds.
-const TOLD_WITHIN: Duration = Duration::from_secs(60);
+const LOGGED_WITHIN: Duration = Duration::from_secs(60);
 /// The agent's message while it waits.
 const SHUT: &str = "The gate is shut; waiting for";
 
@@ -25,10 +25,10 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     story.step("a quorum disk that is formatted late", |story| unformatted(run, story, &config))?;
     story.step("a missing data disk", |story| {
         let config = config.clone().with_data_device("lun:7");
-        told(run, story, config, "The gate is shut; waiting for data disk lun:7, which does not answer")
+        reported(run, story, config, "The gate is shut; waiting for data disk lun:7, which does not answer")
     })?;
     story.step("a damaged configuration", |story| {
-        told(
+        reported(
             run,
             story,
             config.clone().damaged(),
@@ -38,14 +38,14 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 }
 
 /// A single node must report repeatedly why its gate stays closed.
-fn told(run: &Run, story: &Story, config: Config, words: &str) -> Result<()> {
+fn reported(run: &Run, story: &Story, config: Config, words: &str) -> Result<()> {
     let cluster = Config::for_lab("five-node")?.cluster()?;
     let mut lab = Lab::start(&LabOptions { nodes: 1, ..run.options(1, Some(config)) })?;
     lab.run(|lab| {
         let watch = Watch::new(lab, cluster);
         let line = watch.heard(1, words, &Default::default(), BOOT_WITHIN)?;
         story.saw(line);
-        let line = watch.heard(1, words, &watch.marks(), TOLD_WITHIN)?;
+        let line = watch.heard(1, words, &watch.marks(), LOGGED_WITHIN)?;
         story.saw(format_args!("and again: {line}"));
         Ok(())
     })
@@ -76,9 +76,9 @@ fn unformatted(run: &Run, story: &Story, config: &Config) -> Result<()> {
         for id in [1, 2] {
             let line = watch.heard(id, "there is no quorum disk on it", &Default::default(), BOOT_WITHIN)?;
             story.saw(format_args!("node {id}: {line}"));
-            let line = watch.heard(id, SHUT, &Default::default(), TOLD_WITHIN)?;
+            let line = watch.heard(id, SHUT, &Default::default(), LOGGED_WITHIN)?;
             story.saw(format_args!("node {id}: {line}"));
-            watch.heard(id, SHUT, &watch.marks(), TOLD_WITHIN)?;
+            watch.heard(id, SHUT, &watch.marks(), LOGGED_WITHIN)?;
         }
         story.did(lab.format_qdisk(config)?);
         let members = watch.together(&[1, 2])?;

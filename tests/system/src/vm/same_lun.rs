@@ -17,7 +17,7 @@ use quorate_lab::wait;
 use quorate_lab::watch::{BOOTS, RESETS};
 use quorate_lab::watch::{Marks, Members, Watch, plain};
 
-use super::qdisk::{Seen, TOLD_WITHIN, coordinator, lasts};
+use super::qdisk::{LOGGED_WITHIN, Seen, coordinator, lasts};
 
 /// Logged by an agent when the reservation blocks its slot write.
 const REFUSED: &str = "the LUN's reservation refuses this node";
@@ -55,10 +55,11 @@ fn reserved(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         // The last block, which is unused.
         let last = file.bytes / 4096 - 1;
         let write = format!("dd if=/dev/zero of=${{data}}{partition} bs=4096 seek={last} count=1 oflag=direct");
-        let said = watch.lab.observe(&format!("{write}; true"))?;
+        let printed = watch.lab.observe(&format!("{write}; true"))?;
         // Linux reports a reservation conflict as EBADE, unlike any other failed write.
-        let refused = said.lines().find(|line| line.contains("Invalid exchange"));
-        let refused = refused.with_context(|| format!("a write to partition {partition} was not refused:\n{said}"))?;
+        let refused = printed.lines().find(|line| line.contains("Invalid exchange"));
+        let refused =
+            refused.with_context(|| format!("a write to partition {partition} was not refused:\n{printed}"))?;
         story.saw(format_args!("another initiator, without a key: {refused}"));
     }
     Ok(())
@@ -102,8 +103,8 @@ fn no_late_slot(story: &Story, watch: &Watch<'_>, node: u8, fenced: (Incarnation
 
 /// The console output of a node since its first boot after these marks; empty if it has not booted.
 fn booted(watch: &Watch<'_>, node: u8, marks: &Marks) -> Result<String> {
-    let said = watch.said(node, marks)?;
-    Ok(said.split_once(BOOTS).map(|(_, booted)| booted.to_owned()).unwrap_or_default())
+    let printed = watch.printed(node, marks)?;
+    Ok(printed.split_once(BOOTS).map(|(_, booted)| booted.to_owned()).unwrap_or_default())
 }
 
 /// Waits for a message of a node after its boot, and returns the line.
@@ -117,9 +118,9 @@ fn heard_booted(watch: &Watch<'_>, node: u8, words: &str, marks: &Marks) -> Resu
 /// depends on whether its key was registered in time.
 fn let_in(story: &Story, watch: &Watch<'_>, node: u8, marks: &Marks) -> Result<bool> {
     let used = heard_booted(watch, node, USED, marks)?;
-    let said = booted(watch, node, marks)?;
-    ensure!(!said.contains(RESETS), "node {node} has fenced itself before it joined:\n{said}");
-    let refused = said.lines().find(|line| line.contains(REFUSED));
+    let printed = booted(watch, node, marks)?;
+    ensure!(!printed.contains(RESETS), "node {node} has fenced itself before it joined:\n{printed}");
+    let refused = printed.lines().find(|line| line.contains(REFUSED));
     refused.iter().for_each(|line| story.saw(plain(line)));
     story.saw(used);
     Ok(refused.is_some())
@@ -200,7 +201,7 @@ fn without_disks(
             before.iter().filter(|(id, _)| **id != node).map(|(id, incarnation)| (*id, *incarnation)).collect();
         watch.writing(&well)?;
         let asked = watch.but(&[node])[0];
-        let line = watch.answers(asked, "nodes", "no disks", TOLD_WITHIN)?;
+        let line = watch.answers(asked, "nodes", "no disks", LOGGED_WITHIN)?;
         story.saw(format_args!("node {asked}, `nodes`: {}; all others write", line.trim()));
         Ok(())
     };
@@ -208,7 +209,7 @@ fn without_disks(
         heal()?;
         Ok("restored the LUN".into())
     })?;
-    watch.answers(node, "qdisk", "State: usable", TOLD_WITHIN).map(drop)
+    watch.answers(node, "qdisk", "State: usable", LOGGED_WITHIN).map(drop)
 }
 
 /// The first node fences all others and then fails. The others were preempted, so none of them can write to the disk,

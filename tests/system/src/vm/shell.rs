@@ -28,13 +28,13 @@ pub fn run(socket: &Path, line: &str, within: Duration) -> Result<(bool, String)
     // A terminal would make programs use colours and pagers. The quotes keep an echo of the line from matching.
     let typed = format!("\necho {mark}'<'; {{ ({line}); echo {mark}'>'$?; }} 2>&1 | cat\n");
     stream.write_all(typed.as_bytes())?;
-    let mut said = String::new();
+    let mut printed = String::new();
     for bytes in BufReader::new(stream).split(b'\n') {
-        let text = console::text(&bytes.with_context(|| format!("`{line}` does not end on {socket:?}:\n{said}"))?);
+        let text = console::text(&bytes.with_context(|| format!("`{line}` does not end on {socket:?}:\n{printed}"))?);
         if let Some((rest, status)) = text.split_once(&format!("{mark}>")) {
-            return Ok((status == "0", (said + rest).trim_end().to_owned()));
+            return Ok((status == "0", (printed + rest).trim_end().to_owned()));
         }
-        said = if text.ends_with(&format!("{mark}<")) { String::new() } else { said + &text + "\n" };
+        printed = if text.ends_with(&format!("{mark}<")) { String::new() } else { printed + &text + "\n" };
     }
     bail!("the node of {socket:?} was switched off during `{line}`")
 }

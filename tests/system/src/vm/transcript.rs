@@ -60,8 +60,8 @@ fn run_on(story: &Story, lab: &Lab, ids: impl Iterator<Item = u8>, command: &str
             (id, scope.spawn(move || shell::run(&socket, command, DONE_WITHIN)))
         };
         for (id, thread) in ids.map(start).collect::<Vec<_>>() {
-            let (succeeded, said) = thread.join().expect("a shell does not panic")?;
-            story.saw(said);
+            let (succeeded, printed) = thread.join().expect("a shell does not panic")?;
+            story.saw(printed);
             ensure!(succeeded, "`{command}` failed on node {id}");
         }
         Ok(())

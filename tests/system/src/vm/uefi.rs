@@ -24,8 +24,8 @@ pub fn run(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn boot(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     for (id, node) in watch.lab.nodes() {
         node.wait_ready(watch.lab.boot_within())?;
-        let said = console::text(&node.console().since(0)?);
-        let line = |words: &str| said.lines().find_map(|line| line.find(words).map(|at| &line[at..]));
+        let printed = console::text(&node.console().since(0)?);
+        let line = |words: &str| printed.lines().find_map(|line| line.find(words).map(|at| &line[at..]));
         ensure!(line(STARTS).is_some(), "node {id} was not started by its firmware");
         let who = line(AWAKE).unwrap_or_default();
         ensure!(who.starts_with(&format!("{AWAKE}{id} ")), "node {id} has the wrong identity: {who}");

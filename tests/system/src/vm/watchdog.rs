@@ -38,8 +38,8 @@ fn leaves(story: &mut Story, watch: &Watch<'_>, node: u8) -> Result<()> {
     let (took, line) = watch.wait_active(&watch.but(&[node]), &marks, since, ACTIVE_WITHIN)?;
     story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
     watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
-    let said = watch.said(node, &marks)?;
-    ensure!(!said.contains(RESETS), "the node fenced itself: {said}");
+    let printed = watch.printed(node, &marks)?;
+    ensure!(!printed.contains(RESETS), "the node fenced itself: {printed}");
     let now = watch.together(&watch.ids())?;
     ensure!(watch.but(&[node]).iter().all(|id| now[id] == before[id]), "{before:?} before, {now:?} now");
     story.saw(format_args!("it was reset by its watchdog, and has rejoined as incarnation {}", now[&node]));
@@ -78,13 +78,13 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog, node: u8) 
     // on the qdisk.
     watch.lab.set_path(&[node], Which::Qdisk, Path::Good)?;
     watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
-    let said = watch.said(node, &marks)?;
+    let printed = watch.printed(node, &marks)?;
     ensure!(
-        !said.contains(RESETS),
-        "the node fenced itself although it could not have learned of its eviction: {said}"
+        !printed.contains(RESETS),
+        "the node fenced itself although it could not have learned of its eviction: {printed}"
     );
-    let fired = said.lines().find(|line| line.contains(SOFTDOG_FIRES));
-    ensure!(fired.is_some() == watchdog.is_softdog(), "not reset by {}: {said}", watchdog.module);
+    let fired = printed.lines().find(|line| line.contains(SOFTDOG_FIRES));
+    ensure!(fired.is_some() == watchdog.is_softdog(), "not reset by {}: {printed}", watchdog.module);
     fired.iter().for_each(|line| story.saw(format_args!("node {node}: {line}")));
     last.check()?;
     story.saw(format_args!(

@@ -123,14 +123,14 @@ fn without_links(markdown: &str) -> String {
 /// Code and emphasis are bold.
 fn inline(markdown: &str) -> String {
     let mut text = String::new();
-    for (index, piece) in without_links(markdown).split('`').enumerate() {
-        let piece = escape(piece);
+    for (index, chunk) in without_links(markdown).split('`').enumerate() {
+        let chunk = escape(chunk);
         if index % 2 == 1 {
             // Writing to a String cannot fail.
-            let _ = write!(text, "\\fB{piece}\\fP");
+            let _ = write!(text, "\\fB{chunk}\\fP");
             continue;
         }
-        for (index, piece) in piece.split("**").enumerate() {
+        for (index, chunk) in chunk.split("**").enumerate() {
             text.push_str(if index == 0 {
                 ""
             } else if index % 2 == 1 {
@@ -138,7 +138,7 @@ fn inline(markdown: &str) -> String {
             } else {
                 "\\fP"
             });
-            text.push_str(piece);
+            text.push_str(chunk);
         }
     }
     text

@@ -129,7 +129,7 @@ fn command_page(commands: &Commands) -> Result<String> {
     }
     page.section("COMMANDS");
     let leaves = commands.leaves();
-    let mut told = 0;
+    let mut reported = 0;
     for chapter in &CHAPTERS {
         page.part(chapter.title);
         page.paragraph(chapter.introduction);
@@ -140,11 +140,11 @@ fn command_page(commands: &Commands) -> Result<String> {
             let (first_path, first) = *first.get_or_insert((path, command));
             let same = (first_path != path && first.flags == command.flags).then_some(first_path.as_str());
             describe(&mut page, path, command, same.filter(|_| flags(command).count() > 1));
-            told += 1;
+            reported += 1;
         }
         page.end_list();
     }
-    ensure!(told == leaves.len(), "{told} of {} commands have a chapter in the manual", leaves.len());
+    ensure!(reported == leaves.len(), "{reported} of {} commands have a chapter in the manual", leaves.len());
     page.part("Internal commands");
     page.list();
     let below = commands.0.commands.iter().flat_map(|sub| sub.command.commands.iter().chain([sub]));
@@ -215,7 +215,7 @@ fn closing(page: &mut Page) {
         ("Check the health of the cluster:", "quorate status\nquorate nodes"),
         (
             "Wait in a script until the shared storage may be used, reporting progress every ten seconds:",
-            "quorate wait --active --tell 10 --timeout 300 || exit 1",
+            "quorate wait --active --progress 10 --timeout 300 || exit 1",
         ),
         (
             "Format a quorum disk for this node's configuration, before starting any node:",
@@ -369,13 +369,13 @@ mod tests {
 
     /// The output of a program that formats manual pages, if it is installed. Panics if it reports an error.
     fn read(program: &str, options: &[&str], name: &str) -> Option<String> {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         // All files, because the program checks references to the other pages.
-        files().unwrap().iter().for_each(|file| fs::write(folder.path().join(file.name), &file.text).unwrap());
-        let said = Command::new(program).args(options).arg(name).current_dir(folder.path()).output().ok()?;
-        let told = [&said.stdout[..], &said.stderr].map(String::from_utf8_lossy);
-        assert!(said.status.success() && told[1].is_empty(), "{program} {name}: {}{}", told[0], told[1]);
-        Some(String::from_utf8_lossy(&said.stdout).into_owned())
+        files().unwrap().iter().for_each(|file| fs::write(dir.path().join(file.name), &file.text).unwrap());
+        let printed = Command::new(program).args(options).arg(name).current_dir(dir.path()).output().ok()?;
+        let reported = [&printed.stdout[..], &printed.stderr].map(String::from_utf8_lossy);
+        assert!(printed.status.success() && reported[1].is_empty(), "{program} {name}: {}{}", reported[0], reported[1]);
+        Some(String::from_utf8_lossy(&printed.stdout).into_owned())
     }
 
     #[test]
@@ -429,10 +429,10 @@ mod tests {
 
     /// Runs bash's completion on the words typed before Tab.
     fn tab(line: &[&str]) -> String {
-        let folder = tempfile::tempdir().unwrap();
-        let script = folder.path().join("quorate");
+        let dir = tempfile::tempdir().unwrap();
+        let script = dir.path().join("quorate");
         fs::write(&script, file("quorate.bash")).unwrap();
-        fs::write(folder.path().join("my.toml"), "").unwrap();
+        fs::write(dir.path().join("my.toml"), "").unwrap();
         // No agent is running, so stub the lists of services and nodes.
         let ask = "quorate() { [[ $3 == services ]] && echo web; [[ $3 == nodes ]] && printf 'n1\\nn2\\n'; }";
         let quoted: Vec<String> = line.iter().map(|word| format!("'{word}'")).collect();
@@ -442,8 +442,8 @@ mod tests {
             script.display(),
             line.len()
         );
-        let said = process::output(Command::new("bash").args(["-uc", &run]).current_dir(folder.path())).unwrap();
-        String::from_utf8(said).unwrap().trim_end().to_owned()
+        let printed = process::output(Command::new("bash").args(["-uc", &run]).current_dir(dir.path())).unwrap();
+        String::from_utf8(printed).unwrap().trim_end().to_owned()
     }
 
     #[test]
@@ -510,12 +510,12 @@ mod tests {
     /// Each installed shell parses its completion file without errors.
     #[test]
     fn shells_read_their_completions() {
-        let folder = tempfile::tempdir().unwrap();
+        let dir = tempfile::tempdir().unwrap();
         for (shell, name) in [("bash", "quorate.bash"), ("zsh", "_quorate"), ("fish", "quorate.fish")] {
-            let path = folder.path().join(name);
+            let path = dir.path().join(name);
             fs::write(&path, file(name)).unwrap();
-            let Ok(said) = Command::new(shell).arg("-n").arg(&path).output() else { continue };
-            assert!(said.status.success(), "{shell}: {}", String::from_utf8_lossy(&said.stderr));
+            let Ok(printed) = Command::new(shell).arg("-n").arg(&path).output() else { continue };
+            assert!(printed.status.success(), "{shell}: {}", String::from_utf8_lossy(&printed.stderr));
         }
     }
 }

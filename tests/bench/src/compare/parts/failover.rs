@@ -3,7 +3,7 @@
 use anyhow::Result;
 use fs_err as fs;
 
-use super::{COMPARED, NODES, PATIENCE_MS, complete, create, settle};
+use super::{COMPARED, NODES, TIMEOUT_MS, complete, create, settle};
 use crate::compare::cluster::Fault;
 use crate::compare::contestant::Contestant;
 use crate::compare::log::{now_ms, sleep_until};
@@ -48,7 +48,7 @@ pub fn run(bench: &Compare, contestants: &[Contestant], report: &mut Report) -> 
             // corosync goes first: freeing its memory would take the CPU from a fail-over of a few milliseconds.
             victims.sort_by_key(|(cluster, _)| cluster.contestant.is_quorate());
             victims.into_iter().try_for_each(|(cluster, id)| cluster.fail(id, fault))?;
-            settle(&mut clusters, PATIENCE_MS)?;
+            settle(&mut clusters, TIMEOUT_MS)?;
             for cluster in &clusters {
                 let section = format!("Fault to last survivor activated, ms; {}", cluster.timing);
                 report.add(&section, row, cluster, cluster.activated_ms());

@@ -24,7 +24,7 @@ const NODES: u8 = 5;
 /// The timings at which fail-over is measured, and whose tolerated pause is verified.
 const COMPARED: [Timing; 2] = [Timing::Plain(1100), Timing::Tuned(1000)];
 /// A cluster that takes longer to settle has failed.
-const PATIENCE_MS: i64 = 40_000;
+const TIMEOUT_MS: i64 = 40_000;
 /// The interval at which nodes that have not joined are restarted or admitted.
 const RETRY_MS: i64 = 500;
 
@@ -47,7 +47,7 @@ fn settle(clusters: &mut [Cluster], timeout_ms: i64) -> Result<bool> {
 /// Starts missing nodes until all clusters are complete. Then waits a random time, so that the next fault has a random
 /// phase against heartbeats and tokens.
 fn complete(clusters: &mut [Cluster]) -> Result<()> {
-    let deadline_ms = now_ms() + PATIENCE_MS;
+    let deadline_ms = now_ms() + TIMEOUT_MS;
     loop {
         clusters.iter_mut().try_for_each(Cluster::start)?;
         if settle(clusters, RETRY_MS)? {

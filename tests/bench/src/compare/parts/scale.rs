@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 
 use super::usage::Usage;
-use super::{PATIENCE_MS, complete, create, settle};
+use super::{TIMEOUT_MS, complete, create, settle};
 use crate::compare::Compare;
 use crate::compare::cluster::{Cluster, Fault};
 use crate::compare::contestant::Contestant;
@@ -69,7 +69,7 @@ fn measure(bench: &Compare, contestants: &[Contestant], size: u8, report: &mut R
             starved.extend(starved_nodes(cluster, 1));
             cluster.fail(cluster.member(round)?, Fault::DeadHost)?;
         }
-        settle(&mut clusters, PATIENCE_MS)?;
+        settle(&mut clusters, TIMEOUT_MS)?;
         for cluster in &clusters {
             report.add(FAILOVER, &row, cluster, cluster.activated_ms());
             report.add(VIEW_CHANGE, &row, cluster, cluster.view_change_ms());

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{NODES, PATIENCE_MS, create, settle};
+use super::{NODES, TIMEOUT_MS, create, settle};
 use crate::compare::Compare;
 use crate::compare::cluster::{Cluster, Fault};
 use crate::compare::contestant::Contestant;
@@ -35,7 +35,7 @@ pub fn run(bench: &Compare, contestants: &[Contestant], report: &mut Report) -> 
 
             clusters.iter_mut().try_for_each(|cluster| cluster.fail(cluster.member(first)?, Fault::Killed))?;
             sleep_until(now_ms() + REBOOT_MS);
-            settle(&mut clusters, PATIENCE_MS)?;
+            settle(&mut clusters, TIMEOUT_MS)?;
             measure("one node rejoins", &mut clusters)?;
 
             for round in clusters.chunks_mut(contestants.len()) {
@@ -60,5 +60,5 @@ fn start(clusters: &mut [Cluster]) -> Result<()> {
         triggers.into_iter().try_for_each(Trigger::pull)?;
         settle(std::slice::from_mut(cluster), HEAD_START_MS)?;
     }
-    settle(clusters, PATIENCE_MS).map(drop)
+    settle(clusters, TIMEOUT_MS).map(drop)
 }

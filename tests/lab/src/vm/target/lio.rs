@@ -30,10 +30,10 @@ impl Lio<'_> {
 
     /// The number of writes that LIO has passed to the backing disk of the data LUN, and that are not complete.
     pub fn queued_writes(&self) -> Result<usize> {
-        let said = self.0.command("cat /sys/block/$(basename $(disk_with data))/inflight", ANSWER_WITHIN)?;
+        let printed = self.0.command("cat /sys/block/$(basename $(disk_with data))/inflight", ANSWER_WITHIN)?;
         // Reads come first, then writes. The kernel may have written to the console before.
-        let writes = said.split_whitespace().last().and_then(|writes| writes.parse().ok());
-        writes.with_context(|| format!("no number of writes in `{said}`"))
+        let writes = printed.split_whitespace().last().and_then(|writes| writes.parse().ok());
+        writes.with_context(|| format!("no number of writes in `{printed}`"))
     }
 
     /// From the next boot on, each initiator that is logged in now has an ACL, as administrators make them. Otherwise

@@ -6,9 +6,9 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use quorate_lab::story::Story;
 
+use super::console::{back, run_command};
 use super::faults;
 use super::stage::{RECOVERED_WITHIN, Stage};
-use super::talk::{back, talk};
 
 /// The last message of an agent that has left.
 const LEFT: &str = "this node left the cluster";
@@ -19,8 +19,8 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let others = faults::others(stage)?;
     let (operator, victim) =
         (*others.first().context("there are others")?, *others.last().context("there are others")?);
-    for noun in ["status", "nodes", "view", "votes", "keys", "lockspaces", "clustat"] {
-        talk(story, stage, operator, noun)?;
+    for topic in ["status", "nodes", "view", "votes", "keys", "lockspaces", "clustat"] {
+        run_command(story, stage, operator, topic)?;
     }
     leaves(story, stage, stage.watch.coordinator(ids[0])?)?;
     is_fenced(story, stage, operator, victim)?;
@@ -36,14 +36,14 @@ fn leaves(story: &mut Story, stage: &Stage<'_>, leaver: u8) -> Result<()> {
     let (journal, console, lines) = (stage.journal(leaver)?, watch.marks(), stage.marks()?);
     let replays = format!("jid={journal}: Replaying");
     let since = Instant::now();
-    talk(story, stage, leaver, "leave\nyes")?;
+    run_command(story, stage, leaver, "leave\nyes")?;
     watch.heard(leaver, LEFT, &console, RECOVERED_WITHIN)?;
     let all = since.elapsed().as_millis();
     let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
     story.saw(format_args!("node {leaver} left after {all} ms; activated after {} ms; {line}", active.as_millis()));
-    let said = watch.said(leaver, &console)?;
+    let printed = watch.printed(leaver, &console)?;
     for line in
-        said.lines().filter(|line| ["mount ", "workload", "leave", "left"].iter().any(|word| line.contains(word)))
+        printed.lines().filter(|line| ["mount ", "workload", "leave", "left"].iter().any(|word| line.contains(word)))
     {
         story.saw(format_args!("node {leaver}: {}", quorate_lab::watch::plain(line)));
     }
@@ -60,8 +60,8 @@ fn leaves(story: &mut Story, stage: &Stage<'_>, leaver: u8) -> Result<()> {
     }
     watch.check_no_reset_except(&[], &console)?;
     story.saw("its key is removed, the others keep working, no journal was replayed, and no node was reset");
-    for noun in ["status", "fences"] {
-        talk(story, stage, if noun == "status" { leaver } else { left[0] }, noun)?;
+    for topic in ["status", "fences"] {
+        run_command(story, stage, if topic == "status" { leaver } else { left[0] }, topic)?;
     }
     let (console, lines) = (watch.marks(), stage.marks()?);
     for line in ["reboot", "yes"] {
@@ -78,12 +78,12 @@ fn is_fenced(story: &mut Story, stage: &Stage<'_>, operator: u8, victim: u8) -> 
     let (journal, console, lines) = (stage.journal(victim)?, watch.marks(), stage.marks()?);
     let since = Instant::now();
     let name = watch.names(&[victim]);
-    talk(story, stage, operator, &format!("fence {name}\nyes"))?;
+    run_command(story, stage, operator, &format!("fence {name}\nyes"))?;
     let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
     story.saw(format_args!("activated after {} ms; {line}", active.as_millis()));
-    let (took, said) = stage.replayed(&left, journal, &lines, since)?;
-    story.saw(format_args!("journal {journal} of node {victim} is replayed after {} ms; {said}", took.as_millis()));
-    talk(story, stage, operator, "fences")?;
+    let (took, printed) = stage.replayed(&left, journal, &lines, since)?;
+    story.saw(format_args!("journal {journal} of node {victim} is replayed after {} ms; {printed}", took.as_millis()));
+    run_command(story, stage, operator, "fences")?;
     stage.forget_workers(&[victim]);
     back(story, stage, victim, &console, &lines)?;
     watch.check_no_reset_except(&[victim], &console)

@@ -57,7 +57,7 @@ impl Fault {
     }
 
     /// The description in the output.
-    pub fn told(self, id: u8) -> String {
+    pub fn reported(self, id: u8) -> String {
         match self {
             Self::Pause => format!("paused node {id}"),
             Self::Cut => format!("unplugged the network of node {id}"),
@@ -97,7 +97,7 @@ pub fn fall(story: &mut Story, stage: &Stage<'_>, struck: &[(u8, Fault)]) -> Res
     let struck = Struck::soon(stage, struck)?;
     for &(id, fault) in &struck.nodes {
         fault.inject(stage, id)?;
-        story.did(fault.told(id));
+        story.did(fault.reported(id));
     }
     let took = struck.replayed(story, stage)?;
     gone_on(story, stage, struck, took)
@@ -139,8 +139,11 @@ impl Struck {
         story.saw(format_args!("activated {} ms after the fault; {line}", active.as_millis()));
         let mut replayed = active;
         for (id, &journal) in gone.iter().zip(&self.journals) {
-            let (took, said) = stage.replayed(&left, journal, &self.lines, self.since)?;
-            story.saw(format_args!("journal {journal} of node {id} is replayed after {} ms; {said}", took.as_millis()));
+            let (took, printed) = stage.replayed(&left, journal, &self.lines, self.since)?;
+            story.saw(format_args!(
+                "journal {journal} of node {id} is replayed after {} ms; {printed}",
+                took.as_millis()
+            ));
             replayed = replayed.max(took);
         }
         Ok((active, replayed))
@@ -186,8 +189,8 @@ pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()>
     }
     for &(id, fault) in &fallen.struck {
         watch.heard(id, BOOTS, console, BOOT_WITHIN)?;
-        let said = watch.said(id, console)?;
-        let why = said.lines().find_map(|line| line.split_once(RESETS)).map(|(_, why)| why.trim().to_owned());
+        let printed = watch.printed(id, console)?;
+        let why = printed.lines().find_map(|line| line.split_once(RESETS)).map(|(_, why)| why.trim().to_owned());
         match (fault, why) {
             (Fault::Pause | Fault::Cut, Some(why)) => story.saw(format_args!("node {id} has fenced itself: {why}")),
             // The watchdog was not fed while the agent's loop was stalled.

@@ -19,7 +19,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         let journal = stage.journal(node)?;
         let (console, lines, since) = (watch.marks(), stage.marks()?, std::time::Instant::now());
         Fault::Kill.inject(stage, node)?;
-        story.did(Fault::Kill.told(node));
+        story.did(Fault::Kill.reported(node));
         watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
         let (replayed, _) = stage.replayed(&left, journal, &lines, since)?;
         took.push(replayed.as_millis());
@@ -86,8 +86,8 @@ fn black_out(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.mounted(&watch.ids(), &lines)?;
     let mut replayed = 0;
     for id in watch.ids() {
-        let said = stage.kernel(id, &lines)?;
-        replayed += said.iter().filter(|line| line.contains(": Journal replayed")).count();
+        let printed = stage.kernel(id, &lines)?;
+        replayed += printed.iter().filter(|line| line.contains(": Journal replayed")).count();
     }
     story.saw(format_args!("all nodes have mounted again, and {replayed} journals were replayed"));
     stage.work(&watch.ids())?;

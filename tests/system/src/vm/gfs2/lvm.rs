@@ -52,14 +52,14 @@ fn play(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         let make = format!("/usr/sbin/mkfs.gfs2 -O -K -p lock_dlm -t {table} -j {journals} -J {JOURNAL_MIB} {VOLUME}");
         stage.program(first, &make)?;
         for &id in &ids[1..] {
-            let said = stage.program(id, "/sbin/lvm vgchange --activate y my-vg1")?;
-            story.saw(format_args!("node {id}: {}", said.trim()));
+            let printed = stage.program(id, "/sbin/lvm vgchange --activate y my-vg1")?;
+            story.saw(format_args!("node {id}: {}", printed.trim()));
         }
         Ok(())
     })?;
     story.step("lvm: all nodes mount it and work", |story| {
-        let told = ids.iter().map(|&id| Ok((id, mount(stage, id)?))).collect::<Result<Vec<_>>>()?;
-        told.iter().try_for_each(|(id, asked)| stage.done(*id, asked))?;
+        let reported = ids.iter().map(|&id| Ok((id, mount(stage, id)?))).collect::<Result<Vec<_>>>()?;
+        reported.iter().try_for_each(|(id, asked)| stage.done(*id, asked))?;
         stage.work(&ids)?;
         stage.verify(story, &ids)?;
         stage.work(&ids)

@@ -4,6 +4,7 @@
 
 mod bench;
 mod by_hand;
+mod console;
 mod faults;
 mod form;
 mod fsck;
@@ -13,7 +14,6 @@ mod moments;
 mod outside;
 mod reconfigure;
 mod stage;
-mod talk;
 mod withdraw;
 mod workload;
 
@@ -151,15 +151,15 @@ fn prepare(run: &Run, nodes: u8, config: Config, extras: Extras) -> Result<Lab> 
 
 /// Creates the file system in the file behind the data disk, before any node has read it.
 fn make_file_system(lab: &Lab, cluster: &str) -> Result<String> {
-    let said = process::output(
+    let printed = process::output(
         extras::gfs2_program("mkfs.gfs2")?
             .args(["-O", "-p", "lock_dlm", "-t", &format!("{cluster}:{FILE_SYSTEM}"), "-j", "5", "-J", JOURNAL_MIB])
             .arg(&lab.data_file().path),
     )?;
-    let said = String::from_utf8_lossy(&said);
-    let told = said
+    let printed = String::from_utf8_lossy(&printed);
+    let reported = printed
         .lines()
         .filter(|line| ["Lock table", "Journals", "Journal size"].iter().any(|word| line.starts_with(word)));
-    let words = told.flat_map(|line| line.split_whitespace().chain([";"])).collect::<Vec<_>>().join(" ");
+    let words = reported.flat_map(|line| line.split_whitespace().chain([";"])).collect::<Vec<_>>().join(" ");
     Ok(format!("mkfs.gfs2: {}", words.replace(" ;", ";")))
 }

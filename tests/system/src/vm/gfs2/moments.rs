@@ -30,7 +30,7 @@ pub fn coordinator(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let victim = *faults::others(stage)?.last().context("there are others")?;
     let struck = Struck::soon(stage, &[(victim, Fault::Pause), (first, Fault::Kill)])?;
     Fault::Pause.inject(stage, victim)?;
-    story.did(Fault::Pause.told(victim));
+    story.did(Fault::Pause.reported(victim));
     let by = wait::until("a kernel to begin its recovery", RECOVERED_WITHIN, || {
         for id in watch.but(&[victim]) {
             if stage.kernel(id, &struck.lines)?.iter().any(|line| line.contains(RECOVERY)) {
@@ -40,7 +40,7 @@ pub fn coordinator(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         Ok(None)
     })?;
     Fault::Kill.inject(stage, first)?;
-    story.did(format_args!("{}, the coordinator, when node {by} began its recovery", Fault::Kill.told(first)));
+    story.did(format_args!("{}, the coordinator, when node {by} began its recovery", Fault::Kill.reported(first)));
     let took = struck.replayed(story, stage)?;
     let fallen = faults::gone_on(story, stage, struck, took)?;
     back(story, stage, &fallen)
@@ -55,7 +55,7 @@ pub fn mounting(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let mount = stage.tell_mount(comes)?;
     stage.kernel_says(comes, "joining the lockspace group", &struck.lines)?;
     Fault::Kill.inject(stage, falls)?;
-    story.did(format_args!("{}, while node {comes} mounts", Fault::Kill.told(falls)));
+    story.did(format_args!("{}, while node {comes} mounts", Fault::Kill.reported(falls)));
     let took = struck.replayed(story, stage)?;
     stage.done(comes, &mount)?;
     story.saw(format_args!("node {comes} has mounted within {} ms of the fault", struck.since.elapsed().as_millis()));
@@ -134,7 +134,7 @@ pub fn leaving(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.rest(&[leaves])?;
     let struck = Struck::soon(stage, &[(falls, Fault::Kill)])?;
     Fault::Kill.inject(stage, falls)?;
-    story.did(Fault::Kill.told(falls));
+    story.did(Fault::Kill.reported(falls));
     let unmount = stage.tell_unmount(leaves)?;
     story.did(format_args!("started to unmount on node {leaves}"));
     let took = struck.replayed(story, stage)?;

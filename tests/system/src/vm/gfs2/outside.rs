@@ -60,8 +60,11 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     ensure!(refused.as_ref().is_err_and(|why| format!("{why:#}").contains("Permission denied")), "{refused:?}");
     story.saw(watch.heard(node, &format!("Refused to mount storage: {VOLUME}"), &console, RECOVERED_WITHIN)?);
     stage.kernel_says(node, "dlm_new_lockspace error -13", &lines)?;
-    let said = stage.kernel(node, &lines)?;
-    ensure!(!said.iter().any(|line| line.contains("jid=")), "the refused mount has looked at a journal: {said:?}");
+    let printed = stage.kernel(node, &lines)?;
+    ensure!(
+        !printed.iter().any(|line| line.contains("jid=")),
+        "the refused mount has looked at a journal: {printed:?}"
+    );
     story.saw("the mount of the extended volume fails before any journal is read");
 
     dmsetup("remove --retry volume")?;

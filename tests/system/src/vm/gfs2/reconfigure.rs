@@ -14,9 +14,9 @@ use quorate_lab::wait;
 use quorate_lab::watch::{BOOTS, RESETS};
 use quorate_lab::watch::{Marks, Members, plain};
 
+use super::console::run_command;
 use super::faults;
 use super::stage::{RECOVERED_WITHIN, Stage};
-use super::talk::talk;
 
 /// The binary in our images.
 const QUORATE: &str = "/init";
@@ -40,20 +40,20 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     five.version = old.version + 2;
     (five.key, five.previous_key) = (NEXT_KEY, Some(old.key));
 
-    for noun in NOUNS {
-        talk(story, stage, operator, noun)?;
+    for topic in TOPICS {
+        run_command(story, stage, operator, topic)?;
     }
     let before = stage.watch.together(&stage.ids())?;
     is_refused(story, stage, operator, &six)?;
     let larger_ms = goes_over(story, stage, operator, &six, &before, by_command)?;
-    for noun in NOUNS {
-        talk(story, stage, operator, noun)?;
+    for topic in TOPICS {
+        run_command(story, stage, operator, topic)?;
     }
     let works_ms = comes_back(story, stage, reset, &six)?;
     let before = stage.watch.together(&stage.ids())?;
     let smaller_ms = goes_over(story, stage, reset, &five, &before, on_the_console)?;
-    for noun in ["votes", "config status"] {
-        talk(story, stage, reset, noun)?;
+    for topic in ["votes", "config status"] {
+        run_command(story, stage, reset, topic)?;
     }
     let kept = format!("Kept     configuration {} ", five.version);
     wait::until("the configuration on the quorum disk", RECOVERED_WITHIN, || {
@@ -69,7 +69,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.work(&stage.ids())
 }
 
-const NOUNS: [&str; 5] = ["status", "nodes", "votes", "heuristics", "config status"];
+const TOPICS: [&str; 5] = ["status", "nodes", "votes", "heuristics", "config status"];
 
 /// Adds a node, which is never started, and changes the interval of the heuristic. The quorum disk keeps its votes,
 /// which are also in its header.
@@ -121,7 +121,7 @@ fn by_command(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster)
 fn on_the_console(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> Result<()> {
     stage.ask(operator, &Command::Write { file: FILE.into(), text: text(cluster)? })?;
     stage.program(operator, &format!("{QUORATE} config compile {FILE} -o {BLOB}"))?;
-    talk(story, stage, operator, &format!("config apply {BLOB}\nyes")).map(drop)
+    run_command(story, stage, operator, &format!("config apply {BLOB}\nyes")).map(drop)
 }
 
 /// Writes the file on a node and applies it there. Returns the output of the command, whether it succeeded or not.
@@ -130,13 +130,13 @@ fn apply(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> R
     let arguments = ["config", "apply", FILE, "--yes"].map(str::to_owned).to_vec();
     let line = stage.line(operator)?;
     let asked = line.tell(&Command::Run { program: QUORATE.into(), arguments })?;
-    let said = wait::until("`config apply` to finish", RECOVERED_WITHIN, || line.answered(&asked))?;
+    let printed = wait::until("`config apply` to finish", RECOVERED_WITHIN, || line.answered(&asked))?;
     story.did(format_args!("on node {operator}: quorate config apply {FILE} --yes"));
-    match &said {
+    match &printed {
         Ok(text) => story.saw(text.trim_end()),
         Err(error) => story.saw(format!("{error:#}").trim_end()),
     }
-    Ok(said)
+    Ok(printed)
 }
 
 /// A change that is impossible in a running cluster must have no effect.
@@ -153,10 +153,10 @@ fn is_refused(story: &mut Story, stage: &Stage<'_>, operator: u8, next: &Cluster
     ensure!(why.contains("cluster.port"), "the new port was refused for another reason: {why}");
     unchanged(stage, &before, &console)?;
     for id in stage.ids() {
-        let said = watch.said(id, &console)?;
-        ensure!(!said.contains("onfiguration "), "node {id} received a refused configuration: {said}");
+        let printed = watch.printed(id, &console)?;
+        ensure!(!printed.contains("onfiguration "), "node {id} received a refused configuration: {printed}");
     }
-    let status = talk(story, stage, operator, "config status")?;
+    let status = run_command(story, stage, operator, "config status")?;
     ensure!(!status.contains(" is ready on "), "the refused configuration is staged: {status}");
     numbers(stage, &watch.cluster)?;
     story.saw("refused without any effect");
@@ -190,8 +190,8 @@ fn goes_over(
         ensure!(recovers.is_none(), "node {id} started a recovery: {recovers:?}");
     }
     for id in stage.ids() {
-        let said = watch.said(id, &console)?;
-        for line in said.lines().filter(|line| line.contains("onfiguration ") || line.contains("is active: ")) {
+        let printed = watch.printed(id, &console)?;
+        for line in printed.lines().filter(|line| line.contains("onfiguration ") || line.contains("is active: ")) {
             story.saw(format_args!("the console of node {id}: {}", plain(line)));
         }
     }
@@ -266,8 +266,8 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
     numbers(stage, now)?;
     stage.works_on(&stage.ids())?;
     watch.check_no_reset_except(&[id], &console)?;
-    let said = watch.said(id, &console)?;
-    for line in said.lines().filter(|line| line.contains("onfiguration ")) {
+    let printed = watch.printed(id, &console)?;
+    for line in printed.lines().filter(|line| line.contains("onfiguration ")) {
         story.saw(format_args!("the console of node {id}: {}", plain(line)));
     }
     let ms = |time: Duration| time.as_millis();
@@ -281,8 +281,8 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
         ms(mounted),
         ms(works)
     ));
-    for noun in ["status", "config status"] {
-        talk(story, stage, id, noun)?;
+    for topic in ["status", "config status"] {
+        run_command(story, stage, id, topic)?;
     }
     Ok(ms(works))
 }

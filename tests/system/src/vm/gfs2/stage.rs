@@ -161,9 +161,10 @@ impl<'a> Stage<'a> {
 
     /// Stops the workers of these nodes.
     pub fn rest(&self, ids: &[u8]) -> Result<()> {
-        let told = ids.iter().filter(|id| self.incarnations.borrow().contains_key(id));
-        let told = told.map(|&id| Ok((id, self.line(id)?.tell(&Command::Stop)?))).collect::<Result<Vec<_>>>()?;
-        for (id, asked) in told {
+        let reported = ids.iter().filter(|id| self.incarnations.borrow().contains_key(id));
+        let reported =
+            reported.map(|&id| Ok((id, self.line(id)?.tell(&Command::Stop)?))).collect::<Result<Vec<_>>>()?;
+        for (id, asked) in reported {
             self.line(id)?.answer(&asked, RECOVERED_WITHIN).with_context(|| format!("node {id}"))?;
             self.forget_workers(&[id]);
         }
@@ -177,8 +178,8 @@ impl<'a> Stage<'a> {
     }
 
     fn checked(&self, id: u8, asked: &Asked) -> Result<Report> {
-        let said = self.line(id)?.answer(asked, CHECKED_WITHIN).with_context(|| format!("node {id}"))?;
-        let report: Report = said.parse().map_err(|_| anyhow!("invalid report: {said}"))?;
+        let printed = self.line(id)?.answer(asked, CHECKED_WITHIN).with_context(|| format!("node {id}"))?;
+        let report: Report = printed.parse().map_err(|_| anyhow!("invalid report: {printed}"))?;
         ensure!(report.anomalies == 0, "DAMAGED RECORDS, as node {id} reads them: {report}");
         Ok(report)
     }
@@ -253,12 +254,12 @@ impl<'a> Stage<'a> {
         let replayed = format!("jid={journal}: Journal replayed");
         wait::until(&format!("`{replayed}` in the kernel's log of one of {by:?}"), RECOVERED_WITHIN, || {
             for &id in by {
-                let said = self.kernel(id, marks)?;
-                let Some(place) = said.iter().position(|line| line.contains(&replayed)) else { continue };
+                let printed = self.kernel(id, marks)?;
+                let Some(place) = printed.iter().position(|line| line.contains(&replayed)) else { continue };
                 let ends = |line: &String| line.contains("recover generation") && line.ends_with(" done");
-                let Some(end) = said[place..].iter().position(ends) else { continue };
+                let Some(end) = printed[place..].iter().position(ends) else { continue };
                 let about = format!("jid={journal}: ");
-                let story = said[..=place + end].iter().filter(|line| {
+                let story = printed[..=place + end].iter().filter(|line| {
                     line.contains(&about) || line.contains("recover generation") || line.contains(": dlm_recover ")
                 });
                 let story: Vec<&str> = story.map(String::as_str).collect();
@@ -319,8 +320,8 @@ impl<'a> Stage<'a> {
     /// Stops the workers of these nodes and unmounts on all of them at the same time.
     pub fn unmount(&self, ids: &[u8]) -> Result<()> {
         self.rest(ids)?;
-        let told = ids.iter().map(|&id| Ok((id, self.tell_unmount(id)?))).collect::<Result<Vec<_>>>()?;
-        told.iter().try_for_each(|(id, asked)| self.done(*id, asked))
+        let reported = ids.iter().map(|&id| Ok((id, self.tell_unmount(id)?))).collect::<Result<Vec<_>>>()?;
+        reported.iter().try_for_each(|(id, asked)| self.done(*id, asked))
     }
 
     /// Waits until a node has completed a command, possibly after a recovery.

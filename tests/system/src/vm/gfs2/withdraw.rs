@@ -73,8 +73,8 @@ fn resets(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     story.saw(format_args!("node {node}: {why}"));
     // The node may have booted before the others detect its loss. Then a single view evicts the old incarnation and
     // admits the new one.
-    let (took, said) = stage.replayed(&left, journal, &lines, since)?;
-    story.saw(format_args!("journal {journal} of node {node} is replayed after {} ms; {said}", took.as_millis()));
+    let (took, printed) = stage.replayed(&left, journal, &lines, since)?;
+    story.saw(format_args!("journal {journal} of node {node} is replayed after {} ms; {printed}", took.as_millis()));
     stage.ask(left[0], &Command::Read { file: file("before") }).context("the contents of the journal are lost")?;
     stage.ask(left[0], &Command::Write { file: file("since"), text: "replayed".into() })?;
     stage.work(&left)?;
@@ -100,8 +100,8 @@ fn stays(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     let (journal, console, lines) = (stage.journal(node)?, watch.marks(), stage.marks()?);
     let since = Instant::now();
     let asked = withdraw(story, stage, node)?;
-    let (took, said) = stage.replayed(&left, journal, &lines, since)?;
-    story.saw(format_args!("journal {journal} of node {node} is replayed after {} ms; {said}", took.as_millis()));
+    let (took, printed) = stage.replayed(&left, journal, &lines, since)?;
+    story.saw(format_args!("journal {journal} of node {node} is replayed after {} ms; {printed}", took.as_millis()));
     stage.done(node, &asked)?;
     watch.heard(node, WITHDRAWS, &console, RECOVERED_WITHIN)?;
     stage.works_on(&left)?;
@@ -113,7 +113,7 @@ fn stays(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     watch.check_no_reset_except(&[], &console)?;
     story.saw("the node is still a member, and the others keep working");
     Fault::Reset.inject(stage, node)?;
-    story.did(Fault::Reset.told(node));
+    story.did(Fault::Reset.reported(node));
     watch.heard(node, BOOTS, &console, BOOT_WITHIN)?;
     watch.together(&ids)?;
     stage.mounted(&[node], &lines)?;

@@ -120,8 +120,8 @@ fn resume(story: &Story, watch: &Watch<'_>, victim: &Paused) -> Result<()> {
     story.did(format_args!("resumed node {node}, without its network and the quorum disk"));
     watch.heard(node, RESETS, &marks, BOOT_WITHIN)?;
     // The reset may come before the writer's message.
-    let said = watch.said(node, &marks)?;
-    let refused = said.lines().find_map(|line| line.split_once("write refused: ")).map(|(_, why)| why);
+    let printed = watch.printed(node, &marks)?;
+    let refused = printed.lines().find_map(|line| line.split_once("write refused: ")).map(|(_, why)| why);
     story.saw(format_args!("its writer reported: {}", refused.unwrap_or("nothing")));
     calm(watch)?;
     steps::comes_back(story, watch, node, victim.incarnation, &victim.last_write, &marks)
@@ -202,7 +202,7 @@ fn recover(story: &Story, watch: &Watch<'_>, others: &[u8], marks: &Marks) -> Re
     story.saw(format_args!("nodes {others:?} write again:\n{}", watch.listing()?));
     let mut resets = 0;
     for &id in others {
-        if let Some((_, why)) = watch.said(id, marks)?.lines().find_map(|line| line.split_once(RESETS)) {
+        if let Some((_, why)) = watch.printed(id, marks)?.lines().find_map(|line| line.split_once(RESETS)) {
             story.saw(format_args!("node {id} was reset: {why}"));
             resets += 1;
         }

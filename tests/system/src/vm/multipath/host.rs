@@ -132,8 +132,8 @@ impl Host {
 
     /// The first line with these words after a mark, and after the start of the agent.
     fn find(&self, words: &str, mark: u64) -> Result<Option<String>> {
-        let said = console::text(&console::since(&self.log, mark.max(self.started.get()))?);
-        Ok(said.split_inclusive('\n').find(|line| line.contains(words) && line.ends_with('\n')).map(String::from))
+        let printed = console::text(&console::since(&self.log, mark.max(self.started.get()))?);
+        Ok(printed.split_inclusive('\n').find(|line| line.contains(words) && line.ends_with('\n')).map(String::from))
     }
 
     /// Waits for such a line.

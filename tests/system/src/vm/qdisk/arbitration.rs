@@ -10,7 +10,7 @@ use quorate_lab::vm::relay::Path;
 use quorate_lab::wait;
 use quorate_lab::watch::Watch;
 
-use super::{HELD_FOR, TOLD_WITHIN, Trial, calm, coordinator, must_survive, one_side_survives, sorted};
+use super::{HELD_FOR, LOGGED_WITHIN, Trial, calm, coordinator, must_survive, one_side_survives, sorted};
 
 pub(super) const TRIALS: [Trial; 15] = [
     Trial {
@@ -107,8 +107,8 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
     watch.lab.set_path(&ids, Which::Qdisk, Path::Hang)?;
     story.did("made the quorum disk hang for all nodes");
     for &node in &ids {
-        let line = watch.answers(node, "status", "Quorum disk: NOT usable", TOLD_WITHIN)?;
-        watch.answers(node, "status", &format!("Total votes: {}", ids.len()), TOLD_WITHIN)?;
+        let line = watch.answers(node, "status", "Quorum disk: NOT usable", LOGGED_WITHIN)?;
+        watch.answers(node, "status", &format!("Total votes: {}", ids.len()), LOGGED_WITHIN)?;
         if node == ids[0] {
             story.saw(format_args!("every node, like node {node}: {line}"));
         }
@@ -117,17 +117,17 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
     story.did(split(watch, &[few, many]));
     for side in [few, many] {
         for &node in side {
-            wait::until(&format!("node {node} to be blocked"), TOLD_WITHIN, || {
+            wait::until(&format!("node {node} to be blocked"), LOGGED_WITHIN, || {
                 let status = watch.status(node)?;
                 let blocked = status.stage == "blocked" && !status.quorate && status.total_votes as usize == side.len();
                 Ok(blocked.then_some(()))
             })?;
         }
         let text = watch.answer(side[0], "status")?;
-        let told = |line: &&str| {
+        let reported = |line: &&str| {
             ["Quorate", "Total", "Quorum", "Storage", "Waiting"].iter().any(|word| line.starts_with(word))
         };
-        story.saw(format_args!("node {}:\n{}", side[0], text.lines().filter(told).collect::<Vec<_>>().join("\n")));
+        story.saw(format_args!("node {}:\n{}", side[0], text.lines().filter(reported).collect::<Vec<_>>().join("\n")));
     }
     let blocked = since.elapsed();
     watch.lasts(&ids, HELD_FOR)?;
@@ -161,7 +161,7 @@ fn between_members(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.did(format_args!("cut the link from node {from} to node {to}; node {first} is the coordinator"));
     for (asked, lost) in [(to, from), (from, to)] {
         let words = format!("Lost contact with {} (node {lost})", watch.names(&[lost]));
-        story.saw(format_args!("node {asked}: {}", watch.heard(asked, &words, &marks, TOLD_WITHIN)?));
+        story.saw(format_args!("node {asked}: {}", watch.heard(asked, &words, &marks, LOGGED_WITHIN)?));
     }
     watch.lasts(&ids, HELD_FOR)?;
     watch.check_no_reset_except(&[], &marks)?;

@@ -13,7 +13,7 @@ use quorate_lab::wait;
 use quorate_lab::watch::{Members, Watch};
 use quorate_lab::writes;
 
-use super::{ACTIVE_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
+use super::{ACTIVE_WITHIN, LOGGED_WITHIN, Seen, Trial, coordinator, lasts};
 
 pub(super) const TRIALS: [Trial; 8] = [
     Trial { name: "data-slow", what: "one node's data disk has seconds of latency", run: slow },
@@ -85,7 +85,7 @@ fn others_go_on(story: &mut Story, watch: &Watch<'_>, before: &Members, ill: u8)
         before.iter().filter(|(id, _)| **id != ill).map(|(id, incarnation)| (*id, *incarnation)).collect();
     watch.writing(&others)?;
     let asked = watch.but(&[ill])[0];
-    let line = watch.answers(asked, "nodes", "no data disk", TOLD_WITHIN)?;
+    let line = watch.answers(asked, "nodes", "no data disk", LOGGED_WITHIN)?;
     story.saw(format_args!("node {asked}, `nodes`: {}; all others write", line.trim()));
     Ok(())
 }
@@ -101,7 +101,7 @@ fn errors(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         Ok(format!("made reads and writes of the data disk fail for node {ill}"))
     };
     let meanwhile = |story: &mut Story, before: &Members| {
-        let line = watch.heard(ill, "workload: write refused", &marks, TOLD_WITHIN)?;
+        let line = watch.heard(ill, "workload: write refused", &marks, LOGGED_WITHIN)?;
         story.saw(format_args!("node {ill}: {line}"));
         let incarnation = before[&ill];
         let count = || Ok::<_, anyhow::Error>(writes::highest(watch.lab.data_file(), ill)?.get(&incarnation).copied());
@@ -173,7 +173,7 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let sessions = watch.lab.sessions(first, Which::Data)?;
     watch.lab.set_path(&[first], Which::Data, Path::Hang)?;
     story.did(format_args!("made the data disk hang for node {first}, the coordinator"));
-    let line = watch.answers(first, "status", "Waiting for: data disk lun:0, which does not answer", TOLD_WITHIN)?;
+    let line = watch.answers(first, "status", "Waiting for: data disk lun:0, which does not answer", LOGGED_WITHIN)?;
     story.saw(format_args!("node {first}: {line}"));
     let dead = others[3];
     let left = watch.but(&[dead]);

@@ -13,7 +13,7 @@ use quorate_lab::vm::relay::Path;
 use quorate_lab::watch::BOOTS;
 use quorate_lab::watch::{Members, Watch};
 
-use super::{ACTIVE_WITHIN, Seen, TOLD_WITHIN, Trial, coordinator, lasts};
+use super::{ACTIVE_WITHIN, LOGGED_WITHIN, Seen, Trial, coordinator, lasts};
 
 pub(super) const TRIALS: [Trial; 11] = [
     Trial {
@@ -84,7 +84,7 @@ fn path(story: &mut Story, watch: &Watch<'_>, ill: Ill, path: Path) -> Result<()
 /// The unaffected nodes show which ones have a problem, and all nodes write.
 fn others_see(story: &mut Story, watch: &Watch<'_>, before: &Members, ill: &[u8]) -> Result<()> {
     if let Some(&well) = watch.but(ill).first() {
-        let line = watch.answers(well, "nodes", "no qdisk", TOLD_WITHIN)?;
+        let line = watch.answers(well, "nodes", "no qdisk", LOGGED_WITHIN)?;
         story.saw(format_args!("node {well}, `nodes`: {}", line.trim()));
     }
     watch.writing(before)
@@ -98,7 +98,7 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let marks = watch.marks();
     watch.lab.set_path(&[first], Which::Qdisk, Path::Hang)?;
     story.did(format_args!("made the quorum disk hang for node {first}, the coordinator"));
-    let line = watch.answers(first, "status", "Quorum disk: NOT usable: it does not answer", TOLD_WITHIN)?;
+    let line = watch.answers(first, "status", "Quorum disk: NOT usable: it does not answer", LOGGED_WITHIN)?;
     story.saw(format_args!("node {first}: {line}"));
     story.saw(watch.votes_table(others[0])?);
     let dead = others[3];
@@ -195,7 +195,7 @@ fn trial_of_contents(
 /// Checks that these nodes use the disk again.
 fn used_by(story: &mut Story, watch: &Watch<'_>, ids: &[u8]) -> Result<()> {
     for &node in ids {
-        watch.answers(node, "qdisk", "State: usable", TOLD_WITHIN)?;
+        watch.answers(node, "qdisk", "State: usable", LOGGED_WITHIN)?;
     }
     let text = watch.answer(ids[0], "qdisk")?;
     story.saw(

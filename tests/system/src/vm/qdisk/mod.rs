@@ -26,7 +26,7 @@ use super::Run;
 /// The timeout from a fault to the active view of the surviving side.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(45);
 /// The timeout from a fault to its report.
-pub(super) const TOLD_WITHIN: Duration = Duration::from_secs(45);
+pub(super) const LOGGED_WITHIN: Duration = Duration::from_secs(45);
 /// The duration of a fault that must not reset any node: several suspect times, fencing delays and I/O timeouts.
 const HELD_FOR: Duration = Duration::from_secs(8);
 
@@ -155,8 +155,8 @@ pub(super) fn one_side_survives(
 fn resets(watch: &Watch<'_>, lost: &[u8], marks: &Marks) -> Result<()> {
     lost.iter().try_for_each(|&node| {
         wait::until(&format!("node {node} to self-fence"), BOOT_WITHIN, || {
-            let said = watch.said(node, marks)?;
-            Ok((said.contains(RESETS) || said.contains(BOOTS)).then_some(()))
+            let printed = watch.printed(node, marks)?;
+            Ok((printed.contains(RESETS) || printed.contains(BOOTS)).then_some(()))
         })
     })
 }
@@ -189,16 +189,16 @@ pub(super) fn lasts(
     story.did(fault()?);
     for &(command, words) in seen.words {
         for &node in seen.by {
-            let line = watch.answers(node, command, words, TOLD_WITHIN)?;
+            let line = watch.answers(node, command, words, LOGGED_WITHIN)?;
             if node == seen.by[0] {
                 story.saw(format_args!("node {node}, `{command}`, after {} ms: {line}", since.elapsed().as_millis()));
             }
         }
     }
-    let told = since.elapsed();
+    let reported = since.elapsed();
     for &node in ids.iter().filter(|_| seen.votes.is_some()) {
         let votes = seen.votes.unwrap_or(0);
-        watch.answers(node, "status", &format!("Total votes: {votes}"), TOLD_WITHIN)?;
+        watch.answers(node, "status", &format!("Total votes: {votes}"), LOGGED_WITHIN)?;
     }
     if let Some(votes) = seen.votes {
         story.saw(format_args!("every node counts {votes} votes"));
@@ -210,7 +210,7 @@ pub(super) fn lasts(
     story.did(heal()?);
     check_recovery(story, watch, &before, &sessions, &marks)?;
     let back = healed.elapsed();
-    story.figure(format_args!("reported after {} ms, recovered after {} ms", told.as_millis(), back.as_millis()));
+    story.figure(format_args!("reported after {} ms, recovered after {} ms", reported.as_millis(), back.as_millis()));
     Ok(())
 }
 
@@ -246,7 +246,7 @@ fn check_recovery(
     for &id in &ids {
         let boots = renewed.contains(&id);
         ensure!((after[&id] > before[&id]) == boots, "node {id}: {before:?} before, {after:?} now");
-        watch.answers(id, "keys", ": in use", TOLD_WITHIN)?;
+        watch.answers(id, "keys", ": in use", LOGGED_WITHIN)?;
     }
     watch.check_no_reset_except(&renewed, marks)?;
     watch.keys_of(&after)?;

@@ -51,10 +51,10 @@ fn low(story: &mut Story, watch: &Watch<'_>, of: &[u8]) -> Result<()> {
     watch.lab.drop_pings(of);
     story.did(format_args!("made the router ignore the pings of {of:?}"));
     for &id in of {
-        wait::until(&format!("the score of node {id} to drop"), super::TOLD_WITHIN, || {
+        wait::until(&format!("the score of node {id} to drop"), super::LOGGED_WITHIN, || {
             Ok((watch.status(id)?.score == 0).then_some(()))
         })?;
-        let line = watch.answers(id, "status", LOW, super::TOLD_WITHIN)?;
+        let line = watch.answers(id, "status", LOW, super::LOGGED_WITHIN)?;
         story.saw(format_args!("node {id}: {line}"));
     }
     Ok(())
@@ -69,7 +69,7 @@ fn trap_and_split(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     watch.lab.partition(&[few, many]);
     story.did(format_args!("split the network: {few:?} | {many:?}"));
     for &id in &ids {
-        wait::until(&format!("node {id} to be blocked"), super::TOLD_WITHIN, || {
+        wait::until(&format!("node {id} to be blocked"), super::LOGGED_WITHIN, || {
             Ok((watch.status(id)?.stage == "blocked").then_some(()))
         })?;
     }

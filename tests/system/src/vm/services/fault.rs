@@ -97,7 +97,7 @@ impl Fault {
         let owners = (old, stage.owner()?);
         let mut booted = Vec::new();
         for id in NODES {
-            booted.extend(watch.said(id, &marks)?.matches(BOOTS).map(|_| id));
+            booted.extend(watch.printed(id, &marks)?.matches(BOOTS).map(|_| id));
         }
         let (gap, writers) = (stage.client.longest_gap(since), watch.lab.writers(since)?);
         let outcome = Outcome { gap, owners, writers, booted, start_after_ms };
@@ -150,7 +150,7 @@ impl Fault {
         }
         let in_place = format!("Service {} is running on node{old}.", stage.service);
         wait::until("the service to start again", DONE_WITHIN, || {
-            let (by_new, by_old) = (stage.watch.said(other(old), marks)?, stage.watch.said(old, marks)?);
+            let (by_new, by_old) = (stage.watch.printed(other(old), marks)?, stage.watch.printed(old, marks)?);
             if !by_new.contains(MOUNTS) {
                 return Ok(by_old.contains(&in_place).then_some(old));
             }

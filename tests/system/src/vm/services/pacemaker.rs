@@ -103,9 +103,9 @@ fn install(tree: &Tree, config: &Config) -> Result<()> {
     tree.add_file("etc/lvm/lvmlocal.conf", 0o644, "global { system_id_source = \"uname\" }\n")?;
     tree.add_file("root/pacemaker.xml", 0o644, include_str!("pacemaker.xml"))?;
     for id in NODES {
-        let card = quorate_lab::vm::switch::mac(id);
+        let interface = quorate_lab::vm::switch::mac(id);
         let network =
-            format!("[Match]\nMACAddress={card}\n[Network]\nAddress=10.0.0.{id}/24\nLinkLocalAddressing=no\n");
+            format!("[Match]\nMACAddress={interface}\n[Network]\nAddress=10.0.0.{id}/24\nLinkLocalAddressing=no\n");
         tree.add_file(&format!("etc/systemd/network/node{id}.network"), 0o644, network)?;
     }
     tree.run("systemctl -q enable systemd-networkd corosync pacemaker")

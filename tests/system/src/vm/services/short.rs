@@ -104,7 +104,7 @@ fn steps(story: &mut Story, watch: &Watch<'_>, client: &Client) -> Result<()> {
 fn serving(watch: &Watch<'_>, client: &Client, ids: &[u8], marks: &Marks) -> Result<u8> {
     let owner = wait::until(&format!("the service to run on one of nodes {ids:?}"), DONE_WITHIN, || {
         for &id in ids {
-            if watch.said(id, marks)?.contains(&format!("Service web is running on {}.", watch.names(&[id]))) {
+            if watch.printed(id, marks)?.contains(&format!("Service web is running on {}.", watch.names(&[id]))) {
                 return Ok(Some(id));
             }
         }

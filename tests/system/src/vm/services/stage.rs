@@ -37,16 +37,16 @@ impl Stage<'_> {
 
     /// The output of a command that must succeed.
     pub fn output(&self, id: u8, line: &str) -> Result<String> {
-        let (succeeded, said) = self.shell(id, line, DONE_WITHIN)?;
-        ensure!(succeeded, "`{line}` failed on node {id}:\n{said}");
-        Ok(said)
+        let (succeeded, printed) = self.shell(id, line, DONE_WITHIN)?;
+        ensure!(succeeded, "`{line}` failed on node {id}:\n{printed}");
+        Ok(printed)
     }
 
     /// Runs a command and prints it with its output. Returns whether it succeeded.
     pub fn attempt(&self, story: &Story, id: u8, line: &str) -> Result<bool> {
         story.did(format_args!("node{id}# {line}"));
-        let (succeeded, said) = self.shell(id, line, DONE_WITHIN)?;
-        story.saw(said);
+        let (succeeded, printed) = self.shell(id, line, DONE_WITHIN)?;
+        story.saw(printed);
         Ok(succeeded)
     }
 
@@ -62,9 +62,9 @@ impl Stage<'_> {
     }
 
     /// One of the agent's reports.
-    pub fn report(&self, id: u8, noun: &str) -> Result<Value> {
-        let (_, said) = self.shell(id, &format!("quorate {noun} --json"), DONE_WITHIN)?;
-        serde_json::from_str(&said).with_context(|| format!("no report `{noun}` from node {id}:\n{said}"))
+    pub fn report(&self, id: u8, topic: &str) -> Result<Value> {
+        let (_, printed) = self.shell(id, &format!("quorate {topic} --json"), DONE_WITHIN)?;
+        serde_json::from_str(&printed).with_context(|| format!("no report `{topic}` from node {id}:\n{printed}"))
     }
 
     /// Waits until both nodes count all votes and accept services.

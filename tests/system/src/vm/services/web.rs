@@ -125,7 +125,7 @@ fn idle(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 
 /// The factor by which emulation inflates processor time.
 fn slowdown(stage: &Stage<'_>, id: u8) -> Result<i64> {
-    let seconds = |said: &str| said.split_whitespace().map(str::parse::<f64>).sum::<Result<f64, _>>();
+    let seconds = |printed: &str| printed.split_whitespace().map(str::parse::<f64>).sum::<Result<f64, _>>();
     let here = String::from_utf8(process::output(Command::new("sh").args(["-c", YARDSTICK]))?)?;
     Ok((seconds(&stage.output(id, YARDSTICK)?)? / seconds(&here)?).round().max(1.0) as i64)
 }
@@ -139,9 +139,9 @@ fn cpu_ms_per_minute(stage: &Stage<'_>, owner: u8) -> Result<[[i64; 3]; 2]> {
                 END { print own[agent], children, own[1] }'";
     let line = format!("agent=$(pgrep -of ^@quorate); {read}; sleep {IDLE_S}; {read}");
     let measure = |id: u8| -> Result<[i64; 3]> {
-        let said = stage.output(id, &line)?;
-        let ticks = said.split_whitespace().map(str::parse).collect::<Result<Vec<i64>, _>>()?;
-        ensure!(ticks.len() == 6, "expected six numbers:\n{said}");
+        let printed = stage.output(id, &line)?;
+        let ticks = printed.split_whitespace().map(str::parse).collect::<Result<Vec<i64>, _>>()?;
+        ensure!(ticks.len() == 6, "expected six numbers:\n{printed}");
         // A tick is 10 ms.
         Ok([0, 1, 2].map(|at| (ticks[at + 3] - ticks[at]) * 10 * 60 / IDLE_S as i64))
     };

@@ -9,7 +9,7 @@ use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::trace::ServiceEvent;
 use crate::config::service::Kind;
 use crate::ui::facts::Snapshot;
-use crate::ui::request::verb_word;
+use crate::ui::request::verb_name;
 
 /// A sentence names at most this many nodes, and counts the others.
 const NAMED_MAX: usize = 4;
@@ -195,8 +195,8 @@ impl Display for WithNames<'_, ServiceRequest> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, ServiceRequest { verb, service, node, force }) = *self;
         match service {
-            ServiceId::NONE => f.write_str(verb_word(verb))?,
-            service => write!(f, "service {} {}", verb_word(verb), WithNames(snapshot, service))?,
+            ServiceId::NONE => f.write_str(verb_name(verb))?,
+            service => write!(f, "service {} {}", verb_name(verb), WithNames(snapshot, service))?,
         }
         node.iter().try_for_each(|node| write!(f, " {}", WithNames(snapshot, NodeSet::of(*node))))?;
         f.write_str(if force { " --force" } else { "" })

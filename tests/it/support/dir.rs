@@ -3,17 +3,17 @@
 use std::path::PathBuf;
 
 /// Removed when this is dropped.
-pub struct Folder(pub PathBuf);
+pub struct TestDir(pub PathBuf);
 
-impl Folder {
-    pub fn new(name: &str) -> Folder {
+impl TestDir {
+    pub fn new(name: &str) -> TestDir {
         let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
-        Folder(path)
+        TestDir(path)
     }
 }
 
-impl Drop for Folder {
+impl Drop for TestDir {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.0);
     }

@@ -13,17 +13,17 @@ use super::stage::{RECOVERED_WITHIN, Stage};
 const SHOWN: usize = 40;
 
 /// Types lines on a console, prints the output, and returns it.
-pub fn talk(story: &Story, stage: &Stage<'_>, id: u8, lines: &str) -> Result<String> {
+pub fn run_command(story: &Story, stage: &Stage<'_>, id: u8, lines: &str) -> Result<String> {
     let node = stage.watch.lab.node(id)?;
     let name = stage.watch.names(&[id]);
     let first = lines.lines().next().unwrap_or_default();
     let (start, answer) = (node.console().length(), node.command(lines, RECOVERED_WITHIN));
-    let said = match answer {
+    let printed = match answer {
         Ok(_) => console::text(&node.console().since(start)?),
         Err(error) => return Err(error),
     };
     // Starts at the command and omits unsolicited lines.
-    let shown = said.lines().skip_while(|line| !line.ends_with(first)).filter(|line| !line.contains('\u{1b}'));
+    let shown = printed.lines().skip_while(|line| !line.ends_with(first)).filter(|line| !line.contains('\u{1b}'));
     let shown: Vec<&str> = shown.filter(|line| !line.contains("end-of-answer-")).take(SHOWN).collect();
     story.saw(format_args!("the console of {name}:"));
     for line in &shown {

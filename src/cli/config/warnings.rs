@@ -13,12 +13,12 @@ type Warn<'a> = dyn FnMut(Result<(), CheckError>) + 'a;
 pub(super) fn all(cluster: &Cluster, warn: &mut Warn<'_>) {
     identities(cluster, warn);
     subnets(cluster, warn);
-    each_device(cluster, &mut |place, name| {
-        if let Some([reason, way_out]) = device::doubt(name) {
-            warn(refuse!("{place}"; "{reason}"; "{way_out}"));
+    each_device(cluster, &mut |path, name| {
+        if let Some([reason, hint]) = device::doubt(name) {
+            warn(refuse!("{path}"; "{reason}"; "{hint}"));
         } else if needs_udev(name) && !Path::new(name).exists() {
             warn(refuse!(
-                "{place}";
+                "{path}";
                 "{name} does not exist on this machine, and never in an image without udev";
                 "write the disk's wwid: or lun: name, unless all nodes have this path"
             ));
@@ -40,10 +40,10 @@ pub fn unfit_for_image(cluster: &Cluster) -> Vec<CheckError> {
     let mut found = Vec::new();
     let mut note = |outcome: Result<(), CheckError>| found.extend(outcome.err());
     subnets(cluster, &mut note);
-    each_device(cluster, &mut |place, name| {
+    each_device(cluster, &mut |path, name| {
         if needs_udev(name) {
             note(refuse!(
-                "{place}";
+                "{path}";
                 "an image has no udev, and therefore no {name}";
                 "write the disk's wwid: or lun: name"
             ));

@@ -8,38 +8,38 @@ use crate::agent::dlm::lockspace_facts;
 use crate::agent::host::memory;
 use crate::agent::host::system::Host;
 use crate::agent::net::peers::Peers;
-use crate::agent::operator::lines;
+use crate::agent::operator::logger;
 use crate::agent::workload::leaving::Leaving;
 use crate::api::State;
 use crate::drv::os::process;
 use crate::heuristics::Tracker;
 use crate::ui::date::WallClock;
 use crate::ui::level::Level;
+use crate::ui::messages::gate_line;
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
 use crate::ui::request::Request;
 use crate::ui::services::requests;
-use crate::ui::words::gate_line;
 use crate::ui::{AgentFacts, Counter, Memory, ServiceFacts, Snapshot, answer, reply};
 use crate::wire::Refusal;
 
 impl Agent {
     /// Serves consoles, clients and hooks. The snapshot is only created when needed.
-    pub(super) fn talk(&mut self, now_ms: u64) {
+    pub(super) fn serve(&mut self, now_ms: u64) {
         let gate_line_due = now_ms >= self.gate_line_ms;
         if gate_line_due {
             self.gate_line_ms = now_ms + GATE_LINE_MS;
         }
-        let events_due = self.journal.ring().next_number() != self.events_told;
+        let events_due = self.event_log.ring().next_number() != self.events_reported;
         if events_due {
-            self.journal.learn_service_names(&self.cluster);
+            self.event_log.learn_service_names(&self.cluster);
         }
         let Agent {
             node,
             machine,
             probes,
-            journal,
+            event_log,
             hooks,
             cluster,
             configs,
@@ -55,7 +55,7 @@ impl Agent {
             ..
         } = self;
         let tracker: &Tracker = probes.tracker();
-        let (emulated, started_ms, events_told) = (self.emulated, self.started_ms, self.events_told);
+        let (emulated, started_ms, events_reported) = (self.emulated, self.started_ms, self.events_reported);
         let (started_cpu_ms, request_pending) = (self.started_cpu_ms, self.request_pending);
         let refused = configs.refused(now_ms).map(|(config, why)| (config, because(why)));
         // The request accepted in this turn, with the node that it names.
@@ -73,7 +73,7 @@ impl Agent {
                 memory: memory_facts(),
                 pace,
                 drops: &drops,
-                preempts: journal.preempts(),
+                preempts: event_log.preempts(),
                 heuristics: tracker,
                 mounts: machine.workload.mounts(),
                 spaces: &lockspace_facts::gather(node, machine.spaces.as_ref()),
@@ -83,7 +83,7 @@ impl Agent {
                     pending: node.pending_service_request(),
                     may_request: &|request| node.may_request(request),
                     busy_resource: &|service| node.busy_resource(service),
-                    names: journal.service_names(),
+                    names: event_log.service_names(),
                 },
                 leaving: leaving.facts(),
                 request_pending: request_pending || accepted.get().is_some(),
@@ -95,12 +95,12 @@ impl Agent {
                 emulated,
                 is_init: process::is_init(),
             };
-            use_snapshot(&Snapshot { status: &status, facts: &facts, traces: journal.ring() });
+            use_snapshot(&Snapshot { status: &status, facts: &facts, traces: event_log.ring() });
         };
         if events_due || gate_line_due {
             with_snapshot(&mut |snapshot| {
-                for entry in snapshot.traces.since(events_told) {
-                    lines::event(Level::of(&entry.what), sentence(snapshot, entry));
+                for entry in snapshot.traces.since(events_reported) {
+                    logger::event(Level::of(&entry.what), sentence(snapshot, entry));
                     hooks.hear(snapshot, entry);
                 }
                 if gate_line_due && let Some(line) = gate_line(snapshot) {
@@ -177,7 +177,7 @@ impl Agent {
         }
         consoles.put_lines();
         self.console_pending = consoles.flush();
-        self.events_told = self.journal.ring().next_number();
+        self.events_reported = self.event_log.ring().next_number();
         if let Some(settings) = applied {
             self.apply(&settings);
         }

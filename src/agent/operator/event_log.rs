@@ -8,16 +8,16 @@ use crate::cluster::trace::Trace;
 use crate::config::Cluster;
 use crate::heuristics::Note;
 use crate::ui::level::Level;
-use crate::ui::remark::Remark;
+use crate::ui::output_line::OutputLine;
 use crate::ui::request::{Request, ServiceName};
-use crate::ui::{Happening, Mismatch};
+use crate::ui::{AgentEvent, Mismatch};
 
 /// An alarm that repeats within this time is still the same occurrence: a clone raises one with every frame.
 const SAME_ALARM_MS: u64 = 2_000;
 
 /// The event log as shown on consoles and to clients.
-pub struct Journal {
-    ring: Ring<Happening>,
+pub struct EventLog {
+    ring: Ring<AgentEvent>,
     /// Number and repeat count of the last entry copied from the core's log.
     taken: Option<(u64, u32)>,
     /// Number of keys that this node has preempted.
@@ -28,10 +28,10 @@ pub struct Journal {
     service_names: heapless::Vec<ServiceName, { 2 * SERVICES_MAX }>,
 }
 
-impl Journal {
+impl EventLog {
     /// An empty log.
-    pub const fn new() -> Journal {
-        Journal { ring: Ring::new(), taken: None, preempts: 0, alarm_ms: 0, service_names: heapless::Vec::new() }
+    pub const fn new() -> EventLog {
+        EventLog { ring: Ring::new(), taken: None, preempts: 0, alarm_ms: 0, service_names: heapless::Vec::new() }
     }
 
     /// Number of keys that this node has preempted.
@@ -57,13 +57,13 @@ impl Journal {
     }
 
     /// The entries.
-    pub fn ring(&self) -> &Ring<Happening> {
+    pub fn ring(&self) -> &Ring<AgentEvent> {
         &self.ring
     }
 
     /// Logs an event that may be an alarm. Each occurrence of an alarm gets its own entry, because only new entries
     /// reach the log and the hooks.
-    pub fn record(&mut self, at_ms: u64, what: Happening) {
+    pub fn record(&mut self, at_ms: u64, what: AgentEvent) {
         let is_alarm = Level::of(&what) == Level::Alarm;
         if is_alarm && at_ms > core::mem::replace(&mut self.alarm_ms, at_ms) + SAME_ALARM_MS {
             self.ring.push(at_ms, what);
@@ -74,45 +74,45 @@ impl Journal {
 
     /// Logs an event of the heuristics.
     pub fn note(&mut self, now_ms: u64, note: Note) {
-        self.ring.record(now_ms, Happening::Heuristics(note));
+        self.ring.record(now_ms, AgentEvent::Heuristics(note));
     }
 
     /// Logs an operator request.
     pub fn note_request(&mut self, now_ms: u64, request: Request) {
-        self.ring.record(now_ms, Happening::Requested(request));
+        self.ring.record(now_ms, AgentEvent::Requested(request));
     }
 
     /// Logs that an operator has applied a configuration.
     pub fn note_applied(&mut self, now_ms: u64, config: ConfigStamp) {
-        self.ring.record(now_ms, Happening::Applied(config));
+        self.ring.record(now_ms, AgentEvent::Applied(config));
     }
 
     /// Logs that the cluster uses the publicly known example key.
     pub fn note_example_key(&mut self, now_ms: u64) {
-        self.ring.record(now_ms, Happening::ExampleKey);
+        self.ring.record(now_ms, AgentEvent::ExampleKey);
     }
 
     /// Logs that the frames of a node are refused.
     pub fn note_mismatch(&mut self, now_ms: u64, node: NodeId, why: Mismatch) {
-        self.record(now_ms, Happening::Mismatch(node, why));
+        self.record(now_ms, AgentEvent::Mismatch(node, why));
     }
 
     /// Logs a line from an operation on a resource.
-    pub fn note_remark(&mut self, now_ms: u64, service: ServiceId, line: &[u8]) {
-        self.ring.record(now_ms, Happening::Remark(service, Remark::of(line)));
+    pub fn note_output(&mut self, now_ms: u64, service: ServiceId, line: &[u8]) {
+        self.ring.record(now_ms, AgentEvent::OutputLine(service, OutputLine::of(line)));
     }
 
     /// Logs that fcntl failed with ENOLCK.
     pub fn note_plock_refused(&mut self, now_ms: u64, unlocks: bool) {
-        self.ring.record(now_ms, Happening::PlockRefused { unlocks });
+        self.ring.record(now_ms, AgentEvent::PlockRefused { unlocks });
     }
 
     /// Logs the departures that an activation at this time has completed.
     fn note_fenced(&mut self, at_ms: u64, departures: &[Departure]) {
         for departure in departures.iter().filter(|departure| departure.activated_ms == Some(at_ms)) {
             // Two views can be activated within one millisecond.
-            if !self.ring.iter().any(|entry| entry.what == Happening::Fenced(*departure)) {
-                self.ring.push(at_ms, Happening::Fenced(*departure));
+            if !self.ring.iter().any(|entry| entry.what == AgentEvent::Fenced(*departure)) {
+                self.ring.push(at_ms, AgentEvent::Fenced(*departure));
             }
         }
     }
@@ -131,15 +131,15 @@ impl Journal {
             }
             // Repeats of the core's newest entry are stamped with the current time.
             let at_ms = if before == 0 { entry.at_ms } else { now_ms };
-            (before..entry.times).for_each(|_| self.record(at_ms, Happening::Core(entry.what)));
+            (before..entry.times).for_each(|_| self.record(at_ms, AgentEvent::Core(entry.what)));
             self.taken = Some((entry.number, entry.times));
         }
     }
 }
 
-impl Default for Journal {
-    fn default() -> Journal {
-        Journal::new()
+impl Default for EventLog {
+    fn default() -> EventLog {
+        EventLog::new()
     }
 }
 
@@ -156,32 +156,32 @@ mod tests {
             (Trace::ConfirmedOff(node, crate::base::Incarnation(1)), &[3, 1]),
             (Trace::QdiskHung, &[4]),
         ] {
-            let (mut traces, mut journal) = (Ring::new(), Journal::new());
+            let (mut traces, mut event_log) = (Ring::new(), EventLog::new());
             for now_ms in [10_000, 11_500, 13_000, 16_000] {
                 traces.record(now_ms, trace);
-                journal.take_over(&traces, &[], now_ms);
+                event_log.take_over(&traces, &[], now_ms);
             }
-            assert_eq!(journal.ring().iter().map(|entry| entry.times).collect::<Vec<_>>(), want, "{trace:?}");
+            assert_eq!(event_log.ring().iter().map(|entry| entry.times).collect::<Vec<_>>(), want, "{trace:?}");
         }
     }
 
     #[test]
     fn both_event_logs_are_merged_in_order() {
-        let (mut traces, mut journal) = (Ring::new(), Journal::new());
+        let (mut traces, mut event_log) = (Ring::new(), EventLog::new());
         let up = Note::Up { heuristic: 0 };
         traces.record(1, Trace::Quorate);
         traces.record(2, Trace::Quorate);
-        journal.take_over(&traces, &[], 2);
-        journal.note(3, up);
-        journal.take_over(&traces, &[], 3);
+        event_log.take_over(&traces, &[], 2);
+        event_log.note(3, up);
+        event_log.take_over(&traces, &[], 3);
         traces.record(4, Trace::Quorate);
         traces.record(5, Trace::QdiskUp);
-        journal.take_over(&traces, &[], 5);
-        let entries: Vec<_> = journal.ring().iter().map(|entry| (entry.at_ms, entry.times, entry.what)).collect();
-        let core = Happening::Core;
+        event_log.take_over(&traces, &[], 5);
+        let entries: Vec<_> = event_log.ring().iter().map(|entry| (entry.at_ms, entry.times, entry.what)).collect();
+        let core = AgentEvent::Core;
         let want = [
             (1, 2, core(Trace::Quorate)),
-            (3, 1, Happening::Heuristics(up)),
+            (3, 1, AgentEvent::Heuristics(up)),
             (5, 1, core(Trace::Quorate)),
             (5, 1, core(Trace::QdiskUp)),
         ];
