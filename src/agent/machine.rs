@@ -8,7 +8,7 @@ use super::storage::disks::{PrJob, PrThread, QdiskJob, QdiskThread, QdiskWork};
 use super::workload::Workload;
 use super::workload::gate;
 use crate::base::limits::DATA_DISKS_MAX;
-use crate::base::{Incarnation, NodeId, NodeSet, ViewId};
+use crate::base::{Incarnation, NodeSet, ViewId};
 use crate::cluster::event::SelfFence;
 use crate::cluster::event::{Action, Op, Repair};
 use crate::config::Cluster;
@@ -40,8 +40,6 @@ pub enum Refused {
 
 /// Everything that actions operate on.
 pub struct Machine {
-    /// This node.
-    pub node: NodeId,
     /// All configured nodes.
     pub nodes: NodeSet,
     /// This node's incarnation, as announced by the core.
@@ -215,7 +213,6 @@ mod tests {
         cluster.nodes[0].addresses[0].port = 0;
         let (node, boot_id) = (cluster.nodes[0].id, std::process::id().into());
         let machine = Machine {
-            node,
             nodes: NodeSet::of(node),
             incarnation: Incarnation(1),
             boot_id,

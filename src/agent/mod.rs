@@ -21,16 +21,16 @@
 //! The loop, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor
 //! the quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
 
-pub mod config;
-pub mod dlm;
+pub(crate) mod config;
+pub(crate) mod dlm;
 pub mod host;
 pub mod init;
-pub mod machine;
-pub mod net;
+pub(crate) mod machine;
+pub(crate) mod net;
 pub mod operator;
 pub mod probes;
-pub mod run;
+pub(crate) mod run;
 pub mod services;
-pub mod storage;
-pub mod worker;
-pub mod workload;
+pub(crate) mod storage;
+pub(crate) mod worker;
+pub(crate) mod workload;

@@ -4,7 +4,7 @@
 
 mod answer;
 mod device;
-pub mod initiator;
+pub(crate) mod initiator;
 mod report;
 mod trials;
 

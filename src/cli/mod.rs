@@ -15,26 +15,26 @@ macro_rules! eprintln {
 }
 
 mod ask;
-pub mod check_disk;
-pub mod child;
+pub(crate) mod check_disk;
+pub(crate) mod child;
 pub mod command;
 pub mod config;
-pub mod follow;
+pub(crate) mod follow;
 pub mod help;
-pub mod membership;
-pub mod mount;
-pub mod pr;
+pub(crate) mod membership;
+pub(crate) mod mount;
+pub(crate) mod pr;
 pub mod qdisk;
-pub mod remote;
+pub(crate) mod remote;
 pub mod rhcs;
-pub mod service;
+pub(crate) mod service;
 pub mod setup;
 pub mod shell;
-pub mod show;
-pub mod system;
+pub(crate) mod show;
+pub(crate) mod system;
 mod tasks;
 mod term;
-pub mod wait;
+pub(crate) mod wait;
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -2,10 +2,10 @@
 //!
 //! `sys` is the only module of the product that contains `unsafe`.
 
-pub mod arena;
+pub(crate) mod arena;
 pub mod disk;
-pub mod dlm;
-pub mod file_error;
+pub(crate) mod dlm;
+pub(crate) mod file_error;
 pub mod mount;
 pub mod net;
 pub mod os;

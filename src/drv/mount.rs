@@ -3,7 +3,7 @@
 //! mount(2) of a cluster file system blocks until the cluster admits this node, and umount2(2) until it has left. No
 //! signal interrupts that. So a helper process makes these calls and reports its progress through a pipe.
 
-pub mod helper;
+pub(crate) mod helper;
 pub(super) mod ocfs2;
 
 use std::ffi::{CString, OsStr, OsString};

@@ -18,7 +18,7 @@ use super::arena::{ALIGN_BYTES_MAX, Book, CHUNK_BYTES, Usage};
 
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod malloc;
-pub mod nvme;
+pub(crate) mod nvme;
 mod signals;
 #[cfg(all(panic = "abort", target_feature = "crt-static"))]
 mod unwind;

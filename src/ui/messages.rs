@@ -1,8 +1,8 @@
 //! The core's enums as sentences for an admin. Every sentence that names a fault also names the remedy.
 
 mod events;
-pub mod mounts;
-pub mod services;
+pub(crate) mod mounts;
+pub(crate) mod services;
 
 use core::fmt::{self, Display, Formatter};
 

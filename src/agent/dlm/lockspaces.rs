@@ -29,7 +29,7 @@ use crate::drv::os::{clock, process};
 use crate::ui::AgentEvent;
 
 mod coverage;
-pub mod table;
+pub(crate) mod table;
 
 /// Interval between periodic scans, which run regardless of uevents.
 const SCAN_MS: u64 = 1_000;

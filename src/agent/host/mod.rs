@@ -1,6 +1,6 @@
 //! The machine that the agent runs on: its boot, memory and watchdog, and the state of its operating system.
 
-pub mod early;
+pub(crate) mod early;
 pub mod memory;
 pub(super) mod sleep;
 pub(super) mod system;

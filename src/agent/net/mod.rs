@@ -1,4 +1,4 @@
 //! Frames to and from the other nodes.
 
-pub mod mismatches;
-pub mod peers;
+pub(crate) mod mismatches;
+pub(crate) mod peers;

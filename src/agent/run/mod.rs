@@ -176,7 +176,6 @@ impl Agent {
         let config_area =
             devices::area_opener(&cluster, node, emulate.as_deref()).map(ConfigArea::start).transpose()?;
         let machine = Machine {
-            node,
             nodes: cluster.nodes.iter().map(|node| node.id).collect(),
             incarnation: Incarnation::NONE,
             boot_id,

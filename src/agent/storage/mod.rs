@@ -1,5 +1,5 @@
 //! The threads that send commands to the quorum disk and the data disks.
 
-pub mod devices;
-pub mod disks;
+pub(crate) mod devices;
+pub(crate) mod disks;
 pub(super) mod multipath;

@@ -1,9 +1,9 @@
 //! The workload: everything that runs while the gate is open, first the mounts, then the program. All of it consists of
 //! separate processes. The main loop starts them, reads their output without blocking, and reaps them.
 
-pub mod gate;
-pub mod leaving;
-pub mod mounts;
+pub(crate) mod gate;
+pub(crate) mod leaving;
+pub(crate) mod mounts;
 
 use std::io::{self, PipeReader, Read};
 

@@ -33,11 +33,6 @@ impl Report {
         all.into_iter().filter_map(|(applies, line, why)| applies.then_some((line, why)))
     }
 
-    /// The lines that `[fencing]` needs for this disk. For a shared disk that is not `usable`, they select watchdogs.
-    pub fn fencing(&self) -> Vec<&'static str> {
-        self.settings().map(|(line, _)| line).collect()
-    }
-
     /// The verdict, with the likely cause if it is bad.
     pub fn verdict(&self) -> String {
         match (self.found.passed, TRIALS.get(self.found.passed)) {

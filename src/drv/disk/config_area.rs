@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::block::{Access, AlignedBuf, BlockError, BlockFile};
 use crate::base::{ConfigStamp, Key};
-use crate::disk::{Expect, HeaderFault, Unit, config_area, header, record};
+use crate::disk::{Expect, Unit, config_area, header, record};
 
 /// Why a configuration was not read or written.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub enum AreaError {
     /// The disk returned an error.
     Disk(BlockError),
     /// The disk is not, or is no longer, this cluster's quorum disk.
-    Header(HeaderFault),
+    Header,
     /// The disk has no room for the configuration area.
     Small {
         /// Minimum disk size in bytes, including the configuration area.
@@ -32,7 +32,7 @@ impl fmt::Display for AreaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AreaError::Disk(error) => error.fmt(f),
-            AreaError::Header(_) => f.write_str("not the quorum disk of this configuration"),
+            AreaError::Header => f.write_str("not the quorum disk of this configuration"),
             AreaError::Small { need } => {
                 write!(f, "too small to store configurations; needs {} KiB", need.div_ceil(1024))
             }
@@ -69,7 +69,7 @@ impl ConfigArea {
         }
         let unit = &mut memory[..self.unit.bytes()];
         self.file.read_at(unit, 0)?;
-        header::identify(record::first_record(unit), self.unit, &self.expect).map_err(AreaError::Header)?;
+        header::identify(record::first_record(unit), self.unit, &self.expect).map_err(|_| AreaError::Header)?;
         Ok(())
     }
 
@@ -222,7 +222,7 @@ mod tests {
         let zeros = vec![0; whole];
         let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &zeros, 0).unwrap();
-        assert!(matches!(area.write(CONFIG, 0, b"blob", &Key::new(&[1; 32]), &mut memory), Err(AreaError::Header(_))));
+        assert!(matches!(area.write(CONFIG, 0, b"blob", &Key::new(&[1; 32]), &mut memory), Err(AreaError::Header)));
         assert_eq!(std::fs::read(&path).unwrap(), zeros);
         std::fs::remove_file(path).unwrap();
     }

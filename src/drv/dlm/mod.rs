@@ -8,12 +8,12 @@
 //! The kernel reports few errors. Writing to start a lockspace succeeds even if the start fails, so results are read
 //! back.
 
-pub mod comms;
-pub mod files;
+pub(crate) mod comms;
+pub(crate) mod files;
 mod lockspace;
-pub mod misc;
-pub mod plock;
-pub mod uevent;
+pub(crate) mod misc;
+pub(crate) mod plock;
+pub(crate) mod uevent;
 mod user;
 mod withdraw;
 

@@ -2,5 +2,5 @@
 
 pub mod neighbours;
 pub mod ping;
-pub mod rtnetlink;
-pub mod udp;
+pub(crate) mod rtnetlink;
+pub(crate) mod udp;

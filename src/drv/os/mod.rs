@@ -2,13 +2,13 @@
 
 pub mod boot;
 pub mod clock;
-pub mod kmsg;
-pub mod lock_file;
+pub(crate) mod kmsg;
+pub(crate) mod lock_file;
 pub mod process;
 pub mod program;
-pub mod reset;
-pub mod root;
-pub mod serial;
+pub(crate) mod reset;
+pub(crate) mod root;
+pub(crate) mod serial;
 pub mod terminal;
-pub mod watchdog;
-pub mod zone;
+pub(crate) mod watchdog;
+pub(crate) mod zone;

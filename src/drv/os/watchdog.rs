@@ -70,11 +70,6 @@ impl Watchdog {
         self.timeout_s
     }
 
-    /// How long a turn of the main loop may take: half the timeout.
-    pub fn timeout_ms(&self) -> u64 {
-        u64::from(self.timeout_s) * 500
-    }
-
     /// When it has to be fed next.
     pub fn due_ms(&self) -> u64 {
         self.fed_ms + u64::from(self.timeout_s) * 1000 / WATCHDOG_FEEDS
@@ -127,7 +122,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("quorate-watchdog-{}", std::process::id()));
         std::fs::write(&path, b"").unwrap();
         let mut watchdog = Watchdog::open(path.to_str().unwrap(), 8, 1_000).unwrap();
-        assert_eq!((watchdog.timeout_s(), watchdog.due_ms(), watchdog.timeout_ms()), (8, 3_000, 4_000));
+        assert_eq!((watchdog.timeout_s(), watchdog.due_ms()), (8, 3_000));
         watchdog.feed(2_999).unwrap();
         watchdog.feed(3_000).unwrap();
         watchdog.feed(3_001).unwrap();

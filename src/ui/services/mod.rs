@@ -1,7 +1,7 @@
 //! Services as an operator sees them: their condition, what needs attention, and the course of a request.
 
-pub mod notes;
-pub mod progress;
-pub mod requests;
-pub mod rgmanager;
-pub mod row;
+pub(crate) mod notes;
+pub(crate) mod progress;
+pub(crate) mod requests;
+pub(crate) mod rgmanager;
+pub(crate) mod row;
