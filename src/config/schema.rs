@@ -241,7 +241,7 @@ read! {
     u32: |at| at.number();
     ClusterId: |at| Ok(at.number()?.map(ClusterId));
     bool: |at| Ok(at.flag());
-    Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|demand| Some(demand.as_str()) == at.text()));
+    Demand: |at| Ok([Demand::Required, Demand::Preferred].into_iter().find(|one| Some(one.as_str()) == at.text()));
 }
 
 impl Read for NodeId {

@@ -1,7 +1,7 @@
 //! Addresses and ports. Fencing does not stop them, so they exist only under a lease (rule V5).
 //!
-//! The process that starts one stays as its *lease holder*. It has its own clock, and so also withdraws the endpoint if the
-//! agent hangs or dies. The agent kills the lease holder before a stop.
+//! The process that starts one stays as its *lease holder*. It has its own clock, and so also withdraws the endpoint
+//! if the agent hangs or dies. The agent kills the lease holder before a stop.
 
 use std::os::fd::BorrowedFd;
 

@@ -171,7 +171,8 @@ impl Runner {
         self.job.is_some_and(|job| !job.operation.only_reads())
     }
 
-    /// True if this child, which has ended, must not be reaped yet. A dead lease holder is forgotten: its next check fails.
+    /// True if this child, which has ended, must not be reaped yet. A dead lease holder is forgotten: its next check
+    /// fails.
     pub fn keeps(&mut self, pid: Pid) -> bool {
         let is_it = |child: &Option<Child>| child.as_ref().is_some_and(|child| child.pid == pid);
         let Some(resource) = self.children.iter().position(is_it) else { return false };

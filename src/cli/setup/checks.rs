@@ -97,9 +97,8 @@ pub(super) fn addresses(machines: &[Survey], addresses: &[Option<Address<'_>>], 
         }
         if machine.all("virtual").contains(interface) {
             plan.warn(format!(
-                "{name} has {ip} on {interface}, which is no network interface. At boot the agent starts before bridges, \
-                 bonds \
-                 and VLANs exist: choose the network of a plain interface with --network."
+                "{name} has {ip} on {interface}, which is no network interface. At boot the agent starts before \
+                 bridges, bonds and VLANs exist: choose the network of a plain interface with --network."
             ));
         }
     }

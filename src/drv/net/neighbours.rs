@@ -83,7 +83,7 @@ impl Claim {
         });
     }
 
-    /// The MAC address of another machine that claimed the address since the last call. `interfaces` are the interfaces of
+    /// The MAC address of another machine that claimed the address since the last call. `interfaces` are those of
     /// this machine.
     pub fn owner(&self, interfaces: &[Interface]) -> Option<[u8; 6]> {
         let mut frame = [0; FRAME_BYTES_MAX];

@@ -36,8 +36,8 @@ mod tests {
 
     #[test]
     fn a_reply_is_found_among_events() {
-        let printed = "sta\u{1b}[K[ 1.0] quorate: Has quorum.\nmy-vm1> status\nNodes: 5\nmy-vm1> \u{1b}[K[ 1.1] quorate: \
-            x\nmy-vm1> m-1\n";
+        let printed = "sta\u{1b}[K[ 1.0] quorate: Has quorum.\nmy-vm1> status\nNodes: 5\nmy-vm1> \u{1b}[K[ 1.1] \
+            quorate: x\nmy-vm1> m-1\n";
         assert_eq!(answer(printed, "status", "m-1"), "Nodes: 5");
         assert_eq!(answer("status\nNodes: 5\nmy-vm1> m-1\n", "status", "m-1"), "Nodes: 5");
     }
