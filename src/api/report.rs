@@ -1,5 +1,5 @@
 //! The objects of `--json`, as far as this project's programs read them. docs/reference/status-json.md describes each
-//! member.
+//! member. One that is added needs `#[serde(default)]`, since the agent may be of the previous release.
 #![allow(missing_docs)]
 
 use serde::Deserialize;
