@@ -5,7 +5,7 @@ use std::env;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate::api::report::{Nodes, Status};
@@ -23,7 +23,7 @@ use crate::stamp::{self, Stamp};
 pub const VERB: &str = "--writer";
 /// In the environment, which a workload has from its agent: the value of the agent's `--socket`, if any.
 pub const SOCKET: &str = "WRITER_SOCKET";
-/// In the environment: the value of the agent's `--emulate`, if any.
+/// In the environment: the file of the first data disk, if the agent emulates its disks.
 pub const EMULATE: &str = "WRITER_EMULATE";
 /// In the environment: a file for the log. Without it the agent passes the log on, which a stopped agent cannot do.
 pub const LOG: &str = "WRITER_LOG";
@@ -48,12 +48,12 @@ enum Disk {
 }
 
 impl Disk {
-    fn open(device: &str, node: NodeId) -> io::Result<Disk> {
-        if let Some(dir) = env::var_os(EMULATE) {
-            let path = Path::new(&dir).join(device.trim_start_matches('/'));
+    fn open(device: Option<&String>, node: NodeId) -> io::Result<Disk> {
+        if let Some(path) = env::var_os(EMULATE).map(PathBuf::from) {
             refuse_content(&path)?;
             return Ok(Disk::Emulated(EmuDisk::open(&path, u32::from(node.get()))?));
         }
+        let device = device.ok_or(io::Error::other("the agent names no data disk"))?;
         let path = boot::resolve_device(device)?.ok_or(io::ErrorKind::NotFound)?;
         refuse_content(&path)?;
         let file = OpenOptions::new().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(path)?;
@@ -108,8 +108,8 @@ fn ask_agent() -> Result<(Option<NodeId>, Incarnation, Vec<String>), Failure> {
 /// Runs the writer. Returns only if it cannot begin.
 pub fn run() -> io::Result<()> {
     let (node, incarnation, disks) = ask_agent().map_err(|(_, why)| io::Error::other(why))?;
-    let (node, device) = node.zip(disks.first()).ok_or(io::Error::other("the agent names no node or no data disk"))?;
-    let disk = Disk::open(device, node)?;
+    let node = node.ok_or(io::Error::other("the agent lists no node as its own"))?;
+    let disk = Disk::open(disks.first(), node)?;
     let mut open_log = OpenOptions::new();
     open_log.append(true).custom_flags(OFlags::NOCTTY.bits() as i32);
     let log = env::var_os(LOG).map(|path| open_log.open(path)).transpose()?;

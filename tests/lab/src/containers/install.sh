@@ -14,7 +14,7 @@ cat >/etc/systemd/system/quorate.service.d/lab.conf <<'END'
 [Service]
 Type=exec
 RemainAfterExit=no
-Environment=WRITER_EMULATE=/disks WRITER_LOG=/disks/%H.log
+Environment=WRITER_EMULATE=/disks/data1/disk-part2 WRITER_LOG=/disks/%H.log
 ExecStart=
 ExecStart=/bin/sh -c 'exec quorate agent --config /etc/quorate/config --emulate /disks --node $$(cat /etc/quorate/node) 2>>/disks/%H.log'
 ExecStartPost=

@@ -130,7 +130,8 @@ impl Cluster {
                 "--die-with-parent",
             ];
             let (args, log) = (args.map(String::from).into(), files.join(format!("node{id}.log")));
-            let environment = vec![(SOCKET, PathBuf::from(&socket.0)), (EMULATE, own.dir().into()), (LOG, log.clone())];
+            let environment =
+                vec![(SOCKET, PathBuf::from(&socket.0)), (EMULATE, own.dir().join(device(0))), (LOG, log.clone())];
             let mut agent = Agent::new(id, options.binary, args, socket, log);
             agent.environment = environment;
             agents.push(agent);

@@ -55,7 +55,7 @@ start_agent() {
 # Reboots would take most of the run. So a self-fence only ends agent and writer. This removes their state, and gives
 # multipathd the paths that the agent held back when it found its key gone.
 as_after_reboot() {
-    while pidof quorate; do sleep 0.2; done
+    while pidof quorate writer; do sleep 0.2; done
     rm -rf /run/quorate
     udevadm settle
     for path in /sys/block/sd*; do echo add > "$path/uevent"; done
