@@ -201,10 +201,10 @@ impl<'a> Context<'a> {
         // `command` keeps the pipe open. Its end would say nothing anyway, because a daemon may inherit it.
         let (pipe, theirs) = io::pipe()?;
         command.stdout(theirs.try_clone()?).stderr(theirs);
+        let percent = spawn_percent(self.task.operation, self.elapsed_ms(), self.limit_ms());
         let mut child = loop {
             match command.spawn() {
-                // A stop needs the other half of its time to end the processes without its script.
-                Err(error) if self.may_wait_for_a_process(&error) && self.may_retry_until(50) => {
+                Err(error) if self.may_wait_for_a_process(&error) && self.may_retry_until(percent) => {
                     self.note(format_args!("waiting for the machine to spare a process: {error}"));
                 }
                 child => break child?,
@@ -247,6 +247,12 @@ impl<'a> Context<'a> {
     }
 }
 
+/// The share of an operation's time until which a program that is due now waits for a process. A stop whose script
+/// cannot be started needs the second half, to end the processes without it and to prove that they are gone.
+fn spawn_percent(operation: Operation, elapsed_ms: u64, limit_ms: u64) -> u64 {
+    if operation == Operation::Stop && 2 * elapsed_ms < limit_ms { 50 } else { WAIT_PERCENT }
+}
+
 fn keep_end(output: &mut Vec<u8>, chunk: &[u8]) {
     output.extend_from_slice(&chunk[chunk.len().saturating_sub(OUTPUT_BYTES_MAX)..]);
     output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
@@ -257,4 +263,16 @@ pub fn wait_readable(fds: &[BorrowedFd<'_>], timeout_ms: Option<u64>) {
     let mut waits: Vec<_> = fds.iter().map(|fd| PollFd::from_borrowed_fd(*fd, PollFlags::IN)).collect();
     let timeout = timeout_ms.and_then(|ms| Timespec::try_from(Duration::from_millis(ms)).ok());
     let _ = poll(&mut waits, timeout.as_ref());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_half_of_a_stop_gives_up_early_on_a_process() {
+        let percent = |operation| [0, 499, 500].map(|elapsed_ms| spawn_percent(operation, elapsed_ms, 1_000));
+        assert_eq!(percent(Operation::Stop), [50, 50, WAIT_PERCENT]);
+        assert_eq!([Operation::Start, Operation::Check].map(percent), [[WAIT_PERCENT; 3]; 2]);
+    }
 }
