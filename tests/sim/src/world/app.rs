@@ -173,7 +173,7 @@ impl World {
         let is_overdue = removable_since.is_some_and(|since| self.now > since + REMOVAL_MAX);
         // LIO admits a new session by the key of its initiator's earlier one.
         let of_initiator = || target.registrations().find(|(other, _)| other % SESSION == nexus % SESSION);
-        let key = target.key_of(nexus).or_else(|| Some(of_initiator()?.1));
+        let key = target.key_of(nexus).or_else(|| Some(of_initiator().filter(|_| target.is_lio())?.1));
         let has_returned = key.is_some_and(|key| returned.contains(&key));
         let unguarded = *unguarded || (has_returned && !is_overdue);
         // An operator who sets `drain_ms` knows that the disk is faster than that.

@@ -104,8 +104,8 @@ struct Path {
     crawls: bool,
     /// Commands fail immediately.
     unplugged: bool,
-    /// The initiator has given up its session, so the next command fails as well. A multipath map gives writes up only
-    /// when it has no path left, so there it fails on all of them.
+    /// The initiator has given up its session, so the next command fails as well. With several paths it fails on all
+    /// of them. That is an assumption: docs/reference/limits.md has the case in which the agent still reaches the disk.
     gave_up: bool,
 }
 
