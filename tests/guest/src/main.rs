@@ -11,11 +11,17 @@ mod worker;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use quorate::agent::host::memory;
+use quorate::drv::sys::Heap;
 use quorate_guest::line::{self, Command};
 use quorate_guest::writer;
 
 use crate::commands::Guest;
 use crate::wire::Wire;
+
+/// In a static program the library replaces malloc by the global allocator, which therefore must not be malloc.
+#[global_allocator]
+static ALLOCATOR: Heap<{ memory::ARENA_CHUNKS }> = Heap(&memory::HEAP);
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
