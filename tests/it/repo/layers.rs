@@ -124,6 +124,7 @@ fn no_file_imports_itself_through_others() {
         "tests/bench/src",
         "tests/it",
         "tests/sim/src",
+        "tests/model/src",
         "tests/fuzz/src",
     ] {
         let mut files = code_in(Path::new(root), "");

@@ -3,8 +3,7 @@
 use crate::lore::{id, mask};
 use crate::model::{NOBODY, Steps};
 use crate::rules::{Property, Rule};
-use crate::same_lun::is_refused;
-use crate::state::{P, State, cycle, fate, lead, phase, plan, reg};
+use crate::state::{P, State, cycle, fate, is_refused, lead, phase, plan, reg};
 
 impl Steps<'_> {
     /// Whether this node needs a check that is not the confirmation of its own proposal. Covers both kinds of check, by

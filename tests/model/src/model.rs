@@ -11,8 +11,7 @@ use quorate::config;
 
 use crate::lore::{Lore, counter, id, set};
 use crate::rules::{Properties, Property, Rule, Rules};
-use crate::same_lun::{SHARED_DISK, is_refused};
-use crate::state::{HISTORY, Node, P, Slot, State, cycle, fate, lead, phase, reg};
+use crate::state::{HISTORY, Node, P, SHARED_DISK, Slot, State, cycle, fate, is_refused, lead, phase, reg};
 
 /// The possible faults of a model, and the bounds of the exploration.
 #[derive(Debug, Clone, Copy)]

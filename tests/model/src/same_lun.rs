@@ -3,16 +3,8 @@
 
 use crate::model::{NOBODY, Steps};
 use crate::rules::Rule;
-use crate::state::{State, lead, reg};
+use crate::state::{SHARED_DISK, State, is_refused, lead, reg};
 use crate::target;
-
-/// The data disk whose LUN has the qdisk.
-pub const SHARED_DISK: usize = 0;
-
-/// `Qdisk::refused_write`.
-pub fn is_refused(s: &State, node: usize) -> bool {
-    s.disks[SHARED_DISK].refused & 1 << node != 0
-}
 
 impl Steps<'_> {
     /// Whether the reservation lets the node write its slot. If not, the node learns of the refusal.

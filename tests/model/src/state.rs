@@ -266,3 +266,11 @@ impl State {
         }
     }
 }
+
+/// The data disk whose LUN has the qdisk.
+pub const SHARED_DISK: usize = 0;
+
+/// `Qdisk::refused_write`.
+pub fn is_refused(s: &State, node: usize) -> bool {
+    s.disks[SHARED_DISK].refused & 1 << node != 0
+}

@@ -1,22 +1,10 @@
 //! A node's record of the writes that may be queued (`drain.rs` and `drain::Drain` of the core).
 
-use super::node::{Node, Registration};
+use super::node::{Drain, Node, Registration};
 use super::rules::Rule;
+use super::setup::{Setup, View};
 use super::target::{Key, Keys, Target};
-use super::world::{Setup, View};
 use crate::state::NODES;
-
-/// `drain::Drain`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub struct Drain {
-    pub due: bool,
-    writers: [u8; NODES],
-    needs_abort_timer: bool,
-    left: Keys,
-    /// The timer, once it has begun, as the incarnations whose queued writes were all accepted before that. It ends
-    /// only after these have landed, which is all that the model knows about time.
-    pub timer: Option<Keys>,
-}
 
 impl Drain {
     fn restart(&mut self, setup: &Setup) {

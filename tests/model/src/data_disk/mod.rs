@@ -9,6 +9,7 @@
 mod drain;
 mod node;
 mod rules;
+mod setup;
 pub mod target;
 mod world;
 
@@ -17,8 +18,9 @@ use quorate::scsi::target::Personality::{self, Lio, Spc4, Tgt};
 pub use self::node::Command;
 pub use self::rules::Rule;
 use self::rules::{LATE_WRITE, NEEDLESS_RESET, NO_ACCESS};
+pub use self::setup::Setup;
 use self::target::Nexus::{self, Kept, Renewed};
-pub use self::world::{Budget, Setup, Step, World};
+pub use self::world::{Budget, Step, World};
 use crate::orderings::{self, Outcome, Scenario, TRAP};
 
 /// A search, with the rules that it needs: without one of them, the property beside it is violated.

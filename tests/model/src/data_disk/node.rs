@@ -1,11 +1,22 @@
 //! The conclusions of one incarnation from a read of the disk, and its next command (`disk::answers`,
 //! `disk::commands`, `rules::register` and `proof::of_disk` of the core).
 
-use super::drain::Drain;
 use super::rules::Rule;
+use super::setup::{Setup, View};
 use super::target::{Key, Keys, Target};
-use super::world::{Setup, View};
 use crate::state::NODES;
+
+/// `drain::Drain`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Drain {
+    pub due: bool,
+    pub writers: [u8; NODES],
+    pub needs_abort_timer: bool,
+    pub left: Keys,
+    /// The timer, once it has begun, as the incarnations whose queued writes were all accepted before that. It ends
+    /// only after these have landed, which is all that the model knows about time.
+    pub timer: Option<Keys>,
+}
 
 /// `disks::Registration`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
