@@ -62,10 +62,10 @@ impl Demo {
         done?;
         println!("\nNext:");
         if !self.play {
-            println!("  cargo xtask demo --play   break this cluster yourself");
+            println!("  cargo xtask demo --play       break this cluster yourself");
         }
-        println!("  cargo xtask vm up         five VMs with real reservations and real resets");
-        println!("  docs/guide/first-cluster.md     a cluster of your own machines");
+        println!("  cargo xtask vm up             five VMs with real reservations and real resets");
+        println!("  docs/guide/first-cluster.md   a cluster of your own machines");
         Ok(())
     }
 }
