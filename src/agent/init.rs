@@ -1,6 +1,6 @@
 //! Starts the agent: as PID 1 of an image, as a normal daemon, or as the process that `early` leaves running.
 //!
-//! PID 1 never exits. If something is wrong, it keeps the gate shut, logs the reason every few seconds, and retries.
+//! PID 1 never exits. If something is wrong, it keeps the gate closed, logs the reason every few seconds, and retries.
 
 use std::fmt;
 use std::fs;
@@ -201,7 +201,7 @@ fn daemon(options: &AgentCommand) -> CannotStart {
             agent.run()
         }
         Err(error) => {
-            // No key is registered and the gate is shut, so a normal exit is safe.
+            // No key is registered and the gate is closed, so a normal exit is safe.
             reset::disarm_watchdog();
             logger::to_standard_error();
             error
@@ -217,7 +217,7 @@ pub fn first_process() -> ! {
     let cmdline = fs::read_to_string("/proc/cmdline").unwrap_or_default();
     let console = [boot::cmdline_value(&cmdline, "quorate.console").unwrap_or(CONSOLE).to_owned()];
     let mut consoles = Consoles::open(&console, "quorate");
-    log::info!("version {} running as PID 1; the gate is shut", env!("CARGO_PKG_VERSION"));
+    log::info!("version {} running as PID 1; the gate is closed", env!("CARGO_PKG_VERSION"));
     let modules = boot::load_modules(boot::MODULES, &mut |line| log::warn!("{line}"));
     log::info!("{modules} kernel modules loaded");
     flush(&mut consoles);
@@ -509,9 +509,9 @@ fn flush(consoles: &mut Consoles) {
     consoles.flush();
 }
 
-/// Logs why the gate stays shut, and waits before the caller retries.
+/// Logs why the gate stays closed, and waits before the caller retries.
 fn log_and_wait(error: &CannotStart, consoles: &mut Consoles) {
-    log::error!("the gate is shut: {error}; retrying every {} s", RETRY.as_secs());
+    log::error!("the gate is closed: {error}; retrying every {} s", RETRY.as_secs());
     pause(RETRY, consoles);
 }
 

@@ -55,7 +55,7 @@ pub struct Machine {
     /// The slot buffer, unless the thread has it.
     pub slot: Option<Box<Slot>>,
     /// The kernel's lockspaces; `None` in emulation or if the kernel has no DLM.
-    pub spaces: Option<Lockspaces>,
+    pub lockspaces: Option<Lockspaces>,
     /// The data disks' threads.
     pub targets: heapless::Vec<PrThread, DATA_DISKS_MAX>,
     /// Operations that were not started, to be reported to the core.
@@ -107,14 +107,14 @@ impl Machine {
                 }
             }
             Action::Lockspace { op, name, command } => {
-                let spaces = self.spaces.as_mut();
-                if spaces.is_none_or(|spaces| spaces.submit(*op, *name, *command).is_err()) {
+                let lockspaces = self.lockspaces.as_mut();
+                if lockspaces.is_none_or(|lockspaces| lockspaces.submit(*op, *name, *command).is_err()) {
                     self.refuse(Refused::Lockspace(*op));
                 }
             }
             Action::Disconnect { op, cluster, incarnations } => {
-                let spaces = self.spaces.as_mut();
-                if spaces.is_none_or(|spaces| spaces.disconnect(*op, *cluster, *incarnations).is_err()) {
+                let lockspaces = self.lockspaces.as_mut();
+                if lockspaces.is_none_or(|lockspaces| lockspaces.disconnect(*op, *cluster, *incarnations).is_err()) {
                     self.refuse(Refused::Lockspace(*op));
                 }
             }
@@ -220,7 +220,7 @@ mod tests {
             qdisk: None,
             image: None,
             slot: None,
-            spaces: None,
+            lockspaces: None,
             targets: heapless::Vec::new(),
             refused: Deque::new(),
             workload: Workload::new(&cluster, None, true, 0).unwrap(),

@@ -12,14 +12,14 @@
 //! | `config`, `config-file` | the configuration on the quorum disk, and the file that an operator named |
 //! | `heuristic0` ..., `hook0` ... | one heuristic, one hook |
 //! | `login` | hashes of typed passwords |
-//! | `spaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`lockspaces`]) |
+//! | `lockspaces`, `uevents` | lockspaces of the kernel's DLM, and requests for POSIX locks ([`lockspaces`]) |
 //! | `root` | finds the real root if the agent started in a distribution's initramfs ([`early`]) |
 //! | `kmsg` | writes log lines to the kernel log, which may wait for a serial console |
 //! | `zone` | reads the time zone |
 //! | `reset` | reboots the machine if the thread that should do so is stuck |
 //!
-//! The loop, the disks, `spaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat nor
-//! the quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
+//! The loop, the disks, `lockspaces` and `uevents` run under `SCHED_RR`: a busy machine must delay neither a heartbeat
+//! nor the quorum disk. Mounts, the workload and operations on the resources of services are separate processes.
 
 pub(crate) mod config;
 pub(crate) mod dlm;

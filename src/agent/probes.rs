@@ -113,8 +113,8 @@ fn start(index: usize, heuristic: &Heuristic, emulate: Option<&str>) -> io::Resu
             Probe::Tcp(target) => probe::tcp(*target, timeout),
             Probe::Link(name) => probe::link(Path::new(probe::INTERFACES), name),
             Probe::Disk(name) => disk.read(|| find(name, emulate.as_deref())),
-            Probe::Program(words) => {
-                let (outcome, printed) = program::run(index, words.split('\0'), timeout);
+            Probe::Program(argv) => {
+                let (outcome, printed) = program::run(index, argv.split('\0'), timeout);
                 output = printed;
                 outcome
             }

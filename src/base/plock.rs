@@ -8,7 +8,7 @@ use super::NodeId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Plock {
     /// The file system's lockspace, as `LockspaceName::id`.
-    pub space: u32,
+    pub lockspace: u32,
     /// Inode number of the file.
     pub inode: u64,
     /// The kernel's number for the lock owner; unique on its node and shared by all threads of a process.
@@ -26,7 +26,7 @@ pub struct Plock {
 impl Plock {
     /// True if both are locks on the same file.
     pub fn same_file(&self, other: &Plock) -> bool {
-        (self.space, self.inode) == (other.space, other.inode)
+        (self.lockspace, self.inode) == (other.lockspace, other.inode)
     }
 
     /// True if both cover a common byte of the same file.

@@ -193,7 +193,7 @@ pub enum Obstacle {
     Drained,
     /// It runs this service, from which the service must stay apart.
     Apart(ServiceId),
-    /// Its gate is shut, or its system has not finished booting.
+    /// Its gate is closed, or its system has not finished booting.
     Booting,
     /// Its system is shutting down, or it is leaving the cluster.
     ShuttingDown,

@@ -11,7 +11,7 @@ use super::term::{finish, print_error};
 use crate::api::{Client, Exit, Failure, Reply, State, reply};
 use crate::config::defaults;
 use crate::config::mount::{is_for_one_node, uses_dlm};
-use crate::drv::mount::helper::{Heard, Helper, Task};
+use crate::drv::mount::helper::{Helper, Received, Task};
 use crate::drv::mount::{self, Fault, Report, Wanted};
 use crate::ui::messages::Age;
 use crate::ui::messages::mounts::Trouble;
@@ -97,16 +97,20 @@ impl MountCommand {
             println!("{directory} is already mounted");
             return Ok(());
         }
-        let looks = format!("waiting for the device {device}");
+        let for_device = format!("waiting for the device {device}");
         let asks = format!("waiting for the kernel to mount {directory}; for gfs2 see `quorate lockspaces`");
-        let took_ms =
-            match follow("mount", Task::Mount(Wanted { device, directory, kind, options }), until, [&looks, &asks])? {
-                Ok(took_ms) => took_ms,
-                Err(fault) => {
-                    let trouble = Trouble { fault, kind, cluster: CLUSTER };
-                    return Err((exit_of(fault), format!("{device} on {directory}: {trouble}")));
-                }
-            };
+        let took_ms = match follow(
+            "mount",
+            Task::Mount(Wanted { device, directory, kind, options }),
+            until,
+            [&for_device, &asks],
+        )? {
+            Ok(took_ms) => took_ms,
+            Err(fault) => {
+                let trouble = Trouble { fault, kind, cluster: CLUSTER };
+                return Err((exit_of(fault), format!("{device} on {directory}: {trouble}")));
+            }
+        };
         println!("{directory} is mounted; the kernel took {}", Age(took_ms.into()));
         Ok(())
     }
@@ -229,11 +233,11 @@ fn follow(
     loop {
         let wake = until.map_or(progress_at, |until| until.min(progress_at));
         match helper.wait(wake.saturating_duration_since(Instant::now())) {
-            Heard::Report(Report::Looks) | Heard::Nothing => {}
-            Heard::Report(Report::Asks) => asked = true,
-            Heard::Report(Report::Done { took_ms, .. }) => return Ok(Ok(took_ms)),
-            Heard::Report(Report::Failed(fault)) => return Ok(Err(fault)),
-            Heard::End => return Ok(Err(Fault::Lost)),
+            Received::Report(Report::Searching) | Received::Nothing => {}
+            Received::Report(Report::Asks) => asked = true,
+            Received::Report(Report::Done { took_ms, .. }) => return Ok(Ok(took_ms)),
+            Received::Report(Report::Failed(fault)) => return Ok(Err(fault)),
+            Received::End => return Ok(Err(Fault::Lost)),
         }
         let now = Instant::now();
         let what = waits[usize::from(asked)];

@@ -325,7 +325,7 @@ impl Job {
         }
         let disk = Disk::open(&path, self.backend, key).map_err(|error| failure(error.into()))?;
         if let Some(change) = &self.change {
-            self.look_around(change, &path, &disk)?;
+            self.refuse_if_in_use(change, &path, &disk)?;
         }
         if matches!(disk, Disk::Emulated(_)) {
             eprintln!("{}: emulated reservations, which bind no real machine", self.device);
@@ -344,7 +344,7 @@ impl Job {
     }
 
     /// Refuses a disk that a cluster uses.
-    fn look_around(&self, change: &Change, path: &Path, disk: &Disk) -> Result<(), Failure> {
+    fn refuse_if_in_use(&self, change: &Change, path: &Path, disk: &Disk) -> Result<(), Failure> {
         let agents: Vec<String> = match &change.socket {
             Some(name) => vec![name.clone()],
             None => socket::names(),

@@ -74,7 +74,7 @@ impl QdiskCommand {
 impl FormatCommand {
     /// Checks that the disk answers, and that no other disk has the label. Files are not checked, since no node looks
     /// for a label there.
-    fn look_around(&self, wanted: &Wanted, tool: &str) -> Result<(), FormatError> {
+    fn check_other_disks(&self, wanted: &Wanted, tool: &str) -> Result<(), FormatError> {
         if let Err(error @ ReadError::Timeout(_)) = read_one(&wanted.device, Extent::Head, self.timeout()) {
             return Err(FormatError::Silent(wanted.device.clone(), error));
         }
@@ -96,7 +96,7 @@ impl FormatCommand {
             confirm().map_err(|failure| declined.set(Some(failure))).is_ok()
         };
         let done = Wanted::from_command(&self).and_then(|wanted| {
-            self.look_around(&wanted, tool)?;
+            self.check_other_disks(&wanted, tool)?;
             format(&wanted, |question| self.yes || ask(question))
         });
         if let Some(failure) = declined.take() {
@@ -196,7 +196,7 @@ impl ReadAreaCommand {
 }
 
 /// The quorum disks of this machine, or the only one with this label. Reports errors.
-pub(super) fn look(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> {
+pub(super) fn find_disks(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> {
     let timeout = read_timeout(None);
     let mut disks = scan::disks();
     if let Some(label) = label {

@@ -12,10 +12,10 @@ use crate::ui::usage::{self, Misuse};
 /// Default time to wait, in seconds.
 pub(super) const DONE_WITHIN_S: u64 = 300;
 
-/// Defines a command with the options that all requests about services have. `words` gives the request as it is typed
+/// Defines a command with the options that all requests about services have. `args` gives the request as it is typed
 /// on a console.
 macro_rules! request {
-    ($command:ident, $name:tt, $help:tt, { $($field:tt)* }, |$this:ident| $words:expr) => {
+    ($command:ident, $name:tt, $help:tt, { $($field:tt)* }, |$this:ident| $args:expr) => {
         #[doc = $help]
         #[derive(FromArgs, ArgsInfo, Debug)]
         #[argh(subcommand, name = $name)]
@@ -39,10 +39,10 @@ macro_rules! request {
             /// Sends the request and waits for the result.
             pub fn run(&self) -> Exit {
                 let $this = self;
-                let words: Vec<&str> = $words.into_iter().flatten().collect();
+                let args: Vec<&str> = $args.into_iter().flatten().collect();
                 let options = Options { yes: self.yes, dry_run: self.dry_run, timeout_s: self.timeout };
-                let tool = format!("quorate {}", words[0]);
-                finish(&tool, run(&tool, &words, Client::new(self.socket.as_deref()), options))
+                let tool = format!("quorate {}", args[0]);
+                finish(&tool, run(&tool, &args, Client::new(self.socket.as_deref()), options))
             }
         }
     };
@@ -152,9 +152,9 @@ struct Options {
     timeout_s: u64,
 }
 
-fn run(tool: &str, words: &[&str], agent: Client<'_>, options: Options) -> Result<Exit, Failure> {
-    let command = ServiceCommand::parse(words[0], words[1..].iter().copied()).ok_or_else(|| {
-        let misuse = usage::of(words[0]).map(|usage| Misuse(usage, &words.join(" ")).to_string());
+fn run(tool: &str, args: &[&str], agent: Client<'_>, options: Options) -> Result<Exit, Failure> {
+    let command = ServiceCommand::parse(args[0], args[1..].iter().copied()).ok_or_else(|| {
+        let misuse = usage::of(args[0]).map(|usage| Misuse(usage, &args.join(" ")).to_string());
         (Exit::Usage, misuse.unwrap_or_default())
     })?;
     if options.dry_run {

@@ -10,7 +10,7 @@ use crate::api::reply::Events;
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Failure};
 use crate::drv::os::clock::boottime_ms;
-use crate::drv::os::terminal::{Heard, Terminal, is_there};
+use crate::drv::os::terminal::{Input, Terminal, is_there};
 use crate::ui::console::Console;
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::topic::{Form, Topic};
@@ -67,9 +67,9 @@ impl ConsoleCommand {
             let wait_ms = wake_ms.map_or(60_000, |wake_ms| wake_ms.saturating_sub(boottime_ms()));
             let mut keys = [0; 64];
             let count = match terminal.wait(wait_ms, &mut keys).map_err(failed)? {
-                Heard::Typed(count) => count,
-                Heard::Nothing => 0,
-                Heard::End => break,
+                Input::Typed(count) => count,
+                Input::Nothing => 0,
+                Input::End => break,
             };
             // Update the clock before handling the keys, since the wait may have been long.
             if let Some(request) = console.tick(boottime_ms()) {

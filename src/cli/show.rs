@@ -41,7 +41,7 @@ show!(
     Status,
     "Show quorum, nodes, storage, and what the node waits for. Exit code 1: not quorate."
 );
-show!(NodesCommand, "nodes", Nodes, "Show every node: online or not, incarnation, last heard.");
+show!(NodesCommand, "nodes", Nodes, "Show every node: online or not, incarnation, last seen.");
 show!(ServicesCommand, "services", Services, "Show where each service runs, or why it does not.");
 show!(ViewCommand, "view", View, "Show the view that the members agreed on.");
 show!(VotesCommand, "votes", Votes, "Show whose votes count now.");

@@ -31,7 +31,7 @@ pub fn view(counter: u64, members: &[u8]) -> View {
     }
 }
 
-/// Node 1 at 10 s, with fencing by watchdog: a member of the active view 4 with nodes 2 and 3. Its gate is shut.
+/// Node 1 at 10 s, with fencing by watchdog: a member of the active view 4 with nodes 2 and 3. Its gate is closed.
 pub fn member_with_watchdog() -> (Cx, State) {
     let Cx { mut settings, boot, .. } = Cx::of_test(3);
     (settings.fencing.watchdog, settings.data_disks) = (Some(crate::config::defaults::WATCHDOG), 0);

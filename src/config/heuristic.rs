@@ -49,16 +49,16 @@ impl Display for Probe {
             Probe::Tcp(address) => address.fmt(f),
             Probe::Link(name) => name.fmt(f),
             Probe::Disk(name) => name.fmt(f),
-            Probe::Program(words) => Words(words).fmt(f),
+            Probe::Program(argv) => Argv(argv).fmt(f),
             Probe::Shell(line) => line.fmt(f),
         }
     }
 }
 
 /// Shows a program and its arguments with spaces in place of the NULs between them.
-pub struct Words<'a>(pub &'a str);
+pub struct Argv<'a>(pub &'a str);
 
-impl Display for Words<'_> {
+impl Display for Argv<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.split('\0').enumerate().try_for_each(|(index, word)| {
             f.write_str(if index > 0 { " " } else { "" })?;

@@ -124,9 +124,9 @@ impl Kinds {
 }
 
 /// Shows the names of all events.
-pub struct Words;
+pub struct KindNames;
 
-impl fmt::Display for Words {
+impl fmt::Display for KindNames {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, kind) in Kind::ALL.into_iter().enumerate() {
             f.write_str(if index > 0 { ", " } else { "" })?;
@@ -141,7 +141,7 @@ pub(super) fn check(cluster: &Cluster, report: &mut dyn Report) {
     for (at, hook) in (1..).zip(&cluster.hooks) {
         if hook.on == Kinds::NONE {
             report.note(refuse!("hook[{at}].on"; "the list is empty, so the program would never run"; "remove the \
-                line for all events, or write some of {Words}"));
+                line for all events, or write some of {KindNames}"));
         }
         // Unknown event bits can only come from a blob.
         if hook.on.0 > Kinds::ALL.0 {

@@ -128,8 +128,8 @@ impl Display for Key {
                 (least, u32::MAX) => write!(f, "{least} or more"),
                 (least, most) => write!(f, "{least} to {most}"),
             },
-            Takes::OneOf(words) => {
-                for (index, word) in words.iter().enumerate() {
+            Takes::OneOf(choices) => {
+                for (index, word) in choices.iter().enumerate() {
                     let gap = if index == 0 { "" } else { ", " };
                     write!(f, "{gap}`{word}`")?;
                 }
@@ -206,7 +206,7 @@ macro_rules! table {
             $(
                 $(#[doc = $meaning:literal])+
                 $field:ident $(as $name:literal)? : $type:ty
-                    $(= $default:expr $(=> $words:literal)?)? $(, $least:literal ..= $most:expr)?;
+                    $(= $default:expr $(=> $described:literal)?)? $(, $least:literal ..= $most:expr)?;
             )*
         }
     ) => {
@@ -225,7 +225,7 @@ macro_rules! table {
                     name: table!(@name $field $($name)?),
                     takes: <$type as Setting>::TAKES,
                     range: table!(@range $($least, $most)?),
-                    default: table!(@words $type $(= $default $(=> $words)?)?),
+                    default: table!(@described $type $(= $default $(=> $described)?)?),
                     meaning: concat!($($meaning),+),
                 },
             )*]);
@@ -260,9 +260,9 @@ macro_rules! table {
     (@name $field:ident $name:literal) => { $name };
     (@range) => { ANY };
     (@range $least:literal, $most:expr) => { ($least, $most as u32) };
-    (@words $type:ty) => { <$type as Setting>::DEFAULT };
-    (@words $type:ty = $default:expr) => { stringify!($default) };
-    (@words $type:ty = $default:expr => $words:literal) => { $words };
+    (@described $type:ty) => { <$type as Setting>::DEFAULT };
+    (@described $type:ty = $default:expr) => { stringify!($default) };
+    (@described $type:ty = $default:expr => $described:literal) => { $described };
     (@default $table:ident) => { $table.required()? };
     (@default $table:ident $default:expr) => { $default };
     (@constant $table:ident [] $($rest:tt)*) => {};

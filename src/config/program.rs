@@ -22,8 +22,8 @@ impl Deref for CommandLine {
 
 impl TryFrom<&str> for CommandLine {
     type Error = CapacityError;
-    fn try_from(words: &str) -> Result<CommandLine, CapacityError> {
-        String::try_from(words).map(CommandLine)
+    fn try_from(argv: &str) -> Result<CommandLine, CapacityError> {
+        String::try_from(argv).map(CommandLine)
     }
 }
 
@@ -33,11 +33,11 @@ pub(super) fn printable(word: &str) -> bool {
 }
 
 /// Checks a path and its arguments.
-pub(super) fn check(path: &dyn Display, words: &str) -> Result<(), CheckError> {
-    if !words.split('\0').all(printable) {
+pub(super) fn check(path: &dyn Display, argv: &str) -> Result<(), CheckError> {
+    if !argv.split('\0').all(printable) {
         return not_printable(path);
     }
-    if !words.starts_with('/') {
+    if !argv.starts_with('/') {
         return refuse!(
             "{path}";
             "a program must be named by its absolute path";

@@ -22,7 +22,7 @@ use heapless::Vec;
 use super::console::Password;
 use super::defaults;
 use super::heuristic::Probe;
-use super::hook::{Kind, Kinds, Words};
+use super::hook::{Kind, KindNames, Kinds};
 use super::keys::{Key, Takes};
 use super::program::CommandLine;
 use super::refusal::{CheckError, Report, refuse};
@@ -396,7 +396,7 @@ impl Read for Kinds {
             let word = element.text().unwrap_or_default();
             let Some(kind) = Kind::ALL.into_iter().find(|kind| kind.as_str() == word) else {
                 let path = &element.path;
-                return refuse!("{path}"; "there is no event {word:?}"; "write one of {Words}");
+                return refuse!("{path}"; "there is no event {word:?}"; "write one of {KindNames}");
             };
             kinds = kinds.with(kind);
         }
@@ -430,7 +430,7 @@ impl Read for CommandLine {
     const STAND_IN: Option<Self> = Some(CommandLine(heapless::String::new()));
 
     fn read(at: &At<'_>) -> Result<Option<Self>, CheckError> {
-        command(&at.part("program"), &at.part("arguments")).map(|words| Some(CommandLine(words)))
+        command(&at.part("program"), &at.part("arguments")).map(|argv| Some(CommandLine(argv)))
     }
 }
 
@@ -497,7 +497,7 @@ impl Read for Workload {
         }
         let (program, arguments) = (at.part("program"), at.part("arguments"));
         if program.needed()? != "none" {
-            return command(&program, &arguments).map(|words| Some(Workload::Program(words)));
+            return command(&program, &arguments).map(|argv| Some(Workload::Program(argv)));
         }
         if arguments.elements().next().is_some() {
             let path = &arguments.path;

@@ -151,15 +151,15 @@ impl Lines<'_> {
     }
 
     /// Writes words that are separated by NULs as a list, unless there are none.
-    fn words(&mut self, key: &'static Key, words: &str) -> fmt::Result {
-        if words.is_empty() { Ok(()) } else { self.line(key, &List(|| words.split('\0').map(Text))) }
+    fn list(&mut self, key: &'static Key, items: &str) -> fmt::Result {
+        if items.is_empty() { Ok(()) } else { self.line(key, &List(|| items.split('\0').map(Text))) }
     }
 
     /// Writes a program and its arguments as two separate keys.
-    fn command(&mut self, key: &'static Key, program: &str, words: &str) -> fmt::Result {
-        let (path, arguments) = words.split_once('\0').unwrap_or((words, ""));
+    fn command(&mut self, key: &'static Key, program: &str, argv: &str) -> fmt::Result {
+        let (path, arguments) = argv.split_once('\0').unwrap_or((argv, ""));
         self.line(key.part(program), &Text(path))?;
-        if words.contains('\0') {
+        if argv.contains('\0') {
             self.line(key.part("arguments"), &List(|| arguments.split('\0').map(Text)))?;
         }
         Ok(())
@@ -274,7 +274,7 @@ impl Show for Kind {
                 out.text(key.part("directory"), directory)?;
                 out.text(key.part("type"), file_system)?;
                 out.text(key.part("options"), options)?;
-                out.words(key.part("remove"), remove)
+                out.list(key.part("remove"), remove)
             }
             Kind::Address { address, prefix, interface } => {
                 out.line(key.part("address"), &format_args!("\"{address}/{prefix}\""))?;
@@ -283,9 +283,9 @@ impl Show for Kind {
             Kind::Unit(unit) => out.text(key.part("unit"), unit),
             Kind::Agent { agent, parameters } => {
                 out.text(key.part("agent"), agent)?;
-                out.words(key.part("parameters"), parameters)
+                out.list(key.part("parameters"), parameters)
             }
-            Kind::Program(words) => out.command(key, "program", words),
+            Kind::Program(argv) => out.command(key, "program", argv),
             Kind::Port(port) => port.show(key.part("port"), out),
         }
     }
@@ -295,7 +295,7 @@ impl Show for Probe {
     fn show(&self, key: &'static Key, out: &mut Lines<'_>) -> fmt::Result {
         out.line(key.part("kind"), &Text(self.kind()))?;
         match self {
-            Probe::Program(words) => out.command(key, "target", words),
+            Probe::Program(argv) => out.command(key, "target", argv),
             Probe::Shell(line) => {
                 out.line(key.part("target"), &Text(line))?;
                 out.line(key.part("shell"), &true)
@@ -316,7 +316,7 @@ impl Show for Workload {
         out.table = Table::single("workload");
         match self {
             Workload::Nothing => Ok(()),
-            Workload::Program(words) => out.command(key, "program", words),
+            Workload::Program(argv) => out.command(key, "program", argv),
         }
     }
 }

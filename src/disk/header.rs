@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::layout::{RECORD_BYTES, Unit};
 use super::record::{CRC_OFFSET, Record, RecordError, VERSION, blank, check, seal, verify};
-use super::{Expect, HeaderFacts, HeaderFault};
+use super::{Expect, HeaderFault, HeaderInfo};
 use crate::base::ClusterId;
 use crate::base::key::TAG_BYTES;
 use crate::base::limits::{LABEL_BYTES_MAX, NAME_BYTES_MAX};
@@ -118,7 +118,7 @@ pub fn decode(record: &Record, unit: Unit) -> Result<Header, RecordError> {
 }
 
 /// Decodes the header and compares it with the configuration.
-pub fn identify(record: &Record, unit: Unit, expect: &Expect) -> Result<HeaderFacts, HeaderFault> {
+pub fn identify(record: &Record, unit: Unit, expect: &Expect) -> Result<HeaderInfo, HeaderFault> {
     let header = decode(record, unit).map_err(|error| match error {
         RecordError::Magic => HeaderFault::NotAQdisk,
         RecordError::Version(version) => HeaderFault::Version(version),
@@ -137,7 +137,7 @@ pub fn identify(record: &Record, unit: Unit, expect: &Expect) -> Result<HeaderFa
         return Err(HeaderFault::OtherSettings);
     }
     verify(record, &expect.key).map_err(|_| HeaderFault::Unsigned)?;
-    Ok(HeaderFacts { uuid: header.uuid, adopted: header.adopted })
+    Ok(HeaderInfo { uuid: header.uuid, adopted: header.adopted })
 }
 
 impl Header {

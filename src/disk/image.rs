@@ -3,7 +3,7 @@
 use super::layout::Unit;
 use super::record::{Record, first_record, verify};
 use super::slot::{Owner, Trust};
-use super::{Expect, HeaderFacts, Image, SlotRead, header, slot};
+use super::{Expect, HeaderInfo, Image, SlotRead, header, slot};
 use crate::base::NodeId;
 use crate::base::limits::NODES_MAX;
 
@@ -34,7 +34,7 @@ pub fn find_identity(image: &mut Image, bytes: &[u8], unit: Unit, expect: &Expec
     if image.header_damaged
         && let Some(uuid) = uuid_without_header(bytes, unit, expect)
     {
-        image.header = Ok(HeaderFacts { uuid, adopted: false });
+        image.header = Ok(HeaderInfo { uuid, adopted: false });
         let on_other_disk = |slot: &&mut SlotRead| slot.valid().is_some_and(|slot| slot.disk != uuid);
         image.slots.iter_mut().filter(on_other_disk).for_each(|slot| *slot = SlotRead::Unreadable);
     }

@@ -57,7 +57,7 @@ pub struct Slot {
     /// Progress of `accepted` as known to this node. Meaningless without `accepted`.
     pub phase: Phase,
     /// Peers with working communication in both directions within the suspect time, and the node itself.
-    pub hears: NodeSet,
+    pub reachable: NodeSet,
     /// Score of the node's heuristics.
     pub score: u16,
     /// Status bits.
@@ -80,7 +80,7 @@ impl Slot {
             promised: Term::ZERO,
             accepted: None,
             phase: Phase::Abandoned,
-            hears: NodeSet::EMPTY,
+            reachable: NodeSet::EMPTY,
             score: 0,
             flags: NodeFlags::empty(),
             disk: 0,
@@ -123,7 +123,7 @@ bitflags::bitflags! {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Image {
     /// The identity of the disk, or why it is not usable.
-    pub header: Result<HeaderFacts, HeaderFault>,
+    pub header: Result<HeaderInfo, HeaderFault>,
     /// The header is damaged, and its contents were recovered from the slots.
     pub header_damaged: bool,
     /// The newest valid slot of node n, at `n.index()`.
@@ -139,7 +139,7 @@ impl Image {
 
 /// The header fields that the core uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct HeaderFacts {
+pub struct HeaderInfo {
     /// Drawn when the disk was formatted; never 0.
     pub uuid: u128,
     /// The operator stated at format time that no node of this cluster was running, so nodes may count this disk from

@@ -34,7 +34,7 @@ struct SlotBytes {
     promised: TermBytes,
     score: U16,
     flags: U16,
-    hears: U64,
+    reachable: U64,
     disk: U128,
     view: ViewBytes,
     base: ViewBytes,
@@ -94,7 +94,7 @@ pub fn encode(slot: &Slot, record: &mut Record) -> u8 {
     bytes.promised.put(slot.promised);
     bytes.score = slot.score.into();
     bytes.flags = slot.flags.bits().into();
-    bytes.hears = slot.hears.0.into();
+    bytes.reachable = slot.reachable.0.into();
     bytes.disk = slot.disk.into();
     if let Some(proposal) = &slot.accepted {
         bytes.views = 1;
@@ -147,7 +147,7 @@ pub fn decode(record: &Record, owner: Owner, copy: u8) -> Result<Slot, RecordErr
             3 => Phase::Active,
             _ => return Err(RecordError::Value("phase")),
         },
-        hears: NodeSet(bytes.hears.get()),
+        reachable: NodeSet(bytes.reachable.get()),
         score: bytes.score.get(),
         flags: NodeFlags::from_bits_retain(bytes.flags.get()),
         disk: bytes.disk.get(),

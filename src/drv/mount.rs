@@ -45,7 +45,7 @@ pub struct Wanted<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Report {
     /// Waiting for the device.
-    Looks,
+    Searching,
     /// Waiting for mount(2) or umount2(2).
     Asks,
     /// Success.
@@ -85,7 +85,7 @@ impl Report {
     /// Encoding: kind, detail, two zero bytes, and a number, which is a duration in ms or an errno.
     pub fn encode(self) -> [u8; REPORT_BYTES] {
         let (kind, more, number) = match self {
-            Report::Looks => (1, 0, 0),
+            Report::Searching => (1, 0, 0),
             Report::Asks => (2, 0, 0),
             Report::Done { took_ms, listed } => (3, u8::from(listed), took_ms),
             Report::Failed(fault) => {
@@ -111,7 +111,7 @@ impl Report {
         let number = u32::from_le_bytes([a, b, c, d]);
         let errno = number as i32;
         Some(match (kind, more) {
-            (1, _) => Report::Looks,
+            (1, _) => Report::Searching,
             (2, _) => Report::Asks,
             (3, listed) => Report::Done { took_ms: number, listed: listed == 1 },
             (4, 1) => Report::Failed(Fault::Kernel(errno)),
@@ -128,7 +128,7 @@ impl Report {
 
 /// Waits for the device without a time limit, and mounts it. `emit` receives the progress.
 pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Report)) -> Report {
-    emit(Report::Looks);
+    emit(Report::Searching);
     let device = match find(wanted.device) {
         Ok(device) => device,
         Err(fault) => return Report::Failed(fault),
@@ -444,7 +444,7 @@ mod tests {
             Fault::Local,
         ];
         let done = [true, false].map(|listed| Report::Done { took_ms: u32::MAX, listed });
-        let reports = [Report::Looks, Report::Asks, done[0], done[1]];
+        let reports = [Report::Searching, Report::Asks, done[0], done[1]];
         for report in faults.map(Report::Failed).into_iter().chain(reports) {
             assert_eq!(Report::decode(report.encode()), Some(report));
         }

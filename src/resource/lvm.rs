@@ -37,21 +37,21 @@ impl Group<'_> {
     }
 
     /// Runs a command on the group under this node's system id, with access to the groups of `owner` as well.
-    fn lvm(&self, words: &[&str], owner: &str, cx: &Context<'_>) -> Result<String, Fault> {
+    fn lvm(&self, args: &[&str], owner: &str, cx: &Context<'_>) -> Result<String, Fault> {
         // The hints of this node know nothing of changes that other nodes have made.
         let config = format!(
             "devices {{ hints=\"none\" }} global {{ system_id_source=\"lvmlocal\" }} \
              local {{ system_id=\"{}\" extra_system_ids=[\"{owner}\"] }}",
             cx.task.node
         );
-        cx.query(cx.command("lvm", &[words, &["--config", &config, self.0]].concat()))
+        cx.query(cx.command("lvm", &[args, &["--config", &config, self.0]].concat()))
     }
 
     /// Reads the metadata, and checks that fencing covers every physical volume.
     fn inspect(&self, cx: &Context<'_>) -> Result<Metadata, Fault> {
         let columns = "--options=vg_name,vg_systemid,vg_autoactivation,pv_name";
-        let words = ["vgs", "--foreign", "--readonly", "--noheadings", "--binary", "--separator=|", columns];
-        let table = match self.lvm(&words, &cx.task.node, cx) {
+        let args = ["vgs", "--foreign", "--readonly", "--noheadings", "--binary", "--separator=|", columns];
+        let table = match self.lvm(&args, &cx.task.node, cx) {
             Err(Fault::Exit(5)) => return Err(Fault::NoDevice),
             table => table?,
         };

@@ -54,7 +54,7 @@ pub fn serve() -> bool {
         }
         Kind::Unit(name) => operate(&unit::Unit(name), cx),
         Kind::Agent { agent, parameters } => operate(&script::Scripted(&ocf::Agent { agent, parameters }), cx),
-        Kind::Program(words) => operate(&script::Scripted(&program::Program(words)), cx),
+        Kind::Program(argv) => operate(&script::Scripted(&program::Program(argv)), cx),
         Kind::Port(number) => endpoint::operate(&mut port::Port::new(*number), cx),
     }
     true

@@ -75,8 +75,8 @@ pub fn path_of(file: &OwnedFd) -> String {
 }
 
 fn is_in_mount(file: &OwnedFd, id: &str) -> bool {
-    let facts = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).unwrap_or_default();
-    facts.lines().any(|line| line.strip_prefix("mnt_id:").map(str::trim) == Some(id))
+    let fdinfo = fs::read_to_string(format!("/proc/self/fdinfo/{}", file.as_raw_fd())).unwrap_or_default();
+    fdinfo.lines().any(|line| line.strip_prefix("mnt_id:").map(str::trim) == Some(id))
 }
 
 /// The root of the mount with this id. `None` if the path leads elsewhere, as when another mount covers it.

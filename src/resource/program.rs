@@ -9,8 +9,8 @@ pub struct Program<'a>(pub &'a str);
 
 impl Script for Program<'_> {
     fn act(&self, action: &str, cx: &Context<'_>) -> Result<(), Fault> {
-        let words: Vec<&str> = self.0.split('\0').chain([action]).collect();
-        match cx.run(cx.command(words[0], &words[1..])) {
+        let argv: Vec<&str> = self.0.split('\0').chain([action]).collect();
+        match cx.run(cx.command(argv[0], &argv[1..])) {
             // 127 is the shell's code for a command that does not exist.
             Err(Fault::Exit(5 | 127)) => Err(Fault::NotInstalled),
             Err(Fault::Exit(6)) => Err(Fault::Misconfigured),

@@ -2,7 +2,6 @@
 
 use core::fmt::{self, Write};
 
-use super::facts::{Leaving, Snapshot};
 use super::json::Json;
 use super::messages::{Now, When, WithNames};
 use super::query::{Goal, Query, RhcsQuery, SocketQuery};
@@ -11,6 +10,7 @@ use super::render;
 use super::reply::{Outcome, outcome, plain, with_value};
 use super::request::{NodeName, Request};
 use super::services::{progress, requests, rgmanager};
+use super::snapshot::{Leaving, Snapshot};
 use super::usage::{self, Misuse};
 use super::wrap::Wrap;
 use crate::api::Exit;
@@ -46,7 +46,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::Mount(directory) => mount(directory, snapshot, out),
         SocketQuery::DataDisks => {
             // Where disks are emulated, the configured names are not those of this machine's devices.
-            let data = if snapshot.facts.emulated { &[] } else { &snapshot.facts.cluster.data[..] };
+            let data = if snapshot.agent.emulated { &[] } else { &snapshot.agent.cluster.data[..] };
             let names = |list: &mut Json<'_>| data.iter().try_for_each(|disk| list.text("", &disk.device));
             with_value(out, |_| Ok(Done), |json| json.list("value", names))
         }
@@ -56,7 +56,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         }
         SocketQuery::Reached(goal) => plain(out, |text| reached(goal, snapshot, text)),
         // These follow a request, and its client may be back before the loop has carried the request out.
-        SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left if snapshot.facts.request_pending => {
+        SocketQuery::Fenced(..) | SocketQuery::Answered(_) | SocketQuery::Left if snapshot.agent.request_pending => {
             plain(out, |text| outcome(Waiting, "the request is accepted", text))
         }
         SocketQuery::Fenced(node, ms) => plain(out, |text| fenced(&node, ms, snapshot, text)),
@@ -64,8 +64,8 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::Progress(command) => plain(out, |text| progress::answer(&command, snapshot, text)),
         SocketQuery::Settled(name) => plain(out, |text| progress::settled(name, snapshot, text)),
         SocketQuery::Verdict(command) => {
-            let (code, words) = rgmanager::verdict(&command, snapshot);
-            as_rhcs(code, |text| text.write_str(words), out)
+            let (code, message) = rgmanager::verdict(&command, snapshot);
+            as_rhcs(code, |text| text.write_str(message), out)
         }
         SocketQuery::ServiceState(name) => {
             let code = rgmanager::status_code(&name, snapshot);
@@ -74,7 +74,7 @@ pub fn answer(line: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::
         SocketQuery::Left => with_value(
             out,
             |text| left(snapshot, text),
-            |json| json.object("value", |json| json.flag("exits", !snapshot.facts.is_init)),
+            |json| json.object("value", |json| json.flag("exits", !snapshot.agent.is_init)),
         ),
         SocketQuery::EventsSince(number) => with_value(
             out,
@@ -139,7 +139,7 @@ fn as_rhcs(code: u8, write: impl FnOnce(&mut dyn Write) -> fmt::Result, out: &mu
 }
 
 fn running_config(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let (cluster, id) = (snapshot.facts.cluster, |key: &[u8; 32]| Key::new(key).id());
+    let (cluster, id) = (snapshot.agent.cluster, |key: &[u8; 32]| Key::new(key).id());
     let ids = |json: &mut Json<'_>| {
         json.number("key", id(&cluster.key))?;
         json.maybe_number("previous_key", cluster.previous_key.as_ref().map(id))?;
@@ -167,11 +167,11 @@ fn activation(asked: ConfigStamp, snapshot: &Snapshot<'_>, out: &mut dyn Write) 
 
 /// A mistake in the heuristics of the active configuration costs every node the quorum disk's votes.
 fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
-    let heuristics = snapshot.facts.heuristics;
+    let heuristics = snapshot.agent.heuristics;
     if !heuristics.is_settled() {
         return outcome(Waiting, "All members have it. Trying its heuristics.", out);
     }
-    let min = snapshot.facts.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
+    let min = snapshot.agent.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
     render::heuristic_failures(snapshot, out)?;
     if heuristics.score() >= min {
         return render::config_status(snapshot, out).map(|()| Done);
@@ -201,7 +201,7 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome 
         Goal::Quorate => status.quorate,
         Goal::Active => snapshot.may_mount(),
     };
-    match snapshot.facts.leaving {
+    match snapshot.agent.leaving {
         _ if reached => Ok(Done),
         Some(_) => outcome(Waiting, "this node is leaving the cluster", out),
         None => outcome(Waiting, format_args!("waiting for {}", WithNames(snapshot, status.waiting_for)), out),
@@ -211,7 +211,7 @@ fn reached(goal: Goal, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome 
 /// `Done` if every other member was heard within the last `ms`.
 fn answered(ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let mut peers = snapshot.status.nodes.iter().filter(|node| node.member && node.id != snapshot.status.node);
-    let Some(silent) = peers.find(|node| node.heard_ms_ago.is_none_or(|ago_ms| ago_ms > ms)) else { return Ok(Done) };
+    let Some(silent) = peers.find(|node| node.seen_ms_ago.is_none_or(|ago_ms| ago_ms > ms)) else { return Ok(Done) };
     write!(out, "{} has not answered, so it might not tolerate the pause", WithNames(snapshot, silent.id))?;
     Ok(Waiting)
 }
@@ -221,8 +221,8 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
     let Some(id) = snapshot.find(node) else {
         return outcome(Failed, format_args!("the configuration has no node `{}`", node.as_str()), out);
     };
-    let since_ms = snapshot.facts.now_ms.saturating_sub(ms);
-    let mut departures = snapshot.facts.departures.iter();
+    let since_ms = snapshot.agent.now_ms.saturating_sub(ms);
+    let mut departures = snapshot.agent.departures.iter();
     let last = departures.rfind(|departure| departure.node == id && departure.since_ms >= since_ms);
     let node = WithNames(snapshot, id);
     let Some(ms) = last.and_then(|last| Some(last.activated_ms?.saturating_sub(last.since_ms))) else {
@@ -235,7 +235,7 @@ fn fenced(node: &NodeName, ms: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write
 
 /// `Failed` if this node is not leaving, because it has given up.
 fn left(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
-    match snapshot.facts.leaving {
+    match snapshot.agent.leaving {
         Some(Leaving::Gone) => Ok(Done),
         Some(leaving) => outcome(Waiting, leaving, out),
         None => outcome(Failed, "this node stays in the cluster: the workload did not stop in time; see `events`", out),
@@ -254,12 +254,12 @@ fn events_since(number: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Ou
 
 fn mount(directory: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let mut refuse = |why: fmt::Arguments<'_>| plain(out, |text| outcome(Failed, why, text));
-    let Some(mount) = snapshot.facts.cluster.mounts.iter().find(|mount| mount.directory == directory) else {
+    let Some(mount) = snapshot.agent.cluster.mounts.iter().find(|mount| mount.directory == directory) else {
         return refuse(format_args!(
             "the configuration has no mount for {directory}; name the device: DEVICE:{directory}"
         ));
     };
-    if snapshot.facts.emulated {
+    if snapshot.agent.emulated {
         return refuse(format_args!("the configuration's devices are emulated; name a real one: DEVICE:{directory}"));
     }
     let details = |json: &mut Json<'_>| {

@@ -1,7 +1,7 @@
 //! How grave an entry of the event log is, and which event it is for hooks.
 
-use super::facts::AgentEvent;
 use super::messages::services::needs_repair;
+use super::snapshot::AgentEvent;
 use crate::base::NodeId;
 use crate::base::directives::{Amendment, Verb};
 use crate::base::service::State;

@@ -6,7 +6,7 @@ pub(crate) mod services;
 
 use core::fmt::{self, Display, Formatter};
 
-use super::facts::{Mismatch, Snapshot};
+use super::snapshot::{Mismatch, Snapshot};
 use crate::base::{NodeId, NodeSet, Phase, PrKey};
 use crate::cluster::event::SelfFence;
 use crate::cluster::status::{QdiskStatus, Stage, TargetRefusal, Waiting};
@@ -65,9 +65,9 @@ pub struct Now<'a>(pub &'a Snapshot<'a>);
 
 impl Display for Now<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let facts = self.0.facts;
-        match facts.clock.date(facts.now_ms) {
-            Some(date) => write!(f, "{date} {}", facts.clock.zone()),
+        let agent = self.0.agent;
+        match agent.clock.date(agent.now_ms) {
+            Some(date) => write!(f, "{date} {}", agent.clock.zone()),
             None => f.write_str("unknown, the clock is not set"),
         }
     }
@@ -80,11 +80,11 @@ pub struct When<'a>(pub &'a Snapshot<'a>, pub u64);
 
 impl Display for When<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (facts, at_ms) = (self.0.facts, self.1);
-        match facts.clock.date(at_ms).zip(facts.clock.date(facts.now_ms)) {
+        let (agent, at_ms) = (self.0.agent, self.1);
+        match agent.clock.date(at_ms).zip(agent.clock.date(agent.now_ms)) {
             Some((then, now)) if then.is_same_day(now) => then.time().fmt(f),
             Some((then, _)) => then.fmt(f),
-            None => write!(f, "{} ago", Age(facts.now_ms.saturating_sub(at_ms))),
+            None => write!(f, "{} ago", Age(agent.now_ms.saturating_sub(at_ms))),
         }
     }
 }
@@ -115,7 +115,7 @@ impl Display for WithNames<'_, NodeSet> {
 /// The owner of the key.
 impl Display for WithNames<'_, PrKey> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.1.owner(self.0.facts.cluster.id) {
+        match self.1.owner(self.0.agent.cluster.id) {
             Some((node, incarnation)) => write!(f, "{}, incarnation {incarnation}", WithNames(self.0, node)),
             None => f.write_str("not from this cluster"),
         }
@@ -138,7 +138,7 @@ impl Display for WithNames<'_, (NodeId, Mismatch)> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, (node, why)) = *self;
         WithNames(snapshot, NodeSet::of(node)).fmt(f)?;
-        if let Some(address) = snapshot.facts.cluster.node(node).and_then(|node| node.addresses.first()) {
+        if let Some(address) = snapshot.agent.cluster.node(node).and_then(|node| node.addresses.first()) {
             write!(f, " ({})", address.ip)?;
         }
         let remedy = match why {
@@ -254,7 +254,7 @@ pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
 impl Display for WithNames<'_, Waiting> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, waiting) = *self;
-        let shares_lun = snapshot.facts.cluster.shares_lun();
+        let shares_lun = snapshot.agent.cluster.shares_lun();
         let disk = |disk| WithNames(snapshot, Disk(disk));
         match waiting {
             Waiting::Nothing => f.write_str("nothing"),
@@ -434,7 +434,7 @@ impl Display for WithNames<'_, RemoveKey> {
              the machine. If it is not needed, "
         )?;
         if status.disks.get(usize::from(disk)).is_some_and(|disk| disk.registered) {
-            let own = PrKey::new(snapshot.facts.cluster.id, status.node, status.incarnation);
+            let own = PrKey::new(snapshot.agent.cluster.id, status.node, status.incarnation);
             write!(f, "remove it: `quorate pr preempt {device} --key {own} --victim {key} --force`")
         } else {
             f.write_str("remove it on a node that is registered there: `status` on that node shows the command")
@@ -674,7 +674,7 @@ impl Display for ResetReason<'_> {
 
 impl Display for WithNames<'_, SelfFence> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        ResetReason(self.1, self.0.facts.cluster).fmt(f)
+        ResetReason(self.1, self.0.agent.cluster).fmt(f)
     }
 }
 
@@ -688,15 +688,15 @@ pub fn gate_line<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a> {
             match status.self_fence {
                 Some(why) => write!(f, "Resetting this machine: {}.", WithNames(self.0, why)),
                 None if status.waiting_for == Waiting::Nothing => {
-                    f.write_str("The gate is shut, and about to open: nothing is missing.")
+                    f.write_str("The gate is closed, and about to open: nothing is missing.")
                 }
-                None => write!(f, "The gate is shut; waiting for {}.", WithNames(self.0, status.waiting_for)),
+                None => write!(f, "The gate is closed; waiting for {}.", WithNames(self.0, status.waiting_for)),
             }
         }
     }
     match (snapshot.status.gate_open, snapshot.status.self_fence) {
         (Some(_), None) => None,
-        (None, None) if snapshot.facts.leaving.is_some() => None,
+        (None, None) if snapshot.agent.leaving.is_some() => None,
         _ => Some(Line(snapshot)),
     }
 }

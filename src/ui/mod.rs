@@ -5,7 +5,6 @@ pub mod answer;
 pub mod console;
 pub mod date;
 mod declined;
-pub mod facts;
 pub(crate) mod getopt;
 pub(crate) mod json;
 pub mod level;
@@ -20,12 +19,13 @@ pub mod render;
 pub(crate) mod reply;
 pub mod request;
 pub(crate) mod services;
+pub mod snapshot;
 pub(crate) mod topic;
 pub mod usage;
 pub mod wrap;
 
-pub use facts::{
-    AgentEvent, AgentFacts, Counter, LockspaceFacts, LockspaceState, LockspaceWait, Memory, Mismatch, MountFacts,
-    MountState, MountWait, Pace, ServiceFacts, Snapshot,
+pub use snapshot::{
+    AgentEvent, AgentInfo, Counter, LockspaceInfo, LockspaceState, LockspaceWait, Memory, Mismatch, MountInfo,
+    MountState, MountWait, Pace, ServiceInfo, Snapshot,
 };
 pub use topic::{Form, Topic};

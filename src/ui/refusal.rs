@@ -3,11 +3,11 @@
 
 use core::fmt::{self, Display, Formatter};
 
-use super::facts::Snapshot;
 use super::messages::{Age, Count, WithNames};
 use super::request::{NodeName, Request};
 use super::services::requests;
 use super::services::row::rows;
+use super::snapshot::Snapshot;
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::requests::RequestRefused;
 use crate::cluster::services::ServiceRefused;
@@ -19,18 +19,18 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
     let status = snapshot.status;
     let row = |id: NodeId| status.nodes.iter().find(|node| node.id == id);
     let core = |id: NodeId| row(id)?.fence_refused;
-    if snapshot.facts.request_pending {
+    if snapshot.agent.request_pending {
         return Some(Refusal::Busy);
     }
     match request {
-        Request::Reset => snapshot.facts.emulated.then_some(Refusal::Emulated),
-        Request::Reboot | Request::Poweroff if !snapshot.facts.is_init && !snapshot.facts.emulated => {
+        Request::Reset => snapshot.agent.emulated.then_some(Refusal::Emulated),
+        Request::Reboot | Request::Poweroff if !snapshot.agent.is_init && !snapshot.agent.emulated => {
             Some(Refusal::NotInit)
         }
         Request::Fence(name) => match snapshot.find(&name) {
             None => Some(Refusal::NoNode),
             Some(id) if id == status.node => Some(Refusal::Core(RequestRefused::Myself)),
-            Some(_) if snapshot.facts.leaving.is_some() => Some(Refusal::Core(RequestRefused::Leaving)),
+            Some(_) if snapshot.agent.leaving.is_some() => Some(Refusal::Core(RequestRefused::Leaving)),
             Some(id) => core(id).map(Refusal::Core),
         },
         Request::ConfirmOff(name) => match snapshot.find(&name) {
@@ -66,7 +66,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
                 }
             }
         },
-        Request::Leave | Request::LeaveNow if snapshot.facts.leaving.is_some() => {
+        Request::Leave | Request::LeaveNow if snapshot.agent.leaving.is_some() => {
             Some(Refusal::Core(RequestRefused::Leaving))
         }
         Request::Leave => core(status.node).map(if is_alone(snapshot) { |_| Refusal::Alone } else { Refusal::Stays }),
@@ -74,7 +74,7 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
         Request::LeaveNow | Request::Reboot | Request::Poweroff => {
             core(status.node).filter(|why| matches!(why, RequestRefused::Pending(_))).map(Refusal::Core)
         }
-        Request::ExpectPause(_) if snapshot.facts.cluster.fencing.watchdog.is_some() => Some(Refusal::WatchdogFences),
+        Request::ExpectPause(_) if snapshot.agent.cluster.fencing.watchdog.is_some() => Some(Refusal::WatchdogFences),
         Request::ExpectPause(_) | Request::Apply(_) | Request::Dismiss => None,
         Request::Service(command) => requests::check(&command, snapshot).err().map(Refusal::Service),
     }
@@ -82,12 +82,12 @@ pub fn refusal(request: Request, snapshot: &Snapshot<'_>) -> Option<Refusal> {
 
 /// Whether the cluster has no other node, or no other member.
 fn is_alone(snapshot: &Snapshot<'_>) -> bool {
-    snapshot.facts.cluster.nodes.len() == 1 || snapshot.members() == NodeSet::of(snapshot.status.node)
+    snapshot.agent.cluster.nodes.len() == 1 || snapshot.members() == NodeSet::of(snapshot.status.node)
 }
 
 /// Whether services wait for this node's machine, and the view does not. If it does, `confirm-off` ends both waits.
 fn only_services_wait(node: NodeId, snapshot: &Snapshot<'_>) -> bool {
-    snapshot.status.stage == Stage::Active && (snapshot.facts.services.may_request)(requests::take_over(node)).is_ok()
+    snapshot.status.stage == Stage::Active && (snapshot.agent.services.may_request)(requests::take_over(node)).is_ok()
 }
 
 /// The consequences of a request, shown before the operator confirms it.
@@ -140,7 +140,7 @@ impl Display for Consequences<'_> {
                     Request::LeaveNow => ", even if the others lose quorum",
                     _ => "",
                 };
-                let later = match snapshot.facts.cluster.fencing.watchdog {
+                let later = match snapshot.agent.cluster.fencing.watchdog {
                     Some(_) => "Then ITS WATCHDOG RESETS THE MACHINE, because the cluster fences by watchdogs.",
                     None => "It joins again when the machine is rebooted.",
                 };
@@ -181,7 +181,7 @@ fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::
         Some(node) => write!(
             f,
             "It has been silent for {}. If it still runs, it will be reset, as by a power cut.",
-            Age(node.heard_ms_ago.unwrap_or(snapshot.facts.uptime_ms))
+            Age(node.seen_ms_ago.unwrap_or(snapshot.agent.uptime_ms))
         )?,
     }
     f.write_str(" The other members cut it off from every data disk.")?;
@@ -193,7 +193,7 @@ fn fence_question(victim: WithNames<'_, NodeId>, f: &mut Formatter<'_>) -> fmt::
 /// The consequences of `reboot` and `poweroff`.
 fn shutdown(request: Request, snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     let then = match request {
-        _ if snapshot.facts.emulated => "its emulated agent exits",
+        _ if snapshot.agent.emulated => "its emulated agent exits",
         Request::Poweroff => "the machine is switched off",
         _ => "the machine restarts",
     };

@@ -80,7 +80,7 @@ impl Topic {
     pub const fn summary(self) -> &'static str {
         match self {
             Topic::Status => "votes, quorum, gate, and what the node waits for",
-            Topic::Nodes => "every node: online or not, incarnation, last heard",
+            Topic::Nodes => "every node: online or not, incarnation, last seen",
             Topic::Services => "where each service runs, or why it does not",
             Topic::View => "the view that the members agreed on",
             Topic::Votes => "whose votes count now",

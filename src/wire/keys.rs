@@ -72,7 +72,7 @@ impl Keys {
     }
 
     /// Records a valid frame. Heartbeats contain the sender's active and staged configuration.
-    pub(crate) fn heard(&mut self, from: NodeId, key: u8, configs: Option<[ConfigStamp; 2]>) {
+    pub(crate) fn record_frame(&mut self, from: NodeId, key: u8, configs: Option<[ConfigStamp; 2]>) {
         let peer = &mut self.peers[from.index()];
         (peer.last_key, peer.unanswered) = (Some(key), 0);
         if let Some(configs) = configs {
@@ -157,7 +157,7 @@ mod tests {
             let tag = self.keys[from].to(Pair::name(to), sequence).tag(&[b"frame"]);
             let found = self.keys[to].find(Pair::name(from), b"frame", &tag);
             if let Some(found) = found {
-                self.keys[to].heard(Pair::name(from), found, Some(self.configs[from]));
+                self.keys[to].record_frame(Pair::name(from), found, Some(self.configs[from]));
             }
             found.is_some()
         }
@@ -252,7 +252,7 @@ mod tests {
         let mut keys = Keys::new(stamp(2), key(2), Some(key(1)));
         let tag = key(1).tag(&[b"frame"]);
         assert_eq!(keys.find(Pair::name(1), b"frame", &tag), Some(1));
-        keys.heard(Pair::name(1), 1, None);
+        keys.record_frame(Pair::name(1), 1, None);
         keys.follow(stamp(3), key(2), None);
         assert_eq!(keys.find(Pair::name(1), b"frame", &tag), None);
         assert!((0..3).all(|sequence| *keys.to(Pair::name(1), sequence) == key(2)));

@@ -69,7 +69,7 @@ pub enum Message {
         /// The view.
         id: ViewId,
         /// The version of the sender's lockspace state, as in its heartbeats.
-        spaces: u32,
+        lockspaces: u32,
     },
     /// The sender's key is registered on every data disk; its last REGISTER has returned.
     Registered {
@@ -112,7 +112,7 @@ pub enum Message {
         #[serde(with = "serde_array")]
         items: [Option<PlockItem>; PLOCK_ITEMS],
         /// The last batch of answers received.
-        heard: u32,
+        received_batch: u32,
     },
     /// From the coordinator: answers to POSIX lock requests. Repeated until acknowledged. Without answers it announces
     /// that the sender is now the lock server.
@@ -127,7 +127,7 @@ pub enum Message {
         #[serde(with = "serde_array")]
         answers: [Option<PlockAnswer>; PLOCK_ITEMS],
         /// The last batch processed from the receiver.
-        heard: u32,
+        received_batch: u32,
     },
     /// Requests a piece of a configuration that the receiver has.
     ConfigAsk {
@@ -154,7 +154,7 @@ pub enum Message {
         /// The highest incarnation of the receiver known to the sender. A receiver that is choosing takes a higher one.
         known_incarnation: Incarnation,
         /// Time since the sender last heard the receiver, in ms; `None` if never.
-        heard_ms_ago: Option<u32>,
+        seen_ms_ago: Option<u32>,
     },
     /// Tells a node that it is not in the sender's configuration any more.
     Removed {
@@ -210,7 +210,7 @@ pub struct LockspacesPage {
     pub count: u8,
     /// The lockspaces on this page.
     #[serde(with = "serde_array")]
-    pub spaces: [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX],
+    pub lockspaces: [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX],
 }
 
 /// The state of one lockspace on one node.
@@ -264,7 +264,7 @@ pub struct Heartbeat {
     /// The committed view for which all older activity has stopped.
     pub acked_view: ViewId,
     /// Peers with working communication in both directions, and the sender itself.
-    pub hears: NodeSet,
+    pub reachable: NodeSet,
     /// The sender's heuristics score.
     pub score: u16,
     /// Flags.
@@ -274,7 +274,7 @@ pub struct Heartbeat {
     /// The staged configuration; `ConfigStamp::NONE` if none.
     pub staged: ConfigStamp,
     /// Increases with every change of the sender's lockspace state; 0 if it never had a lockspace.
-    pub spaces: u32,
+    pub lockspaces: u32,
     /// The eviction requested by the sender's operator. It names the sender itself if the sender is leaving the
     /// cluster.
     pub eviction_request: Option<EvictionRequest>,

@@ -16,4 +16,4 @@ pub use keys::Keys;
 pub use message::{
     EvictionRequest, Heartbeat, LockspaceOrder, LockspaceReport, LockspacesPage, Message, ServicesReport,
 };
-pub use verifier::{Drops, Opened, Refusal, Unheard, Verifier};
+pub use verifier::{Drops, Opened, Refusal, Ungreeted, Verifier};

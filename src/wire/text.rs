@@ -62,7 +62,8 @@ impl fmt::Display for Message {
         match self {
             Message::Heartbeat(beat) => write!(
                 f,
-                "heartbeat {} echo {} known {} promised {} {} {} stopped {} hears [{}] score {} config {} spaces {} {}",
+                "heartbeat {} echo {} known {} promised {} {} {} stopped {} reachable [{}] score {} \
+                 config {} lockspaces {} {}",
                 beat.number,
                 beat.echo,
                 beat.known_incarnation,
@@ -70,10 +71,10 @@ impl fmt::Display for Message {
                 if beat.active { "active" } else { "committed" },
                 beat.committed,
                 beat.acked_view,
-                beat.hears,
+                beat.reachable,
                 beat.score,
                 beat.config,
-                beat.spaces,
+                beat.lockspaces,
                 beat.flags
             ),
             Message::ShortHeartbeat { number, echo } => write!(f, "heartbeat {number} echo {echo}"),
@@ -87,13 +88,13 @@ impl fmt::Display for Message {
             Message::Accept { round, proposal } => write!(f, "accept round {round} {}", ProposalText(proposal)),
             Message::Accepted { round, id, flags } => write!(f, "accepted round {round} {id} {flags}"),
             Message::Commit { view, phase: far } => write!(f, "{} {}", phase(*far), ViewText(view)),
-            Message::Ack { id, spaces } => write!(f, "ack {id} spaces {spaces}"),
+            Message::Ack { id, lockspaces } => write!(f, "ack {id} lockspaces {lockspaces}"),
             Message::Registered { id, nonce } => write!(f, "registered {id} nonce {:016x}", nonce.0),
             Message::JoinAnswer { id, nonce } => write!(f, "join-answer {id} nonce {:016x}", nonce.0),
             Message::Abandoned { id } => write!(f, "abandoned {id}"),
-            Message::Lockspaces(LockspacesPage { view, version, index, count, spaces }) => {
-                write!(f, "spaces {version} under {view} page {index} of {count}")?;
-                spaces.iter().flatten().try_for_each(|space| LockspaceText(space).fmt(f))
+            Message::Lockspaces(LockspacesPage { view, version, index, count, lockspaces }) => {
+                write!(f, "lockspaces {version} under {view} page {index} of {count}")?;
+                lockspaces.iter().flatten().try_for_each(|lockspace| LockspaceText(lockspace).fmt(f))
             }
             Message::LockspaceOrder { change, name, order: LockspaceOrder::Stop } => {
                 write!(f, "stop {name} for {change}")
@@ -101,14 +102,18 @@ impl fmt::Display for Message {
             Message::LockspaceOrder { change, name, order: LockspaceOrder::Start { members, .. } } => {
                 write!(f, "start {name} for {change} with [{members}]")
             }
-            Message::PlockRequests { term, batch, items, heard } => {
-                write!(f, "plock-ask {batch} under {term}, heard {heard}, {} items", items.iter().flatten().count())
+            Message::PlockRequests { term, batch, items, received_batch } => {
+                write!(
+                    f,
+                    "plock-requests {batch} under {term}, received {received_batch}, {} items",
+                    items.iter().flatten().count()
+                )
             }
-            Message::Greeting { known_incarnation, heard_ms_ago: None } => {
+            Message::Greeting { known_incarnation, seen_ms_ago: None } => {
                 write!(f, "greeting known {known_incarnation}")
             }
-            Message::Greeting { known_incarnation, heard_ms_ago: Some(ms) } => {
-                write!(f, "greeting known {known_incarnation}, heard {ms} ms ago")
+            Message::Greeting { known_incarnation, seen_ms_ago: Some(ms) } => {
+                write!(f, "greeting known {known_incarnation}, seen {ms} ms ago")
             }
             Message::ConfigAsk { config, offset } => write!(f, "config-ask {config} from {offset}"),
             Message::ConfigChunk { config, offset, total, .. } => {
@@ -118,9 +123,9 @@ impl fmt::Display for Message {
                 write!(f, "services {} under {}, plan {}", report.version, report.view, report.plan.number)
             }
             Message::Removed { config } => write!(f, "removed by {config}"),
-            Message::PlockAnswers { term, batch, answers, heard, .. } => {
+            Message::PlockAnswers { term, batch, answers, received_batch, .. } => {
                 let count = answers.iter().flatten().count();
-                write!(f, "plock-tell {batch} under {term}, heard {heard}, {count} answers")
+                write!(f, "plock-answers {batch} under {term}, received {received_batch}, {count} answers")
             }
         }
     }

@@ -18,7 +18,7 @@
 //! increases, so frames from a lower incarnation are old, and a higher one replaces the session. A different nonce
 //! under the *same* incarnation is never accepted: it is a replay from an agent that was restarted within the
 //! incarnation, or a copy of the machine. A peer that really chose the same incarnation again is not locked out for
-//! good: the caller is told (`Unheard::clone`), and if the other instance is silent, the greeting asks the peer to
+//! good: the caller is told (`Ungreeted::clone`), and if the other instance is silent, the greeting asks the peer to
 //! choose a higher incarnation.
 
 use core::fmt;
@@ -45,7 +45,7 @@ pub struct Opened {
 
 /// The sender of a refused frame, which needs a greeting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unheard {
+pub struct Ungreeted {
     /// The node.
     pub node: NodeId,
     /// The nonce in its frame, which the greeting must contain.
@@ -215,7 +215,7 @@ pub struct Verifier {
     keys: Keys,
     sessions: [Option<Session>; NODES_MAX],
     drops: Drops,
-    unheard: Option<Unheard>,
+    ungreeted: Option<Ungreeted>,
     /// Excess of refused over accepted frames since the last flood.
     noise: u16,
     /// When the next frame from an unexpected address may be verified.
@@ -237,7 +237,7 @@ impl Verifier {
             keys,
             sessions: [None; NODES_MAX],
             drops: Drops::default(),
-            unheard: None,
+            ungreeted: None,
             noise: 0,
             foreign_ms: 0,
         }
@@ -291,13 +291,13 @@ impl Verifier {
     }
 
     /// The sender to greet after a refusal, if any.
-    pub fn take_unheard(&mut self) -> Option<Unheard> {
-        self.unheard.take()
+    pub fn take_ungreeted(&mut self) -> Option<Ungreeted> {
+        self.ungreeted.take()
     }
 
     /// The key with which to sign the greeting.
-    pub fn key_of(&self, unheard: &Unheard) -> &Key {
-        self.keys.numbered(unheard.key)
+    pub fn key_of(&self, ungreeted: &Ungreeted) -> &Key {
+        self.keys.numbered(ungreeted.key)
     }
 
     /// The nonce to put into frames for this peer; 0 if unknown.
@@ -356,9 +356,9 @@ impl Verifier {
             self.keys.find(from, signed, tag).ok_or(if removed { Refusal::UnknownSender } else { Refusal::Tag })?;
         let (incarnation, nonce, sequence) =
             (Incarnation(head.incarnation.get()), Nonce(head.nonce.get()), head.sequence.get());
-        let unheard = Unheard { node: from, nonce, clone: None, asks: false, removed, key };
+        let ungreeted = Ungreeted { node: from, nonce, clone: None, asks: false, removed, key };
         if removed || !fresh {
-            self.unheard = Some(unheard);
+            self.ungreeted = Some(ungreeted);
             return Err(if removed { Refusal::UnknownSender } else { Refusal::Stale });
         }
         let message = decode(&signed[HEAD_BYTES..]).ok_or(Refusal::Message)?;
@@ -371,13 +371,13 @@ impl Verifier {
                 let asks = greeting && incarnation == Incarnation::NONE;
                 if *refusal != Refusal::Replay && (asks || !greeting) && !self.is_flooded() {
                     let clone = (*refusal == Refusal::Clone).then_some(incarnation);
-                    self.unheard = Some(Unheard { clone, asks, ..unheard });
+                    self.ungreeted = Some(Ungreeted { clone, asks, ..ungreeted });
                 }
             })?,
         };
         self.sessions[from.index()] = Some(session);
         let configs = if let Message::Heartbeat(beat) = &message { Some([beat.config, beat.staged]) } else { None };
-        self.keys.heard(from, key, configs);
+        self.keys.record_frame(from, key, configs);
         Ok(Opened { from, incarnation, nonce, message })
     }
 }

@@ -113,24 +113,24 @@ impl Path {
 }
 
 /// The result of one side: first the unit attentions, then the answer.
-struct Told {
+struct Reported {
     attentions: Vec<(u8, u8)>,
     answer: PrOutcome,
 }
 
-fn reported(mut ask: impl FnMut() -> PrOutcome) -> Told {
+fn reported(mut ask: impl FnMut() -> PrOutcome) -> Reported {
     let mut attentions = Vec::new();
     loop {
         match ask() {
             Err(PrError::UnitAttention { asc, ascq }) => attentions.push((asc, ascq)),
-            answer => return Told { attentions, answer },
+            answer => return Reported { attentions, answer },
         }
         assert!(attentions.len() < ATTENTIONS_MAX, "endless unit attentions: {attentions:x?}");
     }
 }
 
 /// PRGENERATION and state, as reported by READ KEYS and READ RESERVATION.
-fn look(mut ask: impl FnMut(PrCommand) -> PrOutcome) -> (u32, State) {
+fn read_state(mut ask: impl FnMut(PrCommand) -> PrOutcome) -> (u32, State) {
     let (keys, held) =
         (reported(|| ask(PrCommand::ReadKeys)).answer, reported(|| ask(PrCommand::ReadReservation)).answer);
     let Ok(PrReply::Keys { generation, keys }) = &keys else { panic!("keys {keys:?}") };
@@ -154,12 +154,12 @@ struct Pair {
 
 impl Pair {
     fn real_state(&self) -> (u32, State) {
-        look(|command| self.observer.ask(Ask::Pr(command.into())))
+        read_state(|command| self.observer.ask(Ask::Pr(command.into())))
     }
 
     fn model_state(&mut self) -> (u32, State) {
         let nobody = self.actors.len() as u32;
-        look(|command| self.model.execute(nobody, command))
+        read_state(|command| self.model.execute(nobody, command))
     }
 
     /// Unregisters all paths and clears all unit attentions, so that both sides start fresh. A target that still keeps
@@ -308,8 +308,8 @@ fn kind_of(seen: &Seen) -> String {
         other => format!("{other:x?}"),
     };
     // The command without its keys.
-    let words = format!("{:?}", seen.ask);
-    let command = words.rsplit('(').next().and_then(|rest| rest.split([' ', ')']).next()).unwrap_or_default();
+    let text = format!("{:?}", seen.ask);
+    let command = text.rsplit('(').next().and_then(|rest| rest.split([' ', ')']).next()).unwrap_or_default();
     format!("{who} {command} {what}")
 }
 

@@ -91,8 +91,8 @@ impl Disk {
 
     fn play(&mut self, steps: &str) {
         for step in steps.split(';').map(str::trim).filter(|step| !step.is_empty()) {
-            let words: Vec<&str> = step.split(' ').collect();
-            match (NAMES.iter().position(|name| *name == words[0]), &words[..]) {
+            let args: Vec<&str> = step.split(' ').collect();
+            match (NAMES.iter().position(|name| *name == args[0]), &args[..]) {
                 (Some(path), [_, change @ ..]) => self.change(path, change),
                 (_, ["member"]) => self.play("register; keys"),
                 (_, ["adopt"]) => {
@@ -114,9 +114,9 @@ impl Disk {
         }
     }
 
-    fn change(&mut self, path: usize, words: &[&str]) {
+    fn change(&mut self, path: usize, args: &[&str]) {
         let nexus = &mut self.nexuses[path];
-        match *words {
+        match *args {
             ["gone"] => {
                 assert!(nexus.job.is_none(), "a path is removed only after its last job");
                 self.others.extend(std::mem::take(nexus).registered.then_some(OWN));
@@ -145,7 +145,7 @@ impl Disk {
                 self.trace.push(format!("(writes {}, lost {})", path.carries_writes(), path.register_is_lost()));
             }
             [job, fault] => nexus.faults.insert(0, (job.into(), fault.into())),
-            _ => panic!("no such change: {words:?}"),
+            _ => panic!("no such change: {args:?}"),
         }
     }
 

@@ -206,10 +206,10 @@ impl Board {
     /// The kernel's command line, with `more` appended.
     pub fn command_line(&self, more: &[String]) -> String {
         let console = format!("console={}", self.console.device);
-        let mut words = vec![console];
-        words.extend_from_slice(&self.kernel.command_line);
-        words.extend_from_slice(more);
-        words.join(" ")
+        let mut args = vec![console];
+        args.extend_from_slice(&self.kernel.command_line);
+        args.extend_from_slice(more);
+        args.join(" ")
     }
 }
 

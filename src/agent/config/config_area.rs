@@ -131,7 +131,7 @@ impl ConfigArea {
         let wanted = node.wanted_config().filter(|wanted| configs.may_try(now_ms, *wanted));
         if found.is_none() && self.blob.is_some() {
             match wanted {
-                Some(config) => self.look(now_ms, config, keys),
+                Some(config) => self.search(now_ms, config, keys),
                 None => self.keep(now_ms, node, configs),
             }
         }
@@ -160,7 +160,7 @@ impl ConfigArea {
         None
     }
 
-    fn look(&mut self, now_ms: u64, config: ConfigStamp, keys: &[Option<Key>; KEYS]) {
+    fn search(&mut self, now_ms: u64, config: ConfigStamp, keys: &[Option<Key>; KEYS]) {
         if now_ms >= self.search_ms {
             self.search_ms = now_ms + SEARCH_MS;
             self.submit(config, Task::Read(keys.clone()));

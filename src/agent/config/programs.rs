@@ -88,7 +88,7 @@ fn check(running: &Cluster, next: &Cluster, dir: &Path) -> Result<(), Refusal> {
         let missing = match probe {
             Probe::Ping(_) | Probe::Tcp(_) | Probe::Link(_) | Probe::Disk(_) => false,
             _ if probes(running).any(|known| known == probe) => false,
-            Probe::Program(words) => !is_in(dir, words.split('\0').next().unwrap_or_default()),
+            Probe::Program(argv) => !is_in(dir, argv.split('\0').next().unwrap_or_default()),
             Probe::Shell(_) => true,
         };
         if missing {
@@ -141,8 +141,8 @@ mod tests {
         cluster
     }
 
-    fn program(words: &str) -> Probe {
-        Probe::Program(words.try_into().unwrap())
+    fn program(argv: &str) -> Probe {
+        Probe::Program(argv.try_into().unwrap())
     }
 
     fn with_resources(resources: &str) -> Cluster {

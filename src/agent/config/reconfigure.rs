@@ -339,15 +339,21 @@ mod tests {
         configs: Box<Configs>,
         keys: Keys,
         /// Number of heartbeats received.
-        heard: u32,
+        received: u32,
     }
 
     impl Host {
         fn new(number: u8, running: Cluster) -> Host {
             let settings = Settings::from_cluster(&running);
             let mut keys = Keys::new(settings.stamp(), Key::new(&running.key), None);
-            (1..=2).for_each(|peer| keys.heard(id(peer), 0, None));
-            Host { node: booted(number, settings), configs: Box::new(Configs::new(&running)), running, keys, heard: 0 }
+            (1..=2).for_each(|peer| keys.record_frame(id(peer), 0, None));
+            Host {
+                node: booted(number, settings),
+                configs: Box::new(Configs::new(&running)),
+                running,
+                keys,
+                received: 0,
+            }
         }
 
         /// Uploads a configuration as an operator would through the local socket.
@@ -364,22 +370,22 @@ mod tests {
         }
 
         /// Delivers a heartbeat in which peer `from` announces its active and staged configurations.
-        fn hears(&mut self, now_ms: u64, from: u8, config: ConfigStamp, staged: ConfigStamp) {
-            self.heard += 1;
+        fn receive(&mut self, now_ms: u64, from: u8, config: ConfigStamp, staged: ConfigStamp) {
+            self.received += 1;
             let message = Message::Heartbeat(Heartbeat {
-                number: self.heard,
+                number: self.received,
                 echo: 0,
                 known_incarnation: Incarnation::NONE,
                 promised: Term::ZERO,
                 committed: ViewId::ZERO,
                 active: false,
                 acked_view: ViewId::ZERO,
-                hears: NodeSet::EMPTY,
+                reachable: NodeSet::EMPTY,
                 score: 0,
                 flags: NodeFlags::empty(),
                 config,
                 staged,
-                spaces: 0,
+                lockspaces: 0,
                 eviction_request: None,
                 returned_keys: NodeSet::EMPTY,
             });
@@ -432,7 +438,7 @@ mod tests {
         let (mut behind, mut ahead) = (Host::new(1, cluster(1, 60)), Host::new(2, cluster(1, 60)));
         let staged = ahead.operator(&next).unwrap();
         assert_eq!(staged, stamp(&next));
-        behind.hears(OPERATOR_MS, 2, stamp(&cluster(1, 60)), staged);
+        behind.receive(OPERATOR_MS, 2, stamp(&cluster(1, 60)), staged);
         (behind, ahead, staged)
     }
 
@@ -489,7 +495,7 @@ mod tests {
     fn each_peer_gets_chunks_for_its_key() {
         let (_, mut ahead, staged) = behind_and_ahead();
         ahead.keys.expect(Some(Key::new(&[8; 32])));
-        ahead.keys.heard(id(3), 2, None);
+        ahead.keys.record_frame(id(3), 2, None);
         let (with_old, with_new) = (ahead.gives(1, staged), ahead.gives(3, staged));
         assert!(with_old.len() == with_new.len() && with_old != with_new);
         assert!(ahead.gives(1, staged) == with_old);
@@ -519,8 +525,8 @@ mod tests {
             assert!(behind.frame(now_ms, 2, &Message::ConfigChunk { config, offset: 0, total, bytes }).0.is_none());
             assert_eq!(behind.asks(now_ms), Some((2, config, CONFIG_CHUNK_BYTES as u16)));
             let offered = if next.0 == 2 { later } else { ConfigStamp::NONE };
-            behind.hears(now_ms, 2, first, offered);
-            behind.hears(now_ms, 3, first, later);
+            behind.receive(now_ms, 2, first, offered);
+            behind.receive(now_ms, 3, first, later);
             assert_eq!(behind.asks(now_ms), Some(next));
         }
     }
@@ -568,7 +574,7 @@ mod tests {
         }
         assert!(!behind.configs.may_try(now_ms, staged) && behind.configs.next().is_none());
         assert_eq!(behind.asks(now_ms + REFUSED_MS - 1), None);
-        behind.hears(now_ms + REFUSED_MS, 2, stamp(&behind.running.clone()), staged);
+        behind.receive(now_ms + REFUSED_MS, 2, stamp(&behind.running.clone()), staged);
         assert_eq!(behind.asks(now_ms + REFUSED_MS), Some((2, staged, 0)));
     }
 
@@ -586,7 +592,7 @@ mod tests {
             assert!(behind.frame(now_ms, 2, &chunk).0.is_none());
         }
         assert_eq!((asked, behind.configs.may_try(now_ms, staged)), (BLOB_BYTES_MAX / CONFIG_CHUNK_BYTES + 1, false));
-        behind.hears(now_ms + REFUSED_MS, 2, stamp(&behind.running.clone()), staged);
+        behind.receive(now_ms + REFUSED_MS, 2, stamp(&behind.running.clone()), staged);
         assert_eq!(
             behind.asks(now_ms + REFUSED_MS),
             Some((2, staged, 0)),

@@ -69,14 +69,14 @@ struct UnderWay {
 
 /// State shared by the main loop and the listener.
 struct Shared {
-    heard: Mutex<Heard>,
+    state: Mutex<KernelState>,
     closed: AtomicBool,
     /// The nodes' addresses in the active configuration.
     addresses: Mutex<Addresses>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct KernelState {
     table: Table,
     under_way: Option<LockspaceName>,
     /// POSIX lock requests in the kernel's order.
@@ -87,9 +87,9 @@ struct Heard {
 }
 
 impl Shared {
-    fn heard(&self) -> MutexGuard<'_, Heard> {
+    fn state(&self) -> MutexGuard<'_, KernelState> {
         // Panics abort the process, so the lock is never poisoned.
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -112,9 +112,9 @@ impl Lockspaces {
             Plocks::open().inspect_err(|error| log::warn!("{error}; POSIX locks (fcntl) on GFS2 will hang")).ok();
         let plocks = plocks.map(Arc::new);
         let addresses = Mutex::new(addresses(cluster));
-        let shared = Arc::new(Shared { heard: Mutex::default(), closed: AtomicBool::new(false), addresses });
+        let shared = Arc::new(Shared { state: Mutex::default(), closed: AtomicBool::new(false), addresses });
         let theirs = Arc::clone(&shared);
-        let commands = Worker::start("spaces", move |Job { op, asked }| {
+        let commands = Worker::start("lockspaces", move |Job { op, asked }| {
             dlm.know(*theirs.addresses.lock().unwrap_or_else(PoisonError::into_inner));
             let result = match asked {
                 Asked::Lockspace(name, command) => {
@@ -153,12 +153,12 @@ impl Lockspaces {
         if self.under_way.is_some() {
             return Err(LockspaceError::Errno(Errno::BUSY.raw_os_error()));
         }
-        let mut heard = self.shared.heard();
-        let before = heard.table.stage(name);
+        let mut state = self.shared.state();
+        let before = state.table.stage(name);
         if matches!(command, LockspaceCommand::Leave | LockspaceCommand::Refuse) {
-            heard.table.begin_release(name);
+            state.table.begin_release(name);
         }
-        heard.under_way = Some(name);
+        state.under_way = Some(name);
         self.under_way = Some(UnderWay { name, before, starts: matches!(command, LockspaceCommand::Start { .. }) });
         // Cannot fail, because no command is in progress.
         let _ = self.commands.submit(Job { op, asked: Asked::Lockspace(name, command) });
@@ -175,28 +175,28 @@ impl Lockspaces {
     /// The next event or result. Call this until it returns `None`.
     pub fn collect(&mut self) -> Option<Event<'static>> {
         let done = self.commands.collect();
-        let mut heard = self.shared.heard();
+        let mut state = self.shared.state();
         if let Some(Done { op, result }) = done {
-            heard.under_way = None;
+            state.under_way = None;
             if let Some(UnderWay { name, before, starts }) = self.under_way.take() {
-                heard.table.done(name, before, starts, result);
+                state.table.done(name, before, starts, result);
             }
             return Some(Event::LockspaceDone { op, result });
         }
-        let under_way = heard.under_way;
-        heard.table.next_event(under_way).map(Happened::event)
+        let under_way = state.under_way;
+        state.table.next_event(under_way).map(Happened::event)
     }
 
     /// Ready when there is something to collect. Otherwise wakes the task later. POSIX lock requests count only if the
     /// caller `takes_requests` now: any user can queue them, and the loop would spin at real-time priority.
     pub fn poll_done(&self, cx: &mut Context<'_>, takes_requests: bool) -> Poll<()> {
         let done = self.commands.poll_done(cx);
-        let mut heard = self.shared.heard();
-        let has_request = takes_requests && !heard.requests.is_empty();
-        if done.is_ready() || has_request || !heard.news.is_empty() || heard.table.has_event(heard.under_way) {
+        let mut state = self.shared.state();
+        let has_request = takes_requests && !state.requests.is_empty();
+        if done.is_ready() || has_request || !state.news.is_empty() || state.table.has_event(state.under_way) {
             return Poll::Ready(());
         }
-        match &mut heard.waker {
+        match &mut state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             none => *none = Some(cx.waker().clone()),
         }
@@ -205,12 +205,12 @@ impl Lockspaces {
 
     /// The next entry for the event log.
     pub fn take_news(&self) -> Option<AgentEvent> {
-        self.shared.heard().news.pop_front()
+        self.shared.state().news.pop_front()
     }
 
     /// The next POSIX lock request.
     pub fn take_request(&mut self) -> Option<(PlockRequest, Plock)> {
-        self.shared.heard().requests.pop_front()
+        self.shared.state().requests.pop_front()
     }
 
     /// Sends the result of a POSIX lock request to the kernel.
@@ -223,7 +223,7 @@ impl Lockspaces {
 
     /// The lockspaces of this node, for the status.
     pub fn states(&self) -> heapless::Vec<Entry, ENTRIES_MAX> {
-        self.shared.heard().table.entries().iter().copied().collect()
+        self.shared.state().table.entries().iter().copied().collect()
     }
 }
 
@@ -306,8 +306,8 @@ impl Listener {
         let Some(plocks) = &self.plocks else { return false };
         let mut any = false;
         let taken = loop {
-            let mut heard = self.shared.heard();
-            if heard.requests.is_full() {
+            let mut state = self.shared.state();
+            if state.requests.is_full() {
                 break Ok(());
             }
             match plocks.take() {
@@ -315,8 +315,8 @@ impl Listener {
                 Ok(Some(info)) => {
                     any = true;
                     // Cannot fail, because there is room.
-                    let _ = heard.requests.push_back(info.request());
-                    if let Some(waker) = heard.waker.take() {
+                    let _ = state.requests.push_back(info.request());
+                    if let Some(waker) = state.waker.take() {
                         waker.wake();
                     }
                 }
@@ -351,9 +351,9 @@ fn take_events(shared: &Shared, next: &mut dyn FnMut() -> Option<Uevent>) -> Eve
         events.any = true;
         match event {
             Uevent::Online(name) => _ = events.entering.push(name),
-            Uevent::Offline { name, failed } => shared.heard().table.leaves(name, failed),
+            Uevent::Offline { name, failed } => shared.state().table.leaves(name, failed),
             Uevent::Recovered(name, journal) => {
-                _ = shared.heard().news.push_back(AgentEvent::JournalRecovered(name, journal))
+                _ = shared.state().news.push_back(AgentEvent::JournalRecovered(name, journal))
             }
             Uevent::Withdraws => {}
             Uevent::Lost => {
@@ -373,16 +373,16 @@ fn scan(
     entering: &[LockspaceName],
 ) {
     let mut seen = heapless::Vec::<Seen, SEEN_MAX>::new();
-    if let Err(error) = dlm::scan(files, &mut |space| _ = seen.push(space)) {
+    if let Err(error) = dlm::scan(files, &mut |lockspace| _ = seen.push(lockspace)) {
         log::error!("{error}");
         return;
     }
     // A refused lockspace never gets into the table, so the core does not hear of it.
     if let Some(coverage) = &mut coverage {
-        coverage.check(files, &mut seen, &mut |news| _ = shared.heard().news.push_back(news));
+        coverage.check(files, &mut seen, &mut |news| _ = shared.state().news.push_back(news));
     }
     let known: heapless::Vec<LockspaceName, ENTRIES_MAX> =
-        shared.heard().table.entries().iter().map(|entry| entry.name).collect();
+        shared.state().table.entries().iter().map(|entry| entry.name).collect();
     // The log is read after listing the directories and before adding new lockspaces to the table. A lockspace logs
     // that it is leaving before another one with the same name can be created, so no line is attributed to a successor.
     let mut leaving = heapless::Vec::<LockspaceName, ENTRIES_MAX>::new();
@@ -390,25 +390,25 @@ fn scan(
         if let Some(name) = known.iter().find(|&&name| dlm::is_leaving(name, line)) {
             let _ = leaving.push(*name);
         } else if let Some(name) = dlm::replay_skipped(line) {
-            shared.heard().table.leaves(name, true);
+            shared.state().table.leaves(name, true);
         }
     });
     // Check for a withdrawn GFS2 after reading the log: the log does not say why a lockspace is leaving, and the
     // withdrawal precedes the log line. Do not wait for the lockspace to leave: the kernel may hang while holding locks
     // that all other nodes need.
-    dlm::journals_left(files, &mut |name| shared.heard().table.leaves(name, true));
+    dlm::journals_left(files, &mut |name| shared.state().table.leaves(name, true));
     let mut no_room = heapless::Vec::<LockspaceName, SEEN_MAX>::new();
-    let mut heard = shared.heard();
-    leaving.iter().for_each(|&name| heard.table.leaves(name, false));
-    heard.table.found(&seen, now_ms, &mut |name| _ = no_room.push(name));
-    entering.iter().for_each(|&name| heard.table.enters(name));
-    heard.table.mark_unfenced(coverage.iter().flat_map(|coverage| coverage.unfenced()));
-    if (heard.table.has_event(heard.under_way) || !heard.news.is_empty())
-        && let Some(waker) = heard.waker.take()
+    let mut state = shared.state();
+    leaving.iter().for_each(|&name| state.table.leaves(name, false));
+    state.table.found(&seen, now_ms, &mut |name| _ = no_room.push(name));
+    entering.iter().for_each(|&name| state.table.enters(name));
+    state.table.mark_unfenced(coverage.iter().flat_map(|coverage| coverage.unfenced()));
+    if (state.table.has_event(state.under_way) || !state.news.is_empty())
+        && let Some(waker) = state.waker.take()
     {
         waker.wake();
     }
-    drop(heard);
+    drop(state);
     for name in no_room {
         log::error!("lockspace {name}: refused, because at most {LOCKSPACES_MAX} can be in use");
         if let Err(error) = dlm::refuse(files, name, Errno::NOSPC) {
@@ -430,7 +430,7 @@ mod tests {
     use super::*;
     use crate::drv::dlm::uevent;
     use crate::drv::file_error::FileError;
-    use crate::ui::facts::DeviceNode;
+    use crate::ui::snapshot::DeviceNode;
 
     /// A kernel with lockspaces and a log.
     #[derive(Default)]
@@ -498,13 +498,13 @@ mod tests {
         /// Lets the kernel have the lockspace of a mounted file system, or none.
         pub(in crate::agent) fn fake_mount(&self, mounted: bool) {
             let seen = Seen { name: name(), inode: 1, progress: Default::default() };
-            self.shared.heard().table.found(mounted.then_some(seen).as_slice(), 0, &mut |_| {});
+            self.shared.state().table.found(mounted.then_some(seen).as_slice(), 0, &mut |_| {});
         }
 
         /// Queues a request for one byte. False if the queue is full.
         pub(in crate::agent) fn fake_request(&self, byte: u64) -> bool {
-            let lock = Plock { space: 1, inode: 1, owner: byte, pid: 1, exclusive: true, start: byte, end: byte };
-            self.shared.heard().requests.push_back((PlockRequest::Lock { waits: false }, lock)).is_ok()
+            let lock = Plock { lockspace: 1, inode: 1, owner: byte, pid: 1, exclusive: true, start: byte, end: byte };
+            self.shared.state().requests.push_back((PlockRequest::Lock { waits: false }, lock)).is_ok()
         }
     }
 
@@ -514,7 +514,7 @@ mod tests {
 
     fn shared() -> Shared {
         let addresses = Mutex::new([None; NODES_MAX]);
-        Shared { heard: Mutex::default(), closed: AtomicBool::new(false), addresses }
+        Shared { state: Mutex::default(), closed: AtomicBool::new(false), addresses }
     }
 
     fn scan(shared: &Shared, kernel: &mut FakeKernel, now_ms: u64, entering: &[LockspaceName]) {
@@ -526,7 +526,7 @@ mod tests {
     #[test]
     fn a_lost_offline_event_is_found_in_the_log() {
         let (shared, mut kernel) = (shared(), FakeKernel::default());
-        let emit = || shared.heard().table.next_event(None);
+        let emit = || shared.state().table.next_event(None);
         kernel.dirs.push(("storage".into(), 1));
         kernel.log.push(LEAVES.into());
         scan(&shared, &mut kernel, 0, &[name()]);
@@ -535,7 +535,7 @@ mod tests {
         kernel.log.push(LEAVES.into());
         scan(&shared, &mut kernel, 1_000, &[]);
         assert_eq!(emit(), Some(Happened::Offline { name: name(), failed: false }));
-        shared.heard().table.begin_release(name());
+        shared.state().table.begin_release(name());
         // The lockspace has left and another one with the same name is joining before the log is read.
         kernel.dirs[0].1 = 2;
         kernel.log.push(LEAVES.into());
@@ -553,13 +553,13 @@ mod tests {
         let (shared, mut kernel) = (shared(), FakeKernel::default());
         kernel.dirs.push(("storage".into(), 1));
         scan(&shared, &mut kernel, 0, &[name()]);
-        assert_eq!(shared.heard().table.next_event(None), Some(Happened::Online(name())));
+        assert_eq!(shared.state().table.next_event(None), Some(Happened::Online(name())));
         (shared, kernel)
     }
 
     /// `Some` if the next event reports the lockspace as leaving; true if it leaves a dirty journal behind.
     fn leaves(shared: &Shared) -> Option<bool> {
-        match shared.heard().table.next_event(None)?.event() {
+        match shared.state().table.next_event(None)?.event() {
             Event::LockspaceOffline { failed, .. } => Some(failed),
             _ => None,
         }
@@ -600,7 +600,7 @@ mod tests {
         ] {
             // The kernel's request to leave may reach the core before the log is read.
             let (shared, mut kernel) = entered();
-            shared.heard().table.leaves(name(), false);
+            shared.state().table.leaves(name(), false);
             assert_eq!(leaves(&shared), Some(false));
             kernel.log.push(line.into());
             scan(&shared, &mut kernel, 1_000, &[]);
@@ -627,7 +627,7 @@ mod tests {
         }
         let bell = Arc::new(Bell(AtomicBool::new(false)));
         let (shared, mut kernel) = (shared(), FakeKernel::default());
-        shared.heard().waker = Some(Waker::from(Arc::clone(&bell)));
+        shared.state().waker = Some(Waker::from(Arc::clone(&bell)));
         scan(&shared, &mut kernel, 0, &[]);
         assert!(!bell.0.load(Ordering::SeqCst));
         kernel.dirs.push(("storage".into(), 1));
@@ -666,14 +666,14 @@ mod tests {
     const GFS2_ID: &str = "/sys/fs/gfs2/vault:storage/id";
 
     fn news(shared: &Shared) -> Vec<AgentEvent> {
-        std::iter::from_fn(|| shared.heard().news.pop_front()).collect()
+        std::iter::from_fn(|| shared.state().news.pop_front()).collect()
     }
 
     #[test]
     fn a_file_system_gets_a_lockspace_only_if_it_is_known_to_be_on_data_disks() {
         let uuid = "0123456789ABCDEF0123456789ABCDEF";
         let note = format!("/run/quorate/ocfs2/{uuid}");
-        for (space, file, text, layout, refusal) in [
+        for (lockspace, file, text, layout, refusal) in [
             ("storage", GFS2_ID, Ok("254:0\n"), 0, None),
             ("storage", GFS2_ID, Ok("254:0\n"), 1, Some(Some(volume()))),
             ("storage", GFS2_ID, Ok("8:0\n"), 0, Some(None)),
@@ -684,8 +684,8 @@ mod tests {
             (uuid, GFS2_ID, Ok("254:0\n"), 0, Some(None)),
             ("lvm_global", GFS2_ID, Ok("254:0\n"), 1, None),
         ] {
-            let (shared, name) = (shared(), LockspaceName::new(space).unwrap());
-            let (dirs, files) = (vec![(space.into(), 1)], vec![(file.into(), text)]);
+            let (shared, name) = (shared(), LockspaceName::new(lockspace).unwrap());
+            let (dirs, files) = (vec![(lockspace.into(), 1)], vec![(file.into(), text)]);
             let mut kernel = FakeKernel { dirs, files, ..FakeKernel::default() };
             let devices = FakeVolume { layout: layout.into(), ..FakeVolume::default() };
             let mut coverage = Coverage::with("vault", &devices);
@@ -693,9 +693,9 @@ mod tests {
             for now_ms in [0, 5_000] {
                 super::scan(&shared, &mut kernel, Some(&mut coverage), now_ms, &[name]);
             }
-            let failed = refusal.map(|_| (format!("/sys/kernel/dlm/{space}/event_done"), b"-13".to_vec()));
-            assert_eq!(kernel.written, Vec::from_iter(failed), "{space} {text:?} {layout}");
-            assert_eq!(shared.heard().table.next_event(None), refusal.is_none().then_some(Happened::Online(name)));
+            let failed = refusal.map(|_| (format!("/sys/kernel/dlm/{lockspace}/event_done"), b"-13".to_vec()));
+            assert_eq!(kernel.written, Vec::from_iter(failed), "{lockspace} {text:?} {layout}");
+            assert_eq!(shared.state().table.next_event(None), refusal.is_none().then_some(Happened::Online(name)));
             assert_eq!(news(&shared), Vec::from_iter(refusal.map(|device| AgentEvent::MountRefused(name, device))));
         }
     }
@@ -725,7 +725,7 @@ mod tests {
             devices.is_changing.set(is_changing);
             super::scan(&shared, &mut kernel, Some(&mut coverage), 0, &[name()]);
             assert_eq!(news(&shared), Vec::from_iter(is_new.then(|| AgentEvent::Unfenced(name(), volume()))), "{step}");
-            assert_eq!(shared.heard().table.entries()[0].unfenced, is_shown.then(volume), "{step}");
+            assert_eq!(shared.state().table.entries()[0].unfenced, is_shown.then(volume), "{step}");
         }
         // The next mount with this name is checked anew, even if no scan has seen the last one end.
         devices.layout.set(9);

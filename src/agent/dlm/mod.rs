@@ -1,4 +1,4 @@
 //! The lockspaces of the kernel's DLM.
 
-pub(super) mod lockspace_facts;
+pub(super) mod lockspace_info;
 pub(crate) mod lockspaces;

@@ -9,7 +9,7 @@ use crate::cluster::Settings;
 use crate::config::Cluster;
 use crate::drv::net::udp::Socket;
 use crate::drv::os::clock;
-use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Unheard, Verifier, seal, sender};
+use crate::wire::{Drops, Envelope, Key, Keys, Message, Opened, Sequences, Ungreeted, Verifier, seal, sender};
 
 /// The sockets of this node, and the state needed to sign and verify frames.
 pub struct Peers {
@@ -120,12 +120,12 @@ impl Peers {
 
     /// Greets the sender of a refused frame from this network. A removed node is answered at its source address,
     /// because the configuration has no address for it.
-    pub fn greet(&mut self, network: usize, unheard: &Unheard, incarnation: Incarnation, greeting: &Message) {
-        let envelope = Envelope { to_nonce: unheard.nonce, ..self.envelope(unheard.node, incarnation) };
-        let length = seal(self.verifier.key_of(unheard), &envelope, greeting, &mut self.sealed);
-        match self.sockets.get_mut(network).filter(|_| unheard.removed) {
+    pub fn greet(&mut self, network: usize, ungreeted: &Ungreeted, incarnation: Incarnation, greeting: &Message) {
+        let envelope = Envelope { to_nonce: ungreeted.nonce, ..self.envelope(ungreeted.node, incarnation) };
+        let length = seal(self.verifier.key_of(ungreeted), &envelope, greeting, &mut self.sealed);
+        match self.sockets.get_mut(network).filter(|_| ungreeted.removed) {
             Some(socket) => socket.answer(&self.sealed[..length]),
-            None => self.put(unheard.node, length),
+            None => self.put(ungreeted.node, length),
         }
     }
 
@@ -190,12 +190,12 @@ impl Peers {
     }
 
     /// The sender to greet after a refusal, if any.
-    pub fn take_unheard(&mut self) -> Option<Unheard> {
-        let unheard = self.verifier.take_unheard()?;
-        if unheard.nonce != self.verifier.address(unheard.node) {
-            self.signs[unheard.node.index()].other_session(clock::boottime_ms(), unheard.nonce, self.suspect_ms);
+    pub fn take_ungreeted(&mut self) -> Option<Ungreeted> {
+        let ungreeted = self.verifier.take_ungreeted()?;
+        if ungreeted.nonce != self.verifier.address(ungreeted.node) {
+            self.signs[ungreeted.node.index()].other_session(clock::boottime_ms(), ungreeted.nonce, self.suspect_ms);
         }
-        Some(unheard)
+        Some(ungreeted)
     }
 
     /// Frees the ports.

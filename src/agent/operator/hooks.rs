@@ -126,7 +126,7 @@ impl Hooks {
     }
 
     /// Notifies hooks of an entry in the event log. Call this once for each entry, in order.
-    pub fn hear(&mut self, snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>) {
+    pub fn on_event(&mut self, snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>) {
         if self.hooks.is_empty() {
             return;
         }
@@ -174,7 +174,7 @@ impl Hooks {
             let who = WithNames(snapshot, node);
             let of = |departure: &&Departure| (departure.node, departure.incarnation) == (node, incarnation);
             match snapshot
-                .facts
+                .agent
                 .departures
                 .iter()
                 .rev()
@@ -232,7 +232,7 @@ impl Hooks {
                 service: String::new(),
                 view,
                 members,
-                clock_s: snapshot.facts.clock.unix_ms(snapshot.facts.now_ms).unwrap_or(0) / 1000,
+                clock_s: snapshot.agent.clock.unix_ms(snapshot.agent.now_ms).unwrap_or(0) / 1000,
                 text: Text::new(),
             };
             if let Some(service) = service {

@@ -21,8 +21,8 @@ impl Agent {
         machine.peers.follow(now);
         machine.nodes = node.settings().nodes;
         machine.turn_ms_max = u64::from(now.timing.heartbeat_ms);
-        if let Some(spaces) = &machine.spaces {
-            spaces.follow(now);
+        if let Some(lockspaces) = &machine.lockspaces {
+            lockspaces.follow(now);
         }
         probes.follow(cluster.qdisk.as_ref(), now.qdisk.as_ref(), emulate.as_deref());
         change::take_over(cluster, now);

@@ -59,7 +59,7 @@ use crate::wire::{Message, Opened};
 
 /// Delay before output is retried on a console that did not accept all of it.
 const CONSOLE_RETRY_MS: u64 = 20;
-/// Interval between log lines that say why the gate is shut.
+/// Interval between log lines that say why the gate is closed.
 const GATE_LINE_MS: u64 = 5_000;
 /// Interval between checks for exited children.
 const REAP_MS: u64 = 1_000;
@@ -129,7 +129,7 @@ pub struct Agent {
     pace: Pace,
     /// Number of the first entry in the event log that has not been reported yet.
     events_reported: u64,
-    /// When to next log why the gate is shut.
+    /// When to next log why the gate is closed.
     gate_line_ms: u64,
     /// When to next check for exited children.
     reap_ms: u64,
@@ -155,7 +155,7 @@ impl Agent {
                 let _ = targets.push(start_target(index, opener, emulate.is_none().then_some(multipath))?);
             }
         }
-        let spaces = start_lockspaces(&cluster, node, emulate.is_some());
+        let lockspaces = start_lockspaces(&cluster, node, emulate.is_some());
         let probes = Probes::start(cluster.qdisk.as_ref(), emulate.as_deref())?;
         let hooks = Hooks::start(&cluster, node)?;
         if let Some(login) = &cluster.console.login {
@@ -183,7 +183,7 @@ impl Agent {
             qdisk,
             image: Some(empty_image()),
             slot: Some(empty_slot(&cluster, node)),
-            spaces,
+            lockspaces,
             targets,
             refused: heapless::Deque::new(),
             workload,
@@ -347,8 +347,8 @@ impl Agent {
         if let Some(area) = &self.config_area {
             ready |= area.poll_done(cx).is_ready();
         }
-        if let Some(spaces) = &self.machine.spaces {
-            ready |= spaces.poll_done(cx, self.takes_plock_requests()).is_ready();
+        if let Some(lockspaces) = &self.machine.lockspaces {
+            ready |= lockspaces.poll_done(cx, self.takes_plock_requests()).is_ready();
         }
         for target in &self.machine.targets {
             ready |= target.poll_done(cx).is_ready();
@@ -446,16 +446,16 @@ impl Agent {
     /// Greets the sender of a refused frame, if it needs our nonce, has to learn of a later incarnation, or was
     /// removed.
     fn greet(&mut self, network: usize) {
-        let Some(unheard) = self.machine.peers.take_unheard() else { return };
-        if let Some(incarnation) = unheard.clone {
-            self.step(Event::Clone { from: unheard.node, incarnation });
+        let Some(ungreeted) = self.machine.peers.take_ungreeted() else { return };
+        if let Some(incarnation) = ungreeted.clone {
+            self.step(Event::Clone { from: ungreeted.node, incarnation });
         }
-        let greeting = match unheard.removed {
+        let greeting = match ungreeted.removed {
             true => self.node.removal_notice(),
-            false => self.node.greeting(clock::boottime_ms(), unheard.node, unheard.asks),
+            false => self.node.greeting(clock::boottime_ms(), ungreeted.node, ungreeted.asks),
         };
         if let Some(greeting) = greeting {
-            self.machine.peers.greet(network, &unheard, self.machine.incarnation, &greeting);
+            self.machine.peers.greet(network, &ungreeted, self.machine.incarnation, &greeting);
         }
     }
 
@@ -485,10 +485,10 @@ impl Agent {
 
     /// Passes events and results of the kernel's lockspaces to the core.
     fn take_lockspaces(&mut self) {
-        while let Some(event) = self.machine.spaces.as_mut().and_then(Lockspaces::collect) {
+        while let Some(event) = self.machine.lockspaces.as_mut().and_then(Lockspaces::collect) {
             self.step(event);
         }
-        while let Some(news) = self.machine.spaces.as_ref().and_then(Lockspaces::take_news) {
+        while let Some(news) = self.machine.lockspaces.as_ref().and_then(Lockspaces::take_news) {
             // The first mount of a file system reports all of its journals, although no node has failed.
             if !matches!(news, AgentEvent::JournalRecovered(..)) || !self.node.departures().is_empty() {
                 self.event_log.record(clock::boottime_ms(), news);
@@ -531,7 +531,7 @@ fn start_lockspaces(cluster: &Cluster, node: NodeId, emulated: bool) -> Option<L
         return None;
     }
     match Lockspaces::start(cluster, node) {
-        Ok(spaces) => Some(spaces),
+        Ok(lockspaces) => Some(lockspaces),
         Err(why @ CannotStart::Open(OpenError::NoModule)) => {
             log::info!("GFS2 is not available: {why}");
             None

@@ -23,13 +23,14 @@ impl Agent {
         }
         self.follow_plocks();
         let Agent { plocks, machine, joined, event_log, .. } = self;
-        let Machine { spaces, peers, incarnation, .. } = &mut **machine;
-        if let Some(spaces) = spaces {
-            let now: heapless::Vec<u32, ENTRIES_MAX> = spaces.states().iter().map(|entry| entry.name.id()).collect();
+        let Machine { lockspaces, peers, incarnation, .. } = &mut **machine;
+        if let Some(lockspaces) = lockspaces {
+            let now: heapless::Vec<u32, ENTRIES_MAX> =
+                lockspaces.states().iter().map(|entry| entry.name.id()).collect();
             joined.iter().filter(|id| !now.contains(id)).for_each(|id| plocks.client.leave_lockspace(*id));
             *joined = now;
             while plocks.client.has_room()
-                && let Some((request, lock)) = spaces.take_request()
+                && let Some((request, lock)) = lockspaces.take_request()
             {
                 plocks.client.request(request, &lock);
             }
@@ -37,7 +38,7 @@ impl Agent {
         plocks.turn(
             clock::boottime_ms(),
             &mut |to, message| peers.send(NodeSet::of(to), *incarnation, message),
-            &mut answers(spaces.as_ref(), event_log),
+            &mut answers(lockspaces.as_ref(), event_log),
         );
     }
 
@@ -45,7 +46,7 @@ impl Agent {
     pub(super) fn plock_frame(&mut self, from: (NodeId, Incarnation), message: &Message) {
         self.follow_plocks();
         let Agent { plocks, machine, event_log, .. } = self;
-        let mut answer = answers(machine.spaces.as_ref(), event_log);
+        let mut answer = answers(machine.lockspaces.as_ref(), event_log);
         plocks.frame(clock::boottime_ms(), from, message, &mut answer);
     }
 
@@ -59,13 +60,13 @@ impl Agent {
 }
 
 /// Passes answers to the kernel, and logs those with ENOLCK as events.
-fn answers(spaces: Option<&Lockspaces>, event_log: &mut EventLog) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
+fn answers(lockspaces: Option<&Lockspaces>, event_log: &mut EventLog) -> impl FnMut(PlockRequest, &Plock, PlockResult) {
     move |request, lock, result| {
         if result == PlockResult::NoRoom {
             event_log.note_plock_refused(clock::boottime_ms(), matches!(request, PlockRequest::Unlock { .. }));
         }
-        if let Some(spaces) = spaces {
-            spaces.answer(request, lock, result);
+        if let Some(lockspaces) = lockspaces {
+            lockspaces.answer(request, lock, result);
         }
     }
 }

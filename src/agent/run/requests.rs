@@ -44,10 +44,10 @@ impl Agent {
             log::error!("the machine stays up; `reboot now` on its console resets it");
         }
         self.close_workload(now_ms);
-        let Machine { workload, spaces, has_left, .. } = &mut *self.machine;
+        let Machine { workload, lockspaces, has_left, .. } = &mut *self.machine;
         let closed = workload.is_closing()
             && workload.is_closed()
-            && spaces.as_ref().is_none_or(|spaces| spaces.states().is_empty());
+            && lockspaces.as_ref().is_none_or(|lockspaces| lockspaces.states().is_empty());
         let fence_ms = u64::from(self.cluster.timing.fence_timeout_ms);
         match self.leaving.turn(now_ms, closed, *has_left, fence_ms) {
             Next::Wait => {}
@@ -56,7 +56,7 @@ impl Agent {
                 log::error!("this node stays in the cluster, because a service did not stop in time; see `services`");
             }
             Next::Stay => {
-                for entry in spaces.iter().flat_map(|spaces| spaces.states()) {
+                for entry in lockspaces.iter().flat_map(|lockspaces| lockspaces.states()) {
                     log::error!(
                         "lockspace {} is still in use; unmount its file system, or run /usr/lib/quorate/stop-volumes",
                         entry.name

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use super::{Agent, GATE_LINE_MS};
 use crate::agent::config::refusal::because;
-use crate::agent::dlm::lockspace_facts;
+use crate::agent::dlm::lockspace_info;
 use crate::agent::host::memory;
 use crate::agent::host::system::Host;
 use crate::agent::net::peers::Peers;
@@ -21,7 +21,7 @@ use crate::ui::refusal::refusal;
 use crate::ui::render::sentence;
 use crate::ui::request::Request;
 use crate::ui::services::requests;
-use crate::ui::{AgentFacts, Counter, Memory, ServiceFacts, Snapshot, answer, reply};
+use crate::ui::{AgentInfo, Counter, Memory, ServiceInfo, Snapshot, answer, reply};
 use crate::wire::Refusal;
 
 impl Agent {
@@ -63,29 +63,29 @@ impl Agent {
         let with_snapshot = |use_snapshot: &mut dyn FnMut(&Snapshot<'_>)| {
             let status = node.status(now_ms);
             let drops = counters(&machine.peers);
-            let facts = AgentFacts {
+            let agent = AgentInfo {
                 cluster,
                 version: env!("CARGO_PKG_VERSION"),
                 now_ms,
                 clock: WallClock::read(),
                 uptime_ms: now_ms.saturating_sub(started_ms),
                 cpu_ms: process::cpu_ms().saturating_sub(started_cpu_ms),
-                memory: memory_facts(),
+                memory: memory_info(),
                 pace,
                 drops: &drops,
                 preempts: event_log.preempts(),
                 heuristics: tracker,
                 mounts: machine.workload.mounts(),
-                spaces: &lockspace_facts::gather(node, machine.spaces.as_ref()),
+                lockspaces: &lockspace_info::gather(node, machine.lockspaces.as_ref()),
                 plocks,
-                services: ServiceFacts {
+                services: ServiceInfo {
                     overview: node.service_overview(),
                     pending: node.pending_service_request(),
                     may_request: &|request| node.may_request(request),
                     busy_resource: &|service| node.busy_resource(service),
                     names: event_log.service_names(),
                 },
-                leaving: leaving.facts(),
+                leaving: leaving.info(),
                 request_pending: request_pending || accepted.get().is_some(),
                 departures: node.departures(),
                 old_key: node.settings().nodes.iter().filter(|peer| machine.peers.keys().is_behind(*peer)).collect(),
@@ -95,13 +95,13 @@ impl Agent {
                 emulated,
                 is_init: process::is_init(),
             };
-            use_snapshot(&Snapshot { status: &status, facts: &facts, traces: event_log.ring() });
+            use_snapshot(&Snapshot { status: &status, agent: &agent, traces: event_log.ring() });
         };
         if events_due || gate_line_due {
             with_snapshot(&mut |snapshot| {
                 for entry in snapshot.traces.since(events_reported) {
                     logger::event(Level::of(&entry.what), sentence(snapshot, entry));
-                    hooks.hear(snapshot, entry);
+                    hooks.on_event(snapshot, entry);
                 }
                 if gate_line_due && let Some(line) = gate_line(snapshot) {
                     log::info!("{line}");
@@ -192,7 +192,7 @@ fn counters(peers: &Peers) -> heapless::Vec<Counter, { Refusal::ALL.len() }> {
     peers.drops().iter().map(|(refusal, value)| Counter { name: refusal.name(), value }).collect()
 }
 
-fn memory_facts() -> Memory {
+fn memory_info() -> Memory {
     let usage = memory::usage();
     Memory {
         arena: usage.bytes_total as u64,

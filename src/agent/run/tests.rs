@@ -23,14 +23,14 @@ impl Lone {
         let (node, emulate, socket) = (cluster.nodes[0].id, Some(dir.display().to_string()), dir.join("socket"));
         let setup = Setup { cluster, node, boot_id: 1, emulate, workload: false, socket };
         let mut agent = Agent::start(setup, Consoles::none()).unwrap();
-        agent.machine.spaces = Some(Lockspaces::fake());
+        agent.machine.lockspaces = Some(Lockspaces::fake());
         // The children of this process belong to other tests.
         agent.reap_ms = u64::MAX;
         Lone { agent, dir }
     }
 
-    fn spaces(&self) -> &Lockspaces {
-        self.machine.spaces.as_ref().unwrap()
+    fn lockspaces(&self) -> &Lockspaces {
+        self.machine.lockspaces.as_ref().unwrap()
     }
 
     /// Takes turns until the loop would sleep. False if it never would.
@@ -66,15 +66,15 @@ fn lock_requests_are_work_only_while_they_can_be_taken() {
     let mut agent = Lone::start("plocks");
     // Without a coordinator no request is answered.
     for byte in 0..200 {
-        let (is_taken, is_queued) = (agent.plocks.client.has_room(), agent.spaces().fake_request(byte));
+        let (is_taken, is_queued) = (agent.plocks.client.has_room(), agent.lockspaces().fake_request(byte));
         assert!(!is_taken || (is_queued && agent.has_work(&mut Context::from_waker(Waker::noop()))));
         assert!(agent.comes_to_rest(), "with {byte} waiting requests");
     }
-    assert!(!agent.spaces().fake_request(200), "the queue is full");
+    assert!(!agent.lockspaces().fake_request(200), "the queue is full");
 
     let mut agent = Lone::start("plocks-gone");
     agent.leaving = Leaving::Gone;
-    assert!(agent.spaces().fake_request(0) && agent.comes_to_rest());
+    assert!(agent.lockspaces().fake_request(0) && agent.comes_to_rest());
 }
 
 #[test]
@@ -88,13 +88,13 @@ fn work_that_is_due_does_not_keep_the_loop_from_sleeping() {
 #[test]
 fn a_node_does_not_leave_while_its_kernel_has_a_lockspace() {
     let mut agent = Lone::start("leave");
-    agent.spaces().fake_mount(true);
+    agent.lockspaces().fake_mount(true);
     agent.carry_out(0, Request::LeaveNow, None);
     agent.leave_further(1);
     assert!(matches!(agent.leaving, Leaving::Closing { .. }));
     agent.leave_further(1_000_000);
     assert!(agent.leaving == Leaving::No && !agent.machine.workload.is_closing());
-    agent.spaces().fake_mount(false);
+    agent.lockspaces().fake_mount(false);
     agent.carry_out(1_000_000, Request::LeaveNow, None);
     agent.leave_further(1_000_001);
     assert_eq!(agent.leaving, Leaving::Gone);

@@ -175,7 +175,7 @@ fn open<'a, D: ?Sized>(device: &'a mut Option<Box<D>>, opener: &mut Opener<D>) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::HeaderFacts;
+    use crate::disk::HeaderInfo;
     use crate::scsi::PrReply;
 
     struct Counting(std::sync::Arc<std::sync::atomic::AtomicU32>);
@@ -244,7 +244,7 @@ mod tests {
         }
         fn read(&mut self, image: &mut Image, _: NodeSet) -> Result<(), DiskError> {
             if self.is_qdisk {
-                image.header = Ok(HeaderFacts { uuid: 1, adopted: false });
+                image.header = Ok(HeaderInfo { uuid: 1, adopted: false });
             }
             self.result
         }

@@ -83,7 +83,7 @@ impl Multipath {
             matches!(command, PrCommand::TestUnitReady | PrCommand::ReportCapabilities | PrCommand::Confirm { .. });
         if events != self.events || probes {
             self.events = events;
-            self.look();
+            self.poll();
         }
         if let Some(map) = &mut self.map {
             return map.command(&self.name, command, not_after_ms);
@@ -110,7 +110,7 @@ impl Multipath {
         self.map.is_some()
     }
 
-    fn look(&mut self) {
+    fn poll(&mut self) {
         let _turn = multipath::lock_listing();
         if self.map.is_none() {
             self.map = self.find_map();

@@ -97,11 +97,11 @@ fn mark_in(markers: &Path, boot_id: u128, view: ViewId) -> io::Result<()> {
 
 /// Starts the workload's program in its own process group, and returns it with a pipe for its output. The program is
 /// started through this binary, which first applies settings that only the process itself can change.
-pub fn start_program<'a>(words: impl Iterator<Item = &'a str>) -> io::Result<(Child, PipeReader)> {
+pub fn start_program<'a>(argv: impl Iterator<Item = &'a str>) -> io::Result<(Child, PipeReader)> {
     let (pipe, theirs) = io::pipe()?;
     ioctl_fionbio(&pipe, true)?;
     let mut command = this_binary("child");
-    command.args(["--", "run"]).args(words);
+    command.args(["--", "run"]).args(argv);
     command.stdout(theirs.try_clone()?).stderr(theirs).process_group(0);
     Ok((command.spawn()?, pipe))
 }

@@ -7,7 +7,7 @@
 use std::fmt;
 
 use crate::config::Cluster;
-use crate::ui::facts;
+use crate::ui::snapshot;
 
 /// Time limit for stopping the workload. If it is exceeded, the node stays in the cluster.
 const CLOSE_MS: u64 = 60_000;
@@ -114,12 +114,12 @@ impl Leaving {
     }
 
     /// Progress, for status output.
-    pub fn facts(&self) -> Option<facts::Leaving> {
+    pub fn info(&self) -> Option<snapshot::Leaving> {
         match self {
             Leaving::No => None,
-            Leaving::Closing { .. } => Some(facts::Leaving::Closing),
-            Leaving::Asking { .. } => Some(facts::Leaving::Asking),
-            Leaving::Gone => Some(facts::Leaving::Gone),
+            Leaving::Closing { .. } => Some(snapshot::Leaving::Closing),
+            Leaving::Asking { .. } => Some(snapshot::Leaving::Asking),
+            Leaving::Gone => Some(snapshot::Leaving::Gone),
         }
     }
 }
@@ -138,8 +138,8 @@ mod tests {
         assert_eq!(leaving.turn(3_500, true, false, 10_000), Next::Wait);
         assert_eq!(leaving.turn(4_000, true, true, 10_000), Next::End(End::Left));
         assert_eq!(
-            (leaving.turn(5_000, true, true, 10_000), leaving.facts()),
-            (Next::Wait, Some(facts::Leaving::Gone))
+            (leaving.turn(5_000, true, true, 10_000), leaving.info()),
+            (Next::Wait, Some(snapshot::Leaving::Gone))
         );
     }
 

@@ -11,10 +11,10 @@ use rustix::process::{Pid, Signal};
 
 use super::workload::mounts::Mounts;
 use crate::base::limits::COMMAND_BYTES_MAX;
-use crate::config::heuristic::Words;
+use crate::config::heuristic::Argv;
 use crate::config::{self, Cluster};
 use crate::drv::os::{process, program};
-use crate::ui::MountFacts;
+use crate::ui::MountInfo;
 
 /// Delay before the program is restarted after it has ended.
 const RETRY_MS: u64 = 1_000;
@@ -69,8 +69,8 @@ impl Workload {
     }
 
     /// State of the mounts, for the status.
-    pub fn mounts(&self) -> &[MountFacts] {
-        self.mounts.facts()
+    pub fn mounts(&self) -> &[MountInfo] {
+        self.mounts.info()
     }
 
     /// Starts the workload after the gate has opened, unless the node is leaving.
@@ -163,7 +163,7 @@ impl Program {
                 self.start_ms = None;
                 self.child = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
                 self.output = Some(Output::new(pipe));
-                log::info!("starting workload {}", Words(&self.argv));
+                log::info!("starting workload {}", Argv(&self.argv));
             }
             Err(error) => {
                 self.start_ms = Some(now_ms + RETRY_MS);
@@ -280,7 +280,7 @@ mod tests {
         let workload = config::Workload::Program("/bin/true".try_into().unwrap());
         let mut workload = Workload::new(&Cluster { workload, ..plan.cluster().unwrap() }, None, true, 0).unwrap();
         workload.close(10);
-        // The leave is cancelled, but the gate is still shut.
+        // The leave is cancelled, but the gate is still closed.
         workload.reopen(15);
         assert_eq!(starts(&workload), None);
         workload.close(16);

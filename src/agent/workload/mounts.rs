@@ -8,12 +8,12 @@ use rustix::process::Pid;
 use crate::agent::storage::devices::emulated_path;
 use crate::base::limits::{MOUNTS_MAX, NAME_BYTES_MAX};
 use crate::config::{Cluster, Mount};
-use crate::drv::mount::helper::{Heard, Helper, Task};
+use crate::drv::mount::helper::{Helper, Received, Task};
 use crate::drv::mount::{Fault, MountTable, Report, Wanted};
 use crate::drv::os::process;
 use crate::ui::messages::Age;
 use crate::ui::messages::mounts::Trouble;
-use crate::ui::{MountFacts, MountState, MountWait};
+use crate::ui::{MountInfo, MountState, MountWait};
 
 /// Delay before a failed mount is retried. Doubled after each failure.
 const RETRY_MS: u64 = 2_000;
@@ -34,7 +34,7 @@ pub struct Mounts {
     /// The kernel's mount table; `None` if no mounts are configured.
     table: Option<MountTable>,
     /// Reread the mount table even if it has not changed.
-    look: bool,
+    reread: bool,
 }
 
 /// The relevant parts of the configuration.
@@ -71,17 +71,17 @@ impl Mounts {
         let wanted = cluster.mounts.iter().map(|mount| (place(&mount.device), place(&mount.directory))).collect();
         let table = if cluster.mounts.is_empty() { None } else { Some(MountTable::open()?) };
         let plan = Plan::new(cluster.mounts.len(), by_hand, now_ms);
-        Ok(Mounts { known: Known::of(cluster), wanted, plan, helper: None, table, look: true })
+        Ok(Mounts { known: Known::of(cluster), wanted, plan, helper: None, table, reread: true })
     }
 
     /// State of the mounts, for the status.
-    pub fn facts(&self) -> &[MountFacts] {
-        &self.plan.facts
+    pub fn info(&self) -> &[MountInfo] {
+        &self.plan.info
     }
 
     /// True if everything is mounted, so that the workload may start.
     pub fn are_there(&self) -> bool {
-        self.plan.facts.iter().all(|mount| matches!(mount.state, MountState::Mounted { .. }))
+        self.plan.info.iter().all(|mount| matches!(mount.state, MountState::Mounted { .. }))
     }
 
     /// Starts mounting after the gate has opened.
@@ -94,7 +94,7 @@ impl Mounts {
         // Kill a helper that may wait forever for a device. A mount that the kernel has begun will complete and then be
         // unmounted.
         if let Some(running) = self.helper.as_mut().filter(|running| !running.unmounts && !running.over) {
-            let waits = self.plan.facts.get(running.index).map(|mount| mount.state);
+            let waits = self.plan.info.get(running.index).map(|mount| mount.state);
             if waits == Some(MountState::Waiting(MountWait::Device)) {
                 running.helper.end();
             }
@@ -109,8 +109,8 @@ impl Mounts {
 
     /// True if nothing is mounted or being mounted.
     pub fn are_gone(&self) -> bool {
-        let there = |mount: &MountFacts| matches!(mount.state, MountState::Mounted { .. } | MountState::Mounting);
-        self.helper.is_none() && !self.plan.facts.iter().any(there)
+        let there = |mount: &MountInfo| matches!(mount.state, MountState::Mounted { .. } | MountState::Mounting);
+        self.helper.is_none() && !self.plan.info.iter().any(there)
     }
 
     /// True if this child is a helper process.
@@ -122,9 +122,9 @@ impl Mounts {
     pub fn turn(&mut self, now_ms: u64) {
         while let Some(running) = self.helper.as_mut().filter(|running| !running.over) {
             let report = match running.helper.listen() {
-                Heard::Nothing => break,
-                Heard::Report(report) => report,
-                Heard::End => Report::Failed(Fault::Lost),
+                Received::Nothing => break,
+                Received::Report(report) => report,
+                Received::End => Report::Failed(Fault::Lost),
             };
             running.over = matches!(report, Report::Done { .. } | Report::Failed(_));
             let index = running.index;
@@ -149,7 +149,7 @@ impl Mounts {
     /// Checks the kernel's mount table if it has changed, because an admin may mount and unmount too.
     pub fn poll_table(&mut self, now_ms: u64) {
         let Some(table) = &self.table else { return };
-        if !table.has_changed() && !self.look {
+        if !table.has_changed() && !self.reread {
             return;
         }
         let mut there = [false; MOUNTS_MAX];
@@ -160,7 +160,7 @@ impl Mounts {
         });
         // The mount that the helper is working on is evaluated after the helper ends.
         let busy = self.helper.as_ref().map(|running| running.index);
-        self.look = read.is_err() || busy.is_some();
+        self.reread = read.is_err() || busy.is_some();
         if read.is_ok() {
             let known = self.known.mounts.iter().enumerate().zip(there).filter(|((index, _), _)| Some(*index) != busy);
             known.for_each(|((index, mount), there)| self.plan.table_read(index, there, now_ms, mount));
@@ -174,7 +174,7 @@ impl Mounts {
         let wanted = Wanted { device, directory, kind: &mount.kind, options: &mount.options };
         match Helper::start(Task::Mount(wanted), Some(std::process::id())) {
             Ok(helper) => {
-                self.plan.mount_reported(index, Report::Looks, now_ms, &self.known);
+                self.plan.mount_reported(index, Report::Searching, now_ms, &self.known);
                 let log_ms = now_ms + LOG_MS.0;
                 self.helper = Some(Running { helper, index, unmounts: false, over: false, log_ms });
             }
@@ -199,12 +199,12 @@ impl Mounts {
             return;
         };
         running.log_ms = now_ms + LOG_MS.1;
-        let (Some(mount), Some(facts)) = (self.known.mounts.get(running.index), self.plan.facts.get(running.index))
+        let (Some(mount), Some(info)) = (self.known.mounts.get(running.index), self.plan.info.get(running.index))
         else {
             return;
         };
-        let (directory, age) = (&mount.directory, Age(now_ms.saturating_sub(facts.since_ms)));
-        match facts.state {
+        let (directory, age) = (&mount.directory, Age(now_ms.saturating_sub(info.since_ms)));
+        match info.state {
             _ if running.unmounts => {
                 log::info!("mount {directory}: still unmounting; `lockspaces` shows what the DLM is waiting for");
             }
@@ -233,7 +233,7 @@ fn pid_of(helper: &Helper) -> Option<Pid> {
 
 /// Decides what to mount and unmount next. Pure: it gets reports, the contents of the mount table and the time.
 struct Plan {
-    facts: heapless::Vec<MountFacts, MOUNTS_MAX>,
+    info: heapless::Vec<MountInfo, MOUNTS_MAX>,
     /// The configured directory appears in the mount table. A path through a symbolic link is listed under another
     /// name, so we cannot tell whether it is still mounted.
     listed: [bool; MOUNTS_MAX],
@@ -252,9 +252,9 @@ struct Plan {
 impl Plan {
     fn new(count: usize, by_hand: bool, now_ms: u64) -> Plan {
         let wait = if by_hand { MountWait::Hand } else { MountWait::Gate };
-        let facts = MountFacts { state: MountState::Waiting(wait), since_ms: now_ms };
+        let info = MountInfo { state: MountState::Waiting(wait), since_ms: now_ms };
         Plan {
-            facts: core::iter::repeat_n(facts, count).collect(),
+            info: core::iter::repeat_n(info, count).collect(),
             listed: [false; MOUNTS_MAX],
             open: false,
             by_hand,
@@ -267,8 +267,8 @@ impl Plan {
 
     fn open(&mut self, now_ms: u64) {
         self.open = true;
-        for index in 0..self.facts.len() {
-            if !self.by_hand && self.facts[index].state == MountState::Waiting(MountWait::Gate) {
+        for index in 0..self.info.len() {
+            if !self.by_hand && self.info[index].state == MountState::Waiting(MountWait::Gate) {
                 self.set(index, MountState::Waiting(MountWait::Turn), now_ms);
             }
         }
@@ -279,8 +279,8 @@ impl Plan {
         if !self.open || self.by_hand || self.closing || now_ms < self.retry_ms {
             return None;
         }
-        let settled = |mount: &MountFacts| matches!(mount.state, MountState::Mounted { .. } | MountState::Unmounted);
-        self.facts.iter().position(|mount| !settled(mount))
+        let settled = |mount: &MountInfo| matches!(mount.state, MountState::Mounted { .. } | MountState::Unmounted);
+        self.info.iter().position(|mount| !settled(mount))
     }
 
     fn close(&mut self, now_ms: u64) {
@@ -298,15 +298,15 @@ impl Plan {
     /// The mount to unmount now: the last mounted one.
     fn due_unmount(&self, now_ms: u64) -> Option<usize> {
         let due = self.closing && now_ms >= self.retry_ms;
-        let there = |mount: &MountFacts| matches!(mount.state, MountState::Mounted { .. });
-        self.facts.iter().rposition(there).filter(|_| due)
+        let there = |mount: &MountInfo| matches!(mount.state, MountState::Mounted { .. });
+        self.info.iter().rposition(there).filter(|_| due)
     }
 
     /// Processes a report about an unmount.
     fn unmount_reported(&mut self, index: usize, report: Report, now_ms: u64, known: &Known) {
         let Some(directory) = known.mounts.get(index).map(|mount| &mount.directory) else { return };
         match report {
-            Report::Looks | Report::Asks => {}
+            Report::Searching | Report::Asks => {}
             Report::Done { took_ms, .. } => {
                 log::info!("mount {directory}: unmounted in {}", Age(took_ms.into()));
                 self.set(index, MountState::Waiting(MountWait::Gate), now_ms);
@@ -330,7 +330,7 @@ impl Plan {
         let Some(mount) = known.mounts.get(index) else { return };
         let Mount { device, directory, kind, .. } = mount;
         match report {
-            Report::Looks => self.set(index, MountState::Waiting(MountWait::Device), now_ms),
+            Report::Searching => self.set(index, MountState::Waiting(MountWait::Device), now_ms),
             Report::Asks => {
                 self.set(index, MountState::Mounting, now_ms);
                 if self.reported.is_none() {
@@ -358,7 +358,7 @@ impl Plan {
 
     /// Called after each read of the mount table. `there`: it contains the file system.
     fn table_read(&mut self, index: usize, there: bool, now_ms: u64, mount: &Mount) {
-        let mounted = matches!(self.facts[index].state, MountState::Mounted { .. });
+        let mounted = matches!(self.info[index].state, MountState::Mounted { .. });
         let directory = &mount.directory;
         match (mounted, there) {
             (true, false) if self.listed[index] => {
@@ -382,8 +382,8 @@ impl Plan {
     }
 
     fn set(&mut self, index: usize, state: MountState, now_ms: u64) {
-        if let Some(facts) = self.facts.get_mut(index).filter(|facts| facts.state != state) {
-            *facts = MountFacts { state, since_ms: now_ms };
+        if let Some(info) = self.info.get_mut(index).filter(|info| info.state != state) {
+            *info = MountInfo { state, since_ms: now_ms };
         }
     }
 }
@@ -408,18 +408,18 @@ mod tests {
     }
 
     fn states(plan: &Plan) -> [MountState; 2] {
-        [plan.facts[0].state, plan.facts[1].state]
+        [plan.info[0].state, plan.info[1].state]
     }
 
     #[test]
     fn mounts_follow_their_order_and_refusals_are_retried_later() {
         let (known, mut plan) = (known(), Plan::new(2, false, 0));
-        assert_eq!(plan.due(1), None, "the gate is shut");
+        assert_eq!(plan.due(1), None, "the gate is closed");
         plan.open(10);
         assert_eq!((plan.due(10), states(&plan)), (Some(0), [TURN, TURN]));
         let mut now_ms = 10;
         for pause_ms in [2_000, 4_000, 8_000, 16_000, 16_000] {
-            plan.mount_reported(0, Report::Looks, now_ms, &known);
+            plan.mount_reported(0, Report::Searching, now_ms, &known);
             assert_eq!(states(&plan), [DEVICE, TURN]);
             plan.mount_reported(0, Report::Asks, now_ms, &known);
             plan.mount_reported(0, Report::Failed(Fault::Kernel(19)), now_ms, &known);
@@ -461,6 +461,6 @@ mod tests {
         plan.open(10);
         assert_eq!((plan.due(10), states(&plan)), (None, [MountState::Waiting(MountWait::Hand); 2]));
         plan.table_read(0, true, 20, &known.mounts[0]);
-        assert_eq!(plan.facts[0], MountFacts { state: MountState::Mounted { took_ms: None }, since_ms: 20 });
+        assert_eq!(plan.info[0], MountInfo { state: MountState::Mounted { took_ms: None }, since_ms: 20 });
     }
 }

@@ -133,14 +133,14 @@ impl Device {
 
     /// Vendor, model, revision and size.
     pub fn model(&self) -> String {
-        let mut words = Vec::new();
+        let mut parts = Vec::new();
         if let Backend::Emulated(disk) = &self.backend {
-            words.extend(disk.change(|target| format!("emulated {}", target.personality())));
+            parts.extend(disk.change(|target| format!("emulated {}", target.personality())));
         }
         for file in ["device/vendor", "device/model", "device/rev", "device/firmware_rev"] {
-            words.extend(self.dir.as_ref().and_then(|dir| wwid::attribute(dir, file)));
+            parts.extend(self.dir.as_ref().and_then(|dir| wwid::attribute(dir, file)));
         }
-        format!("{}, {} MiB, {}-byte sectors", words.join(" "), self.file.disk_bytes() >> 20, self.file.sector_bytes())
+        format!("{}, {} MiB, {}-byte sectors", parts.join(" "), self.file.disk_bytes() >> 20, self.file.sector_bytes())
     }
 
     /// This machine's device, driver, kernel and platform.

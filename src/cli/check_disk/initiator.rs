@@ -38,8 +38,8 @@ struct Initiator {
 }
 
 /// Runs `quorate child initiator`. It ends with `Exit::Device` if it could not clean up, and says what is left.
-pub fn serve(words: &[&str]) -> Exit {
-    let [name, run, nexus, contents] = *words else { return Exit::Usage };
+pub fn serve(args: &[&str]) -> Exit {
+    let [name, run, nexus, contents] = *args else { return Exit::Usage };
     let (Ok(run), Ok(nexus), Ok(_blocked)) = (run.parse(), nexus.parse(), sys::end_signals()) else {
         return Exit::Usage;
     };
@@ -128,15 +128,15 @@ impl Initiator {
     }
 
     fn answer(&self, line: &str) -> Option<Answer> {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let key = |at: usize| self.key(words.get(at)?);
-        let aptpl = words.last() == Some(&"aptpl");
+        let args: Vec<&str> = line.split_whitespace().collect();
+        let key = |at: usize| self.key(args.get(at)?);
+        let aptpl = args.last() == Some(&"aptpl");
         let io = |result: Result<Answer, BlockError>| match result {
             Ok(answer) => answer,
             Err(error) if error.errno() == Some(Errno::BADE) => Answer::Conflict,
             Err(error) => Answer::Failed(error.to_string()),
         };
-        let command = match *words.first()? {
+        let command = match *args.first()? {
             "model" => return Some(Answer::Text(self.device.model())),
             "machine" => return Some(Answer::Text(self.device.machine())),
             "read" => return Some(io(self.read().map(|mark| Answer::Text(mark.into())))),

@@ -541,13 +541,13 @@ fn is_address(word: &str) -> bool {
 
 /// The target address, if the command line is a plain ping.
 fn ping(program: &str) -> Option<IpAddr> {
-    let mut words = program.split_ascii_whitespace();
-    let name = words.next()?.rsplit('/').next()?;
+    let mut args = program.split_ascii_whitespace();
+    let name = args.next()?.rsplit('/').next()?;
     if name != "ping" && name != "ping6" {
         return None;
     }
     let mut found = None;
-    while let Some(word) = words.next() {
+    while let Some(word) = args.next() {
         if matches!(word, ">/dev/null" | "1>/dev/null" | "2>/dev/null" | "&>/dev/null" | "2>&1") {
             continue;
         }
@@ -561,7 +561,7 @@ fn ping(program: &str) -> Option<IpAddr> {
             ("q" | "n" | "4" | "6", "") => {}
             // Count, duration and size are replaced by interval_ms, timeout_ms and tko.
             ("c" | "w" | "W" | "t" | "i" | "s", value) => {
-                let value = if value.is_empty() { words.next()? } else { value };
+                let value = if value.is_empty() { args.next()? } else { value };
                 if !value.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
                     return None;
                 }

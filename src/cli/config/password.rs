@@ -8,7 +8,7 @@ use crate::api::Exit;
 use crate::api::Failure;
 use crate::config::console::SALT_BYTES;
 use crate::drv::os::clock;
-use crate::drv::os::terminal::{Heard, Terminal};
+use crate::drv::os::terminal::{Input, Terminal};
 use crate::ui::console::{Hidden, Typed};
 use crate::ui::password::{NEW_ITERATIONS, Secret, fit, hash};
 
@@ -50,11 +50,11 @@ fn ask(terminal: &Terminal, what: &str) -> Result<Secret, Failure> {
     loop {
         // Reads one key at a time, since later keys belong to the next prompt.
         let mut key = [0; 1];
-        let heard = terminal.wait(WAIT_MS, &mut key).map_err(|error| (Exit::No, error.to_string()))?;
-        let done = match heard {
-            Heard::Typed(_) => hidden.take(key[0], &mut line),
-            Heard::Nothing => Typed::More,
-            Heard::End => Typed::Cancelled,
+        let read = terminal.wait(WAIT_MS, &mut key).map_err(|error| (Exit::No, error.to_string()))?;
+        let done = match read {
+            Input::Typed(_) => hidden.take(key[0], &mut line),
+            Input::Nothing => Typed::More,
+            Input::End => Typed::Cancelled,
         };
         if done != Typed::More {
             let _ = std::io::Write::write_all(&mut std::io::stderr(), b"\r\n");

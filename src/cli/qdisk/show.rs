@@ -17,9 +17,9 @@ use crate::ui::messages;
 use crate::ui::wrap::Wrap;
 
 /// Number of reads in one disk interval. More reads make the ages more precise.
-const LOOKS_PER_INTERVAL: u32 = 4;
+const READS_PER_INTERVAL: u32 = 4;
 /// Total number of reads. They span 1.5 intervals, enough for every running node to write.
-const LOOKS: u32 = LOOKS_PER_INTERVAL * 3 / 2;
+const READS: u32 = READS_PER_INTERVAL * 3 / 2;
 /// Limits of the time between two reads, in milliseconds.
 const SCAN_MS: std::ops::RangeInclusive<u32> = 10..=5_000;
 /// If the reads take longer than this, the user is told to wait.
@@ -63,7 +63,7 @@ impl Watch {
     }
 
     /// Records another read.
-    pub fn look(&mut self, area: Area, begun_ms: u64, ended_ms: u64) {
+    pub fn record(&mut self, area: Area, begun_ms: u64, ended_ms: u64) {
         for node in self.latest.changed(&area).iter() {
             self.changed[node.index()] = Some((self.last.0, ended_ms));
         }
@@ -134,25 +134,25 @@ impl Shown {
     pub fn read(path: &Path, timeout: Duration) -> Result<Shown, ReadError> {
         let clock = Instant::now();
         let now = || clock.elapsed().as_millis() as u64;
-        let look = || {
+        let read_area = || {
             let begun = now();
             read_one(path, Extent::Whole, timeout).map(|area| (area, begun, now()))
         };
-        let (area, begun, ended) = look()?;
+        let (area, begun, ended) = read_area()?;
         let interval_ms = match Kind::of(&area).map_err(ReadError::Failed)? {
             Kind::Quorate(header) => Some(header.disk_interval_ms),
             Kind::Rhcs(_) | Kind::Sbd(_) => None,
         };
         let mut watch = Watch::start(area, begun, ended);
         if let Some(interval_ms) = interval_ms {
-            let pause_ms = (interval_ms / LOOKS_PER_INTERVAL).clamp(*SCAN_MS.start(), *SCAN_MS.end());
-            if pause_ms * LOOKS > PROGRESS_AFTER_MS {
-                eprintln!("watching {} for {} s ...", path.display(), pause_ms * LOOKS / 1000);
+            let pause_ms = (interval_ms / READS_PER_INTERVAL).clamp(*SCAN_MS.start(), *SCAN_MS.end());
+            if pause_ms * READS > PROGRESS_AFTER_MS {
+                eprintln!("watching {} for {} s ...", path.display(), pause_ms * READS / 1000);
             }
-            for _ in 0..LOOKS {
+            for _ in 0..READS {
                 std::thread::sleep(Duration::from_millis(pause_ms.into()));
-                let (area, begun, ended) = look()?;
-                watch.look(area, begun, ended);
+                let (area, begun, ended) = read_area()?;
+                watch.record(area, begun, ended);
             }
         }
         Shown::of(path, watch).map_err(ReadError::Failed)
@@ -220,7 +220,7 @@ fn render_slot(slot: &Slot, age: SlotAge, out: &mut Wrap<'_>) -> fmt::Result {
     let phase = slot.accepted.as_ref().map_or("-", |_| messages::phase(slot.phase));
     writeln!(out, "{node:>4} {incarnation:>11} {sequence:>10} {age:<9} {score:>5} {phase:<9} {}", slot.flags)?;
     let accepted = slot.accepted.as_ref().map_or("-".into(), |proposal| proposal.view.id.to_string());
-    writeln!(out, "     promised {}  accepted {accepted}  hears {}", slot.promised, slot.hears)
+    writeln!(out, "     promised {}  accepted {accepted}  reachable {}", slot.promised, slot.reachable)
 }
 
 /// The JSON output, which docs/reference/status-json.md describes. Numbers that may be above 2^53 are strings, since
@@ -290,7 +290,7 @@ fn node_json(image: &Image, watch: &Watch, node: NodeId, json: &mut Json<'_>) ->
             let mut names = slot.flags.iter_names();
             names.try_for_each(|(name, _)| list.text("", name.to_lowercase().replace('_', "-")))
         })?;
-        json.list("hears", |list| slot.hears.iter().try_for_each(|node| list.number("", node.get())))?;
+        json.list("reachable", |list| slot.reachable.iter().try_for_each(|node| list.number("", node.get())))?;
         json.text("promised", slot.promised)?;
         let accepted = slot.accepted.as_ref();
         json.maybe_text("accepted", accepted.map(|proposal| proposal.view.id))?;

@@ -73,7 +73,7 @@ fn make(config: &Path, device: &str, label: &str) -> ExitCode {
 }
 
 fn list(label: Option<&str>) -> ExitCode {
-    let found = match qdisk::look(label, TOOL) {
+    let found = match qdisk::find_disks(label, TOOL) {
         Ok(found) => found,
         Err(exit) => return code(exit),
     };

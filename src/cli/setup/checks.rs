@@ -201,7 +201,7 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
                 ));
             } else {
                 plan.warn(format!(
-                    "{name} has a different cluster key, so no node can hear it. It gets the key of this file."
+                    "{name} has a different cluster key, so its peers reject it. Setup will replace the key."
                 ));
             }
         }

@@ -19,9 +19,9 @@ pub(super) struct Hosts {
 impl Hosts {
     /// Surveys this machine and the given ones.
     pub fn survey(given: &[String], plan: &mut Plan) -> Result<Hosts, String> {
-        let facts =
+        let output =
             block_on(survey::everything(&Machine::local())).map_err(|why| cannot_survey("this machine", &why))?;
-        let own = Survey::parse("", &facts);
+        let own = Survey::parse("", &output);
         let is_own = |host: &str| {
             let host = host.rsplit('@').next().unwrap_or(host);
             ["localhost", own.name(), own.one("name")].contains(&host)
@@ -114,14 +114,14 @@ impl Hosts {
         }
         let outcomes = tasks::all(links.iter().map(survey::everything));
         for (link, outcome) in links.into_iter().zip(outcomes) {
-            let facts = outcome.map_err(|why| cannot_survey(link.name(), &why));
-            failures.extend(facts.and_then(|facts| self.push(link, &facts)).err());
+            let output = outcome.map_err(|why| cannot_survey(link.name(), &why));
+            failures.extend(output.and_then(|output| self.push(link, &output)).err());
         }
         failures
     }
 
-    fn push(&mut self, link: Machine, facts: &str) -> Result<(), String> {
-        let new = Survey::parse(link.name(), facts);
+    fn push(&mut self, link: Machine, output: &str) -> Result<(), String> {
+        let new = Survey::parse(link.name(), output);
         let is_same = |old: &Survey| ["boot", "name", "mac"].iter().all(|fact| old.all(fact) == new.all(fact));
         if let Some(at) = self.surveys.iter().position(is_same) {
             return Err(format!(

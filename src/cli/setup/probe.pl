@@ -7,7 +7,7 @@ use IO::Socket::IP;
 my ($own, $udp_port, $tcp_port, $expected) = @ARGV;
 $| = 1;
 sub endpoint { IO::Socket::IP->new(LocalHost => $own, @_) }
-my ($udp, $tcp, %heard, $told);
+my ($udp, $tcp, %received, $reported);
 if ($expected) {
 	$udp = endpoint(LocalPort => $udp_port, Proto => "udp") or print "UDP ";
 	$tcp = endpoint(LocalPort => $tcp_port, Listen => 64, ReuseAddr => 1)
@@ -25,13 +25,13 @@ for my $round (1 .. 600) {
 	while (my ($ready) = $listeners->can_read(0)) {
 		if ($ready == $udp) {
 			$udp->recv(my $text, 64);
-			$heard{"UDP/$1"} = 1 if $text =~ /^probe (\S+)$/;
+			$received{"UDP/$1"} = 1 if $text =~ /^probe (\S+)$/;
 		} elsif (my $call = $tcp->accept) {
-			$heard{"TCP/" . $call->peerhost} = 1;
+			$received{"TCP/" . $call->peerhost} = 1;
 			# A reset leaves no connection behind on the port of the DLM.
 			$call->sockopt(Socket::SO_LINGER, pack "ii", 1, 0);
 		}
 	}
-	next if $told or (keys %heard < $expected and $round < 40);
-	$told = print join(" ", keys %heard), "\n";
+	next if $reported or (keys %received < $expected and $round < 40);
+	$reported = print join(" ", keys %received), "\n";
 }

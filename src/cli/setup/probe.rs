@@ -29,7 +29,7 @@ pub(super) fn ports(hosts: &Hosts, goal: &Goal, plan: &mut Plan) {
     if hosts.surveys.iter().any(|machine| !machine.has("agent"))
         && let Err(why) = smol::block_on(probe(hosts, goal, plan))
     {
-        plan.warn(format!("The firewalls were not tested ({why}). `quorate nodes` will show which nodes are heard."));
+        plan.warn(format!("The firewalls were not tested ({why}). `quorate nodes` will show which nodes are online."));
     }
 }
 
@@ -64,7 +64,7 @@ async fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String
         probers[at].dialogue.send(&line, TIMEOUT_S).await?;
     }
     for at in 0..probers.len() {
-        let heard = if listens(&probers[at]) { Some(probers[at].dialogue.receive(TIMEOUT_S).await?) } else { None };
+        let received = if listens(&probers[at]) { Some(probers[at].dialogue.receive(TIMEOUT_S).await?) } else { None };
         let (Prober { ip, taken, .. }, name) = (&probers[at], probers[at].machine.name());
         for (protocol, port, purpose, fatal) in
             [("UDP", udp_port, "heartbeats", true), ("TCP", DLM_PORT, "the locks of GFS2", goal.choices.gfs2.is_some())]
@@ -73,17 +73,17 @@ async fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String
             if taken.contains(protocol) {
                 plan.problem(fatal, format!("Another program has {port}. `ss -lntup` there names it."));
             }
-            let Some(heard) = &heard else { continue };
-            let is_heard =
-                |other: &str| other == ip || heard.split(' ').any(|probe| probe == format!("{protocol}/{other}"));
-            let unheard: Vec<_> =
-                probers.iter().filter(|other| !is_heard(&other.ip)).map(|other| other.machine.name()).collect();
-            if !unheard.is_empty() {
+            let Some(received) = &received else { continue };
+            let is_seen =
+                |other: &str| other == ip || received.split(' ').any(|probe| probe == format!("{protocol}/{other}"));
+            let missing: Vec<_> =
+                probers.iter().filter(|other| !is_seen(&other.ip)).map(|other| other.machine.name()).collect();
+            if !missing.is_empty() {
                 let text = format!(
                     "{} cannot reach {port}. Open it in the firewall: see `nft list ruleset` on these machines, and \
                      the \
                      rules of the hypervisor.",
-                    unheard.join(", ")
+                    missing.join(", ")
                 );
                 plan.problem(fatal, text);
             }

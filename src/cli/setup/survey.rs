@@ -19,7 +19,7 @@ pub struct Survey {
     pub host: String,
     /// Its compiled configuration; empty if it has none.
     pub config: Vec<u8>,
-    facts: String,
+    output: String,
 }
 
 /// An address of a machine.
@@ -52,11 +52,11 @@ impl Survey {
                     let byte = |at: usize| u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok();
                     survey.config = (0..).map_while(byte).collect();
                 }
-                None => survey.facts.extend(line.chars().map(printable).chain(['\n'])),
+                None => survey.output.extend(line.chars().map(printable).chain(['\n'])),
             }
         }
         if serde_json::from_str(survey.one("gate")).is_ok_and(|gate: Gate| gate.gate_open.is_some()) {
-            survey.facts += "member\n";
+            survey.output += "member\n";
         }
         survey
     }
@@ -66,14 +66,14 @@ impl Survey {
     }
 
     /// The rest of every line that begins with these words.
-    pub(super) fn all(&self, words: &str) -> Vec<&str> {
-        let rests = self.facts.lines().filter_map(|line| line.strip_prefix(words));
+    pub(super) fn all(&self, keyword: &str) -> Vec<&str> {
+        let rests = self.output.lines().filter_map(|line| line.strip_prefix(keyword));
         rests.filter(|rest| rest.is_empty() || rest.starts_with(' ')).map(str::trim).collect()
     }
 
     /// The rest of the first line that begins with these words; empty if there is none.
-    pub(super) fn one(&self, words: &str) -> &str {
-        self.all(words).first().copied().unwrap_or_default()
+    pub(super) fn one(&self, keyword: &str) -> &str {
+        self.all(keyword).first().copied().unwrap_or_default()
     }
 
     /// The value of a fact about `subject`; empty if there is none.
@@ -81,8 +81,8 @@ impl Survey {
         self.one(&format!("{keyword} {subject}"))
     }
 
-    pub(super) fn has(&self, words: &str) -> bool {
-        !self.all(words).is_empty()
+    pub(super) fn has(&self, keyword: &str) -> bool {
+        !self.all(keyword).is_empty()
     }
 
     pub(super) fn installed(&self) -> Option<Box<Cluster>> {
@@ -214,6 +214,6 @@ pub(super) async fn everything(machine: &Machine) -> Result<String, String> {
     let (before_s, time, after_s) = (now_s(), machine.run("date +%s", TIMEOUT_S).await?, now_s());
     let time_s: i64 = time.lines().last().and_then(|line| line.parse().ok()).ok_or("it does not tell its time")?;
     let ahead_s = time_s - time_s.max(before_s).min(after_s);
-    let facts = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S).await?;
-    Ok(format!("clock {ahead_s}\n{facts}"))
+    let output = machine.run(&[DISKS, include_str!("machine.sh"), "true"].concat(), TIMEOUT_S).await?;
+    Ok(format!("clock {ahead_s}\n{output}"))
 }

@@ -132,7 +132,7 @@ impl LockspaceCoordinator {
             self.lockspaces.iter_mut().flatten().for_each(|lockspace| lockspace.reports[from.index()] = None);
         }
         self.missing_pages[from.index()] &= ((1 << count) - 1) & !(1 << index);
-        for report in page.spaces.iter().flatten() {
+        for report in page.lockspaces.iter().flatten() {
             match self.find_or_add(report.name) {
                 Some(lockspace) => lockspace.record(from, report),
                 // The kernels that want to enter it wait.

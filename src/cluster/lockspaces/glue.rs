@@ -16,7 +16,7 @@ use crate::wire::{LockspaceOrder, LockspacesPage, Message};
 /// The lockspaces of this node's kernel, and the coordinator's part of their changes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Lockspaces {
-    spaces: LocalLockspaces,
+    lockspaces: LocalLockspaces,
     /// View and version of the last report.
     reported: (ViewId, u32),
     coordinator: LockspaceCoordinator,
@@ -41,7 +41,7 @@ fn is_member(cx: &Cx, state: &State, node: NodeId) -> bool {
 impl Lockspaces {
     pub fn new() -> Lockspaces {
         Lockspaces {
-            spaces: LocalLockspaces::new(),
+            lockspaces: LocalLockspaces::new(),
             reported: (ViewId::ZERO, 0),
             coordinator: LockspaceCoordinator::new(),
         }
@@ -49,22 +49,22 @@ impl Lockspaces {
 
     /// The version of this node's report; 0 if it never had a lockspace.
     pub fn version(&self) -> u32 {
-        self.spaces.version()
+        self.lockspaces.version()
     }
 
     /// When a command has to be tried again.
     pub fn retry_ms(&self, cx: &Cx) -> Option<u64> {
-        self.spaces.retry_ms(cx.now_ms).into_iter().chain(self.coordinator.retry_ms(cx.now_ms)).min()
+        self.lockspaces.retry_ms(cx.now_ms).into_iter().chain(self.coordinator.retry_ms(cx.now_ms)).min()
     }
 
     pub fn gate_opened(&mut self) {
-        self.spaces.gate_opened();
+        self.lockspaces.gate_opened();
     }
 
     /// The lockspaces of this node. On the coordinator, also what each pending change is waiting for.
     pub fn status(&self, cx: &Cx, state: &State) -> Vec<(LockspaceStatus, Option<WaitingFor>), LOCKSPACES_MAX> {
         let node = quorum::led_view(state).and_then(|_| node_state(cx, state));
-        self.spaces
+        self.lockspaces
             .status()
             .map(|it| (it, node.and_then(|node| self.coordinator.waiting_for(&node, it.name))))
             .collect()
@@ -74,8 +74,8 @@ impl Lockspaces {
 
     /// The kernel waits to enter a lockspace.
     pub fn online(&mut self, name: LockspaceName, step: &mut Step<'_>) {
-        let known = self.spaces.contains(name);
-        let fits = self.spaces.online(name, step.now_ms);
+        let known = self.lockspaces.contains(name);
+        let fits = self.lockspaces.online(name, step.now_ms);
         if !known {
             step.trace(if fits { Trace::LockspaceEntering(name) } else { Trace::LockspaceRefused(name) });
         }
@@ -88,7 +88,7 @@ impl Lockspaces {
         if failed {
             return Err(SelfFence::JournalLeft(name));
         }
-        if self.spaces.offline(name, step.now_ms) {
+        if self.lockspaces.offline(name, step.now_ms) {
             step.trace(Trace::LockspaceLeaving(name));
         }
         Ok(())
@@ -96,14 +96,14 @@ impl Lockspaces {
 
     /// The lockspace no longer exists in the kernel.
     pub fn gone(&mut self, name: LockspaceName, step: &mut Step<'_>) {
-        if self.spaces.gone(name) {
+        if self.lockspaces.gone(name) {
             step.trace(Trace::LockspaceLeft(name));
         }
     }
 
     /// Handles the result of a command to the kernel.
     pub fn done(&mut self, op: Op, result: Result<(), LockspaceError>, step: &mut Step<'_>) {
-        let Some((name, left)) = self.spaces.done(op, result, step.now_ms) else { return };
+        let Some((name, left)) = self.lockspaces.done(op, result, step.now_ms) else { return };
         match result {
             Ok(()) if left => step.trace(Trace::LockspaceLeft(name)),
             Ok(()) => {}
@@ -119,7 +119,7 @@ impl Lockspaces {
             self.coordinate(&node, step);
         }
         let op = step.counters.op + 1;
-        if let Some(next) = self.spaces.next_command(&node, op) {
+        if let Some(next) = self.lockspaces.next_command(&node, op) {
             step.counters.op = op;
             let (name, command) = match next {
                 KernelCommand::Lockspace(name, command) => (name, command),
@@ -130,7 +130,7 @@ impl Lockspaces {
             match &command {
                 LockspaceCommand::Stop => step.trace(Trace::LockspaceStopping(name)),
                 LockspaceCommand::Start { roster, .. } => {
-                    let change = self.spaces.change_of(name);
+                    let change = self.lockspaces.change_of(name);
                     step.trace(Trace::LockspaceStarting { name, change, members: roster.members });
                 }
                 LockspaceCommand::Leave | LockspaceCommand::Refuse => {}
@@ -150,7 +150,7 @@ impl Lockspaces {
         self.coordinator.follow(node.view.id);
         match self.version() {
             0 => self.coordinator.announced(node.me, node.view.id, 0),
-            _ => self.spaces.report(node).for_each(|page| self.coordinator.reported(node.me, &page)),
+            _ => self.lockspaces.report(node).for_each(|page| self.coordinator.reported(node.me, &page)),
         }
         let mut orders = Orders::new();
         self.coordinator.poll(node, &mut orders);
@@ -161,7 +161,7 @@ impl Lockspaces {
     fn send_orders(&mut self, orders: &Orders, node: &NodeState<'_>, step: &mut Step<'_>) {
         for (to, change, name, order) in orders {
             if to.contains(node.me) {
-                self.spaces.take_order(node, *change, *name, order);
+                self.lockspaces.take_order(node, *change, *name, order);
                 step.progressed = true;
             }
             let to = to.without(NodeSet::of(node.me));
@@ -173,7 +173,9 @@ impl Lockspaces {
 
     fn send_report(&self, node: &NodeState<'_>, step: &mut Step<'_>) {
         if let Some(coordinator) = node.view.coordinator().filter(|coordinator| *coordinator != node.me) {
-            self.spaces.report(node).for_each(|page| step.send(NodeSet::of(coordinator), Message::Lockspaces(page)));
+            self.lockspaces
+                .report(node)
+                .for_each(|page| step.send(NodeSet::of(coordinator), Message::Lockspaces(page)));
         }
     }
 
@@ -216,7 +218,7 @@ impl Lockspaces {
     ) {
         let Some(node) = node_state(cx, state) else { return };
         if node.view.coordinator() == Some(from) && is_member(cx, state, from) && !state.member.is_excluded() {
-            self.spaces.take_order(&node, change, name, order);
+            self.lockspaces.take_order(&node, change, name, order);
             step.progressed = true;
         }
     }

@@ -71,7 +71,7 @@ struct InFlight {
     op: Op,
     kind: CommandKind,
     /// The lockspace and its join generation; `None` for `Disconnect`.
-    space: Option<(LockspaceName, JoinGeneration)>,
+    lockspace: Option<(LockspaceName, JoinGeneration)>,
     since_ms: u64,
 }
 
@@ -143,7 +143,7 @@ impl LocalLockspaces {
         }
     }
 
-    /// Version of the report; 0 if there was never a lockspace (see `Heartbeat::spaces`).
+    /// Version of the report; 0 if there was never a lockspace (see `Heartbeat::lockspaces`).
     pub fn version(&self) -> u32 {
         self.version
     }
@@ -184,9 +184,9 @@ impl LocalLockspaces {
 
     /// The kernel is waiting to leave. Returns whether that is new.
     pub fn offline(&mut self, name: LockspaceName, now_ms: u64) -> bool {
-        let Some(space) = self.find(name).filter(|space| !space.leaving) else { return false };
-        space.leaving = true;
-        space.since_ms = now_ms;
+        let Some(lockspace) = self.find(name).filter(|lockspace| !lockspace.leaving) else { return false };
+        lockspace.leaving = true;
+        lockspace.since_ms = now_ms;
         self.changed();
         true
     }
@@ -201,7 +201,7 @@ impl LocalLockspaces {
     /// command is not in flight, or was a `Disconnect`.
     pub fn done(&mut self, op: Op, result: Result<(), LockspaceError>, now_ms: u64) -> Option<(LockspaceName, bool)> {
         let sent = self.in_flight.take_if(|sent| sent.op == op)?;
-        let Some((name, generation)) = sent.space else {
+        let Some((name, generation)) = sent.lockspace else {
             if result.is_err() {
                 // Former members may still be connected. A set of all nodes makes the next poll try again.
                 self.connected = NodeSet(u64::MAX);
@@ -212,25 +212,27 @@ impl LocalLockspaces {
         self.changed();
         let has_left = matches!(sent.kind, CommandKind::Leave | CommandKind::Refuse) && result.is_ok();
         let answer = Some((name, has_left));
-        let Some(space) = self.find(name).filter(|space| space.generation == generation) else { return answer };
-        space.since_ms = now_ms;
-        space.error = result.err();
+        let Some(lockspace) = self.find(name).filter(|lockspace| lockspace.generation == generation) else {
+            return answer;
+        };
+        lockspace.since_ms = now_ms;
+        lockspace.error = result.err();
         match (sent.kind, result) {
             (CommandKind::Leave | CommandKind::Refuse, Ok(())) | (_, Err(LockspaceError::Gone)) => {
                 self.remove_lockspace(name);
             }
             // Has no lockspace, and was handled above.
             (CommandKind::Disconnect, _) => {}
-            (CommandKind::Stop, Ok(())) => space.kernel = Kernel::Stopped,
-            (CommandKind::Start, Ok(())) => space.entered = true,
+            (CommandKind::Stop, Ok(())) => lockspace.kernel = Kernel::Stopped,
+            (CommandKind::Start, Ok(())) => lockspace.entered = true,
             (CommandKind::Start, Err(_)) => {
                 // The kernel may have partially started, so it counts as running until it has stopped. If it was
                 // entering, it is refused after that.
-                space.failed = space.started.map_or(Change::ZERO, |(change, _)| change);
-                space.kernel = Kernel::Running;
+                lockspace.failed = lockspace.started.map_or(Change::ZERO, |(change, _)| change);
+                lockspace.kernel = Kernel::Running;
             }
             (CommandKind::Stop | CommandKind::Leave | CommandKind::Refuse, Err(_)) => {
-                space.not_before_ms = now_ms + RETRY_MS
+                lockspace.not_before_ms = now_ms + RETRY_MS
             }
         }
         answer
@@ -241,15 +243,15 @@ impl LocalLockspaces {
         if change.view != state.view.id {
             return;
         }
-        let Some(space) = self.find(name) else { return };
+        let Some(lockspace) = self.find(name) else { return };
         match order {
-            LockspaceOrder::Stop if change > space.promised => {
-                space.promised = change;
-                space.order = None;
+            LockspaceOrder::Stop if change > lockspace.promised => {
+                lockspace.promised = change;
+                lockspace.order = None;
                 self.changed();
             }
-            LockspaceOrder::Start { .. } if change == space.promised && !space.was_started_for(change) => {
-                space.order = Some(*order);
+            LockspaceOrder::Start { .. } if change == lockspace.promised && !lockspace.was_started_for(change) => {
+                lockspace.order = Some(*order);
             }
             LockspaceOrder::Stop | LockspaceOrder::Start { .. } => {}
         }
@@ -263,20 +265,23 @@ impl LocalLockspaces {
             return None;
         }
         let View { members, incarnations, .. } = state.view;
-        let to_stop = self.table.iter().flatten().find(|space| space.must_stop(state));
+        let to_stop = self.table.iter().flatten().find(|lockspace| lockspace.must_stop(state));
         let gone = |node: NodeId| !state.view.has_member(node, self.connected_incarnations.of(node));
         if to_stop.is_none() && state.now_ms >= self.disconnect_not_before_ms && self.connected.iter().any(gone) {
             self.set_connected(*members, incarnations);
-            self.in_flight = Some(InFlight { op, kind: CommandKind::Disconnect, space: None, since_ms: state.now_ms });
+            self.in_flight =
+                Some(InFlight { op, kind: CommandKind::Disconnect, lockspace: None, since_ms: state.now_ms });
             return Some(KernelCommand::Disconnect(*members, *incarnations));
         }
         let (name, generation, command) = match to_stop {
-            Some(space) => (space.name, space.generation, LockspaceCommand::Stop),
+            Some(lockspace) => (lockspace.name, lockspace.generation, LockspaceCommand::Stop),
             None => match self.refused.pop() {
                 Some(name) => (name, JoinGeneration(0), LockspaceCommand::Refuse),
                 None => {
-                    let mut spaces = self.table.iter().flatten();
-                    spaces.find_map(|space| Some((space.name, space.generation, space.next_command(state)?)))?
+                    let mut lockspaces = self.table.iter().flatten();
+                    lockspaces.find_map(|lockspace| {
+                        Some((lockspace.name, lockspace.generation, lockspace.next_command(state)?))
+                    })?
                 }
             },
         };
@@ -286,15 +291,15 @@ impl LocalLockspaces {
             LockspaceCommand::Leave => CommandKind::Leave,
             LockspaceCommand::Refuse => CommandKind::Refuse,
         };
-        self.in_flight = Some(InFlight { op, kind, space: Some((name, generation)), since_ms: state.now_ms });
+        self.in_flight = Some(InFlight { op, kind, lockspace: Some((name, generation)), since_ms: state.now_ms });
         self.changed();
         if let LockspaceCommand::Start { roster, .. } = &command
-            && let Some(space) = self.find(name)
+            && let Some(lockspace) = self.find(name)
         {
             // The kernel may grant locks from now on, even before the command returns.
-            space.started = Some((space.promised, *roster));
-            space.order = None;
-            space.kernel = Kernel::Running;
+            lockspace.started = Some((lockspace.promised, *roster));
+            lockspace.order = None;
+            lockspace.kernel = Kernel::Running;
             self.set_connected(*members, incarnations);
         }
         Some(KernelCommand::Lockspace(name, command))
@@ -307,85 +312,85 @@ impl LocalLockspaces {
 
     /// Is this node in the lockspace, or waiting to enter it?
     pub fn contains(&self, name: LockspaceName) -> bool {
-        self.table.iter().flatten().any(|space| space.name == name)
+        self.table.iter().flatten().any(|lockspace| lockspace.name == name)
     }
 
     /// The last change for which the kernel was started; `Change::ZERO` if none.
     pub fn change_of(&self, name: LockspaceName) -> Change {
-        let space = self.table.iter().flatten().find(|space| space.name == name);
-        space.and_then(|space| space.started).map_or(Change::ZERO, |(change, _)| change)
+        let lockspace = self.table.iter().flatten().find(|lockspace| lockspace.name == name);
+        lockspace.and_then(|lockspace| lockspace.started).map_or(Change::ZERO, |(change, _)| change)
     }
 
     /// When the next command that was refused may be sent again.
     pub fn retry_ms(&self, now_ms: u64) -> Option<u64> {
-        let spaces = self.table.iter().flatten().map(|space| space.not_before_ms);
-        spaces.chain([self.disconnect_not_before_ms]).filter(|at| *at > now_ms).min()
+        let lockspaces = self.table.iter().flatten().map(|lockspace| lockspace.not_before_ms);
+        lockspaces.chain([self.disconnect_not_before_ms]).filter(|at| *at > now_ms).min()
     }
 
-    /// The report to the coordinator of this view. While the gate is shut no lockspace can be started here, so those
+    /// The report to the coordinator of this view. While the gate is closed no lockspace can be started here, so those
     /// that the kernel is waiting to enter are left out. Otherwise the other members would wait for this node.
     pub fn report(&self, state: &NodeState<'_>) -> impl Iterator<Item = LockspacesPage> {
-        let is_reported = |space: &&Lockspace| state.gate_open || space.kernel != Kernel::Entering;
+        let is_reported = |lockspace: &&Lockspace| state.gate_open || lockspace.kernel != Kernel::Entering;
         let mut rest = self.table.iter().flatten().filter(is_reported);
         let (view, count) = (state.view.id, rest.clone().count().div_ceil(PAGE_LOCKSPACES_MAX).max(1) as u8);
         (0..count).map(move |index| {
-            let spaces = core::array::from_fn(|_| rest.next().map(|space| self.report_of(space, view)));
-            LockspacesPage { view, version: self.version, index, count, spaces }
+            let lockspaces = core::array::from_fn(|_| rest.next().map(|lockspace| self.report_of(lockspace, view)));
+            LockspacesPage { view, version: self.version, index, count, lockspaces }
         })
     }
 
-    fn report_of(&self, space: &Lockspace, view: ViewId) -> LockspaceReport {
-        let busy = self.is_busy(space);
+    fn report_of(&self, lockspace: &Lockspace, view: ViewId) -> LockspaceReport {
+        let busy = self.is_busy(lockspace);
         let number_in_view = |change: Change| if change.view == view { change.number } else { 0 };
         LockspaceReport {
-            name: space.name,
-            generation: space.generation,
-            leaving: space.leaving,
-            running: space
+            name: lockspace.name,
+            generation: lockspace.generation,
+            leaving: lockspace.leaving,
+            running: lockspace
                 .started
-                .filter(|_| space.kernel == Kernel::Running)
+                .filter(|_| lockspace.kernel == Kernel::Running)
                 .map(|(change, roster)| (change, roster.members)),
             // If the kernel was started for this change and has stopped again, it needs another change.
-            stopped: match space.kernel {
-                Kernel::Entering | Kernel::Stopped if !busy && !space.was_started_for(space.promised) => {
-                    number_in_view(space.promised)
+            stopped: match lockspace.kernel {
+                Kernel::Entering | Kernel::Stopped if !busy && !lockspace.was_started_for(lockspace.promised) => {
+                    number_in_view(lockspace.promised)
                 }
                 Kernel::Entering | Kernel::Running | Kernel::Stopped => 0,
             },
-            failed: if space.was_started_for(space.failed) { number_in_view(space.failed) } else { 0 },
+            failed: if lockspace.was_started_for(lockspace.failed) { number_in_view(lockspace.failed) } else { 0 },
         }
     }
 
-    fn is_busy(&self, space: &Lockspace) -> bool {
-        self.in_flight.is_some_and(|sent| sent.space == Some((space.name, space.generation)))
+    fn is_busy(&self, lockspace: &Lockspace) -> bool {
+        self.in_flight.is_some_and(|sent| sent.lockspace == Some((lockspace.name, lockspace.generation)))
     }
 
     /// The state of every lockspace.
     pub fn status(&self) -> impl Iterator<Item = LockspaceStatus> + '_ {
-        self.table.iter().flatten().map(|space| {
-            let sent = self.in_flight.filter(|_| self.is_busy(space));
-            let activity = match (sent.map(|sent| sent.kind), space.kernel) {
+        self.table.iter().flatten().map(|lockspace| {
+            let sent = self.in_flight.filter(|_| self.is_busy(lockspace));
+            let activity = match (sent.map(|sent| sent.kind), lockspace.kernel) {
                 (Some(CommandKind::Stop), _) => Activity::Stopping,
                 (Some(CommandKind::Start), _) => Activity::Starting,
                 (Some(CommandKind::Leave), _) => Activity::Leaving,
                 (_, Kernel::Entering) | (Some(CommandKind::Refuse | CommandKind::Disconnect), _) => Activity::Entering,
-                (None, _) if space.leaving => Activity::Leaving,
+                (None, _) if lockspace.leaving => Activity::Leaving,
                 (None, Kernel::Running) => Activity::Running,
                 (None, Kernel::Stopped) => Activity::Stopped,
             };
             let (change, members) =
-                space.started.map_or((Change::ZERO, NodeSet::EMPTY), |(change, roster)| (change, roster.members));
-            let since_ms = sent.map_or(space.since_ms, |sent| sent.since_ms);
-            LockspaceStatus { name: space.name, activity, since_ms, change, members, error: space.error }
+                lockspace.started.map_or((Change::ZERO, NodeSet::EMPTY), |(change, roster)| (change, roster.members));
+            let since_ms = sent.map_or(lockspace.since_ms, |sent| sent.since_ms);
+            LockspaceStatus { name: lockspace.name, activity, since_ms, change, members, error: lockspace.error }
         })
     }
 
     fn find(&mut self, name: LockspaceName) -> Option<&mut Lockspace> {
-        self.table.iter_mut().flatten().find(|space| space.name == name)
+        self.table.iter_mut().flatten().find(|lockspace| lockspace.name == name)
     }
 
     fn remove_lockspace(&mut self, name: LockspaceName) -> bool {
-        let place = self.table.iter_mut().find(|place| place.as_ref().is_some_and(|space| space.name == name));
+        let place = self.table.iter_mut().find(|place| place.as_ref().is_some_and(|lockspace| lockspace.name == name));
         let Some(place) = place else { return false };
         *place = None;
         self.changed();

@@ -234,7 +234,7 @@ impl Node {
             return self.self_fence(SelfFence::KeyGone { disk }, step);
         }
         let Some(pending) = self.state.member.exclusion() else { return };
-        if exclusion::proposer_will_tell(&self.state, pending.id) {
+        if exclusion::proposer_will_report(&self.state, pending.id) {
             self.state.member.lift_exclusion();
         } else if exclusion::is_final(&self.cx, &self.state, pending) {
             self.leave_or_self_fence(SelfFence::Excluded(pending.id), pending.id, step);

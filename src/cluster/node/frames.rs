@@ -13,7 +13,7 @@ use crate::cluster::trace::Trace;
 use crate::wire::{Heartbeat, Message};
 
 /// The question of a node without an incarnation.
-const INQUIRY: Message = Message::Greeting { known_incarnation: Incarnation::NONE, heard_ms_ago: None };
+const INQUIRY: Message = Message::Greeting { known_incarnation: Incarnation::NONE, seen_ms_ago: None };
 
 impl Node {
     /// Handles a frame of a peer. The peer's incarnation is 0 while it is being chosen.
@@ -47,9 +47,9 @@ impl Node {
         }
         // A node without an incarnation sends greetings only, and accepts greetings and heartbeats only.
         match message {
-            Message::Greeting { known_incarnation, heard_ms_ago } => {
+            Message::Greeting { known_incarnation, seen_ms_ago } => {
                 if has_started && !cx.has_incarnation() {
-                    state.startup.record_greeting(cx, *heard_ms_ago, step);
+                    state.startup.record_greeting(cx, *seen_ms_ago, step);
                 }
                 self.on_known_incarnation(*known_incarnation, step);
             }
@@ -73,8 +73,8 @@ impl Node {
             Message::Abandoned { id } if state.peers.is_senders_term(from, id.term) => self.record_abandoned(id, step),
             Message::Abandoned { .. } => {}
             Message::Commit { view, phase } => self.learn(&view, phase, step),
-            Message::Ack { id, spaces } => {
-                lockspaces.announced(cx, state, from, id, spaces);
+            Message::Ack { id, lockspaces: version } => {
+                lockspaces.announced(cx, state, from, id, version);
                 self.on_ack(from, id);
             }
             Message::Registered { id, nonce } => self.on_registered(from, id, nonce, step),
@@ -124,7 +124,7 @@ impl Node {
         }
         state.acceptor.record_counter(heartbeat.promised.counter);
         state.peers.record_flags(heartbeat.flags, cx.now_ms);
-        self.lockspaces.announced(cx, state, from, heartbeat.committed, heartbeat.spaces);
+        self.lockspaces.announced(cx, state, from, heartbeat.committed, heartbeat.lockspaces);
         self.on_known_incarnation(heartbeat.known_incarnation, step);
         if self.cx.is_over() || !self.cx.has_incarnation() {
             return;
@@ -153,7 +153,7 @@ impl Node {
             return;
         }
         let mut common = Heartbeat {
-            spaces: self.lockspaces.version(),
+            lockspaces: self.lockspaces.version(),
             eviction_request: departure::request(cx, state, policy.requests.wish(cx)),
             returned_keys: self.alarms.returned_keys,
             ..flags::heartbeat(cx, state, own)
@@ -294,14 +294,13 @@ mod tests {
 
     /// Boots node 1 and runs it for `for_ms`. In every heartbeat interval a member answers how long ago it heard node
     /// 1.
-    fn boots(heard_ms_ago: impl Fn(u64) -> Option<u32>, for_ms: u64) -> Node {
+    fn boots(seen_ms_ago: impl Fn(u64) -> Option<u32>, for_ms: u64) -> Node {
         let mut node = Node::of_test(2);
         for now_ms in (0..=for_ms).step_by(10) {
             let mut actions = Actions::new();
             node.step(now_ms, Event::Tick, &mut actions, &mut Ring::new());
             if now_ms % HEARTBEAT_MS == 0 {
-                let message =
-                    Message::Greeting { known_incarnation: Incarnation(7), heard_ms_ago: heard_ms_ago(now_ms) };
+                let message = Message::Greeting { known_incarnation: Incarnation(7), seen_ms_ago: seen_ms_ago(now_ms) };
                 let event =
                     Event::Frame { from: id(2), incarnation: Incarnation(5), nonce: Nonce(9), message: &message };
                 node.step(now_ms, event, &mut actions, &mut Ring::new());

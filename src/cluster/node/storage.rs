@@ -34,8 +34,8 @@ impl Node {
     /// Handles the answer of a data disk.
     pub(super) fn on_disk_answer(&mut self, index: usize, op: Op, outcome: PrOutcome, step: &mut Step<'_>) {
         if index < self.state.disks.len() {
-            let facts = commands::facts(&self.cx, &self.state, index);
-            let consequence = self.state.disks.answered(index, op, outcome, &facts, step);
+            let local = commands::local_state(&self.cx, &self.state, index);
+            let consequence = self.state.disks.answered(index, op, outcome, &local, step);
             if self.state.disks[index].was_read_by(op) {
                 self.notice_returned_keys(index, step);
             }
@@ -178,7 +178,7 @@ impl Node {
 mod tests {
     use super::*;
     use crate::cluster::fixture::{DISK, id};
-    use crate::disk::HeaderFacts;
+    use crate::disk::HeaderInfo;
 
     #[test]
     fn an_answer_from_before_a_new_registration_no_longer_matches() {
@@ -193,7 +193,7 @@ mod tests {
         let mut node = Node::with_watchdog();
         node.state.qdisk.pretend_read(9_000);
         let mut image = Box::new(Image::empty());
-        image.header = Ok(HeaderFacts { uuid: DISK, adopted: true });
+        image.header = Ok(HeaderInfo { uuid: DISK, adopted: true });
         image.slots[0] = SlotRead::Valid(flags::own_slot(&node.cx, &node.state, node.flags()));
         image.slots[1] = SlotRead::Unreadable;
         node.in_step(|node, step| node.on_qdisk_read(1, Ok(&image), step));

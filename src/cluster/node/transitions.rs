@@ -216,7 +216,7 @@ impl Node {
         }
         self.state.disks.take_orders(&self.cx, before, view, step);
         if let Some(coordinator) = view.coordinator().filter(|coordinator| *coordinator != self.cx.me()) {
-            step.send(NodeSet::of(coordinator), Message::Ack { id: view.id, spaces: self.lockspaces.version() });
+            step.send(NodeSet::of(coordinator), Message::Ack { id: view.id, lockspaces: self.lockspaces.version() });
         }
     }
 

@@ -45,7 +45,7 @@ struct Session {
     /// The server has acknowledged `Ready`, so requests may follow.
     ready: bool,
     /// Number of the last batch of answers received.
-    heard: u32,
+    received_batch: u32,
     /// That batch has to be acknowledged.
     ack_due: bool,
     /// When the next message may be sent.
@@ -134,13 +134,13 @@ impl Client {
     }
 
     /// The kernel has left a lockspace, and has dropped all its locks and requests.
-    pub fn leave_lockspace(&mut self, space: u32) {
-        self.forget(|lock| lock.space == space);
-        self.ops.retain(|op| op.lock.space != space);
-        if !self.left_lockspaces.contains(&space) {
+    pub fn leave_lockspace(&mut self, lockspace: u32) {
+        self.forget(|lock| lock.lockspace == lockspace);
+        self.ops.retain(|op| op.lock.lockspace != lockspace);
+        if !self.left_lockspaces.contains(&lockspace) {
             // Full only if `LOCKSPACES_MAX` other lockspaces were left since the last batch. Then the server keeps the
             // locks of this one until its term ends.
-            let _ = self.left_lockspaces.push(space);
+            let _ = self.left_lockspaces.push(lockspace);
         }
     }
 
@@ -160,15 +160,15 @@ impl Client {
         }
     }
 
-    /// Handles a batch of answers from the server. `heard`: the last batch of requests that the server has carried out.
-    /// `answer` is called with each request that is now answered, and its result.
+    /// Handles a batch of answers from the server. `received_batch`: the last batch of requests that the server has
+    /// carried out. `answer` is called with each request that is now answered, and its result.
     pub fn take_answers(
         &mut self,
         now_ms: u64,
         view: Option<&View>,
         from: (NodeId, Incarnation),
         (batch, answers): (u32, &[Option<PlockAnswer>; PLOCK_ITEMS]),
-        (term, heard): (Term, u32),
+        (term, received_batch): (Term, u32),
         answer: &mut dyn FnMut(PlockRequest, &Plock, PlockResult),
     ) {
         // Only the coordinator that this node follows may grant locks. Locks granted by an earlier or a later one would
@@ -180,7 +180,7 @@ impl Client {
             self.begin(now_ms, from.0, term);
         }
         let Some(session) = &mut self.session else { return };
-        if heard == session.batch
+        if received_batch == session.batch
             && let Some(items) = session.items.take()
         {
             session.ready |= items.contains(&Some(PlockItem::Ready));
@@ -192,12 +192,12 @@ impl Client {
             }
         }
         let any = answers.iter().any(Option::is_some);
-        if any && batch == session.heard + 1 {
-            (session.heard, session.ack_due) = (batch, true);
+        if any && batch == session.received_batch + 1 {
+            (session.received_batch, session.ack_due) = (batch, true);
             for PlockAnswer { op, result } in answers.iter().flatten() {
                 self.answered(*op, *result, answer);
             }
-        } else if any && batch == session.heard {
+        } else if any && batch == session.received_batch {
             session.ack_due = true;
         }
     }
@@ -215,7 +215,7 @@ impl Client {
             reported: 0,
             ready_sent: false,
             ready: false,
-            heard: 0,
+            received_batch: 0,
             ack_due: false,
             next_ms: now_ms,
         });
@@ -271,8 +271,8 @@ impl Client {
         }
         (session.ack_due, session.next_ms) = (false, now_ms + REPEAT_MS);
         let items = session.items.unwrap_or([None; PLOCK_ITEMS]);
-        let Session { term, batch, heard, server, .. } = *session;
-        Some((server, Message::PlockRequests { term, batch, items, heard }))
+        let Session { term, batch, received_batch, server, .. } = *session;
+        Some((server, Message::PlockRequests { term, batch, items, received_batch }))
     }
 
     /// Builds the next batch if the last one was acknowledged. A session begins with the locks that are held, followed
@@ -292,9 +292,9 @@ impl Client {
             session.ready_sent = items.push(PlockItem::Ready).is_ok();
         } else if session.ready {
             while !items.is_full()
-                && let Some(space) = left_lockspaces.pop()
+                && let Some(lockspace) = left_lockspaces.pop()
             {
-                let _ = items.push(PlockItem::Leaves(space));
+                let _ = items.push(PlockItem::Leaves(lockspace));
             }
             for op in ops.iter_mut().filter(|op| !op.sent) {
                 let request = if op.refused { PlockRequest::Get } else { op.request };

@@ -78,12 +78,21 @@ impl Plocks {
         answer: &mut dyn FnMut(PlockRequest, &Plock, PlockResult),
     ) {
         match message {
-            Message::PlockRequests { term, batch, items, heard } => {
-                self.server.take_requests(now_ms, from, (*batch, items), *heard, *term);
+            Message::PlockRequests { term, batch, items, received_batch } => {
+                self.server.take_requests(now_ms, from, (*batch, items), *received_batch, *term);
             }
             // Answers to an earlier incarnation of this node are ignored.
-            Message::PlockAnswers { term, incarnation, batch, answers, heard } if *incarnation == self.incarnation => {
-                self.client.take_answers(now_ms, self.view.as_ref(), from, (*batch, answers), (*term, *heard), answer);
+            Message::PlockAnswers { term, incarnation, batch, answers, received_batch }
+                if *incarnation == self.incarnation =>
+            {
+                self.client.take_answers(
+                    now_ms,
+                    self.view.as_ref(),
+                    from,
+                    (*batch, answers),
+                    (*term, *received_batch),
+                    answer,
+                );
             }
             _ => {}
         }

@@ -30,7 +30,7 @@ struct Member {
     /// The member has reported all locks that it holds.
     ready: bool,
     /// Number of the last batch that was carried out.
-    heard: u32,
+    received_batch: u32,
     /// That batch has to be acknowledged.
     ack_due: bool,
     /// Number of the last batch of answers.
@@ -129,7 +129,7 @@ impl Server {
             *place = incarnation.map(|incarnation| Member {
                 incarnation,
                 ready: false,
-                heard: 0,
+                received_batch: 0,
                 ack_due: false,
                 batch: 0,
                 answers: None,
@@ -141,13 +141,13 @@ impl Server {
         self.serve_waiters(now_ms);
     }
 
-    /// Handles a member's batch of requests. `heard`: the last batch of answers that it has received.
+    /// Handles a member's batch of requests. `received_batch`: the last batch of answers that it has received.
     pub fn take_requests(
         &mut self,
         now_ms: u64,
         from: (NodeId, Incarnation),
         (batch, items): (u32, &[Option<PlockItem>; PLOCK_ITEMS]),
-        heard: u32,
+        received_batch: u32,
         term: Term,
     ) {
         let (node, incarnation) = from;
@@ -159,7 +159,7 @@ impl Server {
         else {
             return;
         };
-        if heard == member.batch {
+        if received_batch == member.batch {
             member.answers = None;
         }
         // Answers must go out in the order in which the table changed: otherwise the member's own table could differ
@@ -167,11 +167,11 @@ impl Server {
         let acknowledged = self.reserve(node);
         let Some(member) = &mut self.members[node.index()] else { return };
         let has_requests = items.iter().flatten().any(|item| matches!(item, PlockItem::Request { .. }));
-        if batch == member.heard && batch > 0 {
+        if batch == member.received_batch && batch > 0 {
             // The batch was retransmitted, so the acknowledgement was lost.
             member.ack_due = true;
-        } else if batch == member.heard + 1 && acknowledged && (serves || !has_requests) {
-            (member.heard, member.ack_due) = (batch, true);
+        } else if batch == member.received_batch + 1 && acknowledged && (serves || !has_requests) {
+            (member.received_batch, member.ack_due) = (batch, true);
             let mut answers = Vec::<PlockAnswer, PLOCK_ITEMS>::new();
             for item in items.iter().flatten() {
                 if let Some(answer) = self.carry_out(node, item) {
@@ -256,9 +256,9 @@ impl Server {
                 }
                 None
             }
-            PlockItem::Leaves(space) => {
-                self.table.retain(|entry| entry.node != node || entry.lock.space != space);
-                self.waiters.retain(|waiter| waiter.node != node || waiter.lock.space != space);
+            PlockItem::Leaves(lockspace) => {
+                self.table.retain(|entry| entry.node != node || entry.lock.lockspace != lockspace);
+                self.waiters.retain(|waiter| waiter.node != node || waiter.lock.lockspace != lockspace);
                 None
             }
             PlockItem::Request { op, request, lock } => {
@@ -355,9 +355,12 @@ impl Server {
         let index = self.members.iter().position(|member| member.as_ref().is_some_and(due))?;
         let member = self.members[index].as_mut()?;
         (member.ack_due, member.next_ms) = (false, now_ms + REPEAT_MS);
-        let (incarnation, batch, heard) = (member.incarnation, member.batch, member.heard);
+        let (incarnation, batch, received_batch) = (member.incarnation, member.batch, member.received_batch);
         let answers = member.answers.unwrap_or([None; PLOCK_ITEMS]);
-        Some((NodeId::new(index as u8 + 1)?, Message::PlockAnswers { term, incarnation, batch, answers, heard }))
+        Some((
+            NodeId::new(index as u8 + 1)?,
+            Message::PlockAnswers { term, incarnation, batch, answers, received_batch },
+        ))
     }
 
     /// When the next message is due unless one arrives first.

@@ -154,7 +154,7 @@ fn pieces(lock: &Plock, without: &Plock) -> impl Iterator<Item = Plock> + use<> 
 mod tests {
     use super::*;
 
-    const FILE: Plock = Plock { space: 1, inode: 2, owner: 0, pid: 0, exclusive: true, start: 0, end: 0 };
+    const FILE: Plock = Plock { lockspace: 1, inode: 2, owner: 0, pid: 0, exclusive: true, start: 0, end: 0 };
 
     fn range(owner: u64, exclusive: bool, start: u64, end: u64) -> Plock {
         Plock { owner, exclusive, start, end, ..FILE }

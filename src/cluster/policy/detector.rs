@@ -32,7 +32,7 @@ struct Watch {
     /// do not count against the peer.
     echoed_ms: Option<u64>,
     /// When its last frame arrived, advanced by any local stalls since then.
-    heard_ms: Option<u64>,
+    last_seen_ms: Option<u64>,
     /// The times between its frames. They show an admin how close it has come to its eviction.
     silences: LastHour,
     /// Those silences in which it did not write to the quorum disk either.
@@ -50,7 +50,7 @@ struct Watch {
 impl Watch {
     const UNKNOWN: Watch = Watch {
         echoed_ms: None,
-        heard_ms: None,
+        last_seen_ms: None,
         silences: LastHour::NONE,
         pauses: LastTwoDays::NONE,
         pause_until_ms: 0,
@@ -60,14 +60,14 @@ impl Watch {
     };
 
     /// The last moment at which the peer counts as heard unless another frame arrives.
-    fn heard_until_ms(&self, cx: &Cx) -> Option<u64> {
-        Some((self.heard_ms? + cx.settings.timing.silence_ms()).max(self.tolerated_until_ms(cx)))
+    fn seen_until_ms(&self, cx: &Cx) -> Option<u64> {
+        Some((self.last_seen_ms? + cx.settings.timing.silence_ms()).max(self.tolerated_until_ms(cx)))
     }
 
     /// The last moment at which it counts as alive unless it is heard again, and echoes a newer heartbeat.
     fn alive_until_ms(&self, cx: &Cx) -> Option<u64> {
         let echoed_until_ms = (self.echoed_ms? + cx.suspect_ms()).max(self.tolerated_until_ms(cx));
-        Some(self.heard_until_ms(cx)?.min(echoed_until_ms))
+        Some(self.seen_until_ms(cx)?.min(echoed_until_ms))
     }
 
     /// Until when a longer pause of this peer is tolerated; 0 if none is.
@@ -84,7 +84,7 @@ impl Watch {
         // The usual limits have expired during the pause, and the network may return later than the machine.
         let resumed_ms = self.resumed_ms(cx).filter(|at_ms| *at_ms <= until_ms);
         let reconnected_ms = resumed_ms.map_or(0, |at_ms| at_ms + cx.suspect_ms().max(RETURN_MS));
-        if self.runs_unheard(cx) { reconnected_ms } else { until_ms.max(reconnected_ms) }
+        if self.fails_to_echo(cx) { reconnected_ms } else { until_ms.max(reconnected_ms) }
     }
 
     /// When a peer that has not echoed yet began to run again. `None` if it has been running all the time.
@@ -94,7 +94,7 @@ impl Watch {
     }
 
     /// Has it been running for long enough to echo a heartbeat, and not done so?
-    fn runs_unheard(&self, cx: &Cx) -> bool {
+    fn fails_to_echo(&self, cx: &Cx) -> bool {
         self.running_ms.is_some_and(|(first_ms, last_ms)| last_ms - first_ms >= cx.settings.timing.echo_lag_ms())
     }
 
@@ -156,8 +156,8 @@ impl Detector {
     }
 
     /// Do this peer's frames arrive, whether or not it hears this node?
-    pub fn is_heard(&self, cx: &Cx, node: NodeId) -> bool {
-        self.heard_until_ms(cx, node) >= Some(cx.now_ms)
+    pub fn is_seen(&self, cx: &Cx, node: NodeId) -> bool {
+        self.seen_until_ms(cx, node) >= Some(cx.now_ms)
     }
 
     /// Has this peer echoed a heartbeat of the last half suspect time?
@@ -167,15 +167,15 @@ impl Detector {
 
     /// Has no frame of this peer's session been recorded?
     pub(super) fn is_new(&self, node: NodeId) -> bool {
-        self.of(node).heard_ms.is_none()
+        self.of(node).last_seen_ms.is_none()
     }
 
     pub(super) fn echoed_ms(&self, node: NodeId) -> Option<u64> {
         self.of(node).echoed_ms
     }
 
-    pub(super) fn heard_until_ms(&self, cx: &Cx, node: NodeId) -> Option<u64> {
-        self.of(node).heard_until_ms(cx)
+    pub(super) fn seen_until_ms(&self, cx: &Cx, node: NodeId) -> Option<u64> {
+        self.of(node).seen_until_ms(cx)
     }
 
     pub(super) fn alive_until_ms(&self, cx: &Cx, node: NodeId) -> Option<u64> {
@@ -224,12 +224,12 @@ impl Detector {
     /// Records a frame of a peer's present session, and the silence that it ends. `watching_ms`: since when this node
     /// has been connected to the quorum disk or to a third node. An older silence may be its own.
     pub fn frame(&mut self, cx: &Cx, state: &State, node: NodeId, watching_ms: Option<u64>, step: &mut Step<'_>) {
-        let (now_ms, timing, until_ms) = (cx.now_ms, &cx.settings.timing, self.heard_until_ms(cx, node));
+        let (now_ms, timing, until_ms) = (cx.now_ms, &cx.settings.timing, self.seen_until_ms(cx, node));
         self.running(cx, node);
         let watch = self.of_mut(node);
-        let before_ms = watch.heard_ms.unwrap_or(now_ms);
-        let was_paused = !watch.runs_unheard(cx) && watching_ms.is_some_and(|since_ms| since_ms <= before_ms);
-        (watch.heard_ms, watch.given_up) = (Some(now_ms), false);
+        let before_ms = watch.last_seen_ms.unwrap_or(now_ms);
+        let was_paused = !watch.fails_to_echo(cx) && watching_ms.is_some_and(|since_ms| since_ms <= before_ms);
+        (watch.last_seen_ms, watch.given_up) = (Some(now_ms), false);
         let (ms, limit_ms) = (now_ms.saturating_sub(before_ms), until_ms.unwrap_or(0).saturating_sub(before_ms));
         // A lost peer has its own events.
         if watch.silences.record(now_ms, ms, timing.silence_ms() / 2) && state.peers.is_alive(node) {
@@ -249,7 +249,7 @@ impl Detector {
         if watch.echoed_ms.is_some_and(|at_ms| cx.now_ms > at_ms + lag_ms) {
             // A host may pause a machine again before it has echoed anything.
             let series =
-                watch.running_ms.filter(|(_, last_ms)| watch.runs_unheard(cx) || cx.now_ms <= last_ms + lag_ms);
+                watch.running_ms.filter(|(_, last_ms)| watch.fails_to_echo(cx) || cx.now_ms <= last_ms + lag_ms);
             watch.running_ms = Some((series.map_or(cx.now_ms, |(first_ms, _)| first_ms), cx.now_ms));
         }
     }
@@ -290,14 +290,14 @@ impl Detector {
 
     /// Discounts a time in which this node may have missed frames.
     pub fn discount_missed_frames(&mut self, ms: u64) {
-        self.watches.iter_mut().flat_map(|watch| &mut watch.heard_ms).for_each(|at_ms| *at_ms += ms);
+        self.watches.iter_mut().flat_map(|watch| &mut watch.last_seen_ms).for_each(|at_ms| *at_ms += ms);
     }
 
     /// Every peer that is alive gets a full suspect time from now.
     pub fn restart_timers(&mut self, cx: &Cx, state: &State) {
         for node in state.peers.alive().iter() {
             let watch = self.of_mut(node);
-            (watch.echoed_ms, watch.heard_ms) = (Some(cx.now_ms), Some(cx.now_ms));
+            (watch.echoed_ms, watch.last_seen_ms) = (Some(cx.now_ms), Some(cx.now_ms));
         }
     }
 }

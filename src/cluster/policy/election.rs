@@ -118,7 +118,7 @@ pub fn living_coordinator(cx: &Cx, state: &State, policy: &Policy) -> Option<Nod
         return (leads && quorum::is_quorate(cx, state)).then_some(coordinator);
     }
     let flags = state.peers.of(coordinator).flags();
-    let present = policy.detector.is_heard(cx, coordinator) && state.peers.is_member_of(cx, view, coordinator);
+    let present = policy.detector.is_seen(cx, coordinator) && state.peers.is_member_of(cx, view, coordinator);
     (present && flags.contains(NodeFlags::QUORATE) && !flags.contains(NodeFlags::CANNOT_FENCE)).then_some(coordinator)
 }
 
@@ -126,7 +126,7 @@ pub fn living_coordinator(cx: &Cx, state: &State, policy: &Policy) -> Option<Nod
 pub fn follows_another(cx: &Cx, state: &State, policy: &Policy, from: NodeId) -> bool {
     // All members lose a dead coordinator at nearly the same moment, and `from` may be the first.
     let soon_ms = cx.now_ms + cx.settings.timing.jitter_ms();
-    let lasts = |node| node == cx.me() || policy.detector.heard_until_ms(cx, node) >= Some(soon_ms);
+    let lasts = |node| node == cx.me() || policy.detector.seen_until_ms(cx, node) >= Some(soon_ms);
     living_coordinator(cx, state, policy).is_some_and(|coordinator| coordinator != from && lasts(coordinator))
 }
 
@@ -160,12 +160,12 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
 /// it does not hear this node.
 fn coordinator_may_regain_quorum(cx: &Cx, state: &State, policy: &Policy, evictions: NodeSet) -> bool {
     let Some((view, coordinator)) = state.member.committed().zip(state.member.coordinator()) else { return false };
-    let hears_us = state.peers.is_alive(coordinator)
-        || state.peers.of(coordinator).heartbeat.is_none_or(|heartbeat| heartbeat.hears.contains(cx.me()));
+    let sees_us = state.peers.is_alive(coordinator)
+        || state.peers.of(coordinator).heartbeat.is_none_or(|heartbeat| heartbeat.reachable.contains(cx.me()));
     coordinator != cx.me()
         && state.peers.is_member_of(cx, view, coordinator)
-        && hears_us
-        && policy.detector.is_heard(cx, coordinator)
+        && sees_us
+        && policy.detector.is_seen(cx, coordinator)
         && !evictions.contains(coordinator)
 }
 
@@ -176,7 +176,7 @@ fn is_worth_proposing(cx: &Cx, state: &State, policy: &Policy, since_ms: u64) ->
         && !waits_for_others(cx, state)
         && paxos::may_prepare(cx, state)
         && !partition::qdisk_shows_coordinator(cx, state)
-        && !policy.outage.running_node_is_unheard(cx, state, since_ms)
+        && !policy.outage.running_node_is_unreachable(cx, state, since_ms)
         && quorum::could_be_quorate(cx, state)
 }
 
@@ -214,8 +214,8 @@ fn waits_for_others(cx: &Cx, state: &State) -> bool {
     let has_qdisk = |node: NodeId| peers.of(node).flags().contains(NodeFlags::QDISK_OK);
     let ranked = !cx.has_qdisk() || (state.qdisk.is_usable(cx) && alive.iter().all(has_qdisk));
     // A peer refuses a proposer that it does not hear yet, and the next attempt takes a heartbeat.
-    let hears_us = |node| peers.of(node).heartbeat.is_some_and(|last| last.hears.contains(cx.me()));
-    let ready = (ranked && alive.iter().all(hears_us)) || cx.waited_ms() >= cx.disk_interval_ms();
+    let sees_us = |node| peers.of(node).heartbeat.is_some_and(|last| last.reachable.contains(cx.me()));
+    let ready = (ranked && alive.iter().all(sees_us)) || cx.waited_ms() >= cx.disk_interval_ms();
     !state.member.is_warm() && (incomplete || !ready)
 }
 

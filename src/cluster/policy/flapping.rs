@@ -14,7 +14,7 @@ const REMEMBERED_MS: u64 = 600_000;
 /// Number of failures tolerated without an admission delay.
 const TOLERATED: usize = 2;
 /// How long a node must stay reachable after `TOLERATED` + 1 failures. Doubles with each further failure.
-const HEARD_MS: u64 = 30_000;
+const STABLE_MS: u64 = 30_000;
 
 /// Remaining admission delay for `node`, provided that it stays reachable; 0 if it may join now.
 ///
@@ -23,7 +23,7 @@ pub fn kept_out_ms(cx: &Cx, state: &State, node: NodeId) -> u64 {
     let departures = state.departures.all();
     let failures = departures.iter().filter(|gone| gone.node == node && failed_alone(cx, departures, gone)).count();
     let Some(doublings) = failures.checked_sub(TOLERATED + 1) else { return 0 };
-    let wait_ms = (HEARD_MS << doublings.min(8)).min(REMEMBERED_MS);
+    let wait_ms = (STABLE_MS << doublings.min(8)).min(REMEMBERED_MS);
     (state.peers.of(node).alive_since_ms + wait_ms).saturating_sub(cx.now_ms)
 }
 

@@ -38,13 +38,14 @@ impl Heartbeats {
     /// A heartbeat is sent now.
     pub fn sent(&mut self, cx: &Cx, state: &State) {
         // The pacer is a little faster, so that its heartbeat arrives before the others' own timers expire.
-        let paces = state.member.is_warm() && state.peers.hears().first() == Some(cx.me());
+        let paces = state.member.is_warm() && state.peers.reachable().first() == Some(cx.me());
         self.next_ms = cx.now_ms + cx.heartbeat_ms() - if paces { cx.heartbeat_ms() / 64 } else { 0 };
     }
 
     /// A short heartbeat has arrived. If it is the pacer's, this node's follows at once.
     pub fn follow_pacer(&mut self, cx: &Cx, state: &State, from: NodeId) {
-        if state.peers.hears().first() == Some(from) && cx.now_ms >= state.peers.last_sent_ms() + cx.heartbeat_ms() / 2
+        if state.peers.reachable().first() == Some(from)
+            && cx.now_ms >= state.peers.last_sent_ms() + cx.heartbeat_ms() / 2
         {
             self.next_ms = cx.now_ms;
         }
@@ -115,7 +116,7 @@ pub fn deadline_ms(cx: &Cx, state: &State, policy: &Policy) -> u64 {
         deadline_ms = lost_ms.into_iter().chain(heartbeats.reminder_ms(cx, detector, peer)).fold(deadline_ms, u64::min);
     }
     // A coordinator is followed for as long as it is heard, which may be longer than it is alive.
-    let leaderless_ms = state.member.coordinator().and_then(|node| detector.heard_until_ms(cx, node));
+    let leaderless_ms = state.member.coordinator().and_then(|node| detector.seen_until_ms(cx, node));
     let turns = leaderless_ms.map(|at_ms| at_ms + 1).into_iter().chain([election.backoff_until_ms()]);
     turns.filter(|at_ms| *at_ms > cx.now_ms).fold(deadline_ms, u64::min)
 }

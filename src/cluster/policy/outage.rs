@@ -117,7 +117,7 @@ impl Outage {
             let seen_since = slots.fresh(cx.now_ms, (cx.now_ms - back_ms).saturating_sub(1));
             slots.fresh(away_ms, alive_ms).without(seen_since)
         });
-        fresh.union(not_back).intersection(cx.settings.nodes).without(state.peers.hears())
+        fresh.union(not_back).intersection(cx.settings.nodes).without(state.peers.reachable())
     }
 
     /// When this node last had reason to blame the network; 0 if never.
@@ -148,7 +148,7 @@ impl Outage {
         let has_network =
             |node: &NodeId| state.qdisk.slots().flags_of(*node).is_some_and(|it| !it.contains(NodeFlags::UNANSWERED));
         let silent_votes = cx.votes(silent.iter().filter(has_network).collect(), false);
-        let outvoted = silent_votes > cx.votes(state.peers.hears(), false) && cx.now_ms < since_ms + HOLD_DOWN_MS;
+        let outvoted = silent_votes > cx.votes(state.peers.reachable(), false) && cx.now_ms < since_ms + HOLD_DOWN_MS;
         if outvoted {
             self.grace_from_ms = Some(cx.now_ms);
         }
@@ -167,14 +167,14 @@ impl Outage {
     /// Does the quorum disk show a node with an open gate that this starting partition does not hear? Such a node must
     /// not be evicted, because a node that starts loses nothing by waiting. If it has no quorum, the wait ends after
     /// `HOLD_DOWN_MS`, counted from when this node can claim the quorum disk's votes.
-    pub(super) fn running_node_is_unheard(&self, cx: &Cx, state: &State, since_ms: u64) -> bool {
+    pub(super) fn running_node_is_unreachable(&self, cx: &Cx, state: &State, since_ms: u64) -> bool {
         let is_recent = cx.now_ms < since_ms.max(self.claimable_since_ms.unwrap_or(0)) + HOLD_DOWN_MS;
         let any_is_warm = state.member.is_warm() || state.peers.alive().iter().any(|it| state.peers.of(it).is_warm());
         let runs = |it: NodeFlags| it.contains(NodeFlags::GATE_OPEN) && (it.contains(NodeFlags::QUORATE) || is_recent);
-        let unheard = || self.alive_on_disk_only(cx, state).iter();
+        let unreachable = || self.alive_on_disk_only(cx, state).iter();
         !any_is_warm
             && state.qdisk.is_usable(cx)
-            && unheard().any(|node| state.qdisk.slots().flags_of(node).is_some_and(runs))
+            && unreachable().any(|node| state.qdisk.slots().flags_of(node).is_some_and(runs))
     }
 
     /// Must an eviction wait, because more peers may be lost soon? `since_ms`: when the first one was.
@@ -196,7 +196,8 @@ impl Outage {
 
 /// Is this node warm, with a member of its view unreachable?
 pub(super) fn misses_members(state: &State) -> bool {
-    state.member.is_warm() && !state.member.committed().is_some_and(|view| view.members.is_subset(state.peers.hears()))
+    state.member.is_warm()
+        && !state.member.committed().is_some_and(|view| view.members.is_subset(state.peers.reachable()))
 }
 
 /// When this node last began to doubt the network to a peer. The agent then runs the heuristics at once, to learn

@@ -51,12 +51,15 @@ fn fresh(cx: &Cx, state: &State) -> NodeSet {
 
 /// A node of a stronger partition: it is not heard here, and its slot on the quorum disk is fresh.
 fn stronger(cx: &Cx, state: &State) -> Option<NodeId> {
-    let (mine, slots) = (state.peers.hears(), state.qdisk.slots());
+    let (mine, slots) = (state.peers.reachable(), state.qdisk.slots());
     let others = fresh(cx, state).intersection(cx.settings.nodes).without(mine);
     let own_strength = strength(cx, state, mine, true);
-    let hears = |one: NodeId, other: NodeId| slots.of(one).is_some_and(|slot| slot.hears.contains(other));
+    let reachable = |one: NodeId, other: NodeId| slots.of(one).is_some_and(|slot| slot.reachable.contains(other));
     others.iter().filter(|node| slots.of(*node).is_some()).find(|&node| {
-        let side = others.iter().filter(|&other| other == node || (hears(node, other) && hears(other, node))).collect();
+        let side = others
+            .iter()
+            .filter(|&other| other == node || (reachable(node, other) && reachable(other, node)))
+            .collect();
         strength(cx, state, side, false) > own_strength
     })
 }
@@ -68,8 +71,8 @@ fn strength(cx: &Cx, state: &State, side: NodeSet, mine: bool) -> Strength {
         if *node == cx.me() {
             return cx.score_ok();
         }
-        let heard = state.peers.of(*node).heartbeat.filter(|_| mine).map(|heartbeat| heartbeat.flags);
-        heard.or(state.qdisk.slots().flags_of(*node)).is_some_and(|flags| flags.contains(NodeFlags::SCORE_OK))
+        let from_heartbeat = state.peers.of(*node).heartbeat.filter(|_| mine).map(|heartbeat| heartbeat.flags);
+        from_heartbeat.or(state.qdisk.slots().flags_of(*node)).is_some_and(|flags| flags.contains(NodeFlags::SCORE_OK))
     };
     Strength {
         votes: cx.votes(side.iter().filter(scored).collect(), false),

@@ -52,7 +52,7 @@ pub fn next(cx: &Cx, state: &State, policy: &mut Policy, amended: bool, step: &m
 
 /// The members that are alive, and that nothing else speaks against.
 fn staying(cx: &Cx, state: &State, policy: &Policy, view: &View) -> NodeSet {
-    let alive = view.members.intersection(state.peers.hears());
+    let alive = view.members.intersection(state.peers.reachable());
     let present: NodeSet = alive.iter().filter(|node| state.peers.is_member_of(cx, view, *node)).collect();
     present.without(unfit_members(cx, state, policy, view).union(policy.requests.evictions(cx, state)))
 }
@@ -80,7 +80,7 @@ fn joining(cx: &Cx, state: &State, view: &View, staying: NodeSet) -> NodeSet {
         // Before the activation a node joins only if it has a key on a disk already; it would be evicted otherwise.
         false => has_key(*node),
     };
-    let outside = state.peers.hears().without(staying).iter();
+    let outside = state.peers.reachable().without(staying).iter();
     outside.filter(|node| incarnation_of(*node) > view.incarnations.of(*node)).filter(is_welcome).collect()
 }
 
@@ -131,7 +131,7 @@ pub fn founders_config(cx: &Cx, state: &State) -> Option<ConfigStamp> {
     if waits || configs::knows_a_view(cx, state) || quorum::could_be_quorate(cx, state) {
         return None;
     }
-    let latest = heard(cx, state).map(|node| configs::of(cx, state, node).0).max_by_key(|config| config.version)?;
+    let latest = seen(cx, state).map(|node| configs::of(cx, state, node).0).max_by_key(|config| config.version)?;
     (latest.version > cx.config.version).then_some(latest)
 }
 
@@ -146,7 +146,7 @@ pub fn wanted_config(cx: &Cx, state: &State) -> Option<ConfigStamp> {
 /// staged.
 pub fn offered_configs(cx: &Cx, state: &State) -> impl Iterator<Item = (NodeId, ConfigStamp)> {
     let wanted = wanted_config(cx, state);
-    heard(cx, state).filter_map(move |node| {
+    seen(cx, state).filter_map(move |node| {
         let last = state.peers.of(node).heartbeat.as_ref()?;
         let offered = match wanted {
             Some(wanted) => wanted == last.config || wanted == last.staged,
@@ -157,6 +157,6 @@ pub fn offered_configs(cx: &Cx, state: &State) -> impl Iterator<Item = (NodeId, 
 }
 
 /// The peers whose frames arrive, whatever their configuration.
-fn heard(cx: &Cx, state: &State) -> impl Iterator<Item = NodeId> {
+fn seen(cx: &Cx, state: &State) -> impl Iterator<Item = NodeId> {
     cx.others().iter().filter(|node| state.peers.of(*node).has_sent_within(cx, cx.suspect_ms()))
 }

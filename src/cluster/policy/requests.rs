@@ -91,7 +91,7 @@ impl Requests {
     pub fn evictions(&self, cx: &Cx, state: &State) -> NodeSet {
         let Some(view) = state.member.committed() else { return NodeSet::EMPTY };
         let mut evicted = NodeSet::EMPTY;
-        for by in view.members.intersection(state.peers.hears()).iter() {
+        for by in view.members.intersection(state.peers.reachable()).iter() {
             let request = match by == cx.me() {
                 true => departure::request(cx, state, self.wish(cx)),
                 false => state.peers.of(by).eviction_request(),

@@ -68,8 +68,8 @@ mod tests {
     #[test]
     fn at_most_one_alarm_in_ten_minutes() {
         let mut silences = LastHour::NONE;
-        let told = [(0, 2_000), (1, 2_001), (2, 3_000), (9, 4_000), (10, 500), (11, 2_500), (12, 2_600)];
-        let told = told.map(|(minute, silence_ms)| silences.record(minute * 60_000, silence_ms, 2_000));
-        assert_eq!(told, [false, true, false, false, false, true, false]);
+        let reports = [(0, 2_000), (1, 2_001), (2, 3_000), (9, 4_000), (10, 500), (11, 2_500), (12, 2_600)];
+        let reports = reports.map(|(minute, silence_ms)| silences.record(minute * 60_000, silence_ms, 2_000));
+        assert_eq!(reports, [false, true, false, false, false, true, false]);
     }
 }

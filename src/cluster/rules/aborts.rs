@@ -71,8 +71,8 @@ mod tests {
     /// Lets a command succeed on the first disk.
     fn answer(cx: &Cx, state: &mut State, command: PrCommand, reply: PrReply) {
         state.disks.first_mut().pretend_sent(command);
-        let facts = crate::cluster::rules::commands::facts(cx, state, 0);
-        Step::of_test(0, |step| state.disks.answered(0, 1, Ok(reply), &facts, step));
+        let local = crate::cluster::rules::commands::local_state(cx, state, 0);
+        Step::of_test(0, |step| state.disks.answered(0, 1, Ok(reply), &local, step));
     }
 
     fn abort(cx: &Cx, incarnation: u32) -> PrCommand {

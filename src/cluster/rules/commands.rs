@@ -3,7 +3,7 @@
 use super::{register, returned_keys};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
-use crate::cluster::state::disks::{Facts, Permit, Registration};
+use crate::cluster::state::disks::{LocalState, Permit, Registration};
 use crate::scsi::PrCommand;
 
 /// The permit for the next command to a disk; `None` if it may get none. `early`: see `register::may_register`.
@@ -26,11 +26,11 @@ pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<P
 }
 
 /// The facts by which the answer of this disk is judged.
-pub fn facts(cx: &Cx, state: &State, index: usize) -> Facts {
+pub fn local_state(cx: &Cx, state: &State, index: usize) -> LocalState {
     let members = state.member.committed().into_iter().flat_map(|view| {
         view.members.iter().filter(|node| *node != cx.me() && state.peers.is_member_of(cx, view, *node))
     });
-    Facts {
+    LocalState {
         own: cx.identity(),
         starting: cx.is_starting(),
         warm: state.member.is_warm(),

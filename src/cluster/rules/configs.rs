@@ -119,12 +119,12 @@ pub fn votes_for_change(cx: &Cx, state: &State, view: &View) -> Option<Votes> {
 /// it removes neither alive nor registered on a data disk?
 fn all_can_follow(cx: &Cx, state: &State, view: &View, next: &Settings) -> bool {
     let ready = |node: NodeId| of(cx, state, node) == of(cx, state, cx.me());
-    let (hears, removed) = (state.peers.hears(), cx.settings.nodes.without(next.nodes));
+    let (reachable, removed) = (state.peers.reachable(), cx.settings.nodes.without(next.nodes));
     let has_key = |node: NodeId| state.disks.owners(cx).any(|(owner, _)| owner == node);
-    view.members.is_subset(hears)
+    view.members.is_subset(reachable)
         && view.members.is_subset(next.nodes)
         && view.members.iter().all(ready)
-        && !removed.iter().any(|node| has_key(node) || hears.contains(node))
+        && !removed.iter().any(|node| has_key(node) || reachable.contains(node))
 }
 
 #[cfg(test)]

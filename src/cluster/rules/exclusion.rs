@@ -37,7 +37,7 @@ fn proposer_moved_on(state: &State, id: ViewId) -> bool {
 
 /// Is the proposer of this view alive? Then it will report whether the view was committed or abandoned. A later
 /// incarnation of the proposer does not know.
-pub fn proposer_will_tell(state: &State, id: ViewId) -> bool {
+pub fn proposer_will_report(state: &State, id: ViewId) -> bool {
     let proposer = id.term.node.filter(|node| state.peers.is_alive(*node));
     proposer.is_some_and(|node| state.peers.of(node).incarnation == id.term.incarnation)
 }

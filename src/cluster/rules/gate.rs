@@ -32,7 +32,7 @@ pub fn of_member(cx: &Cx, state: &State, id: ViewId, nonce: Nonce) -> Option<Gat
     permit(cx, state).filter(|_| answer_is_current(cx, state, id, nonce))
 }
 
-/// Both permits require that the gate is shut, and this node is a registered member of an active view.
+/// Both permits require that the gate is closed, and this node is a registered member of an active view.
 fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
     let view = state.member.joined(cx).filter(|_| state.member.is_active() && !state.member.gate_is_open())?;
     (register::can_write_everywhere(cx, state) && lease::holds(cx, state, cx.now_ms)).then_some(GatePermit(view.id))
@@ -41,7 +41,7 @@ fn permit(cx: &Cx, state: &State) -> Option<GatePermit> {
 // ---- a member -------------------------------------------------------------------------------------------------------
 
 /// The coordinator to which this node has to report that it is registered, and the view. It does so while its gate is
-/// shut or the view orders it to register again.
+/// closed or the view orders it to register again.
 pub fn report_is_due(cx: &Cx, state: &State) -> Option<(NodeId, ViewId)> {
     let view = state.member.joined(cx)?;
     let coordinator = view.coordinator().filter(|coordinator| *coordinator != cx.me())?;

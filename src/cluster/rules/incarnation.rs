@@ -13,7 +13,7 @@ use crate::wire::Message;
 /// the node never starts.
 pub fn choose(cx: &Cx, state: &State) -> Option<Incarnation> {
     assert!(!cx.has_incarnation(), "a boot has one incarnation");
-    let asked_peers = state.startup.has_heard_all(cx) || cx.waited_ms() >= cx.inquiry_ms();
+    let asked_peers = state.startup.has_seen_all(cx) || cx.waited_ms() >= cx.inquiry_ms();
     let asked_disks = (!cx.has_qdisk() || state.qdisk.was_tried()) && state.disks.iter().all(DataDisk::was_tried);
     // With a valid clock, wait at most one I/O timeout for an unresponsive disk: the clock alone yields a higher
     // incarnation.
@@ -44,7 +44,7 @@ fn clone_is_ruled_out(cx: &Cx, state: &State) -> bool {
     if state.startup.clone_suspected(cx) || state.startup.original_may_be_paused(cx) {
         return false;
     }
-    state.startup.peer_hears_no_clone() || own_slot_is_idle(cx, state) || must_start_without_slot(cx, state)
+    state.startup.peer_sees_no_clone() || own_slot_is_idle(cx, state) || must_start_without_slot(cx, state)
 }
 
 /// Has this node's slot been idle for too long to belong to a running machine? True if there is no slot.
@@ -60,7 +60,7 @@ fn own_slot_is_idle(cx: &Cx, state: &State) -> bool {
 /// clone whose disks are attached late.
 fn must_start_without_slot(cx: &Cx, state: &State) -> bool {
     let unreadable = state.qdisk.read_ms().is_none() || cx.waited_ms() >= cx.io_timeout_ms();
-    let has_peers = state.startup.has_heard_any() || cx.votes(cx.others(), false) == 0;
+    let has_peers = state.startup.has_seen_any() || cx.votes(cx.others(), false) == 0;
     let has_data_disks = state.disks.were_read_after(0);
     // A peer that has started may need this node's vote.
     let peer_started = cx.others().iter().any(|peer| state.peers.of(peer).incarnation != Incarnation::NONE);
@@ -78,8 +78,8 @@ pub fn known(state: &State, node: NodeId) -> Incarnation {
 /// answer each other forever.
 pub fn greeting(cx: &Cx, state: &State, now_ms: u64, node: NodeId, asks: bool) -> Option<Message> {
     let ago_ms = |at_ms: u64| u32::try_from(now_ms.saturating_sub(at_ms)).unwrap_or(u32::MAX);
-    let heard_ms_ago = state.peers.of(node).frame_ms.map(ago_ms);
-    (!asks || cx.has_incarnation()).then(|| Message::Greeting { known_incarnation: known(state, node), heard_ms_ago })
+    let seen_ms_ago = state.peers.of(node).frame_ms.map(ago_ms);
+    (!asks || cx.has_incarnation()).then(|| Message::Greeting { known_incarnation: known(state, node), seen_ms_ago })
 }
 
 /// Does a data disk have a key of a later incarnation of this node than its present one?

@@ -87,13 +87,13 @@ pub fn heartbeat_is_evidence(cx: &Cx, state: &State, from: NodeId) -> bool {
 /// Victims whose watchdogs have to fire, because they may still write to the data disks.
 ///
 /// A victim that is heard in a later incarnation has rebooted, so the evicted one writes no more. That holds only while
-/// its gate is shut, because a view that is unknown here may have admitted the later incarnation. So its heartbeat has
-/// to be recent. If the view names no incarnation of a victim, a reboot proves nothing.
+/// its gate is closed, because a view that is unknown here may have admitted the later incarnation. So its heartbeat
+/// has to be recent. If the view names no incarnation of a victim, a reboot proves nothing.
 pub fn victims_running(cx: &Cx, state: &State, view: &View) -> NodeSet {
     let rebooted = |node: NodeId| {
         let (evicted, peer) = (view.incarnations.of(node), state.peers.of(node));
-        let gate_shut = peer.has_echoed_within(cx, cx.suspect_ms()) && !peer.flags().contains(NodeFlags::GATE_OPEN);
-        evicted != Incarnation::NONE && peer.incarnation > evicted && gate_shut
+        let gate_closed = peer.has_echoed_within(cx, cx.suspect_ms()) && !peer.flags().contains(NodeFlags::GATE_OPEN);
+        evicted != Incarnation::NONE && peer.incarnation > evicted && gate_closed
     };
     let victims = if cx.uses_watchdog() { view.victims } else { NodeSet::EMPTY };
     victims.iter().filter(|node| !rebooted(*node) && !state.member.is_confirmed_off(view, *node)).collect()
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn the_gate_and_the_watchdog_need_a_recent_renewal() {
         let (cx, mut state) = member();
-        assert!(may_feed_watchdog(&cx, &state, 10_000), "the gate is still shut");
+        assert!(may_feed_watchdog(&cx, &state, 10_000), "the gate is still closed");
         assert!(!holds(&cx, &state, 10_000));
         state.lease.renew(cx.others(), 7_000);
         assert!(holds(&cx, &state, 10_000) && !holds(&cx, &state, 10_001), "renewal_ms is 3000");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_later_incarnation_with_its_gate_shut_is_a_reboot() {
+    fn only_a_later_incarnation_with_its_gate_closed_is_a_reboot() {
         let mut evicting = View { victims: NodeSet::of(id(3)), ..view(5, &[1, 2]) };
         let running = |incarnation: u32, recent: bool, flags: NodeFlags, evicting: &View| {
             let (cx, mut state) = member();

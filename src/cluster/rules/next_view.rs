@@ -23,7 +23,7 @@ pub fn build(
     let config = if joint { state.configs.staged_stamp() } else { cx.config };
     // `votes` says which nodes are warm, and so which have to be named in `forgotten`. It knows only those that have
     // promised or are alive.
-    let known = wanted.intersection(votes.nodes().union(state.peers.hears()));
+    let known = wanted.intersection(votes.nodes().union(state.peers.reachable()));
     let members: NodeSet = known.iter().filter(|node| may_join(cx, state, base, *node, config)).collect();
     let incarnations = incarnations(cx, state, base, members);
     let may_miss = |test| state.configs.by_either(cx, joint, test, votes);

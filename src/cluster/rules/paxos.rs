@@ -76,7 +76,7 @@ pub fn next_term(cx: &Cx, state: &State) -> Option<Term> {
 /// A term counter above any that the living nodes, or those that have `promised`, used before they rebooted. Without a
 /// quorum disk those terms may all be forgotten, but incarnations increase monotonically.
 fn counter_floor(cx: &Cx, state: &State, promised: NodeSet) -> u64 {
-    let nodes = state.peers.hears().union(promised).iter();
+    let nodes = state.peers.reachable().union(promised).iter();
     nodes.map(|node| u64::from(state.peers.incarnation_of(cx, node).0)).max().unwrap_or(0) << 24
 }
 
@@ -170,7 +170,7 @@ pub fn may_count(cx: &Cx, state: &State, from: NodeId, warm: bool) -> bool {
 /// The votes that a further proposal of the present term can get.
 pub fn obtainable_votes(cx: &Cx, state: &State) -> Votes {
     let mut votes = Votes { qdisk: quorum::may_claim_qdisk(cx, state), ..Votes::default() };
-    for node in state.peers.hears().iter() {
+    for node in state.peers.reachable().iter() {
         let warm = node == cx.me() || state.peers.of(node).is_warm();
         if may_count(cx, state, node, warm) {
             votes.add(node, warm);

@@ -150,9 +150,9 @@ pub fn missing_keys(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> Nod
 /// Is it certain that no victim of the view can write through a foreign key on this disk? Also true if all configured
 /// nodes are members: every victim's machine has then rejoined.
 fn foreign_keys_are_harmless(cx: &Cx, state: &State, view: &View, disk: &DataDisk) -> bool {
-    let heard_ms = |node| state.peers.of(node).frame_ms;
+    let last_seen_ms = |node| state.peers.of(node).frame_ms;
     cx.settings.nodes.union(view.victims).is_subset(view.members)
-        || disk.known_foreign().is_some_and(|known| predate(known, disk.ports(), view.victims, heard_ms))
+        || disk.known_foreign().is_some_and(|known| predate(known, disk.ports(), view.victims, last_seen_ms))
 }
 
 /// Was each of these registrations there while every victim was still heard, on a port that belongs to no node?
@@ -160,11 +160,11 @@ fn predate(
     known: &[(Registrant, u64)],
     ports: &[Option<Port>],
     victims: NodeSet,
-    heard_ms: impl Fn(NodeId) -> Option<u64>,
+    last_seen_ms: impl Fn(NodeId) -> Option<u64>,
 ) -> bool {
     known.iter().all(|(one, since_ms)| {
-        let was_heard_since = |node: NodeId| ports[node.index()].is_some() && heard_ms(node) > Some(*since_ms);
-        !ports.contains(&Some(one.port)) && victims.iter().all(was_heard_since)
+        let was_seen_since = |node: NodeId| ports[node.index()].is_some() && last_seen_ms(node) > Some(*since_ms);
+        !ports.contains(&Some(one.port)) && victims.iter().all(was_seen_since)
     })
 }
 
@@ -241,9 +241,9 @@ mod tests {
             (Some(2), Some(100), "it appeared after the victim was last heard"),
             (Some(2), None, "the victim was never heard"),
         ];
-        for (port, heard_ms, case) in table {
+        for (port, last_seen_ms, case) in table {
             let known = [(Registrant { key: PrKey(7), port: Port(9) }, 100)];
-            let harmless = predate(&known, &[None, port.map(Port)], NodeSet::of(id(2)), |_| heard_ms);
+            let harmless = predate(&known, &[None, port.map(Port)], NodeSet::of(id(2)), |_| last_seen_ms);
             assert_eq!(harmless, case == "harmless", "{case}");
         }
     }

@@ -42,7 +42,7 @@ pub fn may_claim_qdisk(cx: &Cx, state: &State) -> bool {
 pub fn present_votes(cx: &Cx, state: &State) -> (u32, bool) {
     let Some(view) = state.member.joined(cx).filter(|view| view.config == cx.config) else { return (0, false) };
     let qdisk = view.holds_qdisk && qdisk_counts_through(cx, state, view);
-    (cx.votes(view.members.intersection(state.peers.hears()), qdisk), qdisk)
+    (cx.votes(view.members.intersection(state.peers.reachable()), qdisk), qdisk)
 }
 
 /// Does the coordinator count the quorum disk's votes, and is it alive? Then this node counts them, too.
@@ -81,7 +81,7 @@ pub fn is_quorum_without_qdisk(cx: &Cx, state: &State) -> bool {
 /// The votes that are present without the `evicted` members. Those of the quorum disk count if one of the remaining
 /// members may claim them.
 pub fn votes_without(cx: &Cx, state: &State, view: &View, evicted: NodeSet) -> u32 {
-    let remaining = view.members.intersection(state.peers.hears()).without(evicted);
+    let remaining = view.members.intersection(state.peers.reachable()).without(evicted);
     let claimed_here = !evicted.contains(cx.me()) && may_claim_qdisk(cx, state);
     let may_claim = |node: NodeId| state.peers.of(node).flags().contains(NodeFlags::QDISK_OK | NodeFlags::SCORE_OK);
     cx.votes(remaining, claimed_here || (qdisk_is_adopted(cx, state) && remaining.iter().any(may_claim)))

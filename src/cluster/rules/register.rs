@@ -85,7 +85,7 @@ pub fn slot_would_be_refused(cx: &Cx, state: &State) -> bool {
 }
 
 /// Must this node unregister from the disk and register again, because its registration has lost its access? That is
-/// safe only while the gate is shut, since nothing was written under the old registration.
+/// safe only while the gate is closed, since nothing was written under the old registration.
 pub fn must_register_again(cx: &Cx, state: &State, index: usize) -> bool {
     !state.member.gate_is_open() && state.disks[index].has_lost_access(cx.identity())
 }

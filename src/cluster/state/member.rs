@@ -21,7 +21,7 @@ pub struct Member {
     acked_view: Option<ViewId>,
     /// Nonce of this node's report that it is registered, echoed in the answer; 0 before the first report.
     report_nonce: Nonce,
-    /// The view under which the gate was opened, and when; `None` while it is shut.
+    /// The view under which the gate was opened, and when; `None` while it is closed.
     gate: Option<(ViewId, u64)>,
     exclusion: Option<PendingExclusion>,
     /// The last view that excludes this node and was the highest one in the promises of its own term.

@@ -215,7 +215,7 @@ impl Peers {
     }
 
     /// All living nodes: the peers that are alive, and this node.
-    pub fn hears(&self) -> NodeSet {
+    pub fn reachable(&self) -> NodeSet {
         self.alive.union(NodeSet::of(self.me))
     }
 

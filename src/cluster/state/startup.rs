@@ -20,12 +20,12 @@ pub struct Startup {
     /// Times of the first and the last sign of a clone in an uninterrupted series.
     signs_ms: Option<(u64, u64)>,
     /// A member has reported that it gets no heartbeats from another machine with this node's id.
-    peer_hears_none: bool,
+    peer_sees_none: bool,
     /// Until this time, the machine last heard under this node's id may be merely paused rather than off.
     may_be_paused_until_ms: u64,
     /// The nodes from which a frame has arrived.
-    heard: NodeSet,
-    /// This process was stalled, so the frames of `heard` may be old.
+    seen: NodeSet,
+    /// This process was stalled, so the frames of `seen` may be old.
     was_stalled: bool,
     /// Sequence of this node's slot as last read.
     slot_sequence: Option<u64>,
@@ -50,8 +50,8 @@ impl Startup {
     }
 
     /// Has a member reported that it hears no other machine with this node's id?
-    pub fn peer_hears_no_clone(&self) -> bool {
-        self.peer_hears_none
+    pub fn peer_sees_no_clone(&self) -> bool {
+        self.peer_sees_none
     }
 
     /// Did the last read show a valid slot of this node?
@@ -59,34 +59,34 @@ impl Startup {
         self.slot_sequence.is_some()
     }
 
-    pub fn has_heard_any(&self) -> bool {
-        !self.heard.is_empty()
+    pub fn has_seen_any(&self) -> bool {
+        !self.seen.is_empty()
     }
 
     /// Has a recent frame of every other node arrived?
-    pub fn has_heard_all(&self, cx: &Cx) -> bool {
-        cx.others().is_subset(self.heard) && !self.was_stalled
+    pub fn has_seen_all(&self, cx: &Cx) -> bool {
+        cx.others().is_subset(self.seen) && !self.was_stalled
     }
 
     /// Records a frame of a peer. True if it is the first one.
     pub fn record_frame(&mut self, from: NodeId) -> bool {
-        let is_first = !self.heard.contains(from);
-        self.heard.insert(from);
+        let is_first = !self.seen.contains(from);
+        self.seen.insert(from);
         is_first
     }
 
     /// Records a member's report of how long ago it last heard this node; `None` if never.
-    pub fn record_greeting(&mut self, cx: &Cx, heard_ms_ago: Option<u32>, step: &mut Step<'_>) {
-        let heard_ms = heard_ms_ago.and_then(|ago_ms| cx.now_ms.checked_sub(ago_ms.into()));
-        match heard_ms.filter(|heard_ms| *heard_ms > cx.started_ms) {
-            Some(heard_ms) => self.record_sign(cx, heard_ms, step),
+    pub fn record_greeting(&mut self, cx: &Cx, seen_ms_ago: Option<u32>, step: &mut Step<'_>) {
+        let last_seen_ms = seen_ms_ago.and_then(|ago_ms| cx.now_ms.checked_sub(ago_ms.into()));
+        match last_seen_ms.filter(|last_seen_ms| *last_seen_ms > cx.started_ms) {
+            Some(last_seen_ms) => self.record_sign(cx, last_seen_ms, step),
             // A clone sends in every heartbeat interval, so by now the member would have heard it, unless it is paused.
             None => {
-                let reported_ms = heard_ms_ago.filter(|_| !self.was_stalled).map_or(0, u64::from);
-                self.peer_hears_none |= reported_ms.max(cx.waited_ms()) >= cx.inquiry_ms();
+                let reported_ms = seen_ms_ago.filter(|_| !self.was_stalled).map_or(0, u64::from);
+                self.peer_sees_none |= reported_ms.max(cx.waited_ms()) >= cx.inquiry_ms();
             }
         }
-        if let Some(ago_ms) = heard_ms_ago {
+        if let Some(ago_ms) = seen_ms_ago {
             // Allow time for a paused machine to resume and be heard, and for this one to query the peers again.
             let silence_ms = cx.settings.timing.tolerated_pause_ms() + 2 * cx.inquiry_ms();
             let until_ms = (cx.now_ms + silence_ms).saturating_sub(ago_ms.into());
@@ -122,7 +122,7 @@ impl Startup {
 
     /// Forgets all signs: the answers that arrive after a stall belong to greetings from before it.
     pub fn stalled(&mut self) {
-        *self = Startup { heard: self.heard, was_stalled: true, ..Startup::default() };
+        *self = Startup { seen: self.seen, was_stalled: true, ..Startup::default() };
     }
 }
 

@@ -57,7 +57,7 @@ pub struct Status {
     pub qdisk: Option<QdiskStatus>,
     /// The data disks.
     pub disks: Vec<DataStatus, DATA_DISKS_MAX>,
-    /// The view under which the gate was opened; `None` if it is shut.
+    /// The view under which the gate was opened; `None` if it is closed.
     pub gate_open: Option<ViewId>,
     /// Why the node resets its machine, if it does.
     pub self_fence: Option<SelfFence>,
@@ -213,7 +213,7 @@ pub struct NodeStatus {
     /// The score in its last heartbeat.
     pub score: u16,
     /// Age of the newest heartbeat of this node that it has echoed; `None` if it has echoed none.
-    pub heard_ms_ago: Option<u64>,
+    pub seen_ms_ago: Option<u64>,
     /// Its longest silence in the last hour; 0 for this node.
     pub longest_silence_ms: u64,
     /// Its tolerated pause.

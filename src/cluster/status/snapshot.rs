@@ -75,7 +75,7 @@ fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u6
     let (peer, alive, view) = (state.peers.of(node), state.peers.is_alive(node), state.member.committed());
     let member = view.is_some_and(|view| state.peers.is_member_of(cx, view, node));
     let (config, staged) = configs::of(cx, state, node);
-    let (heard_ms_ago, longest_silence_ms, tolerated) = policy.detector.report(cx, node, now_ms);
+    let (seen_ms_ago, longest_silence_ms, tolerated) = policy.detector.report(cx, node, now_ms);
     NodeStatus {
         id: node,
         votes: cx.settings.votes[node.index()],
@@ -83,11 +83,11 @@ fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u6
         alive,
         config,
         staged,
-        other_config: peer.foreign_config.filter(|_| policy.detector.is_heard(cx, node)),
+        other_config: peer.foreign_config.filter(|_| policy.detector.is_seen(cx, node)),
         incarnation: state.peers.incarnation_of(cx, node),
         flags: peer.flags(),
         score: peer.heartbeat.map_or(0, |last| last.score),
-        heard_ms_ago,
+        seen_ms_ago,
         longest_silence_ms,
         tolerated,
         slot_ms_ago: state.qdisk.slots().changed_ms(node).map(|at_ms| now_ms.saturating_sub(at_ms)),

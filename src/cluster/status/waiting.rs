@@ -54,8 +54,8 @@ fn to_join(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
         return known;
     }
     if quorum::could_be_quorate(cx, state) {
-        let heard = state.peers.alive().first();
-        return for_network(cx, state, policy).unwrap_or(heard.map_or(Waiting::Startup, Waiting::Coordinator));
+        let seen = state.peers.alive().first();
+        return for_network(cx, state, policy).unwrap_or(seen.map_or(Waiting::Startup, Waiting::Coordinator));
     }
     if state.qdisk.is_usable(cx) && !quorum::qdisk_is_adopted(cx, state) {
         return Waiting::QdiskAdoption;
@@ -65,19 +65,21 @@ fn to_join(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
 
 /// The first node that is heard and runs a different configuration.
 fn for_other_config(cx: &Cx, state: &State, policy: &Policy) -> Option<Waiting> {
-    let mut heard = cx.others().iter().filter(|node| policy.detector.is_heard(cx, *node));
-    let (node, theirs) = heard.find_map(|node| Some((node, state.peers.of(node).foreign_config?)))?;
+    let mut seen = cx.others().iter().filter(|node| policy.detector.is_seen(cx, *node));
+    let (node, theirs) = seen.find_map(|node| Some((node, state.peers.of(node).foreign_config?)))?;
     Some(Waiting::OtherConfig { node, theirs, ours: cx.config })
 }
 
 /// `Waiting::Network`, if the quorum disk shows live nodes that are unreachable.
 fn for_network(cx: &Cx, state: &State, policy: &Policy) -> Option<Waiting> {
-    Some(policy.outage.alive_on_disk_only(cx, state)).filter(|unheard| !unheard.is_empty()).map(Waiting::Network)
+    Some(policy.outage.alive_on_disk_only(cx, state))
+        .filter(|unreachable| !unreachable.is_empty())
+        .map(Waiting::Network)
 }
 
 /// `Waiting::Votes`, counting the live nodes and, if this node may claim it, the quorum disk.
 fn for_votes(cx: &Cx, state: &State) -> Waiting {
-    Waiting::Votes { have: cx.votes(state.peers.hears(), quorum::may_claim_qdisk(cx, state)), need: cx.quorum() }
+    Waiting::Votes { have: cx.votes(state.peers.reachable(), quorum::may_claim_qdisk(cx, state)), need: cx.quorum() }
 }
 
 /// Why this member of the view is blocked; `Nothing` if it is not.

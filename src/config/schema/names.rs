@@ -92,9 +92,9 @@ pub(super) fn misfit(key: &Key, value: &Value, element: bool) -> Option<String> 
         {
             return None;
         }
-        (Takes::OneOf(words), Value::Text(text)) if !element && words.contains(&text.as_str()) => return None,
-        (Takes::OneOf(words), Value::Text(text)) => {
-            return Some(format!("{text:?} is not valid here; write \"{}\"", words.join("\" or \"")));
+        (Takes::OneOf(choices), Value::Text(text)) if !element && choices.contains(&text.as_str()) => return None,
+        (Takes::OneOf(choices), Value::Text(text)) => {
+            return Some(format!("{text:?} is not valid here; write \"{}\"", choices.join("\" or \"")));
         }
         (Takes::Table(_) | Takes::Parts(_), _) => ("[...]", example(key)),
         (Takes::Tables(_), _) => ("[[...]]", example(key)),
@@ -117,7 +117,7 @@ pub(super) fn example(key: &Key) -> String {
         Takes::Number => format!("{name} = {}", key.range.0),
         Takes::Flag => format!("{name} = true or {name} = false"),
         Takes::List => format!("{name} = [\"...\"]"),
-        Takes::OneOf(words) => format!("{name} = \"{}\"", words.join("\" or \"")),
+        Takes::OneOf(choices) => format!("{name} = \"{}\"", choices.join("\" or \"")),
     }
 }
 

@@ -100,11 +100,11 @@ impl Read for Kind {
                 directory: needed(&at.part("directory"))?,
                 file_system: Read::read(&at.part("type"))?.unwrap_or_default(),
                 options: Read::read(&at.part("options"))?.unwrap_or_default(),
-                remove: words(&at.part("remove"))?,
+                remove: list(&at.part("remove"))?,
             },
             "address" => address(&at.part("address"), &at.part("interface"))?,
             "unit" => Kind::Unit(needed(&at.part("unit"))?),
-            "agent" => Kind::Agent { agent: needed(&at.part("agent"))?, parameters: words(&at.part("parameters"))? },
+            "agent" => Kind::Agent { agent: needed(&at.part("agent"))?, parameters: list(&at.part("parameters"))? },
             "program" => Kind::Program(command(&at.part("program"), &at.part("arguments"))?),
             _ => Kind::Port(needed(&at.part("port"))?),
         }))
@@ -116,10 +116,10 @@ fn needed<T: Read>(at: &At<'_>) -> Result<T, CheckError> {
 }
 
 /// Reads a list of strings, and puts a NUL between them.
-fn words<const N: usize>(at: &At<'_>) -> Result<String<N>, CheckError> {
+fn list<const N: usize>(at: &At<'_>) -> Result<String<N>, CheckError> {
     // An embedded NUL would split the word. Replace it with a newline, which validation rejects.
-    let words: Vec<_> = at.elements().map(|word| word.text().unwrap_or_default().replace('\0', "\n")).collect();
-    bounded(at, &words.join("\0"))
+    let list: Vec<_> = at.elements().map(|word| word.text().unwrap_or_default().replace('\0', "\n")).collect();
+    bounded(at, &list.join("\0"))
 }
 
 /// Reads `ip/prefix`. The prefix has no default, since a wrong one would change the node's routes.

@@ -44,7 +44,7 @@ fn is_word(word: &str, others: &str) -> bool {
 }
 
 /// Splits a list at its NULs.
-fn words(list: &str) -> impl Iterator<Item = &str> {
+fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split('\0').filter(|_| !list.is_empty())
 }
 
@@ -119,7 +119,7 @@ fn resource(key_path: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut
                     .note(refuse!("{key_path}.type"; "{file_system:?} is not a type of file system"; "write one such \
                     as \"ext4\", or remove the line to have it detected"));
             }
-            match words(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
+            match items(remove).find(|path| !printable(path) || !mount::is_plain(path)) {
                 Some(path) => {
                     refuse!(
                         "{key_path}.remove";
@@ -160,7 +160,7 @@ fn resource(key_path: &dyn Display, kind: &Kind, cluster: &Cluster, report: &mut
         }
         Kind::Unit(name) => unit(key_path, name),
         Kind::Agent { agent: name, parameters } => agent(key_path, name, parameters),
-        Kind::Program(words) => program::check(&format_args!("{key_path}.program"), words),
+        Kind::Program(argv) => program::check(&format_args!("{key_path}.program"), argv),
         Kind::Lvm(_) | Kind::Port(_) => Ok(()),
     }
 }
@@ -188,7 +188,7 @@ fn agent(path: &dyn Display, name: &str, parameters: &str) -> Result<(), CheckEr
             "write provider:type, e.g. \"heartbeat:apache\" for /usr/lib/ocf/resource.d/heartbeat/apache"
         );
     }
-    let names = || words(parameters).map(|pair| pair.split_once('=').filter(|_| printable(pair)).unwrap_or_default().0);
+    let names = || items(parameters).map(|pair| pair.split_once('=').filter(|_| printable(pair)).unwrap_or_default().0);
     for (at, name) in (1..).zip(names()) {
         // The value is not quoted, since it may be a password.
         if bad_name(name).is_some() {

@@ -159,7 +159,7 @@ impl Kind {
         match self {
             Kind::Lvm(_) | Kind::Address { .. } | Kind::Port(_) => None,
             Kind::Mount { directory: name, .. } | Kind::Unit(name) | Kind::Agent { agent: name, .. } => Some(name),
-            Kind::Program(words) => words.split('\0').next(),
+            Kind::Program(argv) => argv.split('\0').next(),
         }
     }
 

@@ -97,7 +97,7 @@ impl fmt::Display for OpenError {
 pub struct Dlm<F: Files = System> {
     files: F,
     comms: Comms,
-    spaces: heapless::Vec<Members, LOCKSPACES_MAX>,
+    lockspaces: heapless::Vec<Members, LOCKSPACES_MAX>,
 }
 
 impl Dlm {
@@ -129,8 +129,8 @@ impl<F: Files> Dlm<F> {
         }
         clear(&mut files, CONFIG, &mut |files, cluster| {
             clear(files, &path(&[cluster, "/comms"]), &mut |_, _| Ok(()))?;
-            clear(files, &path(&[cluster, "/spaces"]), &mut |files, space| {
-                clear(files, &path(&[space, "/nodes"]), &mut |_, _| Ok(()))
+            clear(files, &path(&[cluster, "/spaces"]), &mut |files, lockspace| {
+                clear(files, &path(&[lockspace, "/nodes"]), &mut |_, _| Ok(()))
             })
         })?;
         mkdir(&mut files, CLUSTER)?;
@@ -152,7 +152,7 @@ impl<F: Files> Dlm<F> {
         files.hold(MONITOR)?;
         let comms = Comms::new(setup.node, setup.addresses);
         comms.make_own(&mut files)?;
-        Ok(Dlm { files, comms, spaces: heapless::Vec::new() })
+        Ok(Dlm { files, comms, lockspaces: heapless::Vec::new() })
     }
 
     /// Updates the nodes' addresses.
@@ -195,15 +195,15 @@ impl<F: Files> Dlm<F> {
         let files = &mut self.files;
         lockspace::must_be_stopped(files, name)?;
         self.comms.set(files, cluster, incarnations)?;
-        let index = match self.spaces.iter().position(|members| members.name() == name) {
+        let index = match self.lockspaces.iter().position(|members| members.name() == name) {
             Some(index) => index,
             None => {
                 let full = || FileError::ignored("start", name.as_str(), "too many lockspaces are in use");
-                self.spaces.push(Members::new(name)).map_err(|_| full())?;
-                self.spaces.len() - 1
+                self.lockspaces.push(Members::new(name)).map_err(|_| full())?;
+                self.lockspaces.len() - 1
             }
         };
-        let members = &mut self.spaces[index];
+        let members = &mut self.lockspaces[index];
         if entering {
             members.clear(files)?;
         }
@@ -237,9 +237,9 @@ impl<F: Files> Dlm<F> {
     }
 
     fn forget(&mut self, name: LockspaceName) -> Result<(), FileError> {
-        let Some(index) = self.spaces.iter().position(|members| members.name() == name) else { return Ok(()) };
-        self.spaces[index].take_away(&mut self.files)?;
-        self.spaces.swap_remove(index);
+        let Some(index) = self.lockspaces.iter().position(|members| members.name() == name) else { return Ok(()) };
+        self.lockspaces[index].take_away(&mut self.files)?;
+        self.lockspaces.swap_remove(index);
         Ok(())
     }
 }

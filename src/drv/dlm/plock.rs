@@ -78,13 +78,13 @@ impl Info {
             OP_CANCEL => PlockRequest::Cancel,
             other => PlockRequest::Other(other),
         };
-        let Info { fsid: space, number: inode, owner, pid, start, end, .. } = *self;
-        (request, Plock { space, inode, owner, pid, exclusive: self.ex != 0, start, end })
+        let Info { fsid: lockspace, number: inode, owner, pid, start, end, .. } = *self;
+        (request, Plock { lockspace, inode, owner, pid, exclusive: self.ex != 0, start, end })
     }
 
     /// The answer to a request: the request's fields with the result (`dev_write`, `dlm_posix_get` in fs/dlm/plock.c).
     pub fn answer_to(request: PlockRequest, lock: &Plock, result: PlockResult) -> Info {
-        let Plock { space: fsid, inode: number, owner, pid, exclusive, start, end } = *lock;
+        let Plock { lockspace: fsid, inode: number, owner, pid, exclusive, start, end } = *lock;
         let (optype, wait) = match request {
             PlockRequest::Lock { waits } => (OP_LOCK, u8::from(waits)),
             PlockRequest::Unlock { .. } => (OP_UNLOCK, 0),

@@ -406,7 +406,7 @@ fn a_leave_stops_the_lockspace_and_clears_configfs() {
         "write K/storage/event_done <- 0",
     ];
     assert_eq!(dlm.done(), want);
-    assert!(dlm.spaces.is_empty());
+    assert!(dlm.lockspaces.is_empty());
 }
 
 #[test]
@@ -484,8 +484,8 @@ fn a_scan_shows_what_is_in_use() {
     dlm.files.enters("other");
     dlm.files.dir(&format!("{LOCKSPACES}/a name that cannot be"));
     let mut seen = Vec::new();
-    scan(&mut dlm.files, &mut |space| seen.push(space)).unwrap();
-    let shown: Vec<_> = seen.iter().map(|space| (space.name.as_str(), space.progress.status)).collect();
+    scan(&mut dlm.files, &mut |lockspace| seen.push(lockspace)).unwrap();
+    let shown: Vec<_> = seen.iter().map(|lockspace| (lockspace.name.as_str(), lockspace.progress.status)).collect();
     assert_eq!(shown, [("other", 0), ("storage", 1)]);
     assert_ne!(seen[0].inode, seen[1].inode);
 }
@@ -495,11 +495,11 @@ fn a_gfs2_that_withdraws_is_answered_once() {
     let mut played = FakeKernel::new();
     let mut withdrawals = Withdrawals::new();
     let mut reported = Vec::new();
-    let mut look = |played: &mut FakeKernel| {
+    let mut poll = |played: &mut FakeKernel| {
         withdrawals.answer(played, &mut |name, result| reported.push((name.to_owned(), result.is_ok())));
         std::mem::take(&mut reported)
     };
-    assert_eq!(look(&mut played), [], "GFS2 is not loaded");
+    assert_eq!(poll(&mut played), [], "GFS2 is not loaded");
     for (table, protocol) in [("vault:storage", "lock_dlm"), ("local", "lock_nolock")] {
         let dir = format!("/sys/fs/gfs2/{table}");
         played.dir(&dir);
@@ -507,14 +507,14 @@ fn a_gfs2_that_withdraws_is_answered_once() {
         played.file(format!("{dir}/lock_module/proto_name"), &format!("{protocol}\n"));
         played.file(format!("{dir}/lock_module/withdraw"), "0\n");
     }
-    assert_eq!(look(&mut played), [], "nothing has withdrawn");
+    assert_eq!(poll(&mut played), [], "nothing has withdrawn");
     for table in ["vault:storage", "local"] {
         played.file(format!("/sys/fs/gfs2/{table}/withdraw"), "1\n");
     }
     played.fails = Some(("/sys/fs/gfs2/vault:storage/lock_module/withdraw".into(), Errno::NOMEM));
-    assert_eq!(look(&mut played), [("vault:storage".to_owned(), false)]);
+    assert_eq!(poll(&mut played), [("vault:storage".to_owned(), false)]);
     played.fails = None;
-    assert_eq!(look(&mut played), [("vault:storage".to_owned(), true)]);
-    assert_eq!(look(&mut played), []);
+    assert_eq!(poll(&mut played), [("vault:storage".to_owned(), true)]);
+    assert_eq!(poll(&mut played), []);
     assert_eq!(played.done.last().unwrap(), "write /sys/fs/gfs2/vault:storage/lock_module/withdraw <- 1");
 }

@@ -27,7 +27,7 @@ pub struct Helper {
 
 /// A message of a helper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
+pub enum Received {
     /// Its progress.
     Report(Report),
     /// No message yet.
@@ -66,20 +66,20 @@ impl Helper {
     }
 
     /// Reads the next message without waiting.
-    pub fn listen(&mut self) -> Heard {
+    pub fn listen(&mut self) -> Received {
         let mut bytes = [0; REPORT_BYTES];
         match self.pipe.read(&mut bytes) {
-            Ok(REPORT_BYTES) => Report::decode(bytes).map_or(Heard::End, Heard::Report),
+            Ok(REPORT_BYTES) => Report::decode(bytes).map_or(Received::End, Received::Report),
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-                Heard::Nothing
+                Received::Nothing
             }
             // A report is written atomically, so a partial one is an error.
-            Ok(_) | Err(_) => Heard::End,
+            Ok(_) | Err(_) => Received::End,
         }
     }
 
     /// Waits this long for the next message.
-    pub fn wait(&mut self, time: Duration) -> Heard {
+    pub fn wait(&mut self, time: Duration) -> Received {
         let time = Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() };
         let _ = poll(&mut [PollFd::from_borrowed_fd(self.pipe.as_fd(), PollFlags::IN)], Some(&time));
         self.listen()

@@ -58,21 +58,21 @@ impl Drop for Slot {
 
 /// Runs a program until it ends or the timeout expires, and then kills the rest of its process group. `slot` is a slot
 /// index below `HEURISTICS_MAX` that no other thread uses.
-pub fn run<'a>(slot: usize, words: impl Iterator<Item = &'a str>, timeout: Duration) -> (Outcome, Output) {
-    run_command(slot, command(words), timeout)
+pub fn run<'a>(slot: usize, argv: impl Iterator<Item = &'a str>, timeout: Duration) -> (Outcome, Output) {
+    run_command(slot, command(argv), timeout)
 }
 
 /// Runs the program of hook number `hook`, with only these environment variables and PATH. The agent's own environment
 /// may be arbitrarily large, and copying it would take the agent's memory.
-pub fn run_hook(hook: usize, words: &str, environment: &[(&str, &str)], timeout: Duration) -> (Outcome, Output) {
-    let mut command = command(words.split('\0'));
+pub fn run_hook(hook: usize, argv: &str, environment: &[(&str, &str)], timeout: Duration) -> (Outcome, Output) {
+    let mut command = command(argv.split('\0'));
     command.env_clear().env("PATH", PATH).envs(environment.iter().copied());
     run_command(HEURISTICS_MAX + hook, command, timeout)
 }
 
-fn command<'a>(mut words: impl Iterator<Item = &'a str>) -> Command {
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words);
+fn command<'a>(mut argv: impl Iterator<Item = &'a str>) -> Command {
+    let mut command = Command::new(argv.next().unwrap_or_default());
+    command.args(argv);
     command
 }
 

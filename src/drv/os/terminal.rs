@@ -22,7 +22,7 @@ pub struct Terminal {
 
 /// The result of waiting for input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Heard {
+pub enum Input {
     /// This number of bytes was read.
     Typed(usize),
     /// The timeout expired.
@@ -59,22 +59,22 @@ impl Terminal {
     }
 
     /// Waits for input.
-    pub fn wait(&self, wait_ms: u64, keys: &mut [u8]) -> io::Result<Heard> {
+    pub fn wait(&self, wait_ms: u64, keys: &mut [u8]) -> io::Result<Input> {
         let wait = Timespec { tv_sec: (wait_ms / 1000) as i64, tv_nsec: (wait_ms % 1000 * 1_000_000) as i64 };
         let input = stdin();
         let mut doors = [PollFd::new(&input, PollFlags::IN), PollFd::new(&self.signals, PollFlags::IN)];
         match poll(&mut doors, Some(&wait)) {
-            Ok(0) | Err(Errno::INTR) => return Ok(Heard::Nothing),
+            Ok(0) | Err(Errno::INTR) => return Ok(Input::Nothing),
             Ok(_) => {}
             Err(error) => return Err(error.into()),
         }
         if !doors[1].revents().is_empty() {
-            return Ok(Heard::End);
+            return Ok(Input::End);
         }
         match read(input, keys) {
-            Ok(0) | Err(Errno::IO) => Ok(Heard::End),
-            Ok(count) => Ok(Heard::Typed(count)),
-            Err(Errno::INTR | Errno::AGAIN) => Ok(Heard::Nothing),
+            Ok(0) | Err(Errno::IO) => Ok(Input::End),
+            Ok(count) => Ok(Input::Typed(count)),
+            Err(Errno::INTR | Errno::AGAIN) => Ok(Input::Nothing),
             Err(error) => Err(error.into()),
         }
     }

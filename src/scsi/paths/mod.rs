@@ -35,9 +35,9 @@ pub enum Output {
 /// The progress of the core's registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The core is not registered, so its gate is shut.
+    /// The core is not registered, so its gate is closed.
     Unregistered,
-    /// The core is not shown its key until the map has only admitted paths. That keeps the gate shut.
+    /// The core is not shown its key until the map has only admitted paths. That keeps the gate closed.
     Settling,
     /// The gate may be open.
     Registered,
@@ -173,7 +173,7 @@ impl Paths {
     }
 
     /// Advances the core's REGISTER. It goes only to paths that have just answered a Confirm: to all of them while the
-    /// gate is shut, otherwise to one.
+    /// gate is closed, otherwise to one.
     fn register(&mut self, request: &mut Request, now_ms: u64) -> Option<(usize, Job)> {
         let paths = &self.admission;
         let to_all = self.stage == Stage::Unregistered && !self.has_earlier_key();

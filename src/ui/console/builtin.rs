@@ -136,8 +136,8 @@ impl<'a> Choices<'a> {
             return choices;
         }
         let (before, begun) = last_word(text);
-        let looks = usage::WORDS.iter().filter(|usage| usage.kind == Kind::Show && usage.word != "help");
-        let looks = looks.map(|usage| usage.word);
+        let shows = usage::WORDS.iter().filter(|usage| usage.kind == Kind::Show && usage.word != "help");
+        let shows = shows.map(|usage| usage.word);
         let mut words = Vec::new();
         // There is room: the table's size is asserted above.
         let mut offer = |word: &'static str| {
@@ -147,7 +147,7 @@ impl<'a> Choices<'a> {
         };
         match before.trim() {
             "" | "help" => usage::WORDS.iter().map(|usage| usage.word).for_each(&mut offer),
-            "watch" => looks.for_each(&mut offer),
+            "watch" => shows.for_each(&mut offer),
             word => usage::of(word).into_iter().flat_map(|usage| usage.next).copied().for_each(&mut offer),
         }
         Choices { typed: begun.len(), words }

@@ -22,10 +22,10 @@ use core::fmt::{self, Write};
 use heapless::{String, Vec};
 
 use super::answer;
-use super::facts::Snapshot;
 use super::query::Query;
 use super::refusal::refusal;
 use super::request::Request;
+use super::snapshot::Snapshot;
 use super::topic::{Form, Topic};
 use super::usage::{self, Misuse};
 use super::wrap::Wrap;
@@ -315,11 +315,11 @@ impl Console {
     pub fn answer(&mut self, query: &Query, snapshot: &Snapshot<'_>) {
         if *query == Query::Names && self.wants_service() {
             let names: Vec<_, SERVICES_MAX> =
-                snapshot.facts.cluster.services.iter().map(|service| service.name).collect();
+                snapshot.agent.cluster.services.iter().map(|service| service.name).collect();
             return self.complete_name(names.iter().map(String::as_str));
         }
         if *query == Query::Names {
-            return self.complete_name(snapshot.facts.cluster.nodes.iter().map(|node| node.name.as_str()));
+            return self.complete_name(snapshot.agent.cluster.nodes.iter().map(|node| node.name.as_str()));
         }
         if let Query::May(request) = *query
             && refusal(request, snapshot).is_none()
@@ -501,8 +501,8 @@ mod tests {
         let mut console = Console::new("my-vm1");
         console.feed(b"sta");
         drain(&mut console);
-        console.note(format_args!("The gate is shut."));
-        assert_eq!(drain(&mut console), "\r\x1b[KThe gate is shut.\r\nmy-vm1> sta");
+        console.note(format_args!("The gate is closed."));
+        assert_eq!(drain(&mut console), "\r\x1b[KThe gate is closed.\r\nmy-vm1> sta");
         assert_eq!(console.feed(b"tus\r").1, STATUS);
     }
 

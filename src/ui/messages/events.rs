@@ -11,7 +11,7 @@ use crate::disk::DiskError;
 impl Display for WithNames<'_, Trace> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, trace) = *self;
-        let shares_lun = snapshot.facts.cluster.shares_lun();
+        let shares_lun = snapshot.agent.cluster.shares_lun();
         let node = |node: NodeId| WithNames(snapshot, node);
         let nodes = |nodes: NodeSet| WithNames(snapshot, nodes);
         let disk = |disk: u8| WithNames(snapshot, Disk(disk));

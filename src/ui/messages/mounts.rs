@@ -8,7 +8,7 @@ use crate::base::limits::LOCKSPACES_MAX;
 use crate::config::defaults;
 use crate::config::mount::{OCFS2, uses_dlm};
 use crate::drv::mount::Fault;
-use crate::ui::facts::DeviceNode;
+use crate::ui::snapshot::DeviceNode;
 
 /// The alarm about a mounted file system that has grown beyond the data disks.
 pub struct Unfenced(pub LockspaceName, pub DeviceNode);

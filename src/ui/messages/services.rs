@@ -8,8 +8,8 @@ use crate::base::service::{Failure, Fault, Obstacle, Operation, State};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::trace::ServiceEvent;
 use crate::config::service::Kind;
-use crate::ui::facts::Snapshot;
 use crate::ui::request::verb_name;
+use crate::ui::snapshot::Snapshot;
 
 /// A sentence names at most this many nodes, and counts the others.
 const NAMED_MAX: usize = 4;
@@ -17,11 +17,11 @@ const NAMED_MAX: usize = 4;
 /// The name of the service.
 impl Display for WithNames<'_, ServiceId> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let WithNames(Snapshot { facts, .. }, id) = *self;
-        if let Some(name) = facts.services.names.iter().rfind(|name| ServiceId::of(name.as_str()) == id) {
+        let WithNames(Snapshot { agent, .. }, id) = *self;
+        if let Some(name) = agent.services.names.iter().rfind(|name| ServiceId::of(name.as_str()) == id) {
             return f.write_str(name.as_str());
         }
-        match facts.cluster.services.get(id) {
+        match agent.cluster.services.get(id) {
             Some(service) => f.write_str(&service.name),
             None => write!(f, "#{:04x}", id.0),
         }
@@ -56,7 +56,7 @@ impl Display for Plain<&Kind> {
 }
 
 fn kind_of(snapshot: &Snapshot<'_>, id: ServiceId, resource: u8) -> Option<Kind> {
-    Some(snapshot.facts.cluster.services.get(id)?.resources.get(usize::from(resource))?.kind.clone())
+    Some(snapshot.agent.cluster.services.get(id)?.resources.get(usize::from(resource))?.kind.clone())
 }
 
 /// The words and the remedy for a fault that has a meaning of its own for this kind of resource.

@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::WithNames;
+use super::super::snapshot::Snapshot;
 use super::{document, ids};
 use crate::base::{ConfigStamp, NodeSet};
 
@@ -39,8 +39,8 @@ pub fn missing(snapshot: &Snapshot<'_>) -> NodeSet {
 pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
     writeln!(out, "Configuration {} is active here.", status.config)?;
-    if snapshot.facts.cluster.previous_key.is_some() {
-        match snapshot.facts.old_key {
+    if snapshot.agent.cluster.previous_key.is_some() {
+        match snapshot.agent.old_key {
             NodeSet::EMPTY => writeln!(out, "The previous cluster key is accepted too; no node uses it any more.")?,
             nodes => writeln!(
                 out,
@@ -49,7 +49,7 @@ pub fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
             )?,
         }
     }
-    if let Some((config, why)) = snapshot.facts.refused_config {
+    if let Some((config, why)) = snapshot.agent.refused_config {
         writeln!(out, "This node refused configuration {config}: {why}.")?;
     }
     let Some(staged) = staged(snapshot) else { return Ok(()) };
@@ -69,9 +69,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     };
     document("config-status", snapshot, out, |json| {
         json.object("active", |json| stamp(json, snapshot.status.config))?;
-        json.flag("previous_key", snapshot.facts.cluster.previous_key.is_some())?;
-        json.list("old_key", |list| ids(snapshot.facts.old_key, list))?;
-        match snapshot.facts.refused_config {
+        json.flag("previous_key", snapshot.agent.cluster.previous_key.is_some())?;
+        json.list("old_key", |list| ids(snapshot.agent.old_key, list))?;
+        match snapshot.agent.refused_config {
             Some((config, why)) => json.object("refused", |json| {
                 stamp(json, config)?;
                 json.text("why", why)

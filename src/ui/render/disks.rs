@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::{Age, Plain, WithNames, qdisk_trouble};
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::view::Uuid;
 use crate::base::limits::KEYS_MAX;
@@ -65,7 +65,7 @@ pub(super) fn keys_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Re
                 row.list("keys", |list| {
                     disk.keys.iter().take(keys_listed(snapshot)).try_for_each(|key| {
                         list.object("", |row| {
-                            let owner = key.owner(snapshot.facts.cluster.id);
+                            let owner = key.owner(snapshot.agent.cluster.id);
                             row.text("key", key)?;
                             row.maybe_number("node", owner.map(|(node, _)| node.get()))?;
                             row.maybe_number("incarnation", owner.map(|(_, incarnation)| incarnation.0))
@@ -126,7 +126,7 @@ pub(super) fn reservation_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> 
                     json.text("key", held.key)?;
                     json.number("type", held.kind)?;
                     json.text("type_name", reservation_type(held.kind))?;
-                    let owner = held.key.owner(snapshot.facts.cluster.id);
+                    let owner = held.key.owner(snapshot.agent.cluster.id);
                     json.maybe_number("holder", owner.map(|(node, _)| node.get()))
                 })
             })?;
@@ -149,14 +149,14 @@ pub fn reservation_type(kind: u8) -> &'static str {
 }
 
 pub(super) fn qdisk_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let (Some(qdisk), Some(configured)) = (&snapshot.status.qdisk, &snapshot.facts.cluster.qdisk) else {
+    let (Some(qdisk), Some(configured)) = (&snapshot.status.qdisk, &snapshot.agent.cluster.qdisk) else {
         return writeln!(out, "This cluster has no quorum disk.");
     };
     writeln!(out, "Device: {}", configured.device)?;
     writeln!(out, "Label: {}", configured.label)?;
     writeln!(out, "UUID: {}{}", Uuid(qdisk.uuid), if qdisk.adopted { ", adopted" } else { ", not adopted yet" })?;
     // `config apply` reads this line.
-    let settings = Settings::from_cluster(snapshot.facts.cluster);
+    let settings = Settings::from_cluster(snapshot.agent.cluster);
     writeln!(out, "Key id: {}", settings.qdisk.map_or(0, |qdisk| qdisk.key_check))?;
     let counted = if snapshot.status.qdisk_votes.is_some() { "counted" } else { "not counted" };
     writeln!(out, "Votes: {}, {counted}", qdisk.votes)?;
@@ -181,7 +181,7 @@ pub(super) fn qdisk_text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Re
 }
 
 pub(super) fn qdisk_json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let (Some(qdisk), Some(configured)) = (&snapshot.status.qdisk, &snapshot.facts.cluster.qdisk) else {
+    let (Some(qdisk), Some(configured)) = (&snapshot.status.qdisk, &snapshot.agent.cluster.qdisk) else {
         return json.null("qdisk");
     };
     json.object("qdisk", |json| {

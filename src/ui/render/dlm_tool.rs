@@ -2,30 +2,31 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::{LockspaceFacts, LockspaceState, LockspaceWait, Snapshot};
+use super::super::snapshot::{LockspaceInfo, LockspaceState, LockspaceWait, Snapshot};
 use super::plocks::{ROWS_MAX, Row, rows};
 
 /// The lockspace with this name, if this node is in it.
-pub(super) fn find<'a>(name: &str, snapshot: &Snapshot<'a>) -> Option<&'a LockspaceFacts> {
-    snapshot.facts.spaces.iter().find(|space| space.name.as_str() == name)
+pub(super) fn find<'a>(name: &str, snapshot: &Snapshot<'a>) -> Option<&'a LockspaceInfo> {
+    snapshot.agent.lockspaces.iter().find(|lockspace| lockspace.name.as_str() == name)
 }
 
 /// Prints nothing if there is no such lockspace.
 pub(super) fn list(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let spaces = snapshot.facts.spaces.iter().filter(|space| only.is_none_or(|name| name == space.name.as_str()));
-    for (index, space) in spaces.enumerate() {
+    let lockspaces =
+        snapshot.agent.lockspaces.iter().filter(|lockspace| only.is_none_or(|name| name == lockspace.name.as_str()));
+    for (index, lockspace) in lockspaces.enumerate() {
         out.write_str(if index == 0 { "dlm lockspaces\n" } else { "" })?;
-        let flags = match space.state {
+        let flags = match lockspace.state {
             LockspaceState::Running | LockspaceState::Recovering => "0x00000000",
             LockspaceState::Starting | LockspaceState::Stopping | LockspaceState::Stopped => "0x00000004 kern_stop",
             LockspaceState::Entering => "0x00000005 kern_stop,join",
             LockspaceState::Leaving => "0x00000006 kern_stop,leave",
         };
-        writeln!(out, "name          {}\nid            {:#010x}\nflags         {flags}", space.name, space.id)?;
-        let (count, (_, number)) = (space.members.count(), space.change);
+        writeln!(out, "name          {}\nid            {:#010x}\nflags         {flags}", lockspace.name, lockspace.id)?;
+        let (count, (_, number)) = (lockspace.members.count(), lockspace.change);
         writeln!(out, "change        member {count} joined 0 remove 0 failed 0 seq {number},{number}")?;
-        writeln!(out, "members       {}", space.members)?;
-        out.write_str(match space.waits {
+        writeln!(out, "members       {}", lockspace.members)?;
+        out.write_str(match lockspace.waits {
             None | Some(LockspaceWait::Kernel) => "\n",
             Some(_) if !snapshot.status.quorate => "new status    wait quorum\n\n",
             Some(_) if snapshot.status.nodes.iter().any(|node| node.victim) => "new status    wait fencing\n\n",
@@ -38,7 +39,7 @@ pub(super) fn list(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Wr
 pub(super) fn status(ring: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     let status = snapshot.status;
     writeln!(out, "cluster nodeid {} quorate {} ring seq {ring} {ring}", status.node, u8::from(status.quorate))?;
-    writeln!(out, "daemon now {} fence_pid 0", snapshot.facts.now_ms / 1_000)?;
+    writeln!(out, "daemon now {} fence_pid 0", snapshot.agent.now_ms / 1_000)?;
     status.nodes.iter().try_for_each(|node| {
         writeln!(out, "node {} {} add 0 rem 0 fail 0 fence 0 at 0 0", node.id, if node.member { 'M' } else { 'X' })
     })
@@ -46,10 +47,10 @@ pub(super) fn status(ring: u64, snapshot: &Snapshot<'_>, out: &mut dyn Write) ->
 
 /// The owner is shown as 0, because it is an address in the kernel.
 pub(super) fn plocks(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let Some(space) = find(name, snapshot) else {
+    let Some(lockspace) = find(name, snapshot) else {
         return writeln!(out, "There is no lockspace `{name}`; `dlm_tool ls` lists them.");
     };
-    let count = rows(snapshot, Some(space.id), &mut |Row { node, lock, waits }| {
+    let count = rows(snapshot, Some(lockspace.id), &mut |Row { node, lock, waits }| {
         write!(out, "{} {} {}-{} ", lock.inode, if lock.exclusive { "WR" } else { "RD" }, lock.start, lock.end)?;
         writeln!(out, "nodeid {node} pid {} owner 0 rown 0{}", lock.pid, if *waits { " WAITING" } else { "" })
     })?;

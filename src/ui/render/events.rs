@@ -2,11 +2,11 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::facts::{AgentEvent, Snapshot};
 use super::super::json::Json;
 use super::super::level::Level;
 use super::super::messages::mounts::Unfenced;
 use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
+use super::super::snapshot::{AgentEvent, Snapshot};
 use super::super::wrap::Wrap;
 use crate::base::NodeId;
 use crate::base::trace::Entry;
@@ -33,8 +33,8 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         for entry in snapshot.traces.iter() {
             list.object("", |row| {
                 row.number("number", entry.number)?;
-                row.number("ms_ago", snapshot.facts.now_ms.saturating_sub(entry.at_ms))?;
-                row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(entry.at_ms))?;
+                row.number("ms_ago", snapshot.agent.now_ms.saturating_sub(entry.at_ms))?;
+                row.maybe_number("time_ms", snapshot.agent.clock.unix_ms(entry.at_ms))?;
                 row.number("times", entry.times)?;
                 row.text("level", Level::of(&entry.what).as_str())?;
                 if let Some(phase) = phase(snapshot, entry, &mut recovery_until_ms) {
@@ -55,7 +55,7 @@ fn subject(snapshot: &Snapshot<'_>, what: AgentEvent) -> Option<NodeId> {
         AgentEvent::Core(Trace::Service(ServiceEvent::State(_, node, _) | ServiceEvent::Failed(_, node, _))) => {
             Some(node)
         }
-        AgentEvent::Core(Trace::Preempted { key, .. }) => Some(key.owner(snapshot.facts.cluster.id)?.0),
+        AgentEvent::Core(Trace::Preempted { key, .. }) => Some(key.owner(snapshot.agent.cluster.id)?.0),
         _ => None,
     }
 }
@@ -63,7 +63,7 @@ fn subject(snapshot: &Snapshot<'_>, what: AgentEvent) -> Option<NodeId> {
 /// The phase of a fail-over to which an event belongs. Call this for all events in order: `recovery_until_ms` tracks
 /// the time after an activation, which the next view or request ends.
 fn phase(snapshot: &Snapshot<'_>, entry: &Entry<AgentEvent>, recovery_until_ms: &mut u64) -> Option<&'static str> {
-    let departures = snapshot.facts.departures;
+    let departures = snapshot.agent.departures;
     let failed = |gone: &Departure| gone.reason != DepartureReason::Left;
     let is_pending = |gone: &Departure| (gone.since_ms..=gone.activated_ms.unwrap_or(u64::MAX)).contains(&entry.at_ms);
     let fencing = departures.iter().any(|gone| failed(gone) && is_pending(gone));

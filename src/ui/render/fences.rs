@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Display, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::{Age, Now, TIME_COLUMNS, When, WithNames};
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use crate::base::NodeSet;
 use crate::cluster::requests::{Departure, DepartureReason};
@@ -35,24 +35,24 @@ impl Display for Took {
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     out.indent(TIME_COLUMNS);
-    let now_ms = snapshot.facts.now_ms;
-    for departure in snapshot.facts.departures {
+    let now_ms = snapshot.agent.now_ms;
+    for departure in snapshot.agent.departures {
         let Departure { node, view, reason, since_ms, .. } = *departure;
         let (when, took) = (When(snapshot, since_ms), Took(*departure, now_ms));
         let by = WithNames(snapshot, view.term.node.map_or(NodeSet::EMPTY, NodeSet::of));
         let (node, reason) = (WithNames(snapshot, node), WithNames(snapshot, reason));
         writeln!(out, "{when} {node}: {reason}; {took}, view {} by {by}", view.number())?;
     }
-    if snapshot.facts.departures.is_empty() {
+    if snapshot.agent.departures.is_empty() {
         return writeln!(out, "No evictions known since this agent started.");
     }
     writeln!(out, "Time now: {}", Now(snapshot))
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let now_ms = snapshot.facts.now_ms;
+    let now_ms = snapshot.agent.now_ms;
     json.list("fences", |list| {
-        snapshot.facts.departures.iter().try_for_each(|departure| {
+        snapshot.agent.departures.iter().try_for_each(|departure| {
             list.object("", |row| {
                 row.number("node", departure.node.get())?;
                 row.number("incarnation", departure.incarnation.0)?;
@@ -67,7 +67,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.text("why", why)?;
                 row.maybe_number("requested_on", by)?;
                 row.number("ms_ago", now_ms.saturating_sub(departure.since_ms))?;
-                row.maybe_number("time_ms", snapshot.facts.clock.unix_ms(departure.since_ms))?;
+                row.maybe_number("time_ms", snapshot.agent.clock.unix_ms(departure.since_ms))?;
                 let took_ms =
                     departure.activated_ms.map(|activated_ms| activated_ms.saturating_sub(departure.since_ms));
                 row.maybe_number("took_ms", took_ms)

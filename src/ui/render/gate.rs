@@ -2,29 +2,29 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::{WithNames, gate_line};
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::mounts;
 
 fn line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     match snapshot.status.gate_open {
         Some(view) if snapshot.may_mount() => writeln!(out, "Gate: open since view {}", view.number()),
-        Some(_) if snapshot.facts.leaving.is_some() => {
-            writeln!(out, "Gate: shut again, this node is leaving the cluster")
+        Some(_) if snapshot.agent.leaving.is_some() => {
+            writeln!(out, "Gate: closed again, this node is leaving the cluster")
         }
         Some(_) if !snapshot.status.quorate => {
             writeln!(out, "Gate: blocked; without quorum, new mounts and locks wait")
         }
         Some(_) => writeln!(out, "Gate: blocked; new mounts wait until the new view is active"),
-        None => writeln!(out, "Gate: shut, shared storage must not be mounted"),
+        None => writeln!(out, "Gate: closed, shared storage must not be mounted"),
     }
 }
 
 /// The reason why nothing may be mounted now, as a sentence.
 pub fn obstacle<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl fmt::Display + 'a> {
-    let sentence = fmt::from_fn(move |f| match (gate_line(snapshot), snapshot.facts.leaving) {
+    let sentence = fmt::from_fn(move |f| match (gate_line(snapshot), snapshot.agent.leaving) {
         (Some(line), _) => write!(f, "{line}"),
         (None, Some(leaving)) => {
             write!(f, "This node is leaving the cluster, so nothing is mounted any more: {leaving}.")
@@ -43,8 +43,8 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.flag("open", snapshot.may_mount())?;
     json.maybe_text("gate_open", snapshot.status.gate_open)?;
-    json.maybe_text("shut_because", obstacle(snapshot))?;
-    json.maybe_text("leaving", snapshot.facts.leaving)?;
+    json.maybe_text("closed_because", obstacle(snapshot))?;
+    json.maybe_text("leaving", snapshot.agent.leaving)?;
     json.maybe_text("self_fence", snapshot.status.self_fence.map(|why| WithNames(snapshot, why)))?;
     mounts::json(snapshot, json)
 }

@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::{Age, Errno, MaybeAge, Plain, WithNames};
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use crate::config::{Heuristic, Probe, Qdisk};
 use crate::heuristics::{Last, Note, Outcome, Row, State};
@@ -29,13 +29,13 @@ fn score(snapshot: &Snapshot<'_>, see: &str, out: &mut Wrap<'_>) -> fmt::Result 
 
 /// The quorum disk configuration, if it has heuristics.
 fn configured<'a>(snapshot: &Snapshot<'a>) -> Option<&'a Qdisk> {
-    snapshot.facts.cluster.qdisk.as_ref().filter(|qdisk| !qdisk.heuristics.is_empty())
+    snapshot.agent.cluster.qdisk.as_ref().filter(|qdisk| !qdisk.heuristics.is_empty())
 }
 
 /// The heuristics with their state.
 fn rows<'a>(snapshot: &Snapshot<'a>) -> impl Iterator<Item = (&'a Heuristic, &'a Row)> {
-    let configured = snapshot.facts.cluster.qdisk.as_ref();
-    configured.into_iter().flat_map(|qdisk| &qdisk.heuristics).zip(snapshot.facts.heuristics.rows())
+    let configured = snapshot.agent.cluster.qdisk.as_ref();
+    configured.into_iter().flat_map(|qdisk| &qdisk.heuristics).zip(snapshot.agent.heuristics.rows())
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
@@ -49,7 +49,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     out.indent(INDENT);
     writeln!(out, " No Kind    Score State          For Streak Last result")?;
     for ((heuristic, row), number) in rows(snapshot).zip(1..) {
-        let age = |ms: u64| snapshot.facts.now_ms.saturating_sub(ms);
+        let age = |ms: u64| snapshot.agent.now_ms.saturating_sub(ms);
         write!(out, "{number:>3} {:<7} {:>5} ", heuristic.probe.kind(), heuristic.score)?;
         write!(out, "{:<7} {:>10} {:>6}", word(row.state), MaybeAge(Some(age(row.state_since_ms))), row.streak)?;
         match row.last {
@@ -76,7 +76,7 @@ pub fn failures(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let qdisk = snapshot.facts.cluster.qdisk.as_ref();
+    let qdisk = snapshot.agent.cluster.qdisk.as_ref();
     let (full, min) = qdisk.map_or((0, 0), |qdisk| (qdisk.full_score(), qdisk.min_score));
     json.number("score", snapshot.status.score)?;
     json.number("full_score", full)?;
@@ -85,7 +85,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.flag("reboot_on_low_score", qdisk.is_some_and(|qdisk| qdisk.reboot_on_low_score))?;
     json.list("heuristics", |list| {
         for ((heuristic, row), number) in rows(snapshot).zip(1u32..) {
-            let age = |ms: u64| snapshot.facts.now_ms.saturating_sub(ms);
+            let age = |ms: u64| snapshot.agent.now_ms.saturating_sub(ms);
             list.object("", |json| {
                 json.number("number", number)?;
                 json.text("kind", heuristic.probe.kind())?;
@@ -179,14 +179,14 @@ impl Display for WithNames<'_, Which> {
 }
 
 fn heuristic<'a>(snapshot: &Snapshot<'a>, index: u8) -> Option<&'a Heuristic> {
-    snapshot.facts.cluster.qdisk.as_ref()?.heuristics.get(usize::from(index))
+    snapshot.agent.cluster.qdisk.as_ref()?.heuristics.get(usize::from(index))
 }
 
 impl Display for WithNames<'_, Note> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let WithNames(snapshot, note) = *self;
         let which = |index: u8| WithNames(snapshot, Which(index));
-        let min = snapshot.facts.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
+        let min = snapshot.agent.cluster.qdisk.as_ref().map_or(0, |qdisk| qdisk.min_score);
         match note {
             Note::Up { heuristic } => write!(f, "{} is up.", which(heuristic)),
             Note::Down { heuristic: index, outcome, failures } => {

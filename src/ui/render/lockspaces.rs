@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::facts::{LockspaceState, LockspaceWait, Snapshot};
 use super::super::json::Json;
 use super::super::messages::{Age, WithNames};
+use super::super::snapshot::{LockspaceState, LockspaceWait, Snapshot};
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::NodeSet;
@@ -12,46 +12,46 @@ use crate::base::ViewId;
 use crate::base::limits::LOCKSPACES_MAX;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    if snapshot.facts.spaces.is_empty() {
+    if snapshot.agent.lockspaces.is_empty() {
         return writeln!(out, "This node has no lockspaces: no cluster file system is mounted or being mounted here.");
     }
-    for space in snapshot.facts.spaces {
-        writeln!(out, "{}:", space.name)?;
-        let (sequence, number) = space.change;
-        writeln!(out, "  id {:#010x}, change {}.{number}", space.id, ViewId { sequence, ..ViewId::ZERO }.number())?;
+    for lockspace in snapshot.agent.lockspaces {
+        writeln!(out, "{}:", lockspace.name)?;
+        let (sequence, number) = lockspace.change;
+        writeln!(out, "  id {:#010x}, change {}.{number}", lockspace.id, ViewId { sequence, ..ViewId::ZERO }.number())?;
         out.indent(12);
-        writeln!(out, "  members {}", WithNames(snapshot, space.members))?;
+        writeln!(out, "  members {}", WithNames(snapshot, lockspace.members))?;
         out.indent(4);
-        let age = Age(snapshot.facts.now_ms.saturating_sub(space.since_ms));
-        writeln!(out, "  {} for {age}", word(space.state))?;
-        if let Some(waits) = space.waits {
+        let age = Age(snapshot.agent.now_ms.saturating_sub(lockspace.since_ms));
+        writeln!(out, "  {} for {age}", word(lockspace.state))?;
+        if let Some(waits) = lockspace.waits {
             writeln!(out, "  waiting for {}", WithNames(snapshot, waits))?;
         }
-        if let Some(error) = space.error {
+        if let Some(error) = lockspace.error {
             writeln!(out, "  last error: {error}")?;
         }
     }
-    writeln!(out, "Lockspaces in use here: {} of at most {LOCKSPACES_MAX}.", snapshot.facts.spaces.len())
+    writeln!(out, "Lockspaces in use here: {} of at most {LOCKSPACES_MAX}.", snapshot.agent.lockspaces.len())
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("lockspaces", |list| {
-        snapshot.facts.spaces.iter().try_for_each(|space| {
+        snapshot.agent.lockspaces.iter().try_for_each(|lockspace| {
             list.object("", |row| {
-                let (sequence, number) = space.change;
-                row.text("name", space.name)?;
-                row.number("id", space.id)?;
-                row.list("members", |list| ids(space.members, list))?;
+                let (sequence, number) = lockspace.change;
+                row.text("name", lockspace.name)?;
+                row.number("id", lockspace.id)?;
+                row.list("members", |list| ids(lockspace.members, list))?;
                 // Written as a string, since the sequence can exceed 2^53.
                 row.text("sequence", sequence)?;
                 row.number("change", number)?;
-                row.text("state", word(space.state))?;
-                match space.error {
+                row.text("state", word(lockspace.state))?;
+                match lockspace.error {
                     Some(error) => row.text("error", error)?,
                     None => row.null("error")?,
                 }
-                row.number("state_ms_ago", snapshot.facts.now_ms.saturating_sub(space.since_ms))?;
-                let Some(waits) = space.waits else { return row.null("waiting_for") };
+                row.number("state_ms_ago", snapshot.agent.now_ms.saturating_sub(lockspace.since_ms))?;
+                let Some(waits) = lockspace.waits else { return row.null("waiting_for") };
                 row.object("waiting_for", |json| {
                     let (kind, nodes) = kind(waits);
                     json.text("kind", kind)?;

@@ -3,9 +3,9 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::facts::Snapshot;
 use super::super::messages::waiting_kind;
 use super::super::services::row::{Condition, Row, rows};
+use super::super::snapshot::Snapshot;
 use crate::base::directives::Flags;
 use crate::base::{Durations, Phase};
 use crate::cluster::status::{DataStatus, NodeStatus, Waiting};
@@ -98,7 +98,7 @@ const NODES: [Family<NodeStatus>; 9] = [
     ("node_score", "Heuristics score that the node last reported.", |node| number(node.score)),
     ("node_incarnation", "Last known incarnation of the node.", |node| number(node.incarnation.0)),
     ("node_heard_age_seconds", "Time since the latest heartbeat that echoed ours.", |node| {
-        node.heard_ms_ago.map(Value::Ms)
+        node.seen_ms_ago.map(Value::Ms)
     }),
     ("node_slot_age_seconds", "Time since the last change of the node's slot on the quorum disk.", |node| {
         node.slot_ms_ago.map(Value::Ms)
@@ -120,9 +120,9 @@ const DISKS: [Family<DataStatus>; 6] = [
 ];
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let (status, facts) = (snapshot.status, snapshot.facts);
+    let (status, agent) = (snapshot.status, snapshot.agent);
     head(out, "info", "Version, cluster and node of this agent; always 1.")?;
-    write!(out, "quorate_info{{version=\"{}\",cluster=\"{}\"", Label(facts.version), Label(&facts.cluster.name))?;
+    write!(out, "quorate_info{{version=\"{}\",cluster=\"{}\"", Label(agent.version), Label(&agent.cluster.name))?;
     writeln!(out, ",node=\"{}\",node_id=\"{}\"}} 1", Label(snapshot.name(status.node)), status.node)?;
     let view = status.view.as_ref();
     let active = view.is_some_and(|(_, phase)| *phase == Phase::Active);
@@ -148,7 +148,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
     let waits = u8::from(status.waiting_for != Waiting::Nothing);
     writeln!(out, "quorate_waiting{{reason=\"{}\"}} {waits}", waiting_kind(&status.waiting_for))?;
     let help = "A node that is silent for longer is evicted.";
-    one(out, "silence_limit_seconds", help, Some(Value::Ms(facts.cluster.timing.silence_ms())))?;
+    one(out, "silence_limit_seconds", help, Some(Value::Ms(agent.cluster.timing.silence_ms())))?;
     for (name, help, value) in NODES {
         head(out, name, help)?;
         for node in &status.nodes {
@@ -173,19 +173,19 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
         }
     }
     let help = "Keys that this node preempted on data disks since the agent started.";
-    one(out, "fencing_preempts_total", help, number(facts.preempts))?;
+    one(out, "fencing_preempts_total", help, number(agent.preempts))?;
     heuristics(snapshot, out)?;
     services(snapshot, out)?;
     head(out, "frames_dropped_total", "Frames and other input that was dropped, by reason.")?;
-    for drop in facts.drops {
+    for drop in agent.drops {
         writeln!(out, "quorate_frames_dropped_total{{reason=\"{}\"}} {}", drop.name, drop.value)?;
     }
-    one(out, "uptime_seconds", "Time since the agent started.", Some(Value::Ms(facts.uptime_ms)))?;
-    one(out, "cpu_seconds_total", "CPU time that the agent used.", Some(Value::Ms(facts.cpu_ms)))?;
-    histogram(out, "loop_turn_seconds", "Durations of the run loop's turns.", &facts.pace.turns)?;
+    one(out, "uptime_seconds", "Time since the agent started.", Some(Value::Ms(agent.uptime_ms)))?;
+    one(out, "cpu_seconds_total", "CPU time that the agent used.", Some(Value::Ms(agent.cpu_ms)))?;
+    histogram(out, "loop_turn_seconds", "Durations of the run loop's turns.", &agent.pace.turns)?;
     let help = "Delays between the deadline that the run loop waits for and the turn after it.";
-    histogram(out, "loop_lateness_seconds", help, &facts.pace.lateness)?;
-    let memory = facts.memory;
+    histogram(out, "loop_lateness_seconds", help, &agent.pace.lateness)?;
+    let memory = agent.memory;
     one(out, "memory_arena_bytes", "Size of the fixed arena.", number(memory.arena))?;
     one(out, "memory_used_bytes", "Bytes of the arena in use.", number(memory.used))?;
     one(out, "memory_high_water_bytes", "Peak arena usage in bytes.", number(memory.high_water))?;
@@ -193,7 +193,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result 
 }
 
 fn services(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    if snapshot.facts.cluster.services.is_empty() {
+    if snapshot.agent.cluster.services.is_empty() {
         return Ok(());
     }
     head(out, "service_state", "The labels say in which state the service is, and on which node; always 1.")?;
@@ -221,14 +221,14 @@ fn services(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
 }
 
 fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let Some(qdisk) = &snapshot.facts.cluster.qdisk else { return Ok(()) };
+    let Some(qdisk) = &snapshot.agent.cluster.qdisk else { return Ok(()) };
     one(out, "heuristics_score", "Score of this node's heuristics.", number(snapshot.status.score))?;
     one(out, "heuristics_min_score", "Score needed to use the quorum disk's votes.", number(qdisk.min_score))?;
     if qdisk.heuristics.is_empty() {
         return Ok(());
     }
     head(out, "heuristic_up", "1 if the heuristic is up.")?;
-    let rows = || qdisk.heuristics.iter().zip(snapshot.facts.heuristics.rows()).zip(1u32..);
+    let rows = || qdisk.heuristics.iter().zip(snapshot.agent.heuristics.rows()).zip(1u32..);
     for ((heuristic, row), index) in rows() {
         let (kind, probe, up) = (heuristic.probe.kind(), Label(&heuristic.probe), u8::from(row.state == State::Up));
         writeln!(out, "quorate_heuristic_up{{number=\"{index}\",kind=\"{kind}\",target=\"{probe}\"}} {up}")?;

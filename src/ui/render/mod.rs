@@ -29,9 +29,9 @@ pub use summary::may_fail_with;
 
 use core::fmt::{self, Write};
 
-use super::facts::Snapshot;
 use super::json::Json;
 use super::query::Query;
+use super::snapshot::Snapshot;
 use super::topic::{Form, Topic};
 use super::wrap::Wrap;
 use crate::base::NodeSet;
@@ -54,7 +54,7 @@ pub fn query(query: &Query, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt
         Query::Show(topic, form) => render(*topic, *form, snapshot, out),
         Query::Metrics => metrics::text(snapshot, out),
         // Lines are not wrapped, so that the text can be copied.
-        Query::Config => show::toml(snapshot.facts.cluster, out),
+        Query::Config => show::toml(snapshot.agent.cluster, out),
         Query::ConfigStatus(Form::Text) => configuration::text(snapshot, &mut Wrap::new(out, 4)),
         Query::ConfigStatus(Form::Json) => configuration::json(snapshot, out),
         Query::Rhcs(query) => rhcs::text(query, snapshot, out),
@@ -119,7 +119,7 @@ fn document(
     Json::document(out, |json| {
         json.number("schema", SCHEMA)?;
         json.text("kind", kind)?;
-        json.text("cluster", &snapshot.facts.cluster.name)?;
+        json.text("cluster", &snapshot.agent.cluster.name)?;
         json.number("node", snapshot.status.node.get())?;
         fill(json)
     })

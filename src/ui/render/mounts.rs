@@ -2,10 +2,10 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::facts::{MountFacts, MountState, MountWait, Snapshot};
 use super::super::json::Json;
 use super::super::messages::mounts::Trouble;
 use super::super::messages::{Age, When};
+use super::super::snapshot::{MountInfo, MountState, MountWait, Snapshot};
 use super::super::wrap::Wrap;
 use crate::config::Mount;
 
@@ -13,16 +13,16 @@ use crate::config::Mount;
 const SLOW_MS: u64 = 60_000;
 
 /// The mounts with their state.
-fn rows<'a>(snapshot: &Snapshot<'a>) -> impl Iterator<Item = (&'a Mount, &'a MountFacts)> {
-    snapshot.facts.cluster.mounts.iter().zip(snapshot.facts.mounts)
+fn rows<'a>(snapshot: &Snapshot<'a>) -> impl Iterator<Item = (&'a Mount, &'a MountInfo)> {
+    snapshot.agent.cluster.mounts.iter().zip(snapshot.agent.mounts)
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    for (mount, facts) in rows(snapshot) {
-        let age = Age(snapshot.facts.now_ms.saturating_sub(facts.since_ms));
-        let since = When(snapshot, facts.since_ms);
-        write!(out, "Mounts: {} {}", mount.directory, word(facts.state))?;
-        match facts.state {
+    for (mount, info) in rows(snapshot) {
+        let age = Age(snapshot.agent.now_ms.saturating_sub(info.since_ms));
+        let since = When(snapshot, info.since_ms);
+        write!(out, "Mounts: {} {}", mount.directory, word(info.state))?;
+        match info.state {
             MountState::Waiting(_) => {}
             MountState::Failed(_) | MountState::Unmounted => write!(out, " {since}")?,
             MountState::Mounting => write!(out, " for {age}")?,
@@ -30,7 +30,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             MountState::Mounted { took_ms: Some(ms) } => write!(out, " {since}, took {}", Age(ms.into()))?,
         }
         write!(out, " ({}, {})", mount.device, mount.kind)?;
-        match reason(snapshot, mount, facts) {
+        match reason(snapshot, mount, info) {
             Some(reason) => writeln!(out, ": {reason}")?,
             None => writeln!(out)?,
         }
@@ -40,16 +40,16 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
     json.list("mounts", |list| {
-        rows(snapshot).try_for_each(|(mount, facts)| {
+        rows(snapshot).try_for_each(|(mount, info)| {
             list.object("", |row| {
                 row.text("device", &mount.device)?;
                 row.text("directory", &mount.directory)?;
                 row.text("type", &mount.kind)?;
                 row.text("options", &mount.options)?;
-                row.text("state", word(facts.state))?;
-                row.number("state_ms_ago", snapshot.facts.now_ms.saturating_sub(facts.since_ms))?;
-                row.maybe_text("reason", reason(snapshot, mount, facts))?;
-                let took_ms = match facts.state {
+                row.text("state", word(info.state))?;
+                row.number("state_ms_ago", snapshot.agent.now_ms.saturating_sub(info.since_ms))?;
+                row.maybe_text("reason", reason(snapshot, mount, info))?;
+                let took_ms = match info.state {
                     MountState::Mounted { took_ms } => took_ms,
                     _ => None,
                 };
@@ -70,7 +70,7 @@ const fn word(state: MountState) -> &'static str {
 }
 
 /// The reason why the file system is not mounted; `None` if it is.
-fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, facts: &MountFacts) -> Option<impl Display + use<'a>> {
+fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, info: &MountInfo) -> Option<impl Display + use<'a>> {
     struct Reason<'a>(&'a Mount, MountState, u64, &'a str);
     impl Display for Reason<'_> {
         fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -103,7 +103,7 @@ fn reason<'a>(snapshot: &Snapshot<'a>, mount: &'a Mount, facts: &MountFacts) -> 
             }
         }
     }
-    let cluster = &snapshot.facts.cluster.name;
-    let age_ms = snapshot.facts.now_ms.saturating_sub(facts.since_ms);
-    (!matches!(facts.state, MountState::Mounted { .. })).then_some(Reason(mount, facts.state, age_ms, cluster))
+    let cluster = &snapshot.agent.cluster.name;
+    let age_ms = snapshot.agent.now_ms.saturating_sub(info.since_ms);
+    (!matches!(info.state, MountState::Mounted { .. })).then_some(Reason(mount, info.state, age_ms, cluster))
 }

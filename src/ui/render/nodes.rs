@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::{Mismatch, Snapshot};
 use super::super::json::Json;
 use super::super::messages::{Age, MaybeAge, WithNames};
+use super::super::snapshot::{Mismatch, Snapshot};
 use super::super::wrap::Wrap;
 use crate::cluster::status::NodeStatus;
 use crate::cluster::status::Tolerance;
@@ -13,7 +13,7 @@ use crate::disk::NodeFlags;
 /// The state of a node as `api::report::NodeState` names it, and in words.
 fn state(snapshot: &Snapshot<'_>, node: &NodeStatus) -> (&'static str, &'static str) {
     let mismatch = snapshot.mismatch(node.id);
-    let offline = match (node.member, snapshot.is_heard(node)) {
+    let offline = match (node.member, snapshot.is_seen(node)) {
         _ if mismatch == Some(Mismatch::Key) => "Other key",
         _ if mismatch == Some(Mismatch::Version) => "Other version",
         _ if mismatch == Some(Mismatch::Cluster) => "Other cluster",
@@ -45,22 +45,22 @@ fn lack(snapshot: &Snapshot<'_>, node: &NodeStatus) -> &'static str {
 
 /// Width of the column of names.
 fn name_width(snapshot: &Snapshot<'_>) -> usize {
-    let names = snapshot.facts.cluster.nodes.iter().map(|node| node.name.len());
+    let names = snapshot.agent.cluster.nodes.iter().map(|node| node.name.len());
     names.chain([snapshot.qdisk_device().len(), 8]).max().unwrap_or(8).min(22)
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let status = snapshot.status;
     let width = name_width(snapshot);
-    writeln!(out, " ID {:<width$} Votes Incarnation      Heard  Disk slot Status", "Name")?;
+    writeln!(out, " ID {:<width$} Votes Incarnation  Last seen  Disk slot Status", "Name")?;
     for node in &status.nodes {
         let own = node.id == status.node;
         write!(out, "{:>3} {:<width$} {:>5} {:>11} ", node.id, snapshot.name(node.id), node.votes, node.incarnation)?;
-        // The local node has no last-heard time. Its slot age is the time since its last write.
+        // The local node has no last-seen time. Its slot age is the time since its last write.
         if own {
             write!(out, "{:>10}", "-")?
         } else {
-            write!(out, "{:>10}", MaybeAge(node.heard_ms_ago))?
+            write!(out, "{:>10}", MaybeAge(node.seen_ms_ago))?
         }
         match &status.qdisk {
             Some(_) => write!(out, " {:>10}", MaybeAge(node.slot_ms_ago))?,
@@ -75,7 +75,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         write!(out, "{:>3} {:<width$} {:>5} {:>11} {:>10} ", 0, snapshot.qdisk_device(), qdisk.votes, "-", "-")?;
         writeln!(out, "{:>10} {}, Quorum Disk", MaybeAge(qdisk.good_ms_ago), online(status.qdisk_votes.is_some()))?;
     }
-    for mismatch in snapshot.facts.mismatches {
+    for mismatch in snapshot.agent.mismatches {
         writeln!(out, "{}.", WithNames(snapshot, *mismatch))?;
     }
     if status.nodes.iter().any(|node| node.longest_silence_ms > 0) {
@@ -92,11 +92,11 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 
 /// How long a node may be silent before it is evicted.
 fn silence_ms(snapshot: &Snapshot<'_>) -> u64 {
-    snapshot.facts.cluster.timing.silence_ms()
+    snapshot.agent.cluster.timing.silence_ms()
 }
 
 fn tolerated_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
-    let configured_ms = snapshot.facts.cluster.timing.tolerated_pause_ms();
+    let configured_ms = snapshot.agent.cluster.timing.tolerated_pause_ms();
     match node.tolerated {
         Tolerance::AsConfigured => configured_ms,
         Tolerance::Learning(ms) | Tolerance::Learned(ms) | Tolerance::Announced(ms) => ms.max(configured_ms),
@@ -107,7 +107,7 @@ fn tolerated_ms(snapshot: &Snapshot<'_>, node: &NodeStatus) -> u64 {
 pub(super) fn nearest_miss(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     let nearest = snapshot.status.nodes.iter().max_by_key(|node| node.longest_silence_ms);
     let Some(node) = nearest.filter(|node| node.longest_silence_ms > 0) else { return Ok(()) };
-    let margin_ms = silence_ms(snapshot) - snapshot.facts.cluster.timing.tolerated_pause_ms();
+    let margin_ms = silence_ms(snapshot) - snapshot.agent.cluster.timing.tolerated_pause_ms();
     let limit_ms = tolerated_ms(snapshot, node).saturating_add(margin_ms);
     let (name, silence, limit) = (snapshot.name(node.id), Age(node.longest_silence_ms), Age(limit_ms));
     writeln!(out, "Longest silence in the last hour: {name}, {silence} (its limit is now {limit})")
@@ -164,9 +164,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("id", node.id.get())?;
                 row.text("name", snapshot.name(node.id))?;
                 row.number("votes", node.votes)?;
-                let (state, words) = state(snapshot, node);
+                let (state, message) = state(snapshot, node);
                 row.text("state", state)?;
-                row.text("status", words)?;
+                row.text("status", message)?;
                 row.flag("local", node.id == status.node)?;
                 row.flag("member", node.member)?;
                 row.flag("alive", node.alive)?;
@@ -174,12 +174,12 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("incarnation", node.incarnation.0)?;
                 row.number("score", node.score)?;
                 row.list("flags", |list| node.flags.iter_names().try_for_each(|(name, _)| list.text("", Lower(name))))?;
-                row.maybe_number("heard_ms_ago", node.heard_ms_ago)?;
+                row.maybe_number("seen_ms_ago", node.seen_ms_ago)?;
                 row.maybe_number("slot_ms_ago", node.slot_ms_ago)?;
                 row.number("longest_silence_ms", node.longest_silence_ms)?;
                 row.number("tolerated_ms", tolerated_ms(snapshot, node))?;
                 row.list("addresses", |list| {
-                    let configured = snapshot.facts.cluster.node(node.id);
+                    let configured = snapshot.agent.cluster.node(node.id);
                     configured.iter().flat_map(|node| &node.addresses).try_for_each(|address| list.text("", address.ip))
                 })
             })?;

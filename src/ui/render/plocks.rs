@@ -3,9 +3,9 @@
 
 use core::fmt::{self, Display, Formatter, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::WithNames;
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use crate::base::{NodeId, Plock, PlockRequest};
 
@@ -27,13 +27,13 @@ pub(super) fn rows(
 ) -> Result<usize, fmt::Error> {
     let mut count = 0;
     let mut each = |row: &Row| {
-        if only.is_some_and(|space| space != row.lock.space) {
+        if only.is_some_and(|lockspace| lockspace != row.lock.lockspace) {
             return Ok(());
         }
         count += 1;
         if count <= ROWS_MAX { show(row) } else { Ok(()) }
     };
-    let plocks = snapshot.facts.plocks;
+    let plocks = snapshot.agent.plocks;
     let me = snapshot.status.node;
     let (held, serves) = match plocks.server.is_coordinator() {
         true => (plocks.server.locks(), true),
@@ -53,7 +53,7 @@ pub(super) fn rows(
 }
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let plocks = snapshot.facts.plocks;
+    let plocks = snapshot.agent.plocks;
     let awaited = plocks.server.missing_reports();
     match snapshot.status.view.and_then(|(view, _)| view.coordinator()) {
         _ if plocks.server.is_coordinator() && !awaited.is_empty() => {
@@ -103,7 +103,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
             lock.start,
             End(lock.end),
             lock.inode,
-            Lockspace(snapshot, lock.space)
+            Lockspace(snapshot, lock.lockspace)
         )?;
         writeln!(out, "{}, pid {}", WithNames(snapshot, *node), lock.pid)
     })?;
@@ -115,7 +115,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let plocks = snapshot.facts.plocks;
+    let plocks = snapshot.agent.plocks;
     json.flag("serves", plocks.server.is_coordinator())?;
     json.flag("served", plocks.client.is_served())?;
     json.flag("full", plocks.server.is_full())?;
@@ -125,7 +125,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
         count = rows(snapshot, None, &mut |row| {
             list.object("", |json| {
                 let Row { node, lock, waits } = row;
-                json.text("lockspace", Lockspace(snapshot, lock.space))?;
+                json.text("lockspace", Lockspace(snapshot, lock.lockspace))?;
                 // Written as strings, since they can exceed 2^53.
                 json.text("inode", lock.inode)?;
                 json.text("start", lock.start)?;
@@ -157,8 +157,8 @@ struct Lockspace<'a>(&'a Snapshot<'a>, u32);
 
 impl Display for Lockspace<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.0.facts.spaces.iter().find(|space| space.id == self.1) {
-            Some(space) => write!(f, "{}", space.name),
+        match self.0.agent.lockspaces.iter().find(|lockspace| lockspace.id == self.1) {
+            Some(lockspace) => write!(f, "{}", lockspace.name),
             None => write!(f, "{:#010x}", self.1),
         }
     }

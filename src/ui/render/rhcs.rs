@@ -4,10 +4,10 @@
 use core::fmt::{self, Display, Formatter, Write};
 
 use super::super::date::{Ctime, Date};
-use super::super::facts::Snapshot;
 use super::super::query::{Field, NodeOptions, RhcsQuery};
 use super::super::services::rgmanager::{self, NO_QUORUM};
 use super::super::services::row::{Row as Service, rows as services};
+use super::super::snapshot::Snapshot;
 use super::dlm_tool;
 use crate::base::NodeId;
 use crate::base::directives::Flags;
@@ -46,7 +46,7 @@ pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         RhcsQuery::ClustatXml => clustat_xml(snapshot, out),
         RhcsQuery::ClustatId => writeln!(out, "{:#010x}", status.node.get()),
         RhcsQuery::ClustatQuorate => out.write_str(if status.quorate { "Quorate\n" } else { "Inquorate\n" }),
-        RhcsQuery::ClustatVersion => writeln!(out, "clustat version {}", snapshot.facts.version),
+        RhcsQuery::ClustatVersion => writeln!(out, "clustat version {}", snapshot.agent.version),
         RhcsQuery::ClustatMember(name) => match rows(snapshot).find(|row| row.name == name.as_str()) {
             Some(row) => {
                 member_header(out)?;
@@ -63,7 +63,7 @@ pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Wri
         RhcsQuery::DlmPlocks(name) => dlm_tool::plocks(name, snapshot, out),
         RhcsQuery::CmanStatus => cman_status(snapshot, out),
         RhcsQuery::CmanNodes(nodes) => cman_nodes(nodes, snapshot, out),
-        RhcsQuery::CmanVersion => writeln!(out, "{} config {}", snapshot.facts.version, status.config.version),
+        RhcsQuery::CmanVersion => writeln!(out, "{} config {}", snapshot.agent.version, status.config.version),
         RhcsQuery::CmanExpected => {
             writeln!(out, "Expected votes: {}\nQuorum: {}", status.expected_votes, status.quorum)
         }
@@ -73,7 +73,7 @@ pub(super) fn text(query: &RhcsQuery, snapshot: &Snapshot<'_>, out: &mut dyn Wri
 
 /// Reports an unknown node name.
 fn no_node(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let names = snapshot.facts.cluster.nodes.iter().map(|node| node.name.as_str());
+    let names = snapshot.agent.cluster.nodes.iter().map(|node| node.name.as_str());
     writeln!(out, "There is no node `{name}`{}", Meant(nearest(name, names)))
 }
 
@@ -123,23 +123,23 @@ fn member(row: &Row<'_>, out: &mut dyn Write) -> fmt::Result {
 }
 
 fn clustat(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let facts = snapshot.facts;
+    let agent = snapshot.agent;
     writeln!(
         out,
         "Cluster Status for {} @ {}",
-        facts.cluster.name,
-        Ctime(facts.clock.date(facts.now_ms).unwrap_or(Date::of(0)))
+        agent.cluster.name,
+        Ctime(agent.clock.date(agent.now_ms).unwrap_or(Date::of(0)))
     )?;
     writeln!(out, "Member Status: {}\n", if snapshot.status.quorate { "Quorate" } else { "Inquorate" })?;
     member_header(out)?;
     rows(snapshot).try_for_each(|row| member(&row, out))?;
     out.write_char('\n')?;
-    if facts.cluster.services.is_empty() { Ok(()) } else { service_table(None, snapshot, out) }
+    if agent.cluster.services.is_empty() { Ok(()) } else { service_table(None, snapshot, out) }
 }
 
 /// As in RHCS, a node without quorum shows no services.
 fn shows_services(snapshot: &Snapshot<'_>) -> bool {
-    snapshot.status.quorate && !snapshot.facts.cluster.services.is_empty()
+    snapshot.status.quorate && !snapshot.agent.cluster.services.is_empty()
 }
 
 fn service_table(only: Option<&str>, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
@@ -173,7 +173,7 @@ impl Display for Xml<'_> {
 }
 
 fn clustat_xml(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let (status, cluster) = (snapshot.status, snapshot.facts.cluster);
+    let (status, cluster) = (snapshot.status, snapshot.agent.cluster);
     let (name, id, generation) = (Xml(&cluster.name), cluster.id.0, generation(snapshot));
     writeln!(out, "<?xml version=\"1.0\"?>\n<clustat version=\"{CLUSTAT_XML}\">")?;
     writeln!(out, "  <cluster name=\"{name}\" id=\"{id}\" generation=\"{generation}\"/>")?;
@@ -210,23 +210,23 @@ fn generation(snapshot: &Snapshot<'_>) -> u64 {
 }
 
 fn addresses(snapshot: &Snapshot<'_>, node: NodeId, apart: &str, out: &mut dyn Write) -> fmt::Result {
-    let configured = snapshot.facts.cluster.node(node);
+    let configured = snapshot.agent.cluster.node(node);
     let mut addresses = configured.iter().flat_map(|node| &node.addresses).enumerate();
     addresses.try_for_each(|(at, address)| write!(out, "{}{}", if at > 0 { apart } else { "" }, address.ip))
 }
 
 fn cman_status(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
-    let (status, facts) = (snapshot.status, snapshot.facts);
+    let (status, agent) = (snapshot.status, snapshot.agent);
     let member = snapshot.members().contains(status.node);
     let state = match status.stage {
         Stage::Excluded | Stage::Fenced | Stage::Left => "Not-in-Cluster",
         _ if member => "Cluster-Member",
         _ => "Joining",
     };
-    writeln!(out, "Version: {}", facts.version)?;
+    writeln!(out, "Version: {}", agent.version)?;
     writeln!(out, "Config Version: {}", status.config.version)?;
-    writeln!(out, "Cluster Name: {}", facts.cluster.name)?;
-    writeln!(out, "Cluster Id: {}", facts.cluster.id.0)?;
+    writeln!(out, "Cluster Name: {}", agent.cluster.name)?;
+    writeln!(out, "Cluster Id: {}", agent.cluster.id.0)?;
     writeln!(out, "Cluster Member: {}", if member { "Yes" } else { "No" })?;
     writeln!(out, "Cluster Generation: {}", generation(snapshot))?;
     writeln!(out, "Membership state: {state}")?;
@@ -238,10 +238,10 @@ fn cman_status(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> fmt::Result {
     writeln!(out, "Total votes: {}", status.total_votes)?;
     writeln!(out, "Node votes: {}", status.node_votes)?;
     writeln!(out, "Quorum: {}{}", status.quorum, if status.quorate { "" } else { " Activity blocked" })?;
-    writeln!(out, "Active subsystems: {}", facts.mounts.len() + facts.spaces.len())?;
-    out.write_str(if facts.spaces.is_empty() { "Flags:\n" } else { "Flags: HaveState\n" })?;
+    writeln!(out, "Active subsystems: {}", agent.mounts.len() + agent.lockspaces.len())?;
+    out.write_str(if agent.lockspaces.is_empty() { "Flags:\n" } else { "Flags: HaveState\n" })?;
     out.write_str("Ports Bound:")?;
-    let bound = facts.cluster.node(status.node).map_or(&[][..], |node| &node.addresses);
+    let bound = agent.cluster.node(status.node).map_or(&[][..], |node| &node.addresses);
     for (at, address) in bound.iter().enumerate() {
         if !bound[..at].iter().any(|earlier| earlier.port == address.port) {
             write!(out, " {}", address.port)?;

@@ -2,12 +2,12 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::services::obstacle_kind;
 use super::super::messages::{Age, WithNames};
 use super::super::services::notes::{self, OBSTACLES_MAX};
 use super::super::services::row::{Condition, rows};
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use super::ids;
 use crate::base::directives::Flags;
@@ -37,7 +37,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
         let drained = WithNames(snapshot, snapshot.drained());
         writeln!(out, "Drained: {drained}. `undrain {}` lets it run services again.", snapshot.name(first))?;
     }
-    match snapshot.facts.services.pending {
+    match snapshot.agent.services.pending {
         Some(request) => writeln!(out, "Waiting for the cluster to agree on `{}`.", WithNames(snapshot, request)),
         None => Ok(()),
     }
@@ -69,7 +69,7 @@ pub(super) fn down_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Res
 
 /// The line in `status`, if there are services.
 pub(super) fn status_line(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    if snapshot.facts.cluster.services.is_empty() {
+    if snapshot.agent.cluster.services.is_empty() {
         return Ok(());
     }
     let running = || rows(snapshot).filter(|row| row.condition() == Condition::Running);
@@ -92,7 +92,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     let name = |node| snapshot.name(node);
     json.flag("quorate", snapshot.status.quorate)?;
     json.list("drained", |list| ids(snapshot.drained(), list))?;
-    json.maybe_text("pending", snapshot.facts.services.pending.map(|request| WithNames(snapshot, request)))?;
+    json.maybe_text("pending", snapshot.agent.services.pending.map(|request| WithNames(snapshot, request)))?;
     json.list("services", |list| {
         rows(snapshot).try_for_each(|row| {
             list.object("", |json| {

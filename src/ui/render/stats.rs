@@ -2,20 +2,20 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::Age;
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use crate::base::Durations;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let facts = snapshot.facts;
-    writeln!(out, "Uptime: {}", Age(facts.uptime_ms))?;
+    let agent = snapshot.agent;
+    writeln!(out, "Uptime: {}", Age(agent.uptime_ms))?;
     memory(snapshot, out)?;
     cpu(snapshot, out)?;
-    writeln!(out, "Loop turns: {}, {}", facts.pace.turns.count(), Spread(&facts.pace.turns))?;
-    writeln!(out, "Loop lateness: {}", Spread(&facts.pace.lateness))?;
-    writeln!(out, "Preempted keys: {}", facts.preempts)?;
+    writeln!(out, "Loop turns: {}, {}", agent.pace.turns.count(), Spread(&agent.pace.turns))?;
+    writeln!(out, "Loop lateness: {}", Spread(&agent.pace.lateness))?;
+    writeln!(out, "Preempted keys: {}", agent.preempts)?;
     if let Some(qdisk) = &snapshot.status.qdisk {
         match qdisk.good_ms_ago {
             Some(_) => {
@@ -28,7 +28,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 fn memory(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let memory = snapshot.facts.memory;
+    let memory = snapshot.agent.memory;
     write!(out, "Memory: {} of {} KiB arena used at most", kib(memory.high_water), kib(memory.arena))?;
     match memory.resident {
         Some(resident) => writeln!(out, ", {} KiB resident", kib(resident)),
@@ -37,14 +37,14 @@ fn memory(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 fn cpu(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let (cpu_ms, uptime_ms) = (snapshot.facts.cpu_ms, snapshot.facts.uptime_ms);
+    let (cpu_ms, uptime_ms) = (snapshot.agent.cpu_ms, snapshot.agent.uptime_ms);
     writeln!(out, "CPU: {} ({})", Age(cpu_ms), Share(cpu_ms, uptime_ms))
 }
 
 fn dropped(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     out.write_str("Dropped:")?;
     let mut none = true;
-    for counter in snapshot.facts.drops.iter().filter(|counter| counter.value > 0) {
+    for counter in snapshot.agent.drops.iter().filter(|counter| counter.value > 0) {
         write!(out, "{} {} {}", if none { "" } else { "," }, counter.name, counter.value)?;
         none = false;
     }
@@ -52,19 +52,19 @@ fn dropped(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let facts = snapshot.facts;
-    json.number("uptime_ms", facts.uptime_ms)?;
-    json.number("cpu_ms", facts.cpu_ms)?;
-    json.object("turns", |json| durations(json, &facts.pace.turns))?;
-    json.object("lateness", |json| durations(json, &facts.pace.lateness))?;
+    let agent = snapshot.agent;
+    json.number("uptime_ms", agent.uptime_ms)?;
+    json.number("cpu_ms", agent.cpu_ms)?;
+    json.object("turns", |json| durations(json, &agent.pace.turns))?;
+    json.object("lateness", |json| durations(json, &agent.pace.lateness))?;
     json.object("memory", |json| {
-        json.number("arena", facts.memory.arena)?;
-        json.number("used", facts.memory.used)?;
-        json.number("high_water", facts.memory.high_water)?;
-        json.maybe_number("resident", facts.memory.resident)
+        json.number("arena", agent.memory.arena)?;
+        json.number("used", agent.memory.used)?;
+        json.number("high_water", agent.memory.high_water)?;
+        json.maybe_number("resident", agent.memory.resident)
     })?;
-    json.number("preempts", facts.preempts)?;
-    json.object("dropped", |json| facts.drops.iter().try_for_each(|counter| json.number(counter.name, counter.value)))
+    json.number("preempts", agent.preempts)?;
+    json.object("dropped", |json| agent.drops.iter().try_for_each(|counter| json.number(counter.name, counter.value)))
 }
 
 fn durations(json: &mut Json<'_>, durations: &Durations) -> fmt::Result {

@@ -3,7 +3,6 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::{Leaving, Snapshot};
 use super::super::json::Json;
 use super::super::messages::mounts::Unfenced;
 use super::super::messages::services::some_nodes;
@@ -11,6 +10,7 @@ use super::super::messages::{
     Age, Count, Disk, LostSlots, Now, RemoveKey, WithNames, phase, qdisk_trouble, stage, waiting_kind,
 };
 use super::super::services::row::rows;
+use super::super::snapshot::{Leaving, Snapshot};
 use super::super::wrap::Wrap;
 use super::{stats, summary};
 use crate::base::NodeSet;
@@ -19,8 +19,8 @@ use crate::config::Demand;
 use crate::config::check::EXAMPLE_KEY;
 
 pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let (status, facts) = (snapshot.status, snapshot.facts);
-    let gone = facts.leaving == Some(Leaving::Gone);
+    let (status, agent) = (snapshot.status, snapshot.agent);
+    let gone = agent.leaving == Some(Leaving::Gone);
     summary::lines(snapshot, &mut |line| writeln!(out, "{line}"))?;
     super::nodes::silent(snapshot, out)?;
     super::services::down_line(snapshot, out)?;
@@ -36,7 +36,7 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     if let Some(trouble) = qdisk_trouble(snapshot) {
         writeln!(out, "Quorum disk: {trouble}; see `qdisk`")?;
     }
-    if let Some(leaving) = facts.leaving {
+    if let Some(leaving) = agent.leaving {
         writeln!(out, "Leaving: {leaving}")?;
     }
     if let Some(why) = status.self_fence {
@@ -46,17 +46,17 @@ pub(super) fn text(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     super::services::status_line(snapshot, out)?;
     details(snapshot, out)?;
     warnings(snapshot, |warning| writeln!(out, "Warning: {warning}"))?;
-    writeln!(out, "Time now: {}; the agent has run for {}", Now(snapshot), Age(facts.uptime_ms))
+    writeln!(out, "Time now: {}; the agent has run for {}", Now(snapshot), Age(agent.uptime_ms))
 }
 
 fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
-    let (status, cluster) = (snapshot.status, snapshot.facts.cluster);
+    let (status, cluster) = (snapshot.status, snapshot.agent.cluster);
     writeln!(out, "\nCluster: {} (id {}), configuration {}", cluster.name, cluster.id.0, status.config.version)?;
     write!(out, "This node: {}", WithNames(snapshot, status.node))?;
     for address in cluster.node(status.node).iter().flat_map(|node| &node.addresses) {
         write!(out, ", {}", address.ip)?;
     }
-    writeln!(out, ", quorate {}", snapshot.facts.version)?;
+    writeln!(out, ", quorate {}", snapshot.agent.version)?;
     match &status.view {
         Some((view, how_far)) => writeln!(out, "View: {}, {}", view.id.number(), super::view::progress(*how_far))?,
         None => writeln!(out, "View: none yet")?,
@@ -74,7 +74,7 @@ fn details(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
     match status.renewed_ms_ago {
         _ if cluster.fencing.watchdog.is_none() => Ok(()),
         Some(ms) => writeln!(out, "Watchdog: may be fed, this node was not evicted as of {ms} ms ago"),
-        None => writeln!(out, "Watchdog: its lease is not renewed yet, so the gate stays shut"),
+        None => writeln!(out, "Watchdog: its lease is not renewed yet, so the gate stays closed"),
     }
 }
 
@@ -89,14 +89,14 @@ fn unreachable(snapshot: &Snapshot<'_>, out: &mut Wrap<'_>) -> fmt::Result {
 }
 
 pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result {
-    let (status, facts) = (snapshot.status, snapshot.facts);
-    json.text("version", facts.version)?;
+    let (status, agent) = (snapshot.status, snapshot.agent);
+    json.text("version", agent.version)?;
     json.number("config_version", status.config.version)?;
-    json.number("cluster_id", facts.cluster.id.0)?;
+    json.number("cluster_id", agent.cluster.id.0)?;
     json.text("node_name", snapshot.name(status.node))?;
     json.number("incarnation", status.incarnation.0)?;
     json.text("stage", stage(status.stage))?;
-    json.flag("member", snapshot.members().contains(status.node) && facts.leaving != Some(Leaving::Gone))?;
+    json.flag("member", snapshot.members().contains(status.node) && agent.leaving != Some(Leaving::Gone))?;
     json.flag("quorate", status.quorate)?;
     json.number("may_fail", summary::may_fail(snapshot))?;
     json.list("summary", |list| summary::lines(snapshot, &mut |line| list.text("", line)))?;
@@ -113,17 +113,17 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     super::mounts::json(snapshot, json)?;
     json.maybe_number("renewed_ms_ago", status.renewed_ms_ago)?;
     json.number("longest_silence_ms", status.nodes.iter().map(|node| node.longest_silence_ms).max().unwrap_or(0))?;
-    json.number("silence_limit_ms", facts.cluster.timing.silence_ms())?;
+    json.number("silence_limit_ms", agent.cluster.timing.silence_ms())?;
     json.object("waiting_for", |json| {
         json.text("kind", waiting_kind(&status.waiting_for))?;
         json.text("text", WithNames(snapshot, status.waiting_for))
     })?;
     json.list("alarms", |list| alarms(snapshot, |alarm| list.text("", alarm)))?;
     json.maybe_text("qdisk_trouble", qdisk_trouble(snapshot))?;
-    json.maybe_text("leaving", facts.leaving)?;
+    json.maybe_text("leaving", agent.leaving)?;
     json.maybe_text("self_fence", status.self_fence.map(|why| WithNames(snapshot, why)))?;
     json.list("warnings", |list| warnings(snapshot, |warning| list.text("", warning)))?;
-    json.flag("emulated", facts.emulated)?;
+    json.flag("emulated", agent.emulated)?;
     stats::json(snapshot, json)
 }
 
@@ -154,7 +154,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
             ))?;
         }
     }
-    for mismatch in snapshot.facts.mismatches {
+    for mismatch in snapshot.agent.mismatches {
         emit(format_args!("{}", WithNames(snapshot, *mismatch)))?;
     }
     for node in snapshot.status.nodes.iter().filter(|node| node.kept_out_ms > 0) {
@@ -165,7 +165,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
             node.kept_out_ms.div_ceil(1000)
         ))?;
     }
-    for (disk, paths) in (0..).map(Disk).zip(snapshot.facts.paths).filter(|(_, paths)| paths.in_use < paths.known) {
+    for (disk, paths) in (0..).map(Disk).zip(snapshot.agent.paths).filter(|(_, paths)| paths.in_use < paths.known) {
         emit(format_args!(
             "{} has paths that are not in use: {} of {}. `dmesg | grep 'quorate.*path'` names them",
             WithNames(snapshot, disk),
@@ -173,7 +173,9 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
             paths.known
         ))?;
     }
-    for (name, device) in snapshot.facts.spaces.iter().filter_map(|space| Some((space.name, space.unfenced?))) {
+    for (name, device) in
+        snapshot.agent.lockspaces.iter().filter_map(|lockspace| Some((lockspace.name, lockspace.unfenced?)))
+    {
         emit(format_args!("{}", Unfenced(name, device)))?;
     }
     if !snapshot.lost_slots().is_empty() {
@@ -183,7 +185,7 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
         return Ok(());
     }
     for (index, disk) in snapshot.status.disks.iter().enumerate() {
-        let foreign = disk.keys.iter().find(|key| key.owner(snapshot.facts.cluster.id).is_none());
+        let foreign = disk.keys.iter().find(|key| key.owner(snapshot.agent.cluster.id).is_none());
         if let Some(&key) = foreign {
             let disk = index as u8;
             emit(format_args!(
@@ -199,11 +201,11 @@ fn alarms(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> f
 
 /// The limits of this cluster's fencing, given its configuration and its disks.
 fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) -> fmt::Result) -> fmt::Result {
-    let fencing = snapshot.facts.cluster.fencing;
-    if snapshot.facts.emulated {
+    let fencing = snapshot.agent.cluster.fencing;
+    if snapshot.agent.emulated {
         emit(format_args!("disks and reservations are emulated: nothing is actually fenced"))?;
     }
-    let cluster = snapshot.facts.cluster;
+    let cluster = snapshot.agent.cluster;
     if cluster.key == EXAMPLE_KEY {
         emit(format_args!(
             "this cluster's key is the public example key: anybody can fence any node with it. Change it now: \
@@ -220,7 +222,7 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
             "watchdogs fence: an evicted node is only known to be reset {} ms after its last renewal. A paused machine \
              is not reset at all, and writes when it is resumed. Use a target with reservations where machines can \
              be paused",
-            watchdog.lease_ms(&snapshot.facts.cluster.timing)
+            watchdog.lease_ms(&snapshot.agent.cluster.timing)
         ))?;
     }
     for (index, disk) in snapshot.status.disks.iter().enumerate() {

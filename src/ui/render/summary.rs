@@ -2,8 +2,8 @@
 
 use core::fmt::{self, Formatter};
 
-use super::super::facts::{Leaving, Snapshot};
 use super::super::messages::{Count, Plain, When};
+use super::super::snapshot::{Leaving, Snapshot};
 use crate::base::limits::NODES_MAX;
 use crate::cluster::requests::DepartureReason;
 use crate::cluster::status::{NodeStatus, Stage, Waiting};
@@ -51,11 +51,11 @@ fn fatal_failures(nodes: &mut dyn Iterator<Item = &NodeStatus>, qdisk_votes: u32
 }
 
 fn has_left(snapshot: &Snapshot<'_>) -> bool {
-    snapshot.facts.leaving == Some(Leaving::Gone)
+    snapshot.agent.leaving == Some(Leaving::Gone)
 }
 
 fn is_online(snapshot: &Snapshot<'_>, node: &NodeStatus) -> bool {
-    node.member && snapshot.is_heard(node)
+    node.member && snapshot.is_seen(node)
 }
 
 fn quorum(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
@@ -85,11 +85,11 @@ fn nodes(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
     }
     let online = status.nodes.iter().filter(|node| is_online(snapshot, node)).count();
     write!(f, "{online} of {} online", status.nodes.len())?;
-    for (heading, heard) in [("; joining: ", true), ("; offline: ", false)] {
-        let group = status.nodes.iter().filter(|node| !is_online(snapshot, node) && snapshot.is_heard(node) == heard);
+    for (heading, seen) in [("; joining: ", true), ("; offline: ", false)] {
+        let group = status.nodes.iter().filter(|node| !is_online(snapshot, node) && snapshot.is_seen(node) == seen);
         for (position, node) in group.enumerate() {
             write!(f, "{}{}", if position == 0 { heading } else { ", " }, snapshot.name(node.id))?;
-            if !heard {
+            if !seen {
                 why_offline(snapshot, node, f)?;
             }
         }
@@ -99,15 +99,15 @@ fn nodes(snapshot: &Snapshot<'_>, f: &mut Formatter<'_>) -> fmt::Result {
 
 /// Writes the reason in parentheses, if one is known.
 fn why_offline(snapshot: &Snapshot<'_>, node: &NodeStatus, f: &mut Formatter<'_>) -> fmt::Result {
-    let departure = snapshot.facts.departures.iter().rfind(|departure| departure.node == node.id);
+    let departure = snapshot.agent.departures.iter().rfind(|departure| departure.node == node.id);
     let fenced = departure.filter(|_| !node.member).and_then(|gone| Some((gone.reason, gone.activated_ms?)));
-    let (what, at_ms) = match (fenced, node.heard_ms_ago) {
+    let (what, at_ms) = match (fenced, node.seen_ms_ago) {
         _ if node.victim => return f.write_str(" (not fenced yet)"),
         _ if let Some(why) = snapshot.mismatch(node.id) => return write!(f, " ({})", Plain(why)),
         _ if node.other_config.is_some() => return f.write_str(" (runs a different configuration)"),
         (Some((DepartureReason::Left, at_ms)), _) => ("left", at_ms),
         (Some((_, at_ms)), _) => ("fenced", at_ms),
-        (None, Some(ago_ms)) => ("last heard", snapshot.facts.now_ms.saturating_sub(ago_ms)),
+        (None, Some(ago_ms)) => ("last seen", snapshot.agent.now_ms.saturating_sub(ago_ms)),
         (None, None) => return Ok(()),
     };
     write!(f, " ({what} {})", When(snapshot, at_ms))
@@ -118,7 +118,7 @@ fn storage(snapshot: &Snapshot<'_>) -> &'static str {
     match status.gate_open {
         _ if status.self_fence.is_some() => "must not be used; this machine is about to reset itself",
         _ if has_left(snapshot) => "must not be used; this node has left the cluster",
-        _ if snapshot.facts.leaving.is_some() => "must not be used; this node is leaving the cluster",
+        _ if snapshot.agent.leaving.is_some() => "must not be used; this node is leaving the cluster",
         None => "must not be used on this node yet",
         Some(_) if !status.quorate => "blocked; without quorum, new mounts and locks wait",
         Some(_) if status.stage != Stage::Active => "in use, but new mounts wait until the new view is active",

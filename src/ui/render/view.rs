@@ -2,9 +2,9 @@
 
 use core::fmt::{self, Write};
 
-use super::super::facts::Snapshot;
 use super::super::json::Json;
 use super::super::messages::{WithNames, phase};
+use super::super::snapshot::Snapshot;
 use super::super::wrap::Wrap;
 use crate::base::Phase;
 

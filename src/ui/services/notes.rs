@@ -74,7 +74,7 @@ fn tainted(row: &Row<'_>, node: NodeId, emit: Emit<'_>) -> fmt::Result {
             Some(Some(TaintedNotReset::NoHeir)) => "no other node could take over",
             Some(None) if is_needed_for_quorum(row, node) => "the cluster would lose quorum without it",
             Some(None) => {
-                let (delay, name) = (Age(snapshot.facts.cluster.timing.disk_fault_delay_ms()), row.name());
+                let (delay, name) = (Age(snapshot.agent.cluster.timing.disk_fault_delay_ms()), row.name());
                 return write!(f, "{on} WILL BE RESET if this lasts {delay}. `service freeze {name}` prevents that.");
             }
         };
@@ -129,7 +129,7 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
     }
     match report.state {
         State::Starting | State::Stopping if node == row.snapshot.status.node => {
-            let busy = (row.snapshot.facts.services.busy_resource)(row.service.id());
+            let busy = (row.snapshot.agent.services.busy_resource)(row.service.id());
             let Some(resource) = busy.and_then(|at| row.service.resources.get(usize::from(at))) else { return Ok(()) };
             emit(format_args!("waiting for {}.", Plain(&resource.kind)))
         }

@@ -13,18 +13,18 @@ use crate::base::service::{Obstacle, Order, State};
 use crate::base::{NodeId, NodeSet};
 use crate::cluster::status::Stage;
 use crate::cluster::trace::{ServiceEvent, Trace};
-use crate::ui::facts::{AgentEvent, Snapshot};
 use crate::ui::messages::WithNames;
 use crate::ui::messages::services::some_nodes;
 use crate::ui::reply::{Outcome, outcome};
 use crate::ui::request::{Request, ServiceCommand};
+use crate::ui::snapshot::{AgentEvent, Snapshot};
 
 const UNCONFIRMED: &str = "Waiting for all members to confirm; see `status`.";
 
 /// Answers a client that waits for this command.
 pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     let mut print = |state, text: &str| outcome(state, text, out);
-    let (status, services) = (snapshot.status, &snapshot.facts.services);
+    let (status, services) = (snapshot.status, &snapshot.agent.services);
     let Some(asked) = resolve(command, snapshot) else {
         return print(Failed, "The configuration has no such service or node any more.");
     };
@@ -35,7 +35,7 @@ pub fn answer(command: &ServiceCommand, snapshot: &Snapshot<'_>, out: &mut dyn W
             false => print(Done, "It is stopped on this node. Without quorum it may still run on another."),
         };
     }
-    if snapshot.facts.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
+    if snapshot.agent.request_pending || services.pending.is_some_and(|pending| is_same(asked, pending)) {
         return print(Waiting, "Waiting for the cluster to agree; see `status`.");
     }
     let Some(request) = carried_out(command, asked, snapshot) else {
@@ -80,7 +80,7 @@ pub fn settled(name: &str, snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outc
 
 /// Rule V6: until every member has reported, one may still act on an older order.
 fn all_know(snapshot: &Snapshot<'_>) -> bool {
-    let reported = snapshot.facts.services.overview.is_some_and(|overview| overview.behind().is_empty());
+    let reported = snapshot.agent.services.overview.is_some_and(|overview| overview.behind().is_empty());
     reported && snapshot.status.quorate && snapshot.status.stage == Stage::Active
 }
 

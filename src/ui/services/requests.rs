@@ -7,9 +7,9 @@ use super::row::{Row, rows};
 use crate::base::directives::{Flags, ServiceRequest, Verb};
 use crate::base::{NodeId, NodeSet, ServiceId};
 use crate::cluster::services::ServiceRefused;
-use crate::ui::facts::Snapshot;
 use crate::ui::messages::WithNames;
 use crate::ui::request::ServiceCommand;
+use crate::ui::snapshot::Snapshot;
 
 /// Turns the names of a command into ids. `None` if the configuration lacks one of them.
 pub fn resolve(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Option<ServiceRequest> {
@@ -31,7 +31,7 @@ pub fn check(command: &ServiceCommand, snapshot: &Snapshot<'_>) -> Result<Servic
     if matches!(command.verb, Verb::Move | Verb::Restart) && row.is_some_and(|row| row.has(Flags::CONFLICT)) {
         return Err(ServiceRefused::Conflict);
     }
-    (snapshot.facts.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
+    (snapshot.agent.services.may_request)(resolve(command, snapshot).ok_or(ServiceRefused::Unknown)?)
 }
 
 /// The request that releases the services that wait for this node.
@@ -49,7 +49,7 @@ pub fn refusal(
     let name = command.service.as_ref().map_or("", |name| name.as_str());
     let row = Row::named(snapshot, name);
     match why {
-        _ if snapshot.facts.cluster.services.is_empty() => writeln!(out, "the configuration has no [[service]]."),
+        _ if snapshot.agent.cluster.services.is_empty() => writeln!(out, "the configuration has no [[service]]."),
         _ if command.service.is_some() && row.is_none() => {
             writeln!(out, "the configuration has no service `{name}`; `services` lists them.")
         }

@@ -4,8 +4,8 @@ use super::requests;
 use super::row::{Condition, Row};
 use crate::base::service::Obstacle;
 use crate::cluster::services::ServiceRefused;
-use crate::ui::facts::Snapshot;
 use crate::ui::request::ServiceCommand;
+use crate::ui::snapshot::Snapshot;
 
 /// A number of rgmanager, and its words. Results were negative there, and appear here as the exit codes that they gave.
 pub type Code = (u8, &'static str);

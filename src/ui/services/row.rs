@@ -6,7 +6,7 @@ use crate::base::{NodeId, NodeSet};
 use crate::cluster::services::{Overview, StuckNotReset, TaintedNotReset};
 use crate::cluster::trace::{ServiceEvent, Trace};
 use crate::config::service::Service;
-use crate::ui::facts::{AgentEvent, Snapshot};
+use crate::ui::snapshot::{AgentEvent, Snapshot};
 
 /// The state of a service in the whole cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,8 +63,8 @@ pub struct Row<'a> {
 
 /// The services, in the order of the configuration.
 pub fn rows<'a>(snapshot: &'a Snapshot<'a>) -> impl Iterator<Item = Row<'a>> {
-    snapshot.facts.cluster.services.iter().enumerate().map(move |(index, service)| {
-        let overview = snapshot.facts.services.overview.as_ref();
+    snapshot.agent.cluster.services.iter().enumerate().map(move |(index, service)| {
+        let overview = snapshot.agent.services.overview.as_ref();
         let overview = overview.filter(|overview| overview.index(service.id()) == Some(index));
         Row { snapshot, service, index, overview }
     })
@@ -155,7 +155,7 @@ impl<'a> Row<'a> {
             .peekable();
         let now = self.holders().first().map(|node| (node, self.report(node).state));
         let (since_ms, _) = core::iter::from_fn(|| changes.next_if(|(_, then)| *then == now)).last()?;
-        changes.next().and(self.current()).map(|_| self.snapshot.facts.now_ms.saturating_sub(since_ms))
+        changes.next().and(self.current()).map(|_| self.snapshot.agent.now_ms.saturating_sub(since_ms))
     }
 
     /// The node that would run it next.
@@ -186,7 +186,7 @@ impl<'a> Row<'a> {
 
     /// For how long a disk has to work until a taint ends.
     pub fn taint_ms(&self) -> u64 {
-        self.snapshot.facts.cluster.timing.disk_fault_delay_ms().max(self.service.restart_window_ms.into())
+        self.snapshot.agent.cluster.timing.disk_fault_delay_ms().max(self.service.restart_window_ms.into())
     }
 
     /// Why the node cannot run it.
@@ -196,7 +196,7 @@ impl<'a> Row<'a> {
 
     /// Each obstacle once, with the nodes that have it. Nodes that the service does not list are left out.
     pub fn obstacles(&self) -> impl Iterator<Item = (NodeSet, Obstacle)> {
-        let nodes = self.snapshot.facts.cluster.nodes.iter().map(|node| node.id);
+        let nodes = self.snapshot.agent.cluster.nodes.iter().map(|node| node.id);
         let mut rest: NodeSet =
             nodes.filter(|node| !matches!(self.obstacle(*node), None | Some(Obstacle::NotListed))).collect();
         core::iter::from_fn(move || {

@@ -97,7 +97,7 @@ fn hammer(socket: &Socket, over: &AtomicBool) -> Result<u64> {
 
 /// The loop's figures in the status. Older builds lack some of them.
 #[derive(Deserialize)]
-struct Told {
+struct Reported {
     uptime_ms: u64,
     cpu_ms: u64,
     memory: Memory,
@@ -105,7 +105,7 @@ struct Told {
     lateness: Option<Durations>,
 }
 
-impl quorate::api::report::Report for Told {
+impl quorate::api::report::Report for Reported {
     const COMMAND: &'static str = "status";
 }
 
@@ -153,14 +153,14 @@ impl Durations {
 
 /// The measurements of one node.
 struct Row {
-    before: Told,
-    after: Told,
+    before: Reported,
+    after: Reported,
     answers_us: Vec<u64>,
 }
 
 /// Queries each node in turn for this time.
 fn watched(sockets: &[Socket], time: Duration) -> Result<Vec<Row>> {
-    let reported = |socket: &Socket| socket.ask::<Told>()?.context("an agent has exited");
+    let reported = |socket: &Socket| socket.ask::<Reported>()?.context("an agent has exited");
     let before = sockets.iter().map(reported).collect::<Result<Vec<_>>>()?;
     let mut answers_us = vec![Vec::new(); sockets.len()];
     let until = Instant::now() + time;

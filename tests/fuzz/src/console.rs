@@ -13,7 +13,7 @@ use quorate::heuristics::Tracker;
 use quorate::ui::console::{Console, OUTPUT_BYTES};
 use quorate::ui::password::Secret;
 use quorate::ui::query::{Query, SocketQuery};
-use quorate::ui::{AgentEvent, AgentFacts, Form, Memory, Pace, ServiceFacts, Snapshot, Topic, answer, usage};
+use quorate::ui::{AgentEvent, AgentInfo, Form, Memory, Pace, ServiceInfo, Snapshot, Topic, answer, usage};
 
 use crate::input::Input;
 use crate::values::node_id;
@@ -26,20 +26,20 @@ pub fn cluster(nodes: u8) -> Cluster {
     loopback.cluster().expect("the configuration is valid")
 }
 
-/// Passes a node to `look`.
+/// Passes a node to `use_snapshot`.
 pub fn with_snapshot<T>(
     node: &Node,
     log: &Ring<Trace>,
     cluster: &Cluster,
     now_ms: u64,
-    look: impl FnOnce(&Snapshot<'_>) -> T,
+    use_snapshot: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
     let memory = Memory { arena: 1 << 20, used: 1 << 19, high_water: 1 << 19, resident: None };
     let (version, uptime_ms, cpu_ms) = ("0.1.0", now_ms, now_ms);
     let heuristics = &Tracker::new(cluster.qdisk.as_ref(), 0);
-    let (drops, preempts, mounts, spaces, emulated) = (&[], 0, &[], &[], false);
+    let (drops, preempts, mounts, lockspaces, emulated) = (&[], 0, &[], &[], false);
     let plocks = &Plocks::new(node.id());
-    let facts = AgentFacts {
+    let agent = AgentInfo {
         cluster,
         version,
         now_ms,
@@ -52,13 +52,13 @@ pub fn with_snapshot<T>(
         preempts,
         heuristics,
         mounts,
-        spaces,
+        lockspaces,
         plocks,
-        services: ServiceFacts {
+        services: ServiceInfo {
             overview: node.service_overview(),
             pending: node.pending_service_request(),
             may_request: &|request| node.may_request(request),
-            ..ServiceFacts::NONE
+            ..ServiceInfo::NONE
         },
         leaving: None,
         departures: node.departures(),
@@ -73,7 +73,7 @@ pub fn with_snapshot<T>(
     let mut traces = Ring::new();
     log.iter().for_each(|entry| traces.record(entry.at_ms, AgentEvent::Core(entry.what)));
     let status = node.status(now_ms);
-    look(&Snapshot { status: &status, facts: &facts, traces: &traces })
+    use_snapshot(&Snapshot { status: &status, agent: &agent, traces: &traces })
 }
 
 /// Runs a script of keys, notes and readers. One console receives the keys in pieces, another one key by key.

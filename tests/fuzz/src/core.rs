@@ -10,7 +10,7 @@ use quorate::base::{Change, Incarnation, NodeId, NodeSet, Nonce, Phase, Proposal
 use quorate::cluster::event::{Score, System};
 use quorate::cluster::{Boot, Event, Node, Settings};
 use quorate::config::{Cluster, Demand, check};
-use quorate::disk::{DiskError, HeaderFacts, HeaderFault, NodeFlags, SlotRead};
+use quorate::disk::{DiskError, HeaderFault, HeaderInfo, NodeFlags, SlotRead};
 use quorate::scsi::{Capabilities, Target};
 use quorate::ui::render::render;
 use quorate::ui::{Form, Topic};
@@ -113,15 +113,15 @@ fn event(input: &mut Input<'_>, driver: &mut Driver) {
                 ..0xe0 => beat,
                 byte => Message::Greeting {
                     known_incarnation: Incarnation(u32::from(byte & 7)),
-                    heard_ms_ago: (byte & 8 != 0).then_some(u32::from(byte)),
+                    seen_ms_ago: (byte & 8 != 0).then_some(u32::from(byte)),
                 },
             };
-            driver.hear(peer, &message);
+            driver.receive(peer, &message);
         }
         6..=8 => all_reply(input, driver),
         9 | 10 => {
             let message = values::message(input);
-            driver.hear(peer, &message);
+            driver.receive(peer, &message);
         }
         11 => {
             let (incarnation, nonce) = &mut driver.incarnations[peer.index()];
@@ -178,22 +178,22 @@ fn lockspaces(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
         5 => {
             let message =
                 Message::LockspaceOrder { change: change(input), name, order: values::lockspace_order(input) };
-            driver.hear(peer, &message);
+            driver.receive(peer, &message);
         }
         6 => {
             let coordinator = view.term.node.filter(|node| *node != driver.node.id()).unwrap_or(peer);
             let message =
                 Message::LockspaceOrder { change: change(input), name, order: values::lockspace_order(input) };
-            driver.hear(coordinator, &message);
+            driver.receive(coordinator, &message);
         }
         _ => {
             let view = change(input).view;
-            let (version, spaces) = (u32::from(input.u8()), values::lockspace_reports(input));
+            let (version, lockspaces) = (u32::from(input.u8()), values::lockspace_reports(input));
             // High versions come in pages, also in impossible ones.
             let (index, count) = if version < 128 { (0, 1) } else { (input.below(10), input.below(10)) };
-            driver.hear(
+            driver.receive(
                 peer,
-                &Message::Lockspaces(quorate::wire::LockspacesPage { view, version, index, count, spaces }),
+                &Message::Lockspaces(quorate::wire::LockspacesPage { view, version, index, count, lockspaces }),
             );
         }
     }
@@ -210,7 +210,10 @@ fn service_event(input: &mut Input<'_>, driver: &mut Driver) {
             let (view, plan) = followed.unwrap_or((ViewId::ZERO, Default::default()));
             let others = driver.node.settings().nodes.without(NodeSet::of(driver.node.id()));
             let report = services::report(input, view, driver.steps, plan);
-            others.without(values::nodes(input)).iter().for_each(|peer| driver.hear(peer, &Message::Services(report)));
+            others
+                .without(values::nodes(input))
+                .iter()
+                .for_each(|peer| driver.receive(peer, &Message::Services(report)));
         }
     }
 }
@@ -239,12 +242,12 @@ fn beat(input: &mut Input<'_>, driver: &Driver) -> Heartbeat {
         committed,
         active,
         acked_view: committed,
-        hears: driver.node.settings().nodes,
+        reachable: driver.node.settings().nodes,
         score: u16::MAX,
         flags: NodeFlags::from_bits_retain(input.u16()),
         config: driver.node.settings().stamp(),
         staged: quorate::base::ConfigStamp::NONE,
-        spaces: (input.peek() & 3).into(),
+        lockspaces: (input.peek() & 3).into(),
         returned_keys: quorate::base::NodeSet((input.peek() >> 4).into()),
         eviction_request: input
             .flag()
@@ -257,7 +260,7 @@ fn all_send_heartbeats(input: &mut Input<'_>, driver: &mut Driver) {
     let absent = values::nodes(input);
     let others = driver.node.settings().nodes.without(NodeSet::of(driver.node.id()));
     for peer in others.iter().filter(|peer| !absent.contains(*peer)) {
-        driver.hear(peer, &beat);
+        driver.receive(peer, &beat);
     }
 }
 
@@ -267,7 +270,7 @@ fn all_reply(input: &mut Input<'_>, driver: &mut Driver) {
         let Some((to, asked)) = driver.asked.pop_front() else { return };
         for peer in to.iter() {
             if let Some(answer) = answer(input, driver, peer, &asked) {
-                driver.hear(peer, &answer);
+                driver.receive(peer, &answer);
             }
         }
     }
@@ -297,7 +300,7 @@ fn answer(input: &mut Input<'_>, driver: &Driver, from: NodeId, asked: &Message)
             Message::Commit { view: View { id, ..view }, phase: values::phase(input) }
         }
         Message::Commit { view, .. } if input.u8() < 0xc0 => {
-            Message::Ack { id: view.id, spaces: (input.peek() & 3).into() }
+            Message::Ack { id: view.id, lockspaces: (input.peek() & 3).into() }
         }
         Message::Commit { view, .. } => Message::Registered { id: view.id, nonce: Nonce(1) },
         Message::Registered { id, nonce } => Message::JoinAnswer { id, nonce },
@@ -342,7 +345,7 @@ fn change_disk(input: &mut Input<'_>, driver: &mut Driver, peer: NodeId) {
             image.header = match input.below(4) {
                 0 => Err(HeaderFault::Corrupt),
                 1 => Err(HeaderFault::NotAQdisk),
-                _ => Ok(HeaderFacts { uuid: 1 + u128::from(input.u8() & 1), adopted: input.flag() }),
+                _ => Ok(HeaderInfo { uuid: 1 + u128::from(input.u8() & 1), adopted: input.flag() }),
             };
         }
         _ => {

@@ -10,7 +10,7 @@ use quorate::cluster::event::{Op, Repair};
 use quorate::cluster::trace::Trace;
 use quorate::cluster::{Action, Actions, Event, Node};
 use quorate::disk::layout::RECORD_BYTES;
-use quorate::disk::{DiskError, HeaderFacts, Image, Slot, SlotRead, slot};
+use quorate::disk::{DiskError, HeaderInfo, Image, Slot, SlotRead, slot};
 use quorate::scsi::{PrCommand, PrOutcome, Target};
 use quorate::wire::{Envelope, Key, Message, seal};
 
@@ -61,7 +61,7 @@ pub struct Driver {
 impl Driver {
     pub fn new(node: Node, targets: Vec<Target>) -> Driver {
         let mut image = Box::new(Image::empty());
-        image.header = Ok(HeaderFacts { uuid: 1, adopted: true });
+        image.header = Ok(HeaderInfo { uuid: 1, adopted: true });
         Driver {
             node: Box::new(node),
             log: Ring::new(),
@@ -93,11 +93,11 @@ impl Driver {
         assert!(!self.fenced || actions.is_empty(), "a fenced node does nothing");
         assert!(self.node.deadline_ms() > self.now_ms, "the agent would spin");
         for action in &actions {
-            self.look_at(action, actions.len());
+            self.check_action(action, actions.len());
         }
     }
 
-    fn look_at(&mut self, action: &Action, actions: usize) {
+    fn check_action(&mut self, action: &Action, actions: usize) {
         match action {
             Action::Send { to, message } => {
                 let others = { self.node.settings().nodes }.without(NodeSet::of(self.node.id()));
@@ -139,7 +139,7 @@ impl Driver {
                 self.begins(*op);
             }
             Action::Resource { op, service, operation, .. } => {
-                assert_eq!(self.gates, 1, "an operation on a resource while the gate is shut");
+                assert_eq!(self.gates, 1, "an operation on a resource while the gate is closed");
                 self.resource_ops.retain(|(of, replaced, _)| of != service || !replaced.only_reads());
                 assert!(self.resource_ops.iter().all(|(of, ..)| of != service), "a start or a stop is replaced");
                 self.resource_ops.push_back((*service, *operation, *op));
@@ -184,7 +184,7 @@ impl Driver {
     }
 
     /// Receives a frame from the peer's current incarnation.
-    pub fn hear(&mut self, from: NodeId, message: &Message) {
+    pub fn receive(&mut self, from: NodeId, message: &Message) {
         let (incarnation, nonce) = self.incarnations[from.index()];
         self.step(Event::Frame { from, incarnation, nonce, message });
     }

@@ -97,7 +97,7 @@ fn sealed(input: &mut Input<'_>) -> Vec<u8> {
     let message = match envelope.incarnation {
         Incarnation::NONE => Message::Greeting {
             known_incarnation: values::incarnation(input),
-            heard_ms_ago: input.flag().then_some(300),
+            seen_ms_ago: input.flag().then_some(300),
         },
         _ => values::message(input),
     };
@@ -158,10 +158,10 @@ impl Receiver {
             self.refused += 1;
             assert_eq!(self.verifier.drops().iter().map(|(_, count)| count).sum::<u64>(), self.refused);
             assert_eq!(before, sessions, "a refused frame changed a session");
-            if let Some(unheard) = self.verifier.take_unheard() {
+            if let Some(ungreeted) = self.verifier.take_ungreeted() {
                 let (body, _) = frame.split_at(frame.len() - TAG_BYTES);
                 assert_eq!(signed(&KEY, body), frame, "a frame without a valid tag caused a greeting");
-                assert!(PEERS.contains(unheard.node) != unheard.removed && unheard.node != node_id(ME));
+                assert!(PEERS.contains(ungreeted.node) != ungreeted.removed && ungreeted.node != node_id(ME));
             }
             return None;
         };

@@ -125,10 +125,10 @@ fn number(record: &Record, at: usize) -> u64 {
 
 fn judge(image: &Image, read: &[u8], unit: Unit, expect: &Expect) {
     let record_at = |offset: usize| first_record(&read[offset..]);
-    if let (Ok(facts), false) = (image.header, image.header_damaged) {
+    if let (Ok(info), false) = (image.header, image.header_damaged) {
         let first = record_at(0);
         assert!(first.starts_with(b"QRTE\x01\0") && crc(&first[..RECORD_BYTES - 4]) == first[RECORD_BYTES - 4..]);
-        assert!(facts.uuid != 0 && first[6..8] == CLUSTER.0.to_le_bytes());
+        assert!(info.uuid != 0 && first[6..8] == CLUSTER.0.to_le_bytes());
     }
     for node in (0..NODES_MAX).filter_map(NodeId::from_index) {
         let slot = &image.slots[node.index()];

@@ -24,11 +24,11 @@ pub fn signature(bytes: &[u8]) {
             }
         }
     }
-    look(&head);
-    look(input.rest());
+    check(&head);
+    check(input.rest());
 }
 
-fn look(head: &[u8]) {
+fn check(head: &[u8]) {
     let head = head.to_vec().into_boxed_slice();
     let found = at_start(&head);
     for (index, one) in found.iter().enumerate() {

@@ -70,8 +70,8 @@ impl Guest {
             Command::Read { file } => fs::read_to_string(&file).map_err(|error| format!("{file}: {error}")),
             Command::Run { program, arguments } => run(&program, &arguments),
             Command::Work { directory, node, lock, pause_ms } => {
-                let words = [directory, node.to_string(), lock.to_string(), pause_ms.to_string()];
-                self.work(&words)
+                let args = [directory, node.to_string(), lock.to_string(), pause_ms.to_string()];
+                self.work(&args)
             }
             Command::Stop => self.stop(),
             Command::Check { directory } => check(Path::new(&directory)).map(|report| report.to_string()),
@@ -80,7 +80,7 @@ impl Guest {
 
     /// Starts a worker and returns the id of its run. The worker is a process and not a thread: an fcntl(2) lock
     /// belongs to a process, which loses it when any of its threads closes the file, as a check does.
-    fn work(&self, words: &[String]) -> Result<String, String> {
+    fn work(&self, args: &[String]) -> Result<String, String> {
         let mut place = self.worker();
         if place.is_some() {
             return Err("a worker is running already".into());
@@ -89,7 +89,7 @@ impl Guest {
         let mut child = Process::new("/proc/self/exe")
             .arg(worker::VERB)
             .arg(format!("{incarnation:x}"))
-            .args(words)
+            .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

@@ -25,8 +25,8 @@ static ALLOCATOR: Heap<{ memory::ARENA_CHUNKS }> = Heap(&memory::HEAP);
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let done = match words.as_slice() {
+    let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let done = match args.as_slice() {
         [worker::VERB, rest @ ..] => worker::run(rest),
         [writer::VERB] => writer::run().map_err(|error| error.to_string()),
         [device] => serve(device),

@@ -18,8 +18,8 @@ use rustix::fs::{FlockOperation, fcntl_lock, flock};
 pub const VERB: &str = "--worker";
 
 /// Writes until standard input is closed.
-pub fn run(words: &[&str]) -> Result<(), String> {
-    let [incarnation, directory, node, lock, pause_ms] = words else {
+pub fn run(args: &[&str]) -> Result<(), String> {
+    let [incarnation, directory, node, lock, pause_ms] = args else {
         return Err("a worker needs five arguments".into());
     };
     let incarnation = u64::from_str_radix(incarnation, 16).map_err(|error| error.to_string())?;

@@ -56,9 +56,9 @@ impl Guarded {
 
     /// Runs a command as the user that these options of setpriv(1) describe. Returns exit code, standard output and
     /// standard error.
-    fn quorate(&self, user: &[&str], words: &[&str]) -> (Option<i32>, String, String) {
+    fn quorate(&self, user: &[&str], args: &[&str]) -> (Option<i32>, String, String) {
         let mut command = Command::new("setpriv");
-        command.args(user).arg(&self.binary).args(words).args(["--socket", self.socket()]);
+        command.args(user).arg(&self.binary).args(args).args(["--socket", self.socket()]);
         let Output { status, stdout, stderr } = command.output().unwrap();
         (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
     }
@@ -86,11 +86,11 @@ fn the_read_group_may_read_and_change_nothing() {
     let member = [&user, &primary, "--clear-groups"];
     let supplementary = [&user, "--regid=999", &other];
     for whom in [member, supplementary] {
-        for words in
+        for args in
             [&["status"][..], &["nodes", "--json"], &["metrics"], &["clustat"], &["config", "show", "--running"]]
         {
-            let (code, out, err) = lab.quorate(&whom, words);
-            assert!(code == Some(0) && !out.is_empty(), "{whom:?} {words:?}: {code:?} {err}");
+            let (code, out, err) = lab.quorate(&whom, args);
+            assert!(code == Some(0) && !out.is_empty(), "{whom:?} {args:?}: {code:?} {err}");
         }
         assert_eq!(lab.quorate(&whom, &["wait", "--quorate", "--timeout", "1"]).0, Some(0));
         // Without --socket the command looks for an agent in the directory, which also contains lock files.
@@ -100,14 +100,14 @@ fn the_read_group_may_read_and_change_nothing() {
             found.status.success() || (err.contains("several agents are running") && !err.contains(".lock")),
             "{err}"
         );
-        for words in [
+        for args in [
             &["fence", "1", "--yes"][..],
             &["confirm-off", "1", "--yes"],
             &["leave", "--yes"],
             &["leave", "--now", "--yes"],
         ] {
-            let (code, out, err) = lab.quorate(&whom, words);
-            assert!(code == Some(4) && out.is_empty(), "{whom:?} {words:?}: {code:?} {out}");
+            let (code, out, err) = lab.quorate(&whom, args);
+            assert!(code == Some(4) && out.is_empty(), "{whom:?} {args:?}: {code:?} {out}");
             assert!(
                 crate::support::text::unwrapped(&err)
                     .contains("only root and the agent's user may do that; [console] read_group may only read"),
@@ -131,9 +131,9 @@ fn other_users_are_refused() {
     let (lab, closed) = (Guarded::new("access-others", Some(GROUP)), Guarded::new("access-closed", None));
     let (_agent, _other) = (lab.start(), closed.start());
     let user = format!("--reuid={USER}");
-    let refused = |lab: &Guarded, whom: &[&str], words: &[&str]| {
-        let (code, out, err) = lab.quorate(whom, words);
-        assert!(code == Some(4) && out.is_empty(), "{whom:?} {words:?}: {code:?} {out} {err}");
+    let refused = |lab: &Guarded, whom: &[&str], args: &[&str]| {
+        let (code, out, err) = lab.quorate(whom, args);
+        assert!(code == Some(4) && out.is_empty(), "{whom:?} {args:?}: {code:?} {out} {err}");
         assert!(
             crate::support::text::unwrapped(&err)
                 .contains("only root, the agent's user and [console] read_group may ask the agent at /run/"),

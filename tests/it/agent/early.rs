@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
-    let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_quorate")).args(words).output().unwrap();
+fn quorate(args: &[&str]) -> (Option<i32>, String, String) {
+    let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_quorate")).args(args).output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -36,12 +36,12 @@ fn an_early_agent_survives_the_initramfs_and_starts_once() {
     let socket = at("socket");
     let (blob, pid_file) = (at("blob"), at("pid"));
     let emulated = ["--emulate", &at("."), "--socket", &socket, "--pid-file", &pid_file, "--node", "1"];
-    let words = [&["agent", "--early", "--config", &blob][..], &emulated].concat();
+    let args = [&["agent", "--early", "--config", &blob][..], &emulated].concat();
 
     // The command returns when the agent accepts requests. The emulated agent keeps standard error open, so a pipe
     // would never reach EOF.
     let mut start = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    assert_eq!(start.args(&words).stderr(Stdio::null()).status().unwrap().code(), Some(0));
+    assert_eq!(start.args(&args).stderr(Stdio::null()).status().unwrap().code(), Some(0));
     let agent = fs::read_to_string(&pid_file).unwrap().trim().to_owned();
     let agent = Ended(&agent);
     let proc = Path::new("/proc").join(agent.0);
@@ -56,7 +56,7 @@ fn an_early_agent_survives_the_initramfs_and_starts_once() {
     let session = stat.rsplit_once(") ").unwrap().1.split(' ').nth(3).unwrap();
     assert_eq!(session, agent.0);
 
-    assert_eq!(quorate(&words), (Some(0), "quorate agent: already running\n".into(), String::new()));
+    assert_eq!(quorate(&args), (Some(0), "quorate agent: already running\n".into(), String::new()));
     assert_eq!(quorate(&["status", "-q", "--socket", &socket]).0, Some(1), "one of five");
     drop(agent);
     fs::remove_dir_all(&dir).unwrap();

@@ -43,8 +43,8 @@ fn wait_event(lab: &Lab, node: u8, after: usize, line: &str) -> usize {
     after + place + 1
 }
 
-fn hook(on: Kinds, words: &[&str], timeout_ms: u32) -> Hook {
-    Hook { on, command: words.join("\0").as_str().try_into().unwrap(), timeout_ms }
+fn hook(on: Kinds, args: &[&str], timeout_ms: u32) -> Hook {
+    Hook { on, command: args.join("\0").as_str().try_into().unwrap(), timeout_ms }
 }
 
 #[test]
@@ -153,20 +153,20 @@ fn a_full_queue_drops_its_oldest_events_and_logs_that() {
     assert!(Command::new("mkfifo").arg(dir.join("bell")).status().unwrap().success());
     let mut cluster = scene::cluster();
     let script = "[ -e $0/rung ] || read ring < $0/bell; echo \"$QUORATE_TEXT\" >> $0/told";
-    let words = ["/bin/sh", "-c", script, dir.to_str().unwrap()];
+    let args = ["/bin/sh", "-c", script, dir.to_str().unwrap()];
     let on = Kinds::NONE.with(Kind::Inquorate);
-    cluster.hooks.push(hook(on, &words, 60_000)).unwrap();
+    cluster.hooks.push(hook(on, &args, 60_000)).unwrap();
     let mut hooks = Hooks::start(&cluster, scene::node(1)).unwrap();
     let events = HOOK_QUEUE_MAX as u32 + 4;
     scene::with(&scene::active(), &cluster, |snapshot| {
         for have in 1..=events {
             let what = AgentEvent::Core(Trace::Inquorate { have, need: 100 });
-            hooks.hear(snapshot, &Entry { number: have.into(), at_ms: 0, times: 1, what });
+            hooks.on_event(snapshot, &Entry { number: have.into(), at_ms: 0, times: 1, what });
             hooks.turn();
         }
         // The hook is not registered for this event.
         let what = AgentEvent::Core(Trace::Quorate);
-        hooks.hear(snapshot, &Entry { number: u64::from(events) + 1, at_ms: 0, times: 1, what });
+        hooks.on_event(snapshot, &Entry { number: u64::from(events) + 1, at_ms: 0, times: 1, what });
     });
     assert!(!hooks.are_idle());
     // Blocks until the first program reads from the FIFO. The next one starts only in `turn`, so it sees the file

@@ -38,7 +38,7 @@ fn wait_quorate(lab: &Lab, wanted: bool) {
 #[test]
 fn a_low_score_gives_up_the_quorum_disk_without_a_reset() {
     let (lab, _agent, router) = start_alone("low-stays", false);
-    let ask = |words: &[&str]| lab.quorate(1, words).1;
+    let ask = |args: &[&str]| lab.quorate(1, args).1;
     let up: Value = serde_json::from_str(&ask(&["heuristics", "--json"])).unwrap();
     assert_eq!(
         (&up["score"], &up["sufficient"], &up["heuristics"][0]["state"]),

@@ -13,10 +13,10 @@ use crate::support::process::{Agent, wait_until};
 const MACHINE: &str = "for place in /run /sys/kernel /sys/fs; do mount -t tmpfs -o mode=755 none $place; done";
 
 /// An agent that is not emulated. Exit code 85 stands for the reset of the machine.
-fn agent(lab: &Lab, words: &[&str]) -> Command {
+fn agent(lab: &Lab, args: &[&str]) -> Command {
     let mut command = lab.command();
     command.args(["agent", "--die-with-parent", "--node", "1", "--self-fence", "exit", "--config"]);
-    command.arg(lab.dir.join("config")).args(words);
+    command.arg(lab.dir.join("config")).args(args);
     command
 }
 
@@ -38,16 +38,16 @@ fn a_second_agent_resets_the_machine_only_if_the_first_has_died() {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().replace('-', "");
     fs::write(format!("/run/quorate/gate-{boot}"), "").unwrap();
 
-    for (words, code) in [
+    for (args, code) in [
         (&[][..], 8),
         (&["--socket", "other", "--pid-file", "/run/pid"], 8),
         (&["--early"], 0),
         (&["--early", "--socket", "other"], 8),
     ] {
-        let (exit, printed) = run(&mut agent(&lab, words));
+        let (exit, printed) = run(&mut agent(&lab, args));
         assert!(
             exit == Some(code) && printed.contains("quorate agent: already running"),
-            "{words:?}: {exit:?} {printed}"
+            "{args:?}: {exit:?} {printed}"
         );
     }
     assert!(answers() && !fs::exists("/run/pid").unwrap());

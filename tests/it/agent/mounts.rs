@@ -30,18 +30,18 @@ impl Gate {
     }
 
     /// Runs a command in the mount namespace of the agent. Returns exit code, standard output and standard error.
-    fn quorate(&self, words: &[&str]) -> (Option<i32>, String, String) {
+    fn quorate(&self, args: &[&str]) -> (Option<i32>, String, String) {
         let mut command = Command::new("nsenter");
         command.args(["--mount", "--target", &self.agent.child.id().to_string(), env!("CARGO_BIN_EXE_quorate")]);
-        let Output { status, stdout, stderr } = command.args(words).output().unwrap();
+        let Output { status, stdout, stderr } = command.args(args).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
         // Joins wrapped lines.
         (status.code(), text(stdout), text(stderr).replace("\n    ", " "))
     }
 
     /// The same for a command that asks the agent.
-    fn ask(&self, words: &[&str]) -> (Option<i32>, String, String) {
-        self.quorate(&[words, &["--socket", &self.lab.socket(1)]].concat())
+    fn ask(&self, args: &[&str]) -> (Option<i32>, String, String) {
+        self.quorate(&[args, &["--socket", &self.lab.socket(1)]].concat())
     }
 
     fn path(&self, name: &str) -> String {
@@ -87,8 +87,8 @@ fn mounts_are_made_in_their_order_before_the_workload_starts() {
         // The workload keeps the mount busy.
         let inside = format!("{dir}/storage");
         let script = "cd $0 && mountpoint -q logs && echo ready && printf 'it is \\33there' && exec sleep 1000";
-        let words = ["/bin/sh", "-c", script, &inside].join("\0");
-        cluster.workload = Workload::Program(words.as_str().try_into().unwrap());
+        let args = ["/bin/sh", "-c", script, &inside].join("\0");
+        cluster.workload = Workload::Program(args.as_str().try_into().unwrap());
     });
     let first = gate.wait_state("waiting");
     assert_eq!((&first["device"], &first["directory"]), (&"disk".into(), &"/storage".into()));
@@ -156,7 +156,7 @@ fn a_refused_mount_is_retried_and_logged_once() {
     assert!(failed["reason"].as_str().unwrap().contains("an option that tmpfs does not know"), "{failed}");
     // Later attempts log nothing, and the second mount waits for the first.
     gate.wait_tries(2);
-    let more: Vec<String> = gate.agent.says.try_iter().filter(|line| line.contains("mount ")).collect();
+    let more: Vec<String> = gate.agent.output.try_iter().filter(|line| line.contains("mount ")).collect();
     assert!(more.is_empty(), "{more:?}");
     let (_, json, _) = gate.ask(&["status", "--json"]);
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["mounts"][1]["reason"], "waiting for the previous mount");
@@ -186,13 +186,16 @@ fn a_refused_mount_is_retried_and_logged_once() {
 
 #[test]
 fn nothing_is_mounted_before_the_gate_is_open() {
-    let gate = Gate::start("mounts-shut", 3, |cluster, _| {
+    let gate = Gate::start("mounts-closed", 3, |cluster, _| {
         cluster.mounts.push(mount("data.img", "/storage", "tmpfs")).unwrap()
     });
     assert_eq!(gate.wait_state("waiting")["reason"], "waiting for the gate");
     let what = format!("{}:{}", gate.path("data.img"), gate.path("here"));
     let (code, printed, why) = gate.ask(&["mount", &what, "--type", "tmpfs", "--timeout", "2"]);
     assert_eq!((code, printed.as_str()), (Some(7), ""), "{why}");
-    assert!(why.contains("quorate mount: gave up. The gate is shut; waiting for votes: 1 present, 2 needed."), "{why}");
+    assert!(
+        why.contains("quorate mount: gave up. The gate is closed; waiting for votes: 1 present, 2 needed."),
+        "{why}"
+    );
     assert!(!gate.lab.dir.join("here").exists());
 }

@@ -88,8 +88,8 @@ fn link_state_follows_the_peer_interface() {
         return;
     }
     let link = |name: &str| probe::link(Path::new(probe::INTERFACES), name);
-    let ip = |words: &str| {
-        assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success(), "ip {words}");
+    let ip = |args: &str| {
+        assert!(Command::new("ip").args(args.split(' ')).status().unwrap().success(), "ip {args}");
     };
     assert_eq!(link("lo"), Outcome::Good);
     assert_eq!(link("v0"), Outcome::LinkDown);
@@ -113,8 +113,8 @@ fn the_owner_of_an_address_is_found() {
     if !inside(setup) {
         return;
     }
-    let ip = |words: &str| {
-        assert!(Command::new("ip").args(words.split(' ')).status().unwrap().success(), "ip {words}");
+    let ip = |args: &str| {
+        assert!(Command::new("ip").args(args.split(' ')).status().unwrap().success(), "ip {args}");
     };
     let owner = |name: &str, address: &str, timeout| {
         let interfaces = boot::interfaces(probe::INTERFACES);
@@ -202,8 +202,8 @@ fn exit_status_and_output_of_a_program_are_returned() {
     // More output than a pipe holds must not block the program.
     let (outcome, printed) = run(0, "head -c 1000000 /dev/zero | tr '\\0' x; exit 4", LONG);
     assert_eq!((outcome, printed.len()), (Outcome::Exit(4), 1));
-    let words = ["/bin/echo", "two words", ""].into_iter();
-    let (outcome, printed) = program::run(0, words, LONG);
+    let args = ["/bin/echo", "two words", ""].into_iter();
+    let (outcome, printed) = program::run(0, args, LONG);
     assert_eq!((outcome, printed[0].as_str()), (Outcome::Good, "two words"));
     assert_eq!(program::run(0, ["/nonexistent/program"].into_iter(), LONG).0, os(Errno::NOENT));
     assert_eq!(program::run(0, ["/etc/passwd"].into_iter(), LONG).0, os(Errno::ACCESS));

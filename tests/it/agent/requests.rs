@@ -31,8 +31,8 @@ fn next(cluster: &Cluster) -> Cluster {
 fn accepted_requests_are_recorded_and_refused_ones_are_not() {
     let lab = Lab::new("requests", 2, |_| ());
     let mut agents = lab.start_all();
-    for words in [&["fence", "1", "--yes"][..], &["fence", "9", "--yes"], &["confirm-off", "2", "--yes"]] {
-        assert_eq!(lab.quorate(1, words).0, Some(1), "{words:?}");
+    for args in [&["fence", "1", "--yes"][..], &["fence", "9", "--yes"], &["confirm-off", "2", "--yes"]] {
+        assert_eq!(lab.quorate(1, args).0, Some(1), "{args:?}");
     }
     // An emulated agent has no machine to reset.
     let (exit, text) = quorate::api::Client::new(Some(&lab.socket(1))).command("reboot now").unwrap();

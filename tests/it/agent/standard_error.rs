@@ -20,9 +20,9 @@ fn start(lab: &Lab, standard_error: OwnedFd) -> Agent {
 }
 
 /// Runs a command on the lab's disk.
-fn disk(lab: &Lab, words: &[&str]) -> String {
-    let output = lab.command().args(words).current_dir(&lab.dir).output().unwrap();
-    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+fn disk(lab: &Lab, args: &[&str]) -> String {
+    let output = lab.command().args(args).current_dir(&lab.dir).output().unwrap();
+    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 

@@ -23,13 +23,13 @@ use quorate::drv::mount::Fault;
 use quorate::heuristics::{Line, Note, Outcome};
 use quorate::scsi::PrError;
 use quorate::ui::console::Console;
-use quorate::ui::facts::DeviceNode;
-use quorate::ui::facts::Leaving;
 use quorate::ui::messages::gate_line;
 use quorate::ui::query::Query;
 use quorate::ui::render::render;
+use quorate::ui::snapshot::DeviceNode;
+use quorate::ui::snapshot::Leaving;
 use quorate::ui::{
-    AgentEvent, AgentFacts, Form, LockspaceFacts, LockspaceState, LockspaceWait, MountFacts, MountState, MountWait,
+    AgentEvent, AgentInfo, Form, LockspaceInfo, LockspaceState, LockspaceWait, MountInfo, MountState, MountWait,
     Snapshot, Topic, answer, usage,
 };
 use quorate::wire::Message;
@@ -113,7 +113,7 @@ fn status_of_a_starting_node() {
     status.nodes.iter_mut().for_each(|row| {
         row.member = false;
         row.alive = false;
-        row.heard_ms_ago = None;
+        row.seen_ms_ago = None;
         row.longest_silence_ms = 0;
     });
     show("starting", &status, &cluster());
@@ -238,12 +238,12 @@ fn every_fault_of_a_disk_is_shown() {
     let shown = texts(&status, &cluster, &[Topic::Keys, Topic::Nodes]);
     assert!(shown.contains("Hung: a command is overdue; check the host's path to the disk.\n"), "{shown}");
     assert!(shown.contains("Online, Local, no data disk\n") && shown.contains("Online, no disks\n"), "{shown}");
-    for (error, words) in [
+    for (error, expected) in [
         (PrError::NotReady { asc: 0x3a, ascq: 0 }, "Last error: the device is missing.\n"),
         (PrError::NoUnit, "Last error: the target no longer maps this LUN to this machine;"),
     ] {
         status.disks[0].error = Some(error);
-        assert!(texts(&status, &cluster, &[Topic::Keys]).contains(words), "{words}");
+        assert!(texts(&status, &cluster, &[Topic::Keys]).contains(expected), "{expected}");
     }
 }
 
@@ -275,7 +275,7 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     let mut all = String::new();
     let just_now = states.chain(faults.map(MountState::Failed)).map(|state| (state, 90_000));
     for (state, since_ms) in just_now.chain([(MountState::Mounting, 20_000)]) {
-        let mounts = [MountFacts { state, since_ms }; 2];
+        let mounts = [MountInfo { state, since_ms }; 2];
         scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &[]), |snapshot| {
             let mut text = String::new();
             render(Topic::Status, Form::Text, snapshot, &mut text).unwrap();
@@ -288,9 +288,9 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
     }
     golden("mounts.txt", &all);
 
-    let space = |name: &str, state: LockspaceState, waits: Option<LockspaceWait>| {
+    let lockspace = |name: &str, state: LockspaceState, waits: Option<LockspaceWait>| {
         let name = LockspaceName::new(name).unwrap();
-        LockspaceFacts {
+        LockspaceInfo {
             name,
             id: name.id(),
             members: set(&[1, 2, 4]),
@@ -303,30 +303,30 @@ fn every_state_of_mounts_and_lockspaces_is_shown() {
         }
     };
     let long = "l".repeat(64);
-    let spaces = [
-        space("storage", LockspaceState::Running, None),
-        LockspaceFacts {
+    let lockspaces = [
+        lockspace("storage", LockspaceState::Running, None),
+        LockspaceInfo {
             members: NodeSet::EMPTY,
-            ..space(&long, LockspaceState::Entering, Some(LockspaceWait::Quorum))
+            ..lockspace(&long, LockspaceState::Entering, Some(LockspaceWait::Quorum))
         },
-        space("a", LockspaceState::Stopped, Some(LockspaceWait::Activation)),
-        space("b", LockspaceState::Stopping, Some(LockspaceWait::ToStop(set(&[2, 4])))),
-        LockspaceFacts {
+        lockspace("a", LockspaceState::Stopped, Some(LockspaceWait::Activation)),
+        lockspace("b", LockspaceState::Stopping, Some(LockspaceWait::ToStop(set(&[2, 4])))),
+        LockspaceInfo {
             error: Some(LockspaceError::Ignored),
-            ..space("f", LockspaceState::Stopped, Some(LockspaceWait::Coordinator(node(1))))
+            ..lockspace("f", LockspaceState::Stopped, Some(LockspaceWait::Coordinator(node(1))))
         },
-        space("c", LockspaceState::Starting, Some(LockspaceWait::ToStart(set(&[4])))),
-        space("d", LockspaceState::Leaving, Some(LockspaceWait::Report(set(&[1, 4])))),
-        LockspaceFacts {
+        lockspace("c", LockspaceState::Starting, Some(LockspaceWait::ToStart(set(&[4])))),
+        lockspace("d", LockspaceState::Leaving, Some(LockspaceWait::Report(set(&[1, 4])))),
+        LockspaceInfo {
             members: NodeSet(u64::MAX),
-            ..space("e", LockspaceState::Recovering, Some(LockspaceWait::Kernel))
+            ..lockspace("e", LockspaceState::Recovering, Some(LockspaceWait::Kernel))
         },
     ];
     let mounts = [
-        MountFacts { state: MountState::Mounted { took_ms: Some(1_234) }, since_ms: 90_000 },
-        MountFacts { state: MountState::Failed(Fault::Kernel(19)), since_ms: 95_000 },
+        MountInfo { state: MountState::Mounted { took_ms: Some(1_234) }, since_ms: 90_000 },
+        MountInfo { state: MountState::Failed(Fault::Kernel(19)), since_ms: 95_000 },
     ];
-    scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &spaces), |snapshot| {
+    scene::with_gate(&active(), &cluster, (&tracker, &Ring::new()), (&mounts, &lockspaces), |snapshot| {
         let mut text = String::new();
         render(Topic::Lockspaces, Form::Text, snapshot, &mut text).unwrap();
         fits(&text);
@@ -357,7 +357,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
     let me = status.node;
     let (incarnation, peer) = (view.incarnations.of(me), view.members.iter().find(|node| *node != me).unwrap());
     let name = LockspaceName::new("storage").unwrap();
-    let space = LockspaceFacts {
+    let lockspace = LockspaceInfo {
         name,
         id: name.id(),
         members: view.members,
@@ -372,7 +372,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
     let mut objects = String::new();
     let mut show = |what: &str, plocks: &Plocks| {
         let tracker = scene::tried(&cluster, 1, |_| Outcome::Good);
-        scene::with_plocks(&status, &cluster, (&tracker, &Ring::new()), (&[], &[space], plocks), |snapshot| {
+        scene::with_plocks(&status, &cluster, (&tracker, &Ring::new()), (&[], &[lockspace], plocks), |snapshot| {
             let mut shown = String::new();
             render(Topic::Plocks, Form::Text, snapshot, &mut shown).unwrap();
             fits(&shown);
@@ -384,7 +384,7 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
             writeln!(objects, "{}", crate::support::text::sorted_json(&value)).unwrap();
         });
     };
-    let lock = Plock { space: name.id(), inode: 66, owner: 7, pid: 4711, exclusive: true, start: 0, end: 99 };
+    let lock = Plock { lockspace: name.id(), inode: 66, owner: 7, pid: 4711, exclusive: true, start: 0, end: 99 };
     let mut plocks = Box::new(Plocks::new(me));
     show("no view yet", &plocks);
     plocks.client.request(PlockRequest::Lock { waits: true }, &lock);
@@ -397,9 +397,9 @@ fn posix_locks_are_shown_on_coordinator_and_members() {
     for node in view.members.iter().filter(|node| *node != me) {
         let mut items = [None; PLOCK_ITEMS];
         items[0] = (node == peer).then_some(PlockItem::Holds(holds));
-        items[1] = (node == peer).then_some(PlockItem::Holds(Plock { space: 1, ..holds }));
+        items[1] = (node == peer).then_some(PlockItem::Holds(Plock { lockspace: 1, ..holds }));
         items[2] = Some(PlockItem::Ready);
-        let ask = Message::PlockRequests { term: coordinated.id.term, batch: 1, items, heard: 0 };
+        let ask = Message::PlockRequests { term: coordinated.id.term, batch: 1, items, received_batch: 0 };
         plocks.frame(0, (node, view.incarnations.of(node)), &ask, &mut |_, _, _| {});
     }
     plocks.turn(1_000, &mut |_, _| {}, &mut |_, _, _| {});
@@ -431,7 +431,7 @@ fn a_full_table_of_posix_locks_is_shown() {
     plocks.follow(0, incarnation, Some(&alone), true);
     let mut refused = 0;
     for at in 0..=PLOCKS_MAX as u64 {
-        let lock = Plock { space: 1, inode: 66, owner: 7, pid: 4711, exclusive: true, start: 2 * at, end: 2 * at };
+        let lock = Plock { lockspace: 1, inode: 66, owner: 7, pid: 4711, exclusive: true, start: 2 * at, end: 2 * at };
         plocks.client.request(PlockRequest::Lock { waits: true }, &lock);
         plocks.turn(0, &mut |_, _| {}, &mut |_, _, result| refused += u32::from(result == PlockResult::NoRoom));
     }
@@ -471,7 +471,7 @@ fn may_mount_answers_with_the_reason_of_a_closed_gate() {
     assert_eq!(ask(&active(), "may mount").state, State::Done);
     let later = Status { gate_open: Some(view_id()), ..blocked() };
     for (status, query, state, text) in [
-        (blocked(), "may mount", State::Waiting, "The gate is shut; waiting for votes: 2 present, 5 needed."),
+        (blocked(), "may mount", State::Waiting, "The gate is closed; waiting for votes: 2 present, 5 needed."),
         (later, "may mount", State::Waiting, "New mounts are waiting for votes"),
         (active(), "mount /other", State::Failed, "the configuration has no mount for /other; name the device"),
     ] {
@@ -603,7 +603,7 @@ fn the_largest_cluster_fits_into_80_columns() {
             .nodes
             .push(NodeStatus {
                 id: node(id),
-                heard_ms_ago: Some(u64::MAX),
+                seen_ms_ago: Some(u64::MAX),
                 longest_silence_ms: u64::MAX,
                 tolerated: quorate::cluster::status::Tolerance::Learned(u64::MAX),
                 ..row.clone()
@@ -727,11 +727,11 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
         };
         let refused = answer("may leave");
         assert!(refused.contains("no other node is a member, so the cluster ends when this one leaves"), "{refused}");
-        for (line, words) in
+        for (line, expected) in
             [("may leave now", "leaves the cluster, which ends with it"), ("may reboot now", "is unmounted.")]
         {
             let consequences = answer(line);
-            assert!(consequences.contains(words) && !consequences.contains("others"), "{consequences}");
+            assert!(consequences.contains(expected) && !consequences.contains("others"), "{consequences}");
         }
     });
 }
@@ -741,7 +741,7 @@ fn the_last_member_is_told_that_the_cluster_ends_with_it() {
 fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
     let (cluster, mut status) = (cluster(), active());
     for row in &mut status.nodes[2..4] {
-        (row.member, row.alive, row.heard_ms_ago) = (false, false, Some(9_000));
+        (row.member, row.alive, row.seen_ms_ago) = (false, false, Some(9_000));
     }
     status.nodes[3].slot_ms_ago = Some(9_000);
     let shown = texts(&status, &cluster, &[Topic::Status, Topic::Nodes]);
@@ -757,9 +757,9 @@ fn a_silent_node_that_uses_the_quorum_disk_is_not_offline() {
 fn a_pending_request_or_departure_refuses_others() {
     with(&active(), &cluster(), |snapshot| {
         let answer = |line: &str, request_pending, leaving| {
-            let facts = AgentFacts { request_pending, leaving, ..*snapshot.facts };
+            let agent = AgentInfo { request_pending, leaving, ..*snapshot.agent };
             let mut answer = String::new();
-            answer::answer(line, &Snapshot { facts: &facts, ..*snapshot }, &mut answer).unwrap();
+            answer::answer(line, &Snapshot { agent: &agent, ..*snapshot }, &mut answer).unwrap();
             answer
         };
         assert!(answer("fence my-vm3", false, None).starts_with("quorate 1 0\n"));
@@ -782,8 +782,8 @@ fn a_pending_request_or_departure_refuses_others() {
 fn a_pending_request_has_no_outcome_yet() {
     with(&active(), &cluster(), |snapshot| {
         let state = |line: &str, request_pending| {
-            let facts = AgentFacts { request_pending, ..*snapshot.facts };
-            scene::reply::<serde_json::Value>(line, &Snapshot { facts: &facts, ..*snapshot }).state
+            let agent = AgentInfo { request_pending, ..*snapshot.agent };
+            scene::reply::<serde_json::Value>(line, &Snapshot { agent: &agent, ..*snapshot }).state
         };
         for (line, outcome) in [("leaving", State::Failed), ("answered 99999", State::Done)] {
             assert_eq!((state(line, true), state(line, false)), (State::Waiting, outcome), "{line}");
@@ -796,8 +796,8 @@ fn a_pending_request_has_no_outcome_yet() {
 fn a_leaving_node_permits_no_mount() {
     with(&active(), &cluster(), |snapshot| {
         let gate = |leaving| {
-            let facts = AgentFacts { leaving, ..*snapshot.facts };
-            scene::reply::<()>("may mount", &Snapshot { facts: &facts, ..*snapshot })
+            let agent = AgentInfo { leaving, ..*snapshot.agent };
+            scene::reply::<()>("may mount", &Snapshot { agent: &agent, ..*snapshot })
         };
         assert_eq!(gate(None).state, State::Done);
         for leaving in [Leaving::Closing, Leaving::Asking, Leaving::Gone] {
@@ -825,9 +825,9 @@ fn status_names_the_known_cause_of_a_silence() {
         status.waiting_for = waiting;
         with(&status, &cluster(), |snapshot| {
             let mismatches: Vec<_> = other_key.iter().map(|node| (node, quorate::ui::Mismatch::Key)).collect();
-            let (facts, mut text) =
-                (AgentFacts { mismatches: &mismatches, leaving, now_ms, ..*snapshot.facts }, String::new());
-            render(Topic::Status, Form::Text, &Snapshot { facts: &facts, ..*snapshot }, &mut text).unwrap();
+            let (agent, mut text) =
+                (AgentInfo { mismatches: &mismatches, leaving, now_ms, ..*snapshot.agent }, String::new());
+            render(Topic::Status, Form::Text, &Snapshot { agent: &agent, ..*snapshot }, &mut text).unwrap();
             write!(all, "# {case}\n{}", text.split("\nCluster:").next().unwrap()).unwrap();
         });
     }
@@ -875,7 +875,7 @@ fn the_alarm_for_a_node_that_is_kept_out_names_the_command() {
 #[test]
 fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
     let (name, device) = (LockspaceName::new("storage").unwrap(), DeviceNode::of("/dev/dm-3").unwrap());
-    let space = LockspaceFacts {
+    let lockspace = LockspaceInfo {
         name,
         id: name.id(),
         members: NodeSet::EMPTY,
@@ -889,7 +889,7 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
     let alarm = "storage on /dev/dm-3 is no longer entirely on [[data]] disks";
     assert_eq!(quorate::ui::level::kind_of(&AgentEvent::Unfenced(name, device)), Some((hook::Kind::Alarm, None)));
     with(&active(), &cluster(), |snapshot| {
-        let snapshot = Snapshot { facts: &AgentFacts { spaces: &[space], ..*snapshot.facts }, ..*snapshot };
+        let snapshot = Snapshot { agent: &AgentInfo { lockspaces: &[lockspace], ..*snapshot.agent }, ..*snapshot };
         for (form, start) in [(Form::Text, "\nALARM: "), (Form::Json, "\"alarms\":[\"")] {
             let mut text = String::new();
             render(Topic::Status, form, &snapshot, &mut text).unwrap();

@@ -12,15 +12,15 @@ use quorate::ui::answer;
 use crate::support::scene::{active, with};
 use crate::support::text::unwrapped;
 
-fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
-    quorate_in(".", words)
+fn quorate(args: &[&str]) -> (Option<i32>, String, String) {
+    quorate_in(".", args)
 }
 
 /// Runs a command in this directory. Relative paths make the output, and where it is wrapped, the same on every
 /// machine.
-fn quorate_in(dir: impl AsRef<Path>, words: &[&str]) -> (Option<i32>, String, String) {
+fn quorate_in(dir: impl AsRef<Path>, args: &[&str]) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let Output { status, stdout, stderr } = command.current_dir(dir).args(words).output().unwrap();
+    let Output { status, stdout, stderr } = command.current_dir(dir).args(args).output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -230,8 +230,8 @@ fn invalid_command_lines_exit_with_usage() {
 #[test]
 fn every_command_knows_the_usual_options_for_help_and_version() {
     let version = format!("quorate {}\n", env!("CARGO_PKG_VERSION"));
-    for words in [&["version"][..], &["-V"], &["--version"], &["status", "-V"], &["config", "check", "--version"]] {
-        assert_eq!(quorate(words), (Some(0), version.clone(), String::new()), "{words:?}");
+    for args in [&["version"][..], &["-V"], &["--version"], &["status", "-V"], &["config", "check", "--version"]] {
+        assert_eq!(quorate(args), (Some(0), version.clone(), String::new()), "{args:?}");
     }
     for command in [&[][..], &["status"], &["qdisk", "format"], &["config"], &["clustat"], &["cman_tool"], &["mkqdisk"]]
     {
@@ -251,15 +251,15 @@ fn every_command_knows_the_usual_options_for_help_and_version() {
 /// The agent checks a request before the user is asked to confirm it.
 #[test]
 fn nobody_is_asked_about_a_request_that_would_be_refused() {
-    for (words, asked) in [
+    for (args, asked) in [
         (&["fence", "my-vm9"][..], "may fence my-vm9\n"),
         (&["confirm-off", "my-vm9"], "may confirm-off my-vm9\n"),
         (&["leave", "--now"], "may leave now\n"),
     ] {
-        let (name, server) = serve(&format!("may-{}", words[0]), b"quorate 1 1\nNothing was done: no such node\n");
-        let (code, out, err) = quorate(&[words, &["--socket", &name]].concat());
-        assert_eq!((code, out.as_str()), (Some(1), ""), "{words:?}");
-        assert_eq!(err, format!("quorate {}: Nothing was done: no such node\n", words[0]));
+        let (name, server) = serve(&format!("may-{}", args[0]), b"quorate 1 1\nNothing was done: no such node\n");
+        let (code, out, err) = quorate(&[args, &["--socket", &name]].concat());
+        assert_eq!((code, out.as_str()), (Some(1), ""), "{args:?}");
+        assert_eq!(err, format!("quorate {}: Nothing was done: no such node\n", args[0]));
         assert_eq!(server.join().unwrap(), asked);
     }
     let (name, server) = serve("may-be", b"quorate 1 0\nThe others evict it.\n");
@@ -283,7 +283,7 @@ fn an_agent_without_a_valid_configuration_does_not_start() {
 fn every_command_exits_with_a_documented_code() {
     let absent = "/nonexistent/quorate";
     let me = std::process::id().to_string();
-    for (words, code) in [
+    for (args, code) in [
         (&["agent", "--emulate", absent, "--config", absent][..], 5),
         (&["qdisk", "format", "--config", absent], 5),
         (&["qdisk", "format", "--device", absent], 2),
@@ -327,8 +327,8 @@ fn every_command_exits_with_a_documented_code() {
         (&["mkqdisk"], 1),
         (&["mkqdisk", "-c", absent], 1),
     ] {
-        let (found, _, stderr) = quorate(words);
-        assert_eq!(found, Some(code), "{words:?}: {stderr}");
+        let (found, _, stderr) = quorate(args);
+        assert_eq!(found, Some(code), "{args:?}: {stderr}");
     }
 }
 
@@ -337,12 +337,12 @@ fn every_command_exits_with_a_documented_code() {
 fn a_link_selects_the_tool_of_rhcs() {
     let dir = std::env::temp_dir().join(format!("quorate-link-{}", std::process::id()));
     std::fs::create_dir_all(&dir).unwrap();
-    let linked = |tool: &str, words: &[&str]| {
+    let linked = |tool: &str, args: &[&str]| {
         let link = dir.join(tool);
         if !link.exists() {
             std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_quorate"), &link).unwrap();
         }
-        let Output { status, stdout, stderr } = Command::new(&link).args(words).output().unwrap();
+        let Output { status, stdout, stderr } = Command::new(&link).args(args).output().unwrap();
         (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
     };
     let (name, server) = serve("link-clustat", b"quorate 1 1\n my-vm3 Offline\n");
@@ -355,7 +355,7 @@ fn a_link_selects_the_tool_of_rhcs() {
     assert_eq!(server.join().unwrap(), "cman_tool votes\n");
     let nobody = "nobody-listens-here";
     let label = format!("nobody-made-{}", std::process::id());
-    for (tool, words) in [
+    for (tool, args) in [
         ("clustat", &["--socket", nobody][..]),
         ("cman_tool", &["--socket", nobody, "status"]),
         ("cman_tool", &["--socket", nobody, "kill", "-n", "3"]),
@@ -366,10 +366,10 @@ fn a_link_selects_the_tool_of_rhcs() {
         ("mkqdisk", &["-d", "-f", &label]),
         ("mkqdisk", &["--config", "configs/five-node.toml", "-c", "/nonexistent/disk", "-l", "one"]),
     ] {
-        let (code, out, err) = linked(tool, words);
+        let (code, out, err) = linked(tool, args);
         // Warnings about the configuration come from `quorate` itself.
         let line = err.lines().rfind(|line| !line.starts_with(' ')).unwrap_or_default();
-        assert!(code != Some(0) && out.is_empty() && line.starts_with(&format!("{tool}: ")), "{tool} {words:?}: {err}");
+        assert!(code != Some(0) && out.is_empty() && line.starts_with(&format!("{tool}: ")), "{tool} {args:?}: {err}");
     }
     let (code, out, _) = linked("mkqdisk", &["-h"]);
     assert!(code == Some(0) && out.starts_with("usage: mkqdisk "), "{out}");
@@ -408,18 +408,18 @@ fn cman_tool_asks_the_agent_to_fence_and_to_leave() {
     let answer = quorate(&["cman_tool", "--socket", &name, "kill", "-n", "my-vm3"]);
     assert_eq!(answer, (Some(0), "fenced\n".into(), String::new()));
     assert_eq!(server.join().unwrap(), "fence my-vm3\n");
-    for (words, remove, asked) in [
+    for (args, remove, asked) in [
         (&["leave"][..], false, "leave\n"),
         (&["leave", "remove"], true, "leave\n"),
         (&["leave", "force"], false, "leave now\n"),
         (&["leave", "remove", "force"], true, "leave now\n"),
         (&["leave", "force", "remove"], true, "leave now\n"),
     ] {
-        let (name, server) = serve(&format!("leave-{}", words.concat()), b"quorate 1 1\nnot yet\n");
-        let (code, out, err) = quorate(&[&["cman_tool", "--socket", &name], words].concat());
-        assert_eq!((code, out.as_str()), (Some(1), "not yet\n"), "{words:?}");
-        assert_eq!(err.starts_with("cman_tool: `remove` lowers nothing here"), remove, "{words:?}: {err}");
-        assert_eq!(server.join().unwrap(), asked, "{words:?}");
+        let (name, server) = serve(&format!("leave-{}", args.concat()), b"quorate 1 1\nnot yet\n");
+        let (code, out, err) = quorate(&[&["cman_tool", "--socket", &name], args].concat());
+        assert_eq!((code, out.as_str()), (Some(1), "not yet\n"), "{args:?}");
+        assert_eq!(err.starts_with("cman_tool: `remove` lowers nothing here"), remove, "{args:?}: {err}");
+        assert_eq!(server.join().unwrap(), asked, "{args:?}");
     }
 }
 
@@ -464,8 +464,8 @@ fn cman_tool_kill_fences_nodes_one_by_one() {
     let kill = |what: &str, nodes: &[&str], answers: &[&'static [u8]]| {
         let (name, server) = serve_all(&format!("kill-{what}"), answers.to_vec());
         let nodes = nodes.iter().flat_map(|node| ["-n", node]);
-        let words: Vec<&str> = ["cman_tool", "--socket", &name, "kill"].into_iter().chain(nodes).collect();
-        let answer = quorate(&words);
+        let args: Vec<&str> = ["cman_tool", "--socket", &name, "kill"].into_iter().chain(nodes).collect();
+        let answer = quorate(&args);
         // The time since the request differs in each run.
         let without_time = |line: &str| match line.strip_prefix("fenced ") {
             Some(rest) => format!("fenced {}", rest.split(' ').next().unwrap()),

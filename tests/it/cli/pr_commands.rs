@@ -28,9 +28,9 @@ impl Scratch {
     }
 
     /// Runs a command that asks only this agent. Other agents may run on the machine.
-    fn pr_beside(&self, agent: &str, words: &str) -> (Option<i32>, String, String) {
-        let mut words = words.split(' ');
-        let what = words.next().unwrap();
+    fn pr_beside(&self, agent: &str, args: &str) -> (Option<i32>, String, String) {
+        let mut args = args.split(' ');
+        let what = args.next().unwrap();
         let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["pr", what, self.0.to_str().unwrap()])
             .args(
@@ -38,7 +38,7 @@ impl Scratch {
                     .into_iter()
                     .filter(|_| !["keys", "initiators", "reservation", "capabilities"].contains(&what)),
             )
-            .args(words)
+            .args(args)
             .output()
             .unwrap();
         let errors = String::from_utf8(stderr).unwrap();
@@ -48,9 +48,9 @@ impl Scratch {
     }
 
     /// Runs a command while the agent owns no disk.
-    fn pr(&self, words: &str) -> (Option<i32>, String, String) {
+    fn pr(&self, text: &str) -> (Option<i32>, String, String) {
         let (name, _) = agent(self.0.file_name().unwrap().to_str().unwrap(), owns(&[]));
-        self.pr_beside(&name, words)
+        self.pr_beside(&name, text)
     }
 }
 
@@ -85,7 +85,7 @@ fn golden_session() {
     let other = EmuDisk::open(&disk.0, 7).unwrap();
     let victim = PrKey(0x63d2_0005);
     let mut reported = String::new();
-    for words in [
+    for args in [
         "keys",
         "reservation",
         "capabilities",
@@ -106,17 +106,17 @@ fn golden_session() {
         "clear --key 4711",
         "keys",
     ] {
-        if words.starts_with("preempt") {
+        if args.starts_with("preempt") {
             // Sent twice, because the first command returns the unit attention about the released reservation.
             let register = PrCommand::Register { key: victim, aptpl: false };
             let _ = other.execute(register);
             assert_eq!(other.execute(register), Ok(PrReply::Good));
         }
-        let (code, out, err) = disk.pr(words);
+        let (code, out, err) = disk.pr(args);
         // The wrapping depends on the length of the path.
         let err = if err.is_empty() { err } else { unwrapped(&err) + "\n" };
         let text = format!("{out}{err}").replace(disk.0.to_str().unwrap(), "DISK");
-        reported.push_str(&format!("$ quorate pr {words}\n{text}({})\n\n", code.unwrap()));
+        reported.push_str(&format!("$ quorate pr {args}\n{text}({})\n\n", code.unwrap()));
     }
     golden("pr-session.txt", &reported);
     assert_eq!(other.change(|target| (target.held(), target.registrations().count())).unwrap(), (None, 0));
@@ -129,9 +129,9 @@ fn a_disk_reserved_by_a_cluster_is_not_changed() {
     let key = PrKey(0x7_63d2_0001);
     node.execute(PrCommand::Register { key, aptpl: true }).unwrap();
     node.execute(PrCommand::Reserve { key }).unwrap();
-    for words in ["register --key 1", "clear --key 0x763d20001", "preempt --key 1 --victim 0x763d20001"] {
-        let (code, out, err) = disk.pr(words);
-        assert_eq!((code, out.as_str()), (Some(1), ""), "{words}");
+    for args in ["register --key 1", "clear --key 0x763d20001", "preempt --key 1 --victim 0x763d20001"] {
+        let (code, out, err) = disk.pr(args);
+        assert_eq!((code, out.as_str()), (Some(1), ""), "{args}");
         assert!(
             unwrapped(&err).contains("node 1 of cluster 25554 (incarnation 7)") && err.contains("--force"),
             "{err}"
@@ -174,7 +174,7 @@ fn a_disk_of_the_local_agent_is_not_changed() {
 #[test]
 fn invalid_command_lines_are_refused() {
     let disk = Scratch::new("usage");
-    for words in [
+    for args in [
         "kays",
         "register",
         "register --key 0",
@@ -183,11 +183,11 @@ fn invalid_command_lines_are_refused() {
         "reserve --key 1 --type 2",
         "keys --backend nvme",
     ] {
-        let (code, out, err) = disk.pr(words);
-        assert!(code == Some(2) && out.is_empty() && err.len() > 20, "{words}: {err}");
+        let (code, out, err) = disk.pr(args);
+        assert!(code == Some(2) && out.is_empty() && err.len() > 20, "{args}: {err}");
     }
-    let run = |words: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("pr").args(words).output().unwrap();
+    let run = |args: &[&str]| {
+        let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("pr").args(args).output().unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
     let (code, err) = run(&["keys", "/no/such/disk"]);

@@ -179,7 +179,7 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
     format(&wanted, |_| true).unwrap();
     std::thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel::<()>();
-        let (tell, incarnations) = mpsc::channel();
+        let (sender, incarnations) = mpsc::channel();
         let disk = &disk;
         scope.spawn(move || {
             let mut driver = disk.driver(512, nodes(&[2, 5]));
@@ -187,7 +187,7 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
             // Writes repeatedly, like a running node.
             for sequence in 1.. {
                 driver.write_slot(&slot(2, sequence)).unwrap();
-                let _ = tell.send(());
+                let _ = sender.send(());
                 if stopped.recv_timeout(Duration::from_millis(5)) != Err(mpsc::RecvTimeoutError::Timeout) {
                     break;
                 }

@@ -147,7 +147,7 @@ fn show_describes_every_slot() {
         proposal.view.id.sequence = 150_580_000_000_000_000;
     }
     let mut fresh = slot(4, 1);
-    (fresh.accepted, fresh.score, fresh.hears) = (None, 0, quorate::base::NodeSet(u64::MAX));
+    (fresh.accepted, fresh.score, fresh.reachable) = (None, 0, quorate::base::NodeSet(u64::MAX));
     disk.write(&slot(1, 6));
     disk.write(&far);
     disk.write(&fresh);
@@ -155,11 +155,11 @@ fn show_describes_every_slot() {
     // Node 1 writes before the second read, node 2 before the third, and the others not at all.
     let mut watch = Watch::start(disk.area(), 0, 4);
     disk.write(&slot(1, 7));
-    watch.look(disk.area(), 125, 130);
+    watch.record(disk.area(), 125, 130);
     far.sequence += 1;
     disk.write(&far);
-    watch.look(disk.area(), 250, 256);
-    watch.look(disk.area(), 375, 377);
+    watch.record(disk.area(), 250, 256);
+    watch.record(disk.area(), 375, 377);
     assert_eq!(watch.age(node(1)), SlotAge { min_ms: 245, max_ms: Some(375) });
     assert_eq!(watch.age(node(3)), SlotAge { min_ms: 371, max_ms: None });
     let once = |name: &str, disk: &Disk| Shown::of(name.as_ref(), Watch::start(disk.area(), 0, 1)).unwrap();
@@ -187,8 +187,8 @@ fn a_duplicate_label_is_reported() {
     assert_eq!(same_label(&[name(&a), name(&other)]), []);
 }
 
-fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("qdisk").args(words).output().unwrap();
+fn quorate(args: &[&str]) -> (Option<i32>, String, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).arg("qdisk").args(args).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let (out, err) = (text(output.stdout), text(output.stderr));
     // The path of the directory may be longer than a line, and is then alone on it. With code 2 the text comes from the
@@ -238,13 +238,13 @@ fn show_detects_a_writing_node() {
     disk.format(Header { disk_interval_ms: 400, ..header() });
     std::thread::scope(|scope| {
         let (stop, stopped) = mpsc::channel::<()>();
-        let (tell, incarnations) = mpsc::channel();
+        let (sender, incarnations) = mpsc::channel();
         let disk = &disk;
         scope.spawn(move || {
             // Writes repeatedly, like a running node.
             for sequence in 1.. {
                 disk.write(&slot(2, sequence));
-                let _ = tell.send(());
+                let _ = sender.send(());
                 if stopped.recv_timeout(Duration::from_millis(20)) != Err(mpsc::RecvTimeoutError::Timeout) {
                     break;
                 }
@@ -265,8 +265,8 @@ fn format_exits_with_documented_codes() {
     let dir = TestDir::new("qdisk-show-format");
     let disk = Disk::blank(&dir, "a");
     let path = disk.0.to_str().unwrap();
-    let words = ["--config", "configs/five-node.toml"];
-    let format = |more: &[&str]| quorate(&[&["format", "--device", path], &words[..], more].concat());
+    let args = ["--config", "configs/five-node.toml"];
+    let format = |more: &[&str]| quorate(&[&["format", "--device", path], &args[..], more].concat());
     assert_eq!(format(&[]).0, Some(2), "there is no terminal to prompt on");
     assert_eq!(format(&["--yes"]).0, Some(0));
     let (code, _, err) = format(&["--yes"]);

@@ -61,7 +61,7 @@ use quorate::cli::rhcs::mkqdisk;
 use quorate::cluster::status::{QdiskStatus, Stage, Status, Waiting};
 use quorate::config::Cluster;
 use quorate::disk::foreign::Rhcs;
-use quorate::ui::{AgentFacts, Snapshot, answer};
+use quorate::ui::{AgentInfo, Snapshot, answer};
 
 use crate::support::scene::{self, active, node, set, with};
 use crate::support::text::golden;
@@ -84,7 +84,7 @@ fn one_node_dead() -> Status {
     view.victims = set(&[5]);
     *phase = Phase::Committed;
     let row = &mut status.nodes[4];
-    (row.member, row.alive, row.victim, row.heard_ms_ago) = (false, false, true, Some(4_200));
+    (row.member, row.alive, row.victim, row.seen_ms_ago) = (false, false, true, Some(4_200));
     status.stage = Stage::Committed;
     status.total_votes = 8;
     status.waiting_for = Waiting::Fencing(set(&[5]));
@@ -105,7 +105,7 @@ fn qdisk_gone() -> Status {
 fn not_quorate() -> Status {
     let mut status = qdisk_gone();
     for row in &mut status.nodes[2..] {
-        (row.alive, row.heard_ms_ago) = (false, Some(9_000));
+        (row.alive, row.seen_ms_ago) = (false, Some(9_000));
     }
     status.stage = Stage::Blocked;
     status.quorate = false;
@@ -249,8 +249,8 @@ fn config_status_as_json() {
     let rotated = Cluster { previous_key: Some([9; 32]), ..cluster };
     let mut object = String::new();
     with(&status, &rotated, |snapshot| {
-        let facts = AgentFacts { old_key: set(&[3]), ..*snapshot.facts };
-        answer::answer("config status --json", &Snapshot { facts: &facts, ..*snapshot }, &mut object).unwrap();
+        let agent = AgentInfo { old_key: set(&[3]), ..*snapshot.agent };
+        answer::answer("config status --json", &Snapshot { agent: &agent, ..*snapshot }, &mut object).unwrap();
     });
     let (head, object) = object.split_once('\n').unwrap();
     assert_eq!((head, object.matches('\n').count()), ("quorate 1 1", 1));
@@ -334,8 +334,8 @@ fn the_answers_of_the_largest_cluster_are_short_enough() {
     cluster.nodes.clear();
     for id in 1..=64 {
         let name = format!("a-node-with-quite-a-long-name-{id:02}");
-        let heard_ms_ago = Some(u64::MAX);
-        let row = quorate::cluster::status::NodeStatus { id: node(id), heard_ms_ago, ..row.clone() };
+        let seen_ms_ago = Some(u64::MAX);
+        let row = quorate::cluster::status::NodeStatus { id: node(id), seen_ms_ago, ..row.clone() };
         status.nodes.push(row).unwrap();
         let name = name.as_str().try_into().unwrap();
         cluster.nodes.push(quorate::config::Node { id: node(id), name, ..configured.clone() }).unwrap();

@@ -57,12 +57,12 @@ impl Operator {
     /// Runs a command, and checks its exit code and a part of its output.
     #[track_caller]
     fn types(&self, line: &str, code: i32, part: &str) -> &Operator {
-        let mut words: Vec<&str> = line.split(' ').collect();
+        let mut args: Vec<&str> = line.split(' ').collect();
         let socket = self.0.socket(1);
         // The tools of RHCS take it first.
-        let at = if quorate::cli::rhcs::TOOLS.contains(&words[0]) { 1 } else { words.len() };
-        words.splice(at..at, ["--socket", &socket]);
-        let output = self.0.command().args(words).output().unwrap();
+        let at = if quorate::cli::rhcs::TOOLS.contains(&args[0]) { 1 } else { args.len() };
+        args.splice(at..at, ["--socket", &socket]);
+        let output = self.0.command().args(args).output().unwrap();
         let text = unwrapped(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
         let as_expected = output.status.code() == Some(code) && text.contains(part);
         assert!(as_expected, "{line}: {}: {text}\n{:#?}", output.status, self.0.events(1));
@@ -84,7 +84,7 @@ impl Operator {
     }
 
     fn waits_for_hook(&self, line: &str) {
-        wait_until(line, || self.reads("my-vm1.hooks").lines().any(|heard| heard == line));
+        wait_until(line, || self.reads("my-vm1.hooks").lines().any(|received| received == line));
     }
 
     fn reads(&self, file: &str) -> String {
@@ -194,7 +194,7 @@ fn reword(text: &str) -> String {
 }
 
 fn reword_members(json: &mut Value, is_prose: bool) {
-    const PROSE: [&str; 7] = ["text", "status", "notes", "summary", "reason", "shut_because", "why"];
+    const PROSE: [&str; 7] = ["text", "status", "notes", "summary", "reason", "closed_because", "why"];
     match json {
         Value::String(text) if is_prose => *text = reword(text),
         Value::Array(list) => list.iter_mut().for_each(|item| reword_members(item, is_prose)),
@@ -235,10 +235,10 @@ fn no_command_depends_on_the_words_of_the_agent() {
     let (lab, mut agents) = (&operator.0, operator.0.start_all());
     let socket = start_rewording(lab);
     let run = |line: &str, code: i32, part: &str| {
-        let mut words: Vec<&str> = line.split(' ').collect();
-        let at = if quorate::cli::rhcs::TOOLS.contains(&words[0]) { 1 } else { words.len() };
-        words.splice(at..at, ["--socket", &socket]);
-        let output = lab.command().args(words).output().unwrap();
+        let mut args: Vec<&str> = line.split(' ').collect();
+        let at = if quorate::cli::rhcs::TOOLS.contains(&args[0]) { 1 } else { args.len() };
+        args.splice(at..at, ["--socket", &socket]);
+        let output = lab.command().args(args).output().unwrap();
         let text = unwrapped(&String::from_utf8([output.stdout, output.stderr].concat()).unwrap());
         assert!(output.status.code() == Some(code) && text.contains(part), "{line}: {}: {text}", output.status);
     };

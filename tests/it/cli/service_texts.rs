@@ -22,7 +22,7 @@ use quorate::ui::level::kind_of;
 use quorate::ui::messages::WithNames;
 use quorate::ui::query::Query;
 use quorate::ui::request::ServiceName;
-use quorate::ui::{AgentEvent, AgentFacts, ServiceFacts, Snapshot, answer};
+use quorate::ui::{AgentEvent, AgentInfo, ServiceInfo, Snapshot, answer};
 use quorate::wire::ServicesReport;
 
 use crate::support::scene::{self, node, set};
@@ -124,12 +124,12 @@ impl World {
         self.is(1, State::Stopped)
     }
 
-    fn look<T>(&self, look: impl FnOnce(&Snapshot<'_>) -> T) -> T {
+    fn with_snapshot<T>(&self, use_snapshot: impl FnOnce(&Snapshot<'_>) -> T) -> T {
         let specs: Vec<_> = self.cluster.services.iter().map(|service| ServiceSpec::of(&service)).collect();
         let view = &self.status.view.as_ref().unwrap().0;
         let overview = Overview { view, specs: &specs, reports: &self.reports, plan: Plan::default() };
         let may_request = &|request| overview.check(request);
-        let services = ServiceFacts {
+        let services = ServiceInfo {
             overview: Some(overview),
             pending: self.pending,
             may_request,
@@ -137,13 +137,17 @@ impl World {
             names: &self.names,
         };
         scene::with(&self.status, &self.cluster, |snapshot| {
-            look(&Snapshot { facts: &AgentFacts { services, ..*snapshot.facts }, traces: &self.traces, ..*snapshot })
+            use_snapshot(&Snapshot {
+                agent: &AgentInfo { services, ..*snapshot.agent },
+                traces: &self.traces,
+                ..*snapshot
+            })
         })
     }
 
     fn ask(&self, line: &str) -> (Exit, String) {
         let mut text = String::new();
-        self.look(|snapshot| answer::answer(line, snapshot, &mut text)).unwrap();
+        self.with_snapshot(|snapshot| answer::answer(line, snapshot, &mut text)).unwrap();
         let (code, text) = text.strip_prefix("quorate 1 ").unwrap().split_once('\n').unwrap();
         (Exit::from_code(code.parse().unwrap()).unwrap(), text.to_owned())
     }
@@ -234,7 +238,7 @@ fn every_situation_is_explained() {
         text.extend(status.split_inclusive('\n').nth(1).filter(|line| line.starts_with("Services NOT")));
         for line in ["services"].iter().chain(*lines) {
             if !matches!(quorate::ui::query::SocketQuery::parse(line), quorate::ui::query::SocketQuery::Typed(_)) {
-                let reply: Reply<serde_json::Value> = world.look(|snapshot| scene::reply(line, snapshot));
+                let reply: Reply<serde_json::Value> = world.with_snapshot(|snapshot| scene::reply(line, snapshot));
                 let value = reply.value.map(|value| format!(", {value}")).unwrap_or_default();
                 let out = &mut quorate::ui::wrap::Wrap::new(&mut text, 4);
                 writeln!(out, "> {line} ({}{value})\n{}", reply.state.as_str(), reply.text.trim_end()).unwrap();
@@ -314,7 +318,7 @@ fn a_command_is_done_only_when_all_members_have_reached_its_goal() {
         let (mut world, Query::Do(typed)) = (World::new(), Query::parse(line)) else { panic!("{line}") };
         world.traces.record(0, AgentEvent::Requested(typed));
         let Reply { state, text, .. }: Reply =
-            edit(&mut world).look(|snapshot| scene::reply(&format!("progress {line}"), snapshot));
+            edit(&mut world).with_snapshot(|snapshot| scene::reply(&format!("progress {line}"), snapshot));
         assert_eq!(state, *want, "case {index}, {line}: {text}");
     }
 }
@@ -336,7 +340,7 @@ fn events_name_the_service_and_alarms_reach_the_hooks() {
     world.traces.record(90_000, AgentEvent::Core(Trace::SelfFence(SelfFence::ServiceStuck(web))));
     golden("services-events.txt", &world.ask("events").1);
     for entry in world.traces.iter() {
-        let text = world.look(|snapshot| WithNames(snapshot, entry.what).to_string());
+        let text = world.with_snapshot(|snapshot| WithNames(snapshot, entry.what).to_string());
         assert_eq!(text.starts_with("ALARM"), matches!(kind_of(&entry.what), Some((hook::Kind::Alarm, _))), "{text}");
     }
 
@@ -350,7 +354,7 @@ fn events_name_the_service_and_alarms_reach_the_hooks() {
 
 #[test]
 fn a_console_completes_names_and_asks_only_before_interruptions() {
-    World::new().look(|snapshot| {
+    World::new().with_snapshot(|snapshot| {
         let mut session = Session::new(snapshot);
         session.type_in(
             b"service fr\t\t\rundrain\rservice stop web\rno\rdrain\r\rservice m\tw\t\t2\ryes\rclusvcadm -R \t\ryes\r",

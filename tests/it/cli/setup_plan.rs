@@ -22,12 +22,12 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn fresh(n: usize) -> Vec<String> {
-    let facts = format!(
+    let output = format!(
         "name n{n}\nkernel 6.1\nquorate {VERSION}\npackaged\nwatchdog softdog\nmac 52:54:00:00:00:0{n}\n\
          address 10.0.0.{n}/24 eth0 52:54:00:00:00:0{n} static\n\
          disk sda naa.{n}\nbusy sda /\nvolume sda 9000000000 partitions\ndisk sdb naa.b\nvolume sdb 8000000000 blank"
     );
-    facts.lines().map(String::from).collect()
+    output.lines().map(String::from).collect()
 }
 
 impl World {
@@ -86,11 +86,11 @@ impl World {
             ("off", _) => drop(self.machines.pop()),
             ("fresh", _) => self.machines.push(fresh(self.machines.len() + 1)),
             (which, fact) => {
-                for (n, facts) in ('1'..).zip(&mut self.machines) {
+                for (n, output) in ('1'..).zip(&mut self.machines) {
                     match fact.split_at(1) {
                         _ if !which.contains([n, '*']) => {}
-                        ("+", fact) => facts.insert(0, fact.into()),
-                        (_, start) => facts.retain(|fact| !fact.starts_with(start)),
+                        ("+", fact) => output.insert(0, fact.into()),
+                        (_, start) => output.retain(|fact| !fact.starts_with(start)),
                     }
                 }
             }
@@ -99,7 +99,7 @@ impl World {
 
     fn surveys(&self) -> Vec<Survey> {
         let hosts = ["", "n2", "n3", "n4", "n5", "n6", "n7", "n8"];
-        self.machines.iter().zip(hosts).map(|(facts, host)| Survey::parse(host, &facts.join("\n"))).collect()
+        self.machines.iter().zip(hosts).map(|(output, host)| Survey::parse(host, &output.join("\n"))).collect()
     }
 
     fn decide(&self, arguments: &str) -> (Goal, Plan) {

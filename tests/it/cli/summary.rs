@@ -8,7 +8,7 @@ use quorate::cluster::status::{Stage, Status};
 use quorate::cluster::trace::{ServiceEvent, Trace};
 use quorate::disk::NodeFlags;
 use quorate::ui::date::WallClock;
-use quorate::ui::{AgentEvent, AgentFacts, Snapshot, answer};
+use quorate::ui::{AgentEvent, AgentInfo, Snapshot, answer};
 use serde_json::Value;
 
 use crate::support::lab::Lab;
@@ -141,8 +141,8 @@ fn times_have_a_zone_and_a_date_unless_they_are_today() {
         (None, 3_600, "1 min 24 s ago", "unknown, the clock is not set"),
     ] {
         with(&one_dead(), &cluster(), |snapshot| {
-            let facts = AgentFacts { clock: WallClock { boot_unix_ms, offset_s }, ..*snapshot.facts };
-            let text = ask("status", &Snapshot { facts: &facts, ..*snapshot }).1;
+            let agent = AgentInfo { clock: WallClock { boot_unix_ms, offset_s }, ..*snapshot.agent };
+            let text = ask("status", &Snapshot { agent: &agent, ..*snapshot }).1;
             assert!(text.contains(&format!("(fenced {fenced})")) && text.contains(now), "{text}");
         });
     }

@@ -220,8 +220,8 @@ fn sample(name: &str) -> String {
     fs::read_to_string(format!("tests/data/samples/cluster-conf/{name}.conf")).unwrap()
 }
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| word.to_string()).collect()
+fn strings(args: &[&str]) -> Vec<String> {
+    args.iter().map(|word| word.to_string()).collect()
 }
 
 fn import(text: impl AsRef<[u8]>, given: &Given<'_>) -> Result<Imported, (Exit, String)> {
@@ -262,7 +262,7 @@ fn an_imported_address_gets_the_prefix_of_the_nodes_network() {
 #[test]
 fn the_walkthrough_becomes_the_five_node_cluster() {
     let address: Vec<String> = (1..=5).map(|n| format!("my-vm{n}=10.0.0.{n}/24")).collect();
-    let data = words(&["lun:0"]);
+    let data = strings(&["lun:0"]);
     let given = Given { address: &address, data: &data, qdisk: Some("lun:1"), keys: Some(LAB_KEYS) };
     let imported = import(sample("walkthrough"), &given).unwrap();
     assert_eq!(imported.refused, None);
@@ -439,7 +439,7 @@ fn only_a_cluster_conf_is_imported() {
         assert!(why.starts_with(what), "{text}: {why}");
         assert_eq!(exit, Exit::Config);
     }
-    let address = words(&["nobody=10.0.0.1"]);
+    let address = strings(&["nobody=10.0.0.1"]);
     let given = Given { address: &address, ..Given::default() };
     assert_eq!(import(sample("walkthrough"), &given).unwrap_err().0, Exit::Usage);
     for (large, what) in [
@@ -543,9 +543,9 @@ pub fn write(dir: &TestDir, name: &str, text: &str, mode: u32) -> String {
     path.display().to_string()
 }
 
-pub fn quorate(words: &[&str]) -> (Option<i32>, String, String) {
+pub fn quorate(args: &[&str]) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } =
-        Command::new(env!("CARGO_BIN_EXE_quorate")).arg("config").args(words).output().unwrap();
+        Command::new(env!("CARGO_BIN_EXE_quorate")).arg("config").args(args).output().unwrap();
     (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
 }
 
@@ -555,8 +555,8 @@ fn check_compile_show_diff_and_import() {
     // A file with the key of the examples can be shown, but neither checked nor compiled.
     let example = write(&dir, "example.toml", &five_node(), 0o600);
     let out = dir.0.join("of-example").display().to_string();
-    for words in [&["check", &example][..], &["compile", &example, "-o", &out]] {
-        let (code, _, err) = quorate(words);
+    for args in [&["check", &example][..], &["compile", &example, "-o", &out]] {
+        let (code, _, err) = quorate(args);
         assert!(
             code == Some(5)
                 && unwrapped(&err).contains("example.toml:10:1: cluster.key: this is the public key of the example"),
@@ -575,7 +575,7 @@ fn check_compile_show_diff_and_import() {
     let open = write(&dir, "open.toml", &five_node(), 0o644);
     let written = write(&dir, "written.toml", &five_node(), 0o620);
     let out = dir.0.join("of-open").display().to_string();
-    for (words, warnings) in [
+    for (args, warnings) in [
         (&["check", &open][..], 1),
         (&["check", &written], 1),
         (&["check", &good, "--after", &open], 1),
@@ -584,8 +584,8 @@ fn check_compile_show_diff_and_import() {
         (&["diff", &open, &written], 2),
         (&["diff", &good, &good], 0),
     ] {
-        let (code, _, err) = quorate(words);
-        assert!(code == Some(0) && unwrapped(&err).matches("chmod 600 ").count() == warnings, "{words:?}: {err}");
+        let (code, _, err) = quorate(args);
+        assert!(code == Some(0) && unwrapped(&err).matches("chmod 600 ").count() == warnings, "{args:?}: {err}");
     }
 
     let bad = write(&dir, "bad.toml", &five_node().replace("min_score", "min_scor"), 0o600);
@@ -623,20 +623,19 @@ fn check_compile_show_diff_and_import() {
 
     let (code, _, err) = quorate(&["check", "/no/such/file"]);
     assert!(code == Some(5) && err.contains("/no/such/file: "), "{err}");
-    for words in
-        [&["chekc", &good][..], &["check"], &["diff", &good], &["check", &good, "-o", "x"], &["compile", &good]]
+    for args in [&["chekc", &good][..], &["check"], &["diff", &good], &["check", &good, "-o", "x"], &["compile", &good]]
     {
-        assert_eq!(quorate(words).0, Some(2), "{words:?}");
+        assert_eq!(quorate(args).0, Some(2), "{args:?}");
     }
     assert_eq!(quorate(&["compile", &good, "-o", "/no/such/folder/blob"]).0, Some(6));
     assert_eq!(quorate(&["show", "--running", "--socket", "nobody-listens-here"]).0, Some(3));
 
     let conf = write(&dir, "cluster.conf", &sample("walkthrough"), 0o644);
     let made = dir.0.join("made.toml").display().to_string();
-    let mut words = vec!["import", &conf, "-o", &made, "--new-key", "--data", "lun:0", "--qdisk", "lun:1"];
+    let mut args = vec!["import", &conf, "-o", &made, "--new-key", "--data", "lun:0", "--qdisk", "lun:1"];
     let addresses: Vec<String> = (1..=5).map(|n| format!("my-vm{n}=10.0.0.{n}")).collect();
-    addresses.iter().for_each(|address| words.extend(["--address", address]));
-    let (code, out, err) = quorate(&words);
+    addresses.iter().for_each(|address| args.extend(["--address", address]));
+    let (code, out, err) = quorate(&args);
     assert_eq!((code, out.as_str()), (Some(0), ""), "{err}");
     assert!(err.lines().all(|line| line.chars().count() <= 80), "{err}");
     // A cluster.conf has no MAC addresses.

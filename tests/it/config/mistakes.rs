@@ -94,8 +94,8 @@ fn doubtful_settings_compile_with_a_warning() {
         ("web-service", "kind = \"mount\"", "kind = \"mount\"\ntype = \"etx4\"", "did you mean \"ext4\"?", true),
     ] {
         let text = example(name).replace(old, new);
-        for words in [&["compile", &write(&dir, "c.toml", &text, 0o600), "-o", &blob][..], &["check", &blob]] {
-            let (code, _, err) = quorate(words);
+        for args in [&["compile", &write(&dir, "c.toml", &text, 0o600), "-o", &blob][..], &["check", &blob]] {
+            let (code, _, err) = quorate(args);
             assert!(code == Some(0) && unwrapped(&err).contains(warning), "{new}: {err}");
             assert_eq!(err.matches("warning:").count(), 1, "{err}");
         }

@@ -8,7 +8,7 @@ use quorate::config::Cluster;
 use quorate::ui::console::{PAGER_MS_MAX, WATCH_MS};
 use quorate::ui::query::Query;
 use quorate::ui::request::{FilePath, NodeName, Request};
-use quorate::ui::{AgentFacts, Form, Snapshot, Topic, answer};
+use quorate::ui::{AgentInfo, Form, Snapshot, Topic, answer};
 
 use crate::support::scene::{active, cluster, with};
 use crate::support::session::{Session, in_session};
@@ -38,8 +38,8 @@ fn config_status_equals_the_answer_of_the_socket() {
     let rotated = Cluster { previous_key: Some([9; 32]), ..cluster() };
     with(&active(), &rotated, |snapshot| {
         for old_key in [NodeSet::EMPTY, NodeSet(1 << 2)] {
-            let facts = AgentFacts { old_key, ..*snapshot.facts };
-            let snapshot = Snapshot { facts: &facts, ..*snapshot };
+            let agent = AgentInfo { old_key, ..*snapshot.agent };
+            let snapshot = Snapshot { agent: &agent, ..*snapshot };
             let mut session = Session::new(&snapshot);
             session.step("the key was changed; config status", b"config status\r");
             reported.push_str(&session.reported);
@@ -61,7 +61,7 @@ fn config_show_hides_secrets() {
         session.step("q", b"q");
         assert!(session.reported.contains("key = \"(set)\""), "{}", session.reported);
         session.type_in(b"terminal length 0\r");
-        session.screen.look();
+        session.screen.new_output();
         session.reported.clear();
         session.step("config show", b"config show\r");
         let mut answer = String::new();
@@ -96,7 +96,7 @@ fn config_status_fails_for_another_configuration() {
 fn long_output_is_paged() {
     in_session(|session| {
         session.type_in(b"terminal length 5\r");
-        session.screen.look();
+        session.screen.new_output();
         session.step("status, Enter", b"status\r");
         session.step("Enter: a line", b"\r");
         session.console.note(format_args!("Something happened."));
@@ -261,9 +261,8 @@ fn unsupported_commands_are_refused_with_a_remedy() {
 fn a_path_that_is_not_in_use_is_an_alarm() {
     with(&active(), &cluster(), |snapshot| {
         for (in_use, alarm) in [(4, false), (3, true)] {
-            let facts =
-                AgentFacts { paths: &[quorate::scsi::paths::PathCount { in_use, known: 4 }], ..*snapshot.facts };
-            let snapshot = Snapshot { facts: &facts, ..*snapshot };
+            let agent = AgentInfo { paths: &[quorate::scsi::paths::PathCount { in_use, known: 4 }], ..*snapshot.agent };
+            let snapshot = Snapshot { agent: &agent, ..*snapshot };
             let mut session = Session::new(&snapshot);
             session.step("status", b"status\r");
             assert_eq!(session.reported.contains("has paths"), alarm, "{}", session.reported);

@@ -42,11 +42,11 @@ fn history_keeps_sixteen_lines_without_repetitions() {
         for number in 0..20 {
             session.type_in(format!("a{number}\ra{number}\r  \r").as_bytes());
         }
-        session.screen.look();
+        session.screen.new_output();
         let mut seen = Vec::new();
         for _ in 0..17 {
             session.type_in(b"\x1b[A");
-            seen.push(session.screen.look().trim().replace(['|', '\u{2407}'], "").replace("my-vm1> ", ""));
+            seen.push(session.screen.new_output().trim().replace(['|', '\u{2407}'], "").replace("my-vm1> ", ""));
         }
         let want: Vec<String> = (4..20).rev().chain([4]).map(|number| format!("a{number}")).collect();
         assert_eq!(seen, want);

@@ -29,7 +29,7 @@ fn in_locked_session(run: impl FnOnce(&mut Session<'_>)) {
     in_session(|session| {
         session.console.lock(IDLE_MS);
         session.read();
-        session.screen.look();
+        session.screen.new_output();
         run(session);
     });
 }
@@ -132,7 +132,7 @@ fn an_idle_console_is_logged_out() {
             session.answer(request);
             session.read();
         }
-        session.screen.look();
+        session.screen.new_output();
         session.wait("the logout ends `watch`", WATCH_MS);
         session.wait("no further output", WATCH_MS);
         log_in(session, "swordfish", b"swordfish\r");
@@ -161,7 +161,7 @@ fn a_logout_ends_the_pager() {
         session.console.lock(PAGER_MS_MAX / 2);
         log_in(session, "swordfish", b"swordfish\r");
         session.type_in(b"terminal length 8\rstatus\r");
-        session.screen.look();
+        session.screen.new_output();
         session.wait("30 s", PAGER_MS_MAX / 2);
         let seen = session.reported.split("30 s\n").last().unwrap();
         assert!(seen.contains("[rest not shown: timeout]") && seen.contains("Logged out: idle for 30 s."), "{seen}");

@@ -15,8 +15,8 @@ fn shell(lab: &Lab, line: &Line) -> Receiver<ExitStatus> {
     let mut command = lab.command();
     command.args(["console", "--socket", &lab.socket(1)]);
     let mut child = command.stdin(line.theirs()).stdout(line.theirs()).stderr(line.theirs()).spawn().unwrap();
-    let (tell, ends) = channel();
-    std::thread::spawn(move || tell.send(child.wait().unwrap()));
+    let (sender, ends) = channel();
+    std::thread::spawn(move || sender.send(child.wait().unwrap()));
     ends
 }
 

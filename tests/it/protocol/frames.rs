@@ -60,12 +60,12 @@ fn heartbeat() -> Message {
         committed: view(12).id,
         active: true,
         acked_view: view(12).id,
-        hears: nodes(&[1, 2, 3]),
+        reachable: nodes(&[1, 2, 3]),
         score: 2,
         flags: NodeFlags::WARM | NodeFlags::QUORATE,
         config: ConfigStamp { version: 7, digest: 0x1234_5678 },
         staged: ConfigStamp { version: 8, digest: 0x8765_4321 },
-        spaces: 3,
+        lockspaces: 3,
         eviction_request: Some(EvictionRequest { node: node(3), incarnation: Incarnation(70) }),
         returned_keys: NodeSet::EMPTY,
     })
@@ -93,28 +93,34 @@ fn every_message() -> Vec<(&'static str, Message)> {
         ("accept", Message::Accept { round: 6, proposal }),
         ("accepted", Message::Accepted { round: 6, id, flags }),
         ("commit", Message::Commit { view: view(12), phase: Phase::Active }),
-        ("ack", Message::Ack { id, spaces: 3 }),
+        ("ack", Message::Ack { id, lockspaces: 3 }),
         ("registered", Message::Registered { id, nonce }),
         ("join-answer", Message::JoinAnswer { id, nonce }),
         ("abandoned", Message::Abandoned { id }),
-        ("space-stop", Message::LockspaceOrder { change: change(4), name: storage, order: LockspaceOrder::Stop }),
-        ("space-start", Message::LockspaceOrder { change: change(4), name: storage, order: start() }),
-        ("plock-ask", Message::PlockRequests { term: term(4, 2), batch: 6, items: plock_items(), heard: 2 }),
+        ("lockspace-stop", Message::LockspaceOrder { change: change(4), name: storage, order: LockspaceOrder::Stop }),
+        ("lockspace-start", Message::LockspaceOrder { change: change(4), name: storage, order: start() }),
         (
-            "plock-tell",
+            "plock-requests",
+            Message::PlockRequests { term: term(4, 2), batch: 6, items: plock_items(), received_batch: 2 },
+        ),
+        (
+            "plock-answers",
             Message::PlockAnswers {
                 term: term(4, 2),
                 incarnation: Incarnation(69),
                 batch: 3,
                 answers: plock_answers(),
-                heard: 6,
+                received_batch: 6,
             },
         ),
-        ("greeting", Message::Greeting { known_incarnation: Incarnation(70), heard_ms_ago: Some(1200) }),
+        ("greeting", Message::Greeting { known_incarnation: Incarnation(70), seen_ms_ago: Some(1200) }),
         ("removed", Message::Removed { config: ConfigStamp { version: 8, digest: 0x8765_4321 } }),
         ("accept-directives", Message::Accept { round: 6, proposal: proposal_with_directives() }),
         ("services", services()),
-        ("spaces", Message::Lockspaces(LockspacesPage { view: id, version: 9, index: 0, count: 2, spaces: spaces() })),
+        (
+            "lockspaces",
+            Message::Lockspaces(LockspacesPage { view: id, version: 9, index: 0, count: 2, lockspaces: lockspaces() }),
+        ),
         ("short-heartbeat", Message::ShortHeartbeat { number: 300, echo: 7 }),
         ("alive", Message::Alive { pause_ms: 30_000 }),
     ]
@@ -144,7 +150,7 @@ fn services() -> Message {
 }
 
 const PLOCK: Plock = Plock {
-    space: 0x6417_9744,
+    lockspace: 0x6417_9744,
     inode: 66,
     owner: 0xffff_8880_0000_1000,
     pid: 4711,
@@ -158,7 +164,7 @@ fn plock_items() -> [Option<PlockItem>; PLOCK_ITEMS] {
     let mut items = [None; PLOCK_ITEMS];
     items[0] = Some(PlockItem::Holds(Plock { exclusive: false, ..PLOCK }));
     items[1] = Some(PlockItem::Ready);
-    items[2] = Some(PlockItem::Leaves(PLOCK.space));
+    items[2] = Some(PlockItem::Leaves(PLOCK.lockspace));
     items[3] = request(70, PlockRequest::Lock { waits: true });
     items[4] = request(71, PlockRequest::Unlock { closes: true });
     items[5] = request(72, PlockRequest::Get);
@@ -181,7 +187,7 @@ fn change(number: u32) -> Change {
 }
 
 /// Three lockspaces: one runs, one waits to leave, and one could not be started.
-fn spaces() -> [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX] {
+fn lockspaces() -> [Option<LockspaceReport>; PAGE_LOCKSPACES_MAX] {
     let report = |name, generation| LockspaceReport {
         name: LockspaceName::new(name).unwrap(),
         generation: JoinGeneration(generation),
@@ -212,7 +218,7 @@ fn change_max() -> Change {
 }
 
 fn lockspaces_max() -> Message {
-    let spaces = std::array::from_fn(|index| {
+    let lockspaces = std::array::from_fn(|index| {
         Some(LockspaceReport {
             name: name_max(index),
             generation: JoinGeneration(u16::MAX),
@@ -222,7 +228,7 @@ fn lockspaces_max() -> Message {
             failed: u32::MAX,
         })
     });
-    Message::Lockspaces(LockspacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, spaces })
+    Message::Lockspaces(LockspacesPage { view: view_id_max(), version: u32::MAX, index: 3, count: 4, lockspaces })
 }
 
 #[test]
@@ -267,12 +273,12 @@ fn the_largest_messages_fit() {
             committed: view_id_max(),
             active: true,
             acked_view: view_id_max(),
-            hears: NodeSet(u64::MAX),
+            reachable: NodeSet(u64::MAX),
             score: u16::MAX,
             flags: NodeFlags::from_bits_retain(u16::MAX),
             config: ConfigStamp { version: u32::MAX, digest: u32::MAX },
             staged: ConfigStamp { version: u32::MAX, digest: u32::MAX },
-            spaces: u32::MAX,
+            lockspaces: u32::MAX,
             eviction_request: Some(EvictionRequest { node: node(64), incarnation: Incarnation(u32::MAX) }),
             returned_keys: NodeSet::EMPTY,
         }),
@@ -292,13 +298,13 @@ fn the_largest_messages_fit() {
         frame.len()
     });
     let longest: Vec<usize> = longest.collect();
-    println!("promise, accept, commit, heartbeat, spaces, space order, plock ask and tell: {longest:?} bytes");
+    println!("promise, accept, commit, heartbeat, lockspaces, order, plock ask and tell: {longest:?} bytes");
     assert!(longest.iter().all(|&len| len <= FRAME_BYTES_MAX));
 }
 
 fn plocks_max() -> [Message; 2] {
     let lock = Plock {
-        space: u32::MAX,
+        lockspace: u32::MAX,
         inode: u64::MAX,
         owner: u64::MAX,
         pid: u32::MAX,
@@ -308,15 +314,15 @@ fn plocks_max() -> [Message; 2] {
     };
     let item = PlockItem::Request { op: u32::MAX, request: PlockRequest::Unlock { closes: true }, lock };
     let answer = PlockAnswer { op: u32::MAX, result: PlockResult::Conflict { node: node(64), lock } };
-    let (term, batch, heard) = (term_max(), u32::MAX, u32::MAX);
+    let (term, batch, received_batch) = (term_max(), u32::MAX, u32::MAX);
     [
-        Message::PlockRequests { term, batch, items: [Some(item); PLOCK_ITEMS], heard },
+        Message::PlockRequests { term, batch, items: [Some(item); PLOCK_ITEMS], received_batch },
         Message::PlockAnswers {
             term,
             incarnation: Incarnation(u32::MAX),
             batch,
             answers: [Some(answer); PLOCK_ITEMS],
-            heard,
+            received_batch,
         },
     ]
 }
@@ -437,12 +443,12 @@ fn frames_of_earlier_incarnations_are_refused() {
     assert_eq!(verifier.open(&old), Err(Refusal::OldIncarnation));
     assert_eq!(verifier.open(&incarnation(70, 1, 2_000)), Err(Refusal::OldIncarnation));
     assert!(
-        verifier.take_unheard().is_some_and(|unheard| unheard.clone.is_none()),
+        verifier.take_ungreeted().is_some_and(|ungreeted| ungreeted.clone.is_none()),
         "the sender must learn of the later incarnation"
     );
     // The same incarnation with another nonce: a clone, or a replay of an agent that had restarted.
     assert_eq!(verifier.open(&incarnation(71, 3, 5_000)), Err(Refusal::Clone));
-    assert_eq!(verifier.take_unheard().and_then(|unheard| unheard.clone), Some(Incarnation(71)));
+    assert_eq!(verifier.take_ungreeted().and_then(|ungreeted| ungreeted.clone), Some(Incarnation(71)));
     assert_eq!(verifier.open(&incarnation(71, 1, 5_000)), Err(Refusal::Clone));
     assert!(verifier.open(&incarnation(71, 2, 2)).is_ok());
     // A node that learned that its incarnation is taken continues with a higher one and the same nonce.
@@ -478,17 +484,17 @@ impl Speaker {
         sealed(&envelope, message)
     }
 
-    fn says(&mut self, to: u8, message: &Message) -> Vec<u8> {
+    fn send(&mut self, to: u8, message: &Message) -> Vec<u8> {
         let to_nonce = self.verifier.address(node(to));
         self.frame(to, to_nonce, message)
     }
 
     /// Receives a frame. Returns whether it was accepted, and the greeting that it causes.
-    fn hears(&mut self, frame: &[u8]) -> (bool, Option<Vec<u8>>) {
+    fn receive(&mut self, frame: &[u8]) -> (bool, Option<Vec<u8>>) {
         let counts = self.verifier.open(frame).is_ok();
-        let greeting = Message::Greeting { known_incarnation: Incarnation(self.incarnation), heard_ms_ago: None };
-        let unheard = self.verifier.take_unheard();
-        (counts, unheard.map(|unheard| self.frame(unheard.node.get(), unheard.nonce, &greeting)))
+        let greeting = Message::Greeting { known_incarnation: Incarnation(self.incarnation), seen_ms_ago: None };
+        let ungreeted = self.verifier.take_ungreeted();
+        (counts, ungreeted.map(|ungreeted| self.frame(ungreeted.node.get(), ungreeted.nonce, &greeting)))
     }
 }
 
@@ -496,14 +502,14 @@ impl Speaker {
 fn frames_are_accepted_after_a_greeting() {
     let (mut one, mut two) = (Speaker::new(1, 70, 0x1111), Speaker::new(2, 71, 0x2222));
     for (_, message) in every_message() {
-        let (counts, greeting) = one.hears(&two.says(1, &message));
+        let (counts, greeting) = one.receive(&two.send(1, &message));
         assert!(!counts && greeting.is_some(), "{message}");
         assert_eq!(one.verifier.session(node(2)), None, "no state is recorded");
     }
-    let (_, greeting) = one.hears(&two.says(1, &heartbeat()));
-    assert_eq!(two.hears(&greeting.unwrap()), (true, None), "an accepted greeting is not answered");
-    assert_eq!(one.hears(&two.says(1, &heartbeat())), (true, None));
-    assert_eq!(two.hears(&one.says(2, &heartbeat())), (true, None));
+    let (_, greeting) = one.receive(&two.send(1, &heartbeat()));
+    assert_eq!(two.receive(&greeting.unwrap()), (true, None), "an accepted greeting is not answered");
+    assert_eq!(one.receive(&two.send(1, &heartbeat())), (true, None));
+    assert_eq!(two.receive(&one.send(2, &heartbeat())), (true, None));
 }
 
 /// A replayed recording causes two short frames and has no other effect.
@@ -511,18 +517,18 @@ fn frames_are_accepted_after_a_greeting() {
 fn a_replay_causes_only_two_greetings() {
     let (mut one, mut two) = (Speaker::new(1, 70, 0x1111), Speaker::new(2, 71, 0x2222));
     let (mut before_one, mut before_two) = (Speaker::new(1, 60, 0x111), Speaker::new(2, 90, 0x222));
-    let hello = before_two.says(1, &heartbeat());
-    let (_, greeting) = before_one.hears(&hello);
-    before_two.hears(&greeting.unwrap());
-    let recorded = before_two.says(1, &heartbeat());
-    assert!(before_one.hears(&recorded).0);
+    let hello = before_two.send(1, &heartbeat());
+    let (_, greeting) = before_one.receive(&hello);
+    before_two.receive(&greeting.unwrap());
+    let recorded = before_two.send(1, &heartbeat());
+    assert!(before_one.receive(&recorded).0);
     for frame in [hello, recorded] {
-        let (counts, first) = one.hears(&frame);
+        let (counts, first) = one.receive(&frame);
         let first = first.unwrap();
-        let (counts_there, second) = two.hears(&first);
+        let (counts_there, second) = two.receive(&first);
         let second = second.unwrap();
         assert!(!counts && !counts_there && first.len() < frame.len() && second.len() < frame.len());
-        assert_eq!(one.hears(&second), (true, None));
+        assert_eq!(one.receive(&second), (true, None));
         assert_eq!(one.verifier.session(node(2)), Some((Incarnation(71), Nonce(0x2222))), "the one that is there now");
     }
 }
@@ -532,14 +538,14 @@ fn a_replay_causes_only_two_greetings() {
 fn a_flood_of_replays_gets_few_answers_and_blocks_no_node() {
     let (mut one, mut two) = (Speaker::new(1, 70, 0x1111), Speaker::new(2, 90, 0x2222));
     let mut old = Speaker::new(3, 90, 0x333);
-    let (_, greeting) = one.hears(&two.says(1, &heartbeat()));
-    assert!(two.hears(&greeting.unwrap()).0 && one.hears(&two.says(1, &heartbeat())).0);
+    let (_, greeting) = one.receive(&two.send(1, &heartbeat()));
+    assert!(two.receive(&greeting.unwrap()).0 && one.receive(&two.send(1, &heartbeat())).0);
     let of_an_earlier_start = Speaker::new(2, 80, 0x222).frame(1, Nonce(0x1111), &heartbeat());
     for _ in 0..2 {
-        let answers = (0..10_000).filter(|_| one.hears(&old.says(1, &heartbeat())).1.is_some()).count();
+        let answers = (0..10_000).filter(|_| one.receive(&old.send(1, &heartbeat())).1.is_some()).count();
         assert_eq!(answers, usize::from(NOISE_MAX));
-        assert_eq!(one.hears(&of_an_earlier_start), (false, None), "no later incarnation is reported either");
-        assert!(one.hears(&two.says(1, &heartbeat())).0);
+        assert_eq!(one.receive(&of_an_earlier_start), (false, None), "no later incarnation is reported either");
+        assert!(one.receive(&two.send(1, &heartbeat())).0);
         assert!(one.verifier.take_flood() && !one.verifier.take_flood());
     }
 }
@@ -557,12 +563,11 @@ fn at_most_ten_frames_per_second_from_foreign_addresses_are_checked() {
 #[test]
 fn a_node_without_an_incarnation_may_restart() {
     let mut verifier = verifier();
-    let (greeting, beat) =
-        (Message::Greeting { known_incarnation: Incarnation::NONE, heard_ms_ago: None }, heartbeat());
+    let (greeting, beat) = (Message::Greeting { known_incarnation: Incarnation::NONE, seen_ms_ago: None }, heartbeat());
     let mut open = |incarnation, nonce, message| {
         let envelope = Envelope { incarnation: Incarnation(incarnation), nonce: Nonce(nonce), ..envelope(1) };
         let opened = verifier.open(&sealed(&envelope, message)).map(|opened| opened.nonce.0);
-        (opened, verifier.take_unheard().is_some())
+        (opened, verifier.take_ungreeted().is_some())
     };
     assert_eq!(open(0, 5, &greeting), (Ok(5), false));
     assert_eq!(open(0, 6, &greeting), (Err(Refusal::Clone), true));
@@ -596,10 +601,10 @@ fn a_removed_node_with_the_key_is_answered() {
     let mut verifier = verifier();
     verifier.admit(nodes(&[1, 3]));
     assert_eq!(verifier.open(&sealed(&envelope(1), &heartbeat())), Err(Refusal::UnknownSender));
-    let unheard = verifier.take_unheard().unwrap();
-    assert_eq!((unheard.node, unheard.nonce, unheard.removed), (node(2), PEER, true));
-    assert_eq!(verifier.key_of(&unheard), &Key::new(&KEY));
-    assert!(verifier.take_unheard().is_none(), "once");
+    let ungreeted = verifier.take_ungreeted().unwrap();
+    assert_eq!((ungreeted.node, ungreeted.nonce, ungreeted.removed), (node(2), PEER, true));
+    assert_eq!(verifier.key_of(&ungreeted), &Key::new(&KEY));
+    assert!(verifier.take_ungreeted().is_none(), "once");
     assert_eq!(verifier.open(&sealed_with(&[0x43; 32], &envelope(2), &heartbeat())), Err(Refusal::UnknownSender));
-    assert!(verifier.take_unheard().is_none());
+    assert!(verifier.take_ungreeted().is_none());
 }

@@ -57,23 +57,23 @@ fn print(reported: &mut String, note: Note) {
 type Started = [u64; 8];
 
 fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Option<u64>, line: &str) -> String {
-    let (words, printed) = line.split_once(" says ").unwrap_or((line, ""));
-    let words: Vec<&str> = words.split_whitespace().collect();
-    let now_ms: u64 = words[0].parse().unwrap();
+    let (args, printed) = line.split_once(" says ").unwrap_or((line, ""));
+    let args: Vec<&str> = args.split_whitespace().collect();
+    let now_ms: u64 = args[0].parse().unwrap();
     let mut reported = String::new();
-    let mut tell = |note| print(&mut reported, note);
-    if let [_, "doubt", rest @ ..] = &words[..] {
+    let mut report = |note| print(&mut reported, note);
+    if let [_, "doubt", rest @ ..] = &args[..] {
         *doubts_since_ms = rest.first().map(|since| since.parse().unwrap());
-    } else if let [which, result, rest @ ..] = &words[1..] {
+    } else if let [which, result, rest @ ..] = &args[1..] {
         let heuristic = which.parse::<usize>().unwrap() - 1;
         let took_ms = rest.get(1).map_or(1, |took| took.parse().unwrap());
         let number = started[heuristic] - u64::from(*result == "old");
         let outcome = if *result == "refused" { Outcome::Os(111) } else { Outcome::Good };
         let output = Line::new(printed.as_bytes());
         let output = if printed.is_empty() { &[][..] } else { std::slice::from_ref(&output) };
-        tracker.finished(Try { heuristic, number }, now_ms, outcome, took_ms, output, &mut tell);
+        tracker.finished(Try { heuristic, number }, now_ms, outcome, took_ms, output, &mut report);
     }
-    tracker.pass(now_ms, &mut tell);
+    tracker.pass(now_ms, &mut report);
     tracker.doubt(*doubts_since_ms);
     while let Some(Try { heuristic, number }) = tracker.due(now_ms) {
         assert_eq!(number, started[heuristic] + 1);

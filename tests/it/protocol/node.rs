@@ -19,7 +19,7 @@ use quorate::cluster::{Event, Node, Settings};
 use quorate::config::Demand;
 use quorate::config::build::Loopback;
 use quorate::config::defaults::WATCHDOG;
-use quorate::disk::{DiskError, HeaderFacts, Image, SlotRead};
+use quorate::disk::{DiskError, HeaderInfo, Image, SlotRead};
 use quorate::scsi::target::{Access, Personality, Target};
 use quorate::scsi::{PrCommand, PrError, PrOutcome};
 use quorate::wire::Message;
@@ -83,7 +83,7 @@ impl World {
         let plan =
             Loopback { name: "node", id: CLUSTER.0, nodes, first_port: 17001, key: [1; 32], data: "data.img", qdisk };
         let mut image = Box::new(Image::empty());
-        image.header = Ok(HeaderFacts { uuid: 7, adopted: true });
+        image.header = Ok(HeaderInfo { uuid: 7, adopted: true });
         World {
             settings: Settings::from_cluster(&plan.cluster().unwrap()),
             next: None,
@@ -124,8 +124,8 @@ impl World {
     }
 
     fn obey(&mut self, line: &str) {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        match words[..] {
+        let args: Vec<&str> = line.split_whitespace().collect();
+        match args[..] {
             ["nodes", count] => *self = World::new(count.parse().unwrap(), false),
             ["nodes", count, "qdisk"] => *self = World::new(count.parse().unwrap(), true),
             // An empty target that behaves like this platform.
@@ -206,7 +206,7 @@ impl World {
             ["qdisk", "formatted"] => {
                 let uuid = self.image.header.map_or(0, |header| header.uuid) + 1;
                 *self.image = Image::empty();
-                self.image.header = Ok(HeaderFacts { uuid, adopted: false });
+                self.image.header = Ok(HeaderInfo { uuid, adopted: false });
             }
             // Runs until the log contains this, for at most a minute.
             ["until", ref what @ ..] => {
@@ -224,13 +224,13 @@ impl World {
                 let keys: Vec<String> = self.target.registrations().map(|(_, key)| self.names.key(key)).collect();
                 let keys = if keys.is_empty() { "nobody".into() } else { keys.join(" ") };
                 let held = self.target.held().map_or("nobody".into(), |held| self.names.key(held.key));
-                self.tell(format_args!("registered: {keys}; reserved by {held}"));
+                self.log(format_args!("registered: {keys}; reserved by {held}"));
             }
             _ => panic!("`{line}` is not a command"),
         }
     }
 
-    fn tell(&mut self, what: std::fmt::Arguments<'_>) {
+    fn log(&mut self, what: std::fmt::Arguments<'_>) {
         // Whole seconds, so that a change of some milliseconds does not change the log.
         let seconds = (self.now_ms - 1_000) / 1_000;
         let _ = writeln!(self.story, "{seconds:>3} {what}");
@@ -262,7 +262,7 @@ impl World {
             if waits_for != machine.waits_for {
                 machine.waits_for.clone_from(&waits_for);
                 let name = self.names.latest(id);
-                self.tell(format_args!("{name} waits for {waits_for}"));
+                self.log(format_args!("{name} waits for {waits_for}"));
             }
         }
     }
@@ -310,8 +310,8 @@ impl World {
         let fresh: Vec<Trace> = machine.log.since(machine.reported).map(|entry| entry.what).collect();
         machine.reported = machine.log.next_number();
         for what in fresh {
-            let words = self.names.trace(id, what);
-            self.tell(format_args!("{} {words}", self.names.latest(id)));
+            let text = self.names.trace(id, what);
+            self.log(format_args!("{} {text}", self.names.latest(id)));
         }
         for action in &actions {
             self.apply(id, action);

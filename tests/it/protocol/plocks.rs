@@ -231,7 +231,7 @@ impl World {
         let (start, inode) = (self.rng.below(BYTES as u64), self.rng.below(FILES));
         let end = start + self.rng.below(BYTES as u64 - start);
         let lock =
-            Plock { space: LOCKSPACE, inode, owner, pid: owner as u32, exclusive: self.rng.chance(50), start, end };
+            Plock { lockspace: LOCKSPACE, inode, owner, pid: owner as u32, exclusive: self.rng.chance(50), start, end };
         let (draw, waits) = (self.rng.below(100), self.rng.chance(60));
         let request = match draw {
             0..55 => PlockRequest::Lock { waits },
@@ -274,7 +274,7 @@ impl World {
         }
         let byte = 2 * self.rng.below(CROWD_BYTES);
         let lock =
-            Plock { space: LOCKSPACE, inode: CROWD, owner: CROWD, pid: 1, exclusive: true, start: byte, end: byte };
+            Plock { lockspace: LOCKSPACE, inode: CROWD, owner: CROWD, pid: 1, exclusive: true, start: byte, end: byte };
         let all = Plock { start: 0, end: i64::MAX as u64, ..lock };
         match under_way {
             0 if !self.wild => self.request(index, PlockRequest::Unlock { closes: true }, all),
@@ -514,7 +514,7 @@ const UNLOCK: PlockRequest = PlockRequest::Unlock { closes: false };
 
 /// An exclusive lock on one byte of a file.
 fn byte(inode: u64, byte: u64) -> Plock {
-    Plock { space: LOCKSPACE, inode, owner: inode, pid: 1, exclusive: true, start: byte, end: byte }
+    Plock { lockspace: LOCKSPACE, inode, owner: inode, pid: 1, exclusive: true, start: byte, end: byte }
 }
 
 impl Lab {
@@ -704,11 +704,11 @@ fn a_coordinator_that_does_not_know_all_locks_grants_none() {
     let coordinator = &mut lab.nodes[0];
     coordinator.follow(0, INCARNATION, Some(&lab.view), true);
     let mut batch = 0;
-    let mut print = |coordinator: &mut Plocks, item, heard| {
+    let mut print = |coordinator: &mut Plocks, item, received_batch| {
         batch += 1;
         let mut items = [None; PLOCK_ITEMS];
         items[0] = item;
-        let ask = Message::PlockRequests { term, batch, items, heard };
+        let ask = Message::PlockRequests { term, batch, items, received_batch };
         coordinator.frame(0, peer, &ask, &mut |_, _, _| {});
     };
     let last = 2 * PLOCK_ENTRIES_MAX as u64;

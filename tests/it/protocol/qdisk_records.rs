@@ -5,7 +5,7 @@ use quorate::base::{ClusterId, Incarnation, Key, Nonce, Phase, Proposal, Term};
 use quorate::disk::layout::RECORD_BYTES;
 use quorate::disk::record::{Record, RecordError, sign, verify};
 use quorate::disk::slot::{Owner, Trust, decode, encode, resolve};
-use quorate::disk::{Header, HeaderFacts, HeaderFault, Image, NodeFlags, SlotRead, Unit, decode_image, header};
+use quorate::disk::{Header, HeaderFault, HeaderInfo, Image, NodeFlags, SlotRead, Unit, decode_image, header};
 
 const BLANK: Record = [0; RECORD_BYTES];
 
@@ -118,7 +118,7 @@ fn the_largest_values_can_be_decoded() {
         promised: term_max(),
         accepted: Some(proposal),
         phase: Phase::Active,
-        hears: view_max().members,
+        reachable: view_max().members,
         score: u16::MAX,
         flags: NodeFlags::all(),
         disk: u128::MAX,
@@ -295,7 +295,7 @@ fn the_first_fault_of_a_header_is_reported() {
     let mut good = BLANK;
     header::encode(&samples::header(), unit(512), &mut good);
     let judge = |record: &Record| header::identify(record, unit(512), &expect);
-    assert_eq!(judge(&signed(good)), Ok(HeaderFacts { uuid: samples::header().uuid, adopted: false }));
+    assert_eq!(judge(&signed(good)), Ok(HeaderInfo { uuid: samples::header().uuid, adopted: false }));
     assert_eq!(judge(&good), Err(HeaderFault::Unsigned));
     assert_eq!(judge(&BLANK), Err(HeaderFault::NotAQdisk));
     assert_eq!(judge(&forged(&good, 4, &[2, 0])), Err(HeaderFault::Version(2)));

@@ -30,40 +30,38 @@ fn quoted(path: &Path, each: &mut dyn FnMut(&str, &str)) {
 }
 
 /// A proposal may leave out arguments, but has no word that is refused.
-fn shell_knows(words: &[&str]) -> bool {
+fn shell_knows(args: &[&str]) -> bool {
     let is_incomplete = |why: &str| {
         ["Required ", "One of the following", "No value provided"].iter().any(|start| why.starts_with(start))
     };
-    let parses = || cli::parse(words).err().is_none_or(|early| early.status.is_ok() || is_incomplete(&early.output));
-    cli::rhcs::TOOLS.contains(&words[0]) || (cli::unknown_command(words).is_none() && parses())
+    let parses = || cli::parse(args).err().is_none_or(|early| early.status.is_ok() || is_incomplete(&early.output));
+    cli::rhcs::TOOLS.contains(&args[0]) || (cli::unknown_command(args).is_none() && parses())
 }
 
-fn console_knows(words: &[&str]) -> bool {
+fn console_knows(args: &[&str]) -> bool {
     ["", " 1", " start 1"].iter().any(|missing| {
-        let (_, query) = Console::new("a").feed(format!("{}{missing}\r", words.join(" ")).as_bytes());
+        let (_, query) = Console::new("a").feed(format!("{}{missing}\r", args.join(" ")).as_bytes());
         !matches!(query, Some(Query::Unknown | Query::Misused(_) | Query::Declined(_)))
     })
 }
 
 fn exists(file: &str, text: &str) -> bool {
     let text = text.replace("service {} ", "service stop ");
-    let words =
+    let args =
         text.split_whitespace().map(|word| if word.contains('{') { "1" } else { word.split('|').next().unwrap() });
-    let words: Vec<&str> = words.collect();
+    let args: Vec<&str> = args.collect();
     let of_agent = file.starts_with("src/ui/") || file.starts_with("src/agent/");
-    match words[..] {
+    match args[..] {
         // The message repeats what was typed.
         [] | ["1", ..] | ["quorate"] | ["quorate", "1", ..] | ["quorate", "pr", "1"] => true,
         // These are the values of an option.
         ["reset" | "exit"] if file == "src/ui/options.rs" => true,
-        ["quorate", ..] => shell_knows(&words[1..]),
-        [first, ..] if !of_agent => usage::of(first).is_none() || words.contains(&"=") || shell_knows(&words),
+        ["quorate", ..] => shell_knows(&args[1..]),
+        [first, ..] if !of_agent => usage::of(first).is_none() || args.contains(&"=") || shell_knows(&args),
         [first, ..] if first.starts_with('-') || NO_COMMANDS.split(' ').any(|word| word == first) => true,
         // A shell has these from the operating system.
-        ["reboot" | "poweroff", ..] => console_knows(&words),
-        _ => {
-            console_knows(&words) && (CONSOLE_FILES.iter().any(|start| file.starts_with(start)) || shell_knows(&words))
-        }
+        ["reboot" | "poweroff", ..] => console_knows(&args),
+        _ => console_knows(&args) && (CONSOLE_FILES.iter().any(|start| file.starts_with(start)) || shell_knows(&args)),
     }
 }
 

@@ -53,8 +53,8 @@ fn lab(resources: &[Resource]) -> Lab {
 }
 
 #[track_caller]
-fn command(lab: &Lab, words: &[&str]) {
-    let (code, out, err) = lab.quorate(1, words);
+fn command(lab: &Lab, args: &[&str]) {
+    let (code, out, err) = lab.quorate(1, args);
     assert_eq!(code, Some(0), "{out}{err}");
 }
 

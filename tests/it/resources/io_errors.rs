@@ -58,7 +58,7 @@ fn damage(disk: &Disk) {
 }
 
 #[test]
-fn a_failed_commit_fails_the_check_and_is_told_by_the_stop() {
+fn a_failed_commit_fails_the_check_and_is_reported_by_the_stop() {
     isolated(|| {
         for kind in TYPES {
             let (rig, _disk) = started(kind);
@@ -80,7 +80,7 @@ fn a_failed_commit_fails_the_check_and_is_told_by_the_stop() {
 }
 
 #[test]
-fn a_failed_write_of_data_is_told_although_the_disk_has_recovered() {
+fn a_failed_write_of_data_is_reported_although_the_disk_has_recovered() {
     isolated(|| {
         for kind in TYPES {
             let (mut rig, _disk) = started(kind);
@@ -106,7 +106,7 @@ fn a_failed_write_of_data_is_told_although_the_disk_has_recovered() {
 }
 
 #[test]
-fn a_failed_last_write_back_is_told() {
+fn a_failed_last_write_back_is_reported() {
     isolated(|| {
         for kind in TYPES {
             let (rig, _disk) = started(kind);
@@ -118,7 +118,7 @@ fn a_failed_last_write_back_is_told() {
 }
 
 #[test]
-fn a_failed_write_of_the_unmount_itself_is_told() {
+fn a_failed_write_of_the_unmount_itself_is_reported() {
     isolated(|| {
         for (kind, fail) in [("ext4", fail_writes as fn()), ("xfs", unplug)] {
             let (mut rig, _disk) = started(kind);
@@ -136,7 +136,7 @@ fn a_failed_write_of_the_unmount_itself_is_told() {
 }
 
 #[test]
-fn a_start_whose_writes_fail_is_told() {
+fn a_start_whose_writes_fail_is_reported() {
     isolated(|| {
         // This one does not write, so the kernel is the first to try.
         script("/usr/local/sbin/fsck.ext4", "");

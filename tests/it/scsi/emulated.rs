@@ -144,16 +144,16 @@ fn no_write_is_executed_after_its_writer_was_preempted() {
     register(&fencer, 9);
     good(&fencer, PrCommand::Reserve { key: key(9) });
     thread::scope(|scope| {
-        let (tell, reported) = mpsc::channel();
+        let (sender, reported) = mpsc::channel();
         // The lock of the file is not fair, so writers without a pause would starve the fencing node. Each write
         // therefore waits for its turn.
         let give_turn = (0..WRITERS).map(|writer| {
             let (give, turns) = mpsc::channel();
-            let (disk, tell) = (scratch.nexus(writer), tell.clone());
+            let (disk, sender) = (scratch.nexus(writer), sender.clone());
             register(&disk, writer);
             scope.spawn(move || {
                 for (number, ()) in (1u64..).zip(turns) {
-                    let _ = tell.send((writer, disk.write(u64::from(writer) * 512, &number.to_le_bytes())));
+                    let _ = sender.send((writer, disk.write(u64::from(writer) * 512, &number.to_le_bytes())));
                 }
             });
             give

@@ -116,10 +116,10 @@ impl Lab {
     }
 
     /// Runs a command that asks this node's agent. Returns exit code, standard output and standard error.
-    pub fn quorate(&self, node: u8, words: &[&str]) -> (Option<i32>, String, String) {
+    pub fn quorate(&self, node: u8, args: &[&str]) -> (Option<i32>, String, String) {
         let mut command = self.command();
         let Output { status, stdout, stderr } =
-            command.args(words).args(["--socket", &self.socket(node)]).output().unwrap();
+            command.args(args).args(["--socket", &self.socket(node)]).output().unwrap();
         (status.code(), String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
     }
 

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 /// The deadline of every wait. An idle machine needs a few seconds; the rest is for a busy one.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Polls until `look` succeeds, for conditions that no event announces. Panics with its last error at the deadline.
-pub fn wait_for<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
+/// Polls until `poll` succeeds, for conditions that no event announces. Panics with its last error at the deadline.
+pub fn wait_for<T, E: Debug>(what: &str, mut poll: impl FnMut() -> Result<T, E>) -> T {
     let until = Instant::now() + TIMEOUT;
     loop {
-        match look() {
+        match poll() {
             Ok(found) => return found,
             Err(why) => assert!(Instant::now() < until, "timed out after {} s: {what}: {why:#?}", TIMEOUT.as_secs()),
         }
@@ -33,7 +33,7 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 pub struct Agent {
     pub child: Child,
     /// Lines of the log that have not been read yet.
-    pub says: Receiver<String>,
+    pub output: Receiver<String>,
     /// Lines that have been read.
     pub log: String,
 }
@@ -43,9 +43,9 @@ impl Agent {
     pub fn start(command: &mut Command) -> Agent {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        let (tell, says) = channel();
-        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| tell.send(line)));
-        Agent { child, says, log: String::new() }
+        let (sender, output) = channel();
+        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Agent { child, output, log: String::new() }
     }
 
     /// Reads the log up to the next line that contains `part`, and returns that line.
@@ -53,7 +53,7 @@ impl Agent {
         let until = Instant::now() + TIMEOUT;
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let line = self.says.recv_timeout(left).unwrap_or_else(|_| panic!("no `{part}` in:\n{}", self.log));
+            let line = self.output.recv_timeout(left).unwrap_or_else(|_| panic!("no `{part}` in:\n{}", self.log));
             self.log += &format!("{line}\n");
             if line.contains(part) {
                 return line;
@@ -64,7 +64,7 @@ impl Agent {
     /// Waits for the process to exit, reads the rest of its log, and returns its exit code.
     pub fn wait_end(&mut self) -> Option<i32> {
         let status = self.child.wait().unwrap();
-        self.says.iter().for_each(|line| self.log += &format!("{line}\n"));
+        self.output.iter().for_each(|line| self.log += &format!("{line}\n"));
         status.code()
     }
 }

@@ -108,7 +108,7 @@ pub fn slot(id: u8, sequence: u64) -> Slot {
         promised: term(4, 2),
         accepted: Some(Proposal { view: view(12), base: Some(view(11)) }),
         phase: Phase::Committed,
-        hears: nodes(&[1, 2, 3]),
+        reachable: nodes(&[1, 2, 3]),
         score: 2,
         flags: NodeFlags::WARM | NodeFlags::REGISTERED | NodeFlags::QUORATE | NodeFlags::QDISK_OK,
         disk: header().uuid,

@@ -16,7 +16,7 @@ use quorate::config::schema::text;
 use quorate::disk::{DiskError, HeaderFault, NodeFlags};
 use quorate::heuristics::{Outcome, Tracker};
 use quorate::scsi::{Held, PrError};
-use quorate::ui::{AgentEvent, AgentFacts, Counter, LockspaceFacts, Memory, MountFacts, Pace, Snapshot};
+use quorate::ui::{AgentEvent, AgentInfo, Counter, LockspaceInfo, Memory, MountInfo, Pace, Snapshot};
 
 pub fn node(id: u8) -> NodeId {
     NodeId::new(id).unwrap()
@@ -57,7 +57,7 @@ pub fn active() -> Status {
             incarnation: Incarnation(7),
             flags: NodeFlags::all().difference(NodeFlags::CANNOT_FENCE),
             score: 2,
-            heard_ms_ago: Some(40 * u64::from(id)),
+            seen_ms_ago: Some(40 * u64::from(id)),
             tolerated: quorate::cluster::status::Tolerance::AsConfigured,
             longest_silence_ms: [0, 412, 398, 3_140, 405][usize::from(id) - 1],
             slot_ms_ago: Some(90 * u64::from(id)),
@@ -159,7 +159,7 @@ pub fn blocked() -> Status {
         row.member = row.id.get() <= 3;
         row.alive = matches!(row.id.get(), 1 | 4);
         row.victim = row.id.get() == 5;
-        row.heard_ms_ago = match row.id.get() {
+        row.seen_ms_ago = match row.id.get() {
             1 => Some(120),
             3 => Some(3_725_000),
             _ => None,
@@ -312,10 +312,10 @@ pub fn with_gate<T>(
     status: &Status,
     cluster: &Cluster,
     (tracker, traces): (&Tracker, &Ring<AgentEvent>),
-    (mounts, spaces): (&[MountFacts], &[LockspaceFacts]),
+    (mounts, lockspaces): (&[MountInfo], &[LockspaceInfo]),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
-    with_plocks(status, cluster, (tracker, traces), (mounts, spaces, &Plocks::new(status.node)), run)
+    with_plocks(status, cluster, (tracker, traces), (mounts, lockspaces, &Plocks::new(status.node)), run)
 }
 
 /// A loop with one slow turn.
@@ -331,12 +331,12 @@ pub fn with_plocks<T>(
     status: &Status,
     cluster: &Cluster,
     (tracker, traces): (&Tracker, &Ring<AgentEvent>),
-    (mounts, spaces, plocks): (&[MountFacts], &[LockspaceFacts], &Plocks),
+    (mounts, lockspaces, plocks): (&[MountInfo], &[LockspaceInfo], &Plocks),
     run: impl FnOnce(&Snapshot<'_>) -> T,
 ) -> T {
     let departures = departures();
     let memory = Memory { arena: 1 << 20, used: 290_000, high_water: 300_000, resident: Some(2_200_000) };
-    let facts = AgentFacts {
+    let agent = AgentInfo {
         cluster,
         version: "0.1.0",
         now_ms: 95_250,
@@ -349,9 +349,9 @@ pub fn with_plocks<T>(
         preempts: 2,
         heuristics: tracker,
         mounts,
-        spaces,
+        lockspaces,
         plocks,
-        services: quorate::ui::ServiceFacts::NONE,
+        services: quorate::ui::ServiceInfo::NONE,
         leaving: None,
         departures: &departures,
         request_pending: false,
@@ -362,7 +362,7 @@ pub fn with_plocks<T>(
         refused_config: None,
         emulated: false,
     };
-    run(&Snapshot { status, facts: &facts, traces })
+    run(&Snapshot { status, agent: &agent, traces })
 }
 
 /// The typed reply to a query that only programs send.

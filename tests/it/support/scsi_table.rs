@@ -11,8 +11,8 @@ pub fn key(word: &str) -> PrKey {
 
 /// Parses a command as its `Display` prints it; `None` if the product has no such command.
 pub fn command(text: &str) -> Option<PrCommand> {
-    let words: Vec<&str> = text.split_whitespace().collect();
-    let command = match words[..] {
+    let args: Vec<&str> = text.split_whitespace().collect();
+    let command = match args[..] {
         ["test-unit-ready"] => PrCommand::TestUnitReady,
         ["read-keys"] => PrCommand::ReadKeys,
         ["read-reservation"] => PrCommand::ReadReservation,

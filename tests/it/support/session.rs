@@ -58,7 +58,7 @@ impl Screen {
     }
 
     /// The output since the previous call, beginning with the row in which that ended. `|` is the cursor.
-    pub fn look(&mut self) -> String {
+    pub fn new_output(&mut self) -> String {
         let mut text = String::new();
         let last = self.rows.len() - 1;
         for (index, row) in self.rows.iter().enumerate().skip(self.shown_from) {
@@ -93,7 +93,7 @@ impl<'a> Session<'a> {
         let mut session =
             Session { console, screen: Screen::default(), snapshot, now_ms: 0, asked: vec![], reported: String::new() };
         session.read();
-        session.screen.look();
+        session.screen.new_output();
         session
     }
 
@@ -129,7 +129,7 @@ impl<'a> Session<'a> {
     /// Types keys, and adds the changed rows under the heading `what` to the text for the golden file.
     pub fn step(&mut self, what: &str, keys: &[u8]) {
         self.type_in(keys);
-        let seen = self.screen.look();
+        let seen = self.screen.new_output();
         write!(self.reported, "{what}\n{seen}").unwrap();
     }
 

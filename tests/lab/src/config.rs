@@ -171,9 +171,9 @@ impl Config {
         let mut config = tempfile::NamedTempFile::new()?;
         config.write_all(&Self { damaged: false, ..self.clone() }.blob()?)?;
         let (config_path, device) = (config.path().display().to_string(), file.display().to_string());
-        let words = [&["--config", &config_path, "--device", &device, "--yes"], options].concat();
+        let args = [&["--config", &config_path, "--device", &device, "--yes"], options].concat();
         // Uses the arguments of the command line, so that the trial covers the same code as an administrator's command.
-        let command = FormatCommand::from_args(&["quorate", "qdisk", "format"], &words)
+        let command = FormatCommand::from_args(&["quorate", "qdisk", "format"], &args)
             .map_err(|exit| anyhow::anyhow!("quorate qdisk format: {}", exit.output))?;
         let formatted = Wanted::from_command(&command).and_then(|wanted| format(&wanted, |_| true));
         match formatted {

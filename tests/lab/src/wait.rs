@@ -7,11 +7,11 @@ use anyhow::{Result, bail};
 /// The polling interval, well below any duration that the lab measures.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// Polls until `look` returns a result. An error from `look` ends the wait at once.
-pub fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+/// Polls until `poll` returns a result. An error from `poll` ends the wait at once.
+pub fn until<T>(what: &str, deadline: Duration, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let started = Instant::now();
     loop {
-        if let Some(found) = look()? {
+        if let Some(found) = poll()? {
             return Ok(found);
         }
         if started.elapsed() >= deadline {

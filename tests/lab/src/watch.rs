@@ -82,11 +82,11 @@ impl<'a, M: Machines> Watch<'a, M> {
     }
 
     /// Waits until the reply of a node to a command contains these words. Returns the matching line.
-    pub fn answers(&self, id: u8, command: &str, words: &str, within: Duration) -> Result<String> {
+    pub fn answers(&self, id: u8, command: &str, text: &str, within: Duration) -> Result<String> {
         let mut last = String::new();
-        let found = wait::until(&format!("`{words}` in the reply of node {id} to `{command}`"), within, || {
+        let found = wait::until(&format!("`{text}` in the reply of node {id} to `{command}`"), within, || {
             last = self.answer(id, command)?;
-            Ok(last.lines().find(|line| line.contains(words)).map(str::to_owned))
+            Ok(last.lines().find(|line| line.contains(text)).map(str::to_owned))
         });
         found.with_context(|| format!("the last reply was\n{last}"))
     }
@@ -210,10 +210,10 @@ impl<'a, M: Machines> Watch<'a, M> {
     }
 
     /// Waits for these words on the console of a node. Returns the matching line.
-    pub fn heard(&self, id: u8, words: &str, marks: &Marks, within: Duration) -> Result<String> {
-        wait::until(&format!("`{words}` on the console of node {id}"), within, || {
+    pub fn wait_for_line(&self, id: u8, text: &str, marks: &Marks, within: Duration) -> Result<String> {
+        wait::until(&format!("`{text}` on the console of node {id}"), within, || {
             let printed = self.printed(id, marks)?;
-            Ok(printed.lines().find(|line| line.contains(words)).map(plain))
+            Ok(printed.lines().find(|line| line.contains(text)).map(plain))
         })
     }
 
@@ -226,11 +226,11 @@ impl<'a, M: Machines> Watch<'a, M> {
         since: Instant,
         within: Duration,
     ) -> Result<(Duration, String)> {
-        let words = format!("is active: {}.", self.names(ids));
-        wait::until(&format!("`{words}`"), within, || {
+        let expected = format!("is active: {}.", self.names(ids));
+        wait::until(&format!("`{expected}`"), within, || {
             for &id in ids {
                 let printed = self.printed(id, marks)?;
-                if let Some(line) = printed.lines().find(|line| line.contains(&words)) {
+                if let Some(line) = printed.lines().find(|line| line.contains(&expected)) {
                     return Ok(Some((since.elapsed(), format!("node {id}: {}", plain(line)))));
                 }
             }

@@ -1,17 +1,17 @@
 //! The properties, judged by facts that no single node knows: committed and active views, the contents of the disks,
 //! and open gates.
 
-use crate::lore::Lore;
 use crate::model::Model;
+use crate::proposals::Proposals;
 use crate::rules::Property;
 use crate::state::{P, State, fate};
 use crate::target;
 
 /// Whether this incarnation is evicted: an active view evicts it, and no newer active view has it as a member.
-fn evicted(lore: &mut Lore, s: &State, node: usize, incarnation: u8) -> bool {
+fn evicted(proposals: &mut Proposals, s: &State, node: usize, incarnation: u8) -> bool {
     let (mut out, mut inside) = (0, 0);
     for p in s.with_fate(fate::ACTIVE) {
-        let entry = lore.get(p);
+        let entry = proposals.get(p);
         if entry.evicts(node, incarnation) {
             out = out.max(entry.name);
         } else if entry.has(node, incarnation) {
@@ -22,10 +22,10 @@ fn evicted(lore: &mut Lore, s: &State, node: usize, incarnation: u8) -> bool {
 }
 
 /// The property that a state violates, if any.
-pub fn broken(model: &Model, lore: &mut Lore, s: &State) -> Option<Property> {
+pub fn broken(model: &Model, proposals: &mut Proposals, s: &State) -> Option<Property> {
     for node in 0..model.nodes {
         let gate = s.nodes[node].gate;
-        if gate == 0 || !evicted(lore, s, node, gate) {
+        if gate == 0 || !evicted(proposals, s, node, gate) {
             continue;
         }
         for disk in &s.disks[..model.disks] {
@@ -41,11 +41,11 @@ pub fn broken(model: &Model, lore: &mut Lore, s: &State) -> Option<Property> {
 }
 
 /// The property that is violated if this view is committed now.
-pub fn broken_by_commit(model: &Model, lore: &mut Lore, s: &State, p: P) -> Option<Property> {
-    let entry = lore.get(p);
+pub fn broken_by_commit(model: &Model, proposals: &mut Proposals, s: &State, p: P) -> Option<Property> {
+    let entry = proposals.get(p);
     for other in s.with_fate(fate::COMMITTED) {
-        let theirs = lore.get(other);
-        let related = lore.descends(p, other) || lore.descends(other, p);
+        let theirs = proposals.get(other);
+        let related = proposals.descends(p, other) || proposals.descends(other, p);
         if model.properties.has(Property::OneHistory) && !related {
             return Some(Property::OneHistory);
         }
@@ -57,7 +57,7 @@ pub fn broken_by_commit(model: &Model, lore: &mut Lore, s: &State, p: P) -> Opti
             && theirs.name < entry.name
             && (0..model.nodes)
                 .any(|node| entry.has(node, entry.incarnations[node]) && theirs.evicts(node, entry.incarnations[node]));
-        if model.properties.has(Property::NoReturn) && returns && lore.descends(p, other) {
+        if model.properties.has(Property::NoReturn) && returns && proposals.descends(p, other) {
             return Some(Property::NoReturn);
         }
     }
@@ -65,14 +65,21 @@ pub fn broken_by_commit(model: &Model, lore: &mut Lore, s: &State, p: P) -> Opti
 }
 
 /// The property that is violated if this view preempts this key now.
-pub fn broken_by_preempt(model: &Model, lore: &mut Lore, s: &State, p: P, victim: usize, key: u8) -> Option<Property> {
-    let entry = lore.get(p);
+pub fn broken_by_preempt(
+    model: &Model,
+    proposals: &mut Proposals,
+    s: &State,
+    p: P,
+    victim: usize,
+    key: u8,
+) -> Option<Property> {
+    let entry = proposals.get(p);
     let is_early = s.nodes[victim].incarnation == key && s.nodes[victim].warm == 0;
     if is_early && model.properties.has(Property::EarlyKeyPreempted) {
         return Some(Property::EarlyKeyPreempted);
     }
     for other in s.with_fate(fate::COMMITTED) {
-        let theirs = lore.get(other);
+        let theirs = proposals.get(other);
         if theirs.name <= entry.name {
             continue;
         }
@@ -91,15 +98,15 @@ pub fn broken_by_preempt(model: &Model, lore: &mut Lore, s: &State, p: P, victim
 }
 
 /// The property that is violated if this view is active now.
-pub fn broken_by_activation(model: &Model, lore: &mut Lore, s: &State, p: P) -> Option<Property> {
-    let entry = lore.get(p);
-    let newer = s.with_fate(fate::COMMITTED).any(|other| lore.get(other).name > entry.name);
+pub fn broken_by_activation(model: &Model, proposals: &mut Proposals, s: &State, p: P) -> Option<Property> {
+    let entry = proposals.get(p);
+    let newer = s.with_fate(fate::COMMITTED).any(|other| proposals.get(other).name > entry.name);
     if newer && model.properties.has(Property::NobodyActsLate) {
         return Some(Property::NobodyActsLate);
     }
     for node in 0..model.nodes {
         let n = s.nodes[node];
-        let behind = entry.has(node, n.incarnation) && lore.name(n.committed) < entry.name;
+        let behind = entry.has(node, n.incarnation) && proposals.name(n.committed) < entry.name;
         if behind && model.properties.has(Property::AllStopped) {
             return Some(Property::AllStopped);
         }

@@ -1,7 +1,7 @@
 //! Commands to the disks: the qdisk cycle, registration and audit (`qdisk::cycle`, `disk::commands`).
 
-use crate::lore::{id, mask};
 use crate::model::{NOBODY, Steps};
+use crate::proposals::{id, mask};
 use crate::rules::{Property, Rule};
 use crate::state::{P, State, cycle, fate, is_refused, lead, phase, plan, reg};
 
@@ -29,7 +29,7 @@ impl Steps<'_> {
         let proposing = n.lead == lead::PREPARING || (n.lead == lead::LEADING && n.outstanding != 0);
         let checking = !proposing && n.lead == lead::LEADING && self.wants_check(node);
         if (proposing || checking) && n.cycle == cycle::NEEDED {
-            let by_round = checking && !self.lore.get(n.committed).view.holds_qdisk;
+            let by_round = checking && !self.proposals.get(n.committed).view.holds_qdisk;
             if by_round || self.qdisk_usable(node) {
                 self.begin_check(node, checking, by_round);
             }
@@ -37,7 +37,7 @@ impl Steps<'_> {
         if n.cycle != cycle::READING {
             return;
         }
-        if checking && !self.lore.get(n.committed).view.holds_qdisk {
+        if checking && !self.proposals.get(n.committed).view.holds_qdisk {
             return self.round(node);
         }
         if self.qdisk_usable(node) {
@@ -134,7 +134,7 @@ impl Steps<'_> {
         let checked = if n.outstanding != 0 { n.outstanding } else { n.base };
         let strange = n.lead == lead::LEADING
             && self.model.has(Rule::SameDisk)
-            && self.lore.get(checked).view.qdisk_uuid != u128::from(self.s.qdisk);
+            && self.proposals.get(checked).view.qdisk_uuid != u128::from(self.s.qdisk);
         // A cycle counts only if the read shows the node's own write.
         let is_missing = self.s.slots[node] != Self::slot_of(&n) && self.model.has(Rule::RefusedIsFailed);
         if is_missing || other_disk || strange {
@@ -185,7 +185,7 @@ impl Steps<'_> {
     /// `Member::is_ordered_to_register`.
     fn orders(&mut self, node: usize, disk: usize) -> bool {
         let n = self.s.nodes[node];
-        n.committed != 0 && self.lore.get(n.committed).view.reregisters(id(node), disk)
+        n.committed != 0 && self.proposals.get(n.committed).view.reregisters(id(node), disk)
     }
 
     /// `register::may_register`, and the command is sent.
@@ -194,7 +194,7 @@ impl Steps<'_> {
         if n.committed == 0 {
             return;
         }
-        let entry = self.lore.get(n.committed);
+        let entry = self.proposals.get(n.committed);
         let active = self.model.has(Rule::RegisterWhenCommitted) || n.committed_phase == phase::ACTIVE;
         if !entry.has(node, n.incarnation) || !active {
             return;
@@ -241,7 +241,7 @@ impl Steps<'_> {
             let first = s.nodes[node].lost & 1 << disk != 0;
             debug_assert!(!first, "a registered node lost track of a loss");
             if n.committed != 0 && self.registered(&s, node) {
-                let ordered = mask(self.lore.get(n.committed).view.reregister) & 1 << node != 0;
+                let ordered = mask(self.proposals.get(n.committed).view.reregister) & 1 << node != 0;
                 if ordered {
                     s.nodes[node].report = n.committed;
                 }
@@ -301,7 +301,7 @@ impl Steps<'_> {
 
     /// Asks an acceptor again about a committed view (`paxos::judge_accept`).
     fn take_again(&mut self, s: &mut State, peer: usize, p: P) -> bool {
-        let votes = self.lore.get(p).term;
+        let votes = self.proposals.get(p).term;
         let held = s.nodes[peer];
         if votes < held.promised {
             return false;
@@ -309,7 +309,7 @@ impl Steps<'_> {
         if held.committed == p || held.accepted == p {
             return held.committed == p || held.phase != phase::ABANDONED;
         }
-        if held.accepted != 0 && self.lore.name(held.accepted) > self.lore.name(p) {
+        if held.accepted != 0 && self.proposals.name(held.accepted) > self.proposals.name(p) {
             return false;
         }
         self.promise_term(s, peer, votes);
@@ -321,7 +321,7 @@ impl Steps<'_> {
 
     /// Whether the node sees a view that excludes it and may be committed (`exclusion::on_qdisk`,
     /// `activation::poll_membership`).
-    pub fn shut_out(&mut self, node: usize) {
+    pub fn exclude(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if !self.reads_qdisk(node) {
             return;
@@ -329,40 +329,40 @@ impl Steps<'_> {
         for peer in (0..self.model.nodes).filter(|peer| *peer != node) {
             let mut slot = self.s.slots[peer];
             if self.model.has(Rule::Abandoned) && slot.accepted != 0 && slot.phase == phase::ABANDONED {
-                (slot.accepted, slot.phase) = (self.lore.get(slot.accepted).base, phase::ACCEPTED);
+                (slot.accepted, slot.phase) = (self.proposals.get(slot.accepted).base, phase::ACCEPTED);
             }
             if slot.accepted == 0 || slot.phase > phase::ACCEPTED {
                 continue;
             }
-            let entry = self.lore.get(slot.accepted);
+            let entry = self.proposals.get(slot.accepted);
             let excluded = entry.evicts(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation));
-            if !excluded || entry.name <= self.lore.name(n.committed) {
+            if !excluded || entry.name <= self.proposals.name(n.committed) {
                 continue;
             }
             let proposer = entry.leader();
             let theirs = self.s.slots[proposer];
             if self.model.has(Rule::Abandoned) {
                 let says_so = theirs.accepted == slot.accepted && theirs.phase == phase::ABANDONED;
-                let base = if theirs.accepted == 0 { 0 } else { self.lore.get(theirs.accepted).base };
-                let moved_on = theirs.incarnation == crate::lore::incarnation_of(entry.term)
+                let base = if theirs.accepted == 0 { 0 } else { self.proposals.get(theirs.accepted).base };
+                let moved_on = theirs.incarnation == crate::proposals::incarnation_of(entry.term)
                     && theirs.accepted != 0
                     && theirs.accepted != slot.accepted
                     && base != slot.accepted;
-                let heard = self.reaches(node, proposer) && !self.model.faults.evictions;
-                if says_so || moved_on || heard {
+                let is_reached = self.reaches(node, proposer) && !self.model.faults.evictions;
+                if says_so || moved_on || is_reached {
                     continue;
                 }
             }
             let mut s = *self.s;
             self.down(&mut s, node);
-            let up = self.s.nodes[proposer].incarnation == crate::lore::incarnation_of(entry.term);
+            let up = self.s.nodes[proposer].incarnation == crate::proposals::incarnation_of(entry.term);
             let shown = theirs.accepted == slot.accepted && theirs.phase == phase::ACCEPTED;
             let abandoned = self.s.fate(slot.accepted) == Some(fate::ABANDONED) && up && !shown;
             // Another view that was not abandoned may exclude the node nevertheless.
             let other = self.s.history.into_iter().zip(self.s.fates).any(|(p, fate)| {
                 p != 0 && fate != fate::ABANDONED && {
-                    let entry = self.lore.get(p);
-                    entry.name > self.lore.name(n.committed)
+                    let entry = self.proposals.get(p);
+                    entry.name > self.proposals.name(n.committed)
                         && (entry.evicts(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation)))
                 }
             });

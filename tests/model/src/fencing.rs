@@ -1,7 +1,7 @@
 //! Fencing, proof, activation, and the handshake with joiners (`activation::on_join_answer`).
 
-use crate::lore::mask;
 use crate::model::{NOBODY, Steps};
+use crate::proposals::mask;
 use crate::rules::{Property, Rule};
 use crate::state::{State, cycle, fate, lead, phase, plan};
 
@@ -10,12 +10,12 @@ impl Steps<'_> {
         let n = self.s.nodes[node];
         self.take_join_answer(node);
         if self.model.has_qdisk() {
-            self.shut_out(node);
+            self.exclude(node);
         }
         if n.lead != lead::LEADING || n.outstanding != 0 || n.committed == 0 || n.committed != n.base {
             return;
         }
-        if self.lore.get(n.committed).term != n.term || self.s.pathless & 1 << node != 0 {
+        if self.proposals.get(n.committed).term != n.term || self.s.pathless & 1 << node != 0 {
             return;
         }
         if n.committed_phase == phase::ACTIVE {
@@ -34,7 +34,7 @@ impl Steps<'_> {
     /// The first disk decides; the others follow (`proof::of_disk`).
     fn fence_and_prove(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        let entry = self.lore.get(n.committed);
+        let entry = self.proposals.get(n.committed);
         for disk in 0..self.model.disks {
             let mut s = *self.s;
             (0..self.model.nodes)
@@ -90,7 +90,7 @@ impl Steps<'_> {
 
     /// The bit in `ordered_keys_read` if the peer is an ordered victim whose key is on the disk, and 0 otherwise.
     fn ordered_key(&mut self, node: usize, disk: usize, peer: usize) -> u8 {
-        let entry = self.lore.get(self.s.nodes[node].committed);
+        let entry = self.proposals.get(self.s.nodes[node].committed);
         let is_ordered = mask(entry.view.victims) & mask(entry.view.reregister) & 1 << peer != 0;
         u8::from(is_ordered && self.s.disks[disk].keys[peer] == entry.incarnations[peer]) << (peer + 3 * disk)
     }
@@ -101,7 +101,7 @@ impl Steps<'_> {
         crate::target::preempt(&mut s.disks[disk], node, s.nodes[node].incarnation, peer, key);
         s.nodes[node].ordered_keys_read |= self.ordered_key(node, disk, peer);
         s.nodes[node].proven &= (1 << disk) - 1;
-        let broken = crate::check::broken_by_preempt(self.model, self.lore, self.s, p, peer, key);
+        let broken = crate::check::broken_by_preempt(self.model, self.proposals, self.s, p, peer, key);
         let what = if disk == 0 { "preempts on disk 0" } else { "preempts on disk 1" };
         self.emit_with(what, node, peer, p, s, broken);
     }
@@ -113,7 +113,7 @@ impl Steps<'_> {
         if n.proven != self.model.all_disks() || self.s.pathless & 1 << node != 0 {
             return false;
         }
-        let entry = self.lore.get(n.committed);
+        let entry = self.proposals.get(n.committed);
         if self.model.has(Rule::Stop) && entry.members & !n.stopped != 0 {
             return false;
         }
@@ -130,7 +130,7 @@ impl Steps<'_> {
 
     fn activation(&mut self, node: usize) {
         let p = self.s.nodes[node].committed;
-        let broken = crate::check::broken_by_activation(self.model, self.lore, self.s, p);
+        let broken = crate::check::broken_by_activation(self.model, self.proposals, self.s, p);
         let mut s = *self.s;
         s.remember(p, fate::ACTIVE);
         let me = &mut s.nodes[node];
@@ -155,7 +155,7 @@ impl Steps<'_> {
     /// (`activation::poll_joins`).
     fn joiners(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        let entry = self.lore.get(n.committed);
+        let entry = self.proposals.get(n.committed);
         if n.joining == 0 {
             for peer in (0..self.model.nodes).filter(|peer| *peer != node) {
                 let p = self.s.nodes[peer];
@@ -205,7 +205,7 @@ impl Steps<'_> {
     /// `activation::on_join_answer`.
     fn take_join_answer(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        if n.answer == 0 || n.answer != n.committed || self.lore.get(n.answer).term < n.promised {
+        if n.answer == 0 || n.answer != n.committed || self.proposals.get(n.answer).term < n.promised {
             return;
         }
         if !self.registered(self.s, node) {

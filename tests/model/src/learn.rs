@@ -1,12 +1,12 @@
 //! How nodes learn of committed views (`transitions::learn`, `storage::read_slots`).
 
-use crate::lore::id;
 use crate::model::{NOBODY, Steps};
+use crate::proposals::id;
 use crate::state::{DISKS, NODES, P, State, fate, lead, phase, reg};
 
 impl Steps<'_> {
     /// A node learns from a peer or a slot that a view is committed or active.
-    pub fn hears_of_views(&mut self, node: usize) {
+    pub fn learns_of_views(&mut self, node: usize) {
         let n = self.s.nodes[node];
         let mut seen = [(0, 0); 2 * NODES];
         for peer in 0..self.model.nodes {
@@ -19,20 +19,20 @@ impl Steps<'_> {
                 seen[NODES + peer] = (slot.accepted, slot.phase);
             }
         }
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         if self.model.faults.stale {
-            told.extend(self.s.with_fate(fate::COMMITTED).map(|p| {
+            reported.extend(self.s.with_fate(fate::COMMITTED).map(|p| {
                 let active = self.s.fate(p) == Some(fate::ACTIVE);
                 (p, if active { phase::ACTIVE } else { phase::COMMITTED })
             }));
         }
-        for at in 0..seen.len() + told.len() {
-            let (p, shown) = if at < seen.len() { seen[at] } else { told[at - seen.len()] };
+        for at in 0..seen.len() + reported.len() {
+            let (p, shown) = if at < seen.len() { seen[at] } else { reported[at - seen.len()] };
             let twice = seen[..at.min(seen.len())].contains(&(p, shown));
             if p == 0 || twice || (p == n.committed && shown <= n.committed_phase) {
                 continue;
             }
-            if n.committed != 0 && self.lore.name(p) < self.lore.name(n.committed) {
+            if n.committed != 0 && self.proposals.name(p) < self.proposals.name(n.committed) {
                 continue;
             }
             let mut s = *self.s;
@@ -44,7 +44,7 @@ impl Steps<'_> {
 
     /// `transitions::learn`.
     pub fn learn(&mut self, s: &mut State, node: usize, p: P, shown: u8) {
-        let entry = self.lore.get(p);
+        let entry = self.proposals.get(p);
         let n = s.nodes[node];
         if n.committed == p {
             let me = &mut s.nodes[node];
@@ -59,18 +59,18 @@ impl Steps<'_> {
             return self.down(s, node);
         }
         self.promise_term(s, node, entry.term);
-        let below = s.nodes[node].accepted == 0 || self.lore.name(s.nodes[node].accepted) < entry.name;
+        let below = s.nodes[node].accepted == 0 || self.proposals.name(s.nodes[node].accepted) < entry.name;
         let ordered_before = match n.committed {
             0 => 0,
             known => {
-                let known = self.lore.get(known);
+                let known = self.proposals.get(known);
                 if known.view.reregister.contains(id(node)) { known.view.cleared_disks } else { 0 }
             }
         };
         let is_same_victim = |peer: &usize| {
             entry.view.victims.contains(id(*peer))
                 && n.committed != 0
-                && self.lore.get(n.committed).incarnations[*peer] == entry.incarnations[*peer]
+                && self.proposals.get(n.committed).incarnations[*peer] == entry.incarnations[*peer]
         };
         let same_victims = (0..self.model.nodes).filter(is_same_victim).fold(0, |bits, peer| bits | 0b1001 << peer);
         let me = &mut s.nodes[node];

@@ -7,10 +7,10 @@
 use std::process::ExitCode;
 use std::time::Instant;
 
-use quorate_model::lore::Lore;
 use quorate_model::orderings::{self, Model, Scenario};
+use quorate_model::proposals::Proposals;
 use quorate_model::verdict::Verdict;
-use quorate_model::{data_disk, lockspaces, regressions, scenarios, search, services, tell};
+use quorate_model::{data_disk, lockspaces, regressions, report, scenarios, search, services};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -55,13 +55,13 @@ fn table<T>(head: String, items: impl Iterator<Item = T>, row: impl FnMut(T) -> 
 
 fn explore(wanted: &dyn Fn(&str) -> bool, large: bool) -> Vec<Verdict> {
     let all = scenarios::all().into_iter().filter(|scenario| wanted(scenario.name) && (large || !scenario.is_large));
-    table(tell::head(), all, |scenario| {
-        let mut lore = Lore::default();
-        let first = scenario.begin.state(&scenario.model, &mut lore);
-        let outcome = search(&scenario.model, &lore, first, scenario.limits);
-        println!("{}", tell::row(scenario.name, &outcome));
+    table(report::head(), all, |scenario| {
+        let mut proposals = Proposals::default();
+        let first = scenario.begin.state(&scenario.model, &mut proposals);
+        let outcome = search(&scenario.model, &proposals, first, scenario.limits);
+        println!("{}", report::row(scenario.name, &outcome));
         if let Some(violation) = &outcome.violation {
-            print!("{}", tell::trace(&mut lore, violation));
+            print!("{}", report::trace(&mut proposals, violation));
         }
         outcome.verdict
     })
@@ -77,15 +77,15 @@ fn explore_orderings<M: Model>(title: &str, all: Vec<Scenario<M>>, wanted: &dyn 
 
 fn recall(wanted: &dyn Fn(&str) -> bool, large: bool, traces: bool) -> Vec<Verdict> {
     let all = regressions::all().into_iter().filter(|regression| wanted(regression.name));
-    table(tell::regression_head(), all, |regression| {
+    table(report::regression_head(), all, |regression| {
         let mut result = regression.run(2, large || !regression.is_large);
-        println!("{}", tell::regression(&regression, &result));
+        println!("{}", report::regression(&regression, &result));
         if let Some(violation) = result.without.violation.as_ref().filter(|_| traces) {
-            print!("{}", tell::trace(&mut result.lores[0], violation));
+            print!("{}", report::trace(&mut result.lores[0], violation));
         }
         if let Some(violation) = result.with.as_ref().and_then(|with| with.violation.as_ref()) {
             println!("  and with the rule:");
-            print!("{}", tell::trace(&mut result.lores[1], violation));
+            print!("{}", report::trace(&mut result.lores[1], violation));
         }
         result.verdict(regression.property)
     })

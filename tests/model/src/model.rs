@@ -9,7 +9,7 @@ use quorate::cluster::event::QdiskSettings;
 use quorate::cluster::votes::{Votes, is_quorum, quorum, votes_of};
 use quorate::config;
 
-use crate::lore::{Lore, counter, id, set};
+use crate::proposals::{Proposals, counter, id, set};
 use crate::rules::{Properties, Property, Rule, Rules};
 use crate::state::{HISTORY, Node, P, SHARED_DISK, Slot, State, cycle, fate, is_refused, lead, phase, reg};
 
@@ -185,8 +185,8 @@ impl Model {
     }
 
     /// Adds all successors of a state. Returns true if a bound of the model prevented a step.
-    pub fn successors(&self, lore: &mut Lore, state: &State, out: &mut Vec<Next>) -> bool {
-        let mut steps = Steps { model: self, lore, s: state, out, bounded: false };
+    pub fn successors(&self, proposals: &mut Proposals, state: &State, out: &mut Vec<Next>) -> bool {
+        let mut steps = Steps { model: self, proposals, s: state, out, bounded: false };
         for node in 0..self.nodes {
             if state.nodes[node].incarnation == 0 {
                 continue;
@@ -250,7 +250,7 @@ pub struct Next {
 /// Collects the steps out of one state.
 pub(crate) struct Steps<'a> {
     pub model: &'a Model,
-    pub lore: &'a mut Lore,
+    pub proposals: &'a mut Proposals,
     pub s: &'a State,
     pub out: &'a mut Vec<Next>,
     pub bounded: bool,
@@ -288,15 +288,17 @@ impl Steps<'_> {
         for node in &mut state.nodes[..self.model.nodes] {
             lowest = lowest.min(if node.incarnation == 0 { 0 } else { node.promised });
             // A join reply for another view, or below the promise, is never accepted.
-            if node.answer != 0 && (node.answer != node.committed || self.lore.get(node.answer).term < node.promised) {
+            if node.answer != 0
+                && (node.answer != node.committed || self.proposals.get(node.answer).term < node.promised)
+            {
                 node.answer = 0;
             }
         }
-        let terms = state.history.map(|p| if p == 0 { 0 } else { self.lore.get(p).term });
+        let terms = state.history.map(|p| if p == 0 { 0 } else { self.proposals.get(p).term });
         state.canonical(self.model.faults.stale, lowest, terms);
         let broken = broken
             .filter(|broken| self.model.properties.has(*broken))
-            .or_else(|| crate::check::broken(self.model, self.lore, &state));
+            .or_else(|| crate::check::broken(self.model, self.proposals, &state));
         self.out.push(Next { act, state, broken });
     }
 
@@ -339,7 +341,7 @@ impl Steps<'_> {
             return true;
         }
         if n.committed != 0 && n.warm != 0 {
-            let agreed = self.lore.get(n.committed).view.qdisk_uuid;
+            let agreed = self.proposals.get(n.committed).view.qdisk_uuid;
             if agreed != 0 {
                 return agreed == uuid;
             }
@@ -350,7 +352,7 @@ impl Steps<'_> {
             .filter(|(p, shown)| *p != 0 && *shown >= phase::COMMITTED)
             .map(|(p, _)| p)
             .collect();
-        uuid == 1 || shown.into_iter().any(|p| self.lore.get(p).view.qdisk_uuid == uuid)
+        uuid == 1 || shown.into_iter().any(|p| self.proposals.get(p).view.qdisk_uuid == uuid)
     }
 
     /// Whether the node can read the qdisk.
@@ -375,17 +377,17 @@ impl Steps<'_> {
 
     /// The proposal that counts as a base (`Acceptor::effective`).
     pub fn effective(&mut self, p: P, shown: u8) -> P {
-        if p != 0 && shown == phase::ABANDONED { self.lore.get(p).base } else { p }
+        if p != 0 && shown == phase::ABANDONED { self.proposals.get(p).base } else { p }
     }
 
     /// The higher of two views, in the core's order.
     pub fn higher(&mut self, one: P, other: P) -> P {
-        let rank = |lore: &mut Lore, p: P| match (p, self.model.has(Rule::TermFirst)) {
+        let rank = |proposals: &mut Proposals, p: P| match (p, self.model.has(Rule::TermFirst)) {
             (0, _) => (0, 0),
-            (p, true) => (lore.name(p), 0),
-            (p, false) => (lore.name(p) & 0xff, lore.name(p) >> 8),
+            (p, true) => (proposals.name(p), 0),
+            (p, false) => (proposals.name(p) & 0xff, proposals.name(p) >> 8),
         };
-        if rank(self.lore, other) > rank(self.lore, one) { other } else { one }
+        if rank(self.proposals, other) > rank(self.proposals, one) { other } else { one }
     }
 
     /// The slot that the node would write now.
@@ -454,7 +456,7 @@ impl Steps<'_> {
         if term <= s.nodes[node].promised {
             return;
         }
-        if crate::lore::node_of(term) != node && s.nodes[node].lead != lead::IDLE {
+        if crate::proposals::node_of(term) != node && s.nodes[node].lead != lead::IDLE {
             self.step_down(s, node);
         }
         s.nodes[node].promised = term;

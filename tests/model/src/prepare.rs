@@ -1,7 +1,7 @@
 //! A new term and the promises for it (`prepare.rs`, `policy::election`).
 
-use crate::lore::{LIVES_SHIFT, counter, term};
 use crate::model::{NOBODY, Steps};
+use crate::proposals::{LIVES_SHIFT, counter, term};
 use crate::rules::Rule;
 use crate::state::{cycle, lead, phase};
 
@@ -10,7 +10,7 @@ impl Steps<'_> {
     /// for traps.
     pub fn prepare(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        if n.committed != 0 && self.lore.get(n.committed).evicts(node, n.incarnation) {
+        if n.committed != 0 && self.proposals.get(n.committed).evicts(node, n.incarnation) {
             return;
         }
         let claims = self.may_claim(node);
@@ -59,13 +59,14 @@ impl Steps<'_> {
     fn waits(&mut self, node: usize) -> bool {
         let n = self.s.nodes[node];
         let seen = self.s.slots.iter().map(|slot| if slot.phase >= phase::COMMITTED { slot.accepted } else { 0 });
-        let known = seen.chain([n.committed]).max_by_key(|p| if *p == 0 { 0 } else { self.lore.name(*p) }).unwrap_or(0);
+        let known =
+            seen.chain([n.committed]).max_by_key(|p| if *p == 0 { 0 } else { self.proposals.name(*p) }).unwrap_or(0);
         if known == 0 {
             return false;
         }
-        let leader = self.lore.get(known).leader();
+        let leader = self.proposals.get(known).leader();
         let l = self.s.nodes[leader];
-        let leads = leader != node && self.lore.get(known).has(leader, l.incarnation) && l.lead == lead::LEADING;
+        let leads = leader != node && self.proposals.get(known).has(leader, l.incarnation) && l.lead == lead::LEADING;
         let quorate = self.s.low_score & 1 << leader == 0;
         leads
             && ((self.linked(node, leader) && quorate)
@@ -133,7 +134,7 @@ impl Steps<'_> {
         let n = s.nodes[node];
         let yes = n.yes_warm | n.yes_cold;
         let may = |steps: &mut Self, who: usize, incarnation: u8| {
-            !steps.model.has(Rule::HigherLife) || n.base == 0 || steps.lore.get(n.base).may_admit(who, incarnation)
+            !steps.model.has(Rule::HigherLife) || n.base == 0 || steps.proposals.get(n.base).may_admit(who, incarnation)
         };
         if !may(self, node, n.incarnation) {
             self.step_down(&mut s, node);

@@ -2,8 +2,8 @@
 
 use quorate::base::View;
 
-use crate::lore::{LIVES_SHIFT, mask, name, real_incarnations, set};
 use crate::model::{NOBODY, Steps};
+use crate::proposals::{LIVES_SHIFT, mask, name, real_incarnations, set};
 use crate::rules::{Property, Rule};
 use crate::state::{NODES, State, cycle, fate, phase};
 
@@ -18,7 +18,7 @@ impl Steps<'_> {
             return;
         }
         let n = s.nodes[node];
-        let base = (n.base != 0).then(|| self.lore.get(n.base));
+        let base = (n.base != 0).then(|| self.proposals.get(n.base));
         let incarnations_now: [u8; NODES] = std::array::from_fn(|peer| {
             let now = self.s.nodes[peer].incarnation;
             let promised = n.incarnations >> (2 * peer) & 3;
@@ -77,13 +77,15 @@ impl Steps<'_> {
             config_before: quorate::base::ConfigStamp::NONE,
             directives: quorate::base::Directives::NONE,
         };
-        let p = self.lore.number(view, n.base);
-        if n.accepted != 0 && self.lore.name(n.accepted) > self.lore.name(p) {
+        let p = self.proposals.number(view, n.base);
+        if n.accepted != 0 && self.proposals.name(n.accepted) > self.proposals.name(p) {
             self.step_down(&mut s, node);
             return self.emit("would propose a lower view than it accepted, and yields", node, NOBODY, p, s);
         }
-        let clone =
-            s.history.iter().any(|known| *known != 0 && *known != p && self.lore.name(*known) == self.lore.name(p));
+        let clone = s
+            .history
+            .iter()
+            .any(|known| *known != 0 && *known != p && self.proposals.name(*known) == self.proposals.name(p));
         if !s.remember(p, fate::PROPOSED) {
             return;
         }
@@ -109,7 +111,7 @@ impl Steps<'_> {
         let n = self.s.nodes[node];
         let entry = match n.committed {
             0 => return,
-            p => self.lore.get(p),
+            p => self.proposals.get(p),
         };
         if entry.term != n.term || n.base != n.committed || n.promised != n.term {
             return;

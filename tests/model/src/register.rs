@@ -1,7 +1,7 @@
 //! Agreement on a view: its acceptance, commit and abandonment (`propose.rs`, `rules::paxos`).
 
-use crate::lore::mask;
 use crate::model::{NOBODY, Steps};
+use crate::proposals::mask;
 use crate::rules::Rule;
 use crate::state::{P, State, cycle, fate, lead, phase};
 
@@ -30,8 +30,8 @@ impl Steps<'_> {
                 }
             }
         }
-        self.hears_of_views(node);
-        self.hears_abandonments(node);
+        self.learns_of_views(node);
+        self.learns_of_abandonments(node);
         if self.model.faults.stale {
             self.stale_proposals(node);
         }
@@ -39,7 +39,7 @@ impl Steps<'_> {
 
     /// `acceptor::take` with its conditions. Returns false if the acceptor refuses.
     fn take(&mut self, s: &mut State, peer: usize, p: P) -> bool {
-        let votes = self.lore.get(p).term;
+        let votes = self.proposals.get(p).term;
         let held = s.nodes[peer];
         if votes < held.promised {
             return false;
@@ -47,7 +47,7 @@ impl Steps<'_> {
         if held.committed == p {
             return true;
         }
-        if held.accepted != 0 && self.lore.name(held.accepted) > self.lore.name(p) {
+        if held.accepted != 0 && self.proposals.name(held.accepted) > self.proposals.name(p) {
             return false;
         }
         if held.accepted == p {
@@ -99,7 +99,7 @@ impl Steps<'_> {
     /// There are enough acceptances (`paxos::is_committed`).
     fn commit(&mut self, node: usize) {
         let n = self.s.nodes[node];
-        let entry = self.lore.get(n.outstanding);
+        let entry = self.proposals.get(n.outstanding);
         let qdisk = entry.view.holds_qdisk && n.cycle == cycle::DONE && self.qdisk_usable(node);
         let durable = n.cycle >= cycle::READING || !self.qdisk_usable(node);
         if n.promised != n.term || !durable || (entry.view.holds_qdisk && !qdisk) {
@@ -112,7 +112,7 @@ impl Steps<'_> {
         }
         let mut s = *self.s;
         let p = n.outstanding;
-        let broken = crate::check::broken_by_commit(self.model, self.lore, &s, p);
+        let broken = crate::check::broken_by_commit(self.model, self.proposals, &s, p);
         s.remember(p, fate::COMMITTED);
         let me = &mut s.nodes[node];
         me.outstanding = 0;
@@ -136,7 +136,7 @@ impl Steps<'_> {
         let mut s = *self.s;
         self.step_down(&mut s, node);
         self.emit("abandons, and stops leading", node, NOBODY, n.outstanding, s);
-        if n.committed != 0 && n.base == n.committed && self.lore.get(n.committed).term == n.term {
+        if n.committed != 0 && n.base == n.committed && self.proposals.get(n.committed).term == n.term {
             let mut s = *self.s;
             self.abandon(&mut s, node, n.outstanding);
             self.emit("abandons, and keeps leading", node, NOBODY, n.outstanding, s);
@@ -144,7 +144,7 @@ impl Steps<'_> {
     }
 
     /// A node learns that the proposal it accepted was abandoned (`transitions::record_abandoned`).
-    fn hears_abandonments(&mut self, node: usize) {
+    fn learns_of_abandonments(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if n.phase != phase::ACCEPTED || self.s.fate(n.accepted) != Some(fate::ABANDONED) {
             return;
@@ -158,7 +158,7 @@ impl Steps<'_> {
     /// A node accepts a proposal whose sender has moved on or died.
     fn stale_proposals(&mut self, node: usize) {
         for p in self.s.history {
-            if p == 0 || self.lore.get(p).leader() == node {
+            if p == 0 || self.proposals.get(p).leader() == node {
                 continue;
             }
             let mut s = *self.s;

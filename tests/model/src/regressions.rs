@@ -1,8 +1,8 @@
 //! The counterexamples of docs/internals/protocol/counterexamples.md, each with the rule that prevents it. Without the
 //! rule the search must find the counterexample, and with the rule it must not.
 
-use crate::lore::Lore;
 use crate::model::{Faults, Model};
+use crate::proposals::Proposals;
 use crate::rules::{Properties, Property, Rule, Rules};
 use crate::scenarios::Begin;
 use crate::search::{Limits, Outcome, search};
@@ -50,7 +50,7 @@ pub struct Consequence {
     /// The search with the rule, if it was asked for.
     pub with: Option<Outcome>,
     /// The proposals of both searches, for their traces.
-    pub lores: [Lore; 2],
+    pub lores: [Proposals; 2],
 }
 
 /// The default maximum number of states per search.
@@ -85,13 +85,13 @@ impl Regression {
         };
         let limits = Limits { states: self.states, threads, liveness: self.property == Property::Trap };
         let explore = |model: &Model| {
-            let mut lore = Lore::default();
-            let first = self.begin.state(model, &mut lore);
-            (search(model, &lore, first, limits), lore)
+            let mut proposals = Proposals::default();
+            let first = self.begin.state(model, &mut proposals);
+            (search(model, &proposals, first, limits), proposals)
         };
-        let (without, lore) = explore(&broken);
+        let (without, proposals) = explore(&broken);
         let (with, other) = both.then(|| explore(&mended)).unzip();
-        Consequence { without, with, lores: [lore, other.unwrap_or_default()] }
+        Consequence { without, with, lores: [proposals, other.unwrap_or_default()] }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Targets that lost their state, and orders to register again (`reregister.rs`).
 
-use crate::lore::mask;
 use crate::model::Steps;
+use crate::proposals::mask;
 use crate::state::P;
 
 impl Steps<'_> {
@@ -9,7 +9,7 @@ impl Steps<'_> {
         if self.s.nodes[node].lost == 0 || p == 0 {
             return 0;
         }
-        let entry = self.lore.get(p);
+        let entry = self.proposals.get(p);
         let candidates = entry.members & !mask(entry.view.forgotten);
         let mut ordered = 0;
         for peer in (0..self.model.nodes).filter(|peer| candidates & 1 << peer != 0) {
@@ -25,11 +25,11 @@ impl Steps<'_> {
             return self.registered(self.s, node) && self.s.nodes[node].lost == 0;
         }
         let report = self.s.nodes[peer].report;
-        report != 0 && self.lore.name(report) >= self.lore.name(p)
+        report != 0 && self.proposals.name(report) >= self.proposals.name(p)
     }
 
     pub fn all_reported(&mut self, node: usize, p: P) -> bool {
-        let entry = self.lore.get(p);
+        let entry = self.proposals.get(p);
         let asked = mask(entry.view.reregister) & entry.members;
         (0..self.model.nodes).filter(|peer| asked & 1 << peer != 0).all(|peer| self.reported_again(node, p, peer))
     }
@@ -38,7 +38,7 @@ impl Steps<'_> {
         if base == 0 {
             return 0;
         }
-        let entry = self.lore.get(base);
+        let entry = self.proposals.get(base);
         let order = self.lost_state_members(node, base) & !forgotten;
         let mut open = 0;
         for peer in (0..self.model.nodes).filter(|peer| mask(entry.view.reregister) & 1 << peer != 0) {

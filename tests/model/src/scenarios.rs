@@ -2,8 +2,8 @@
 
 use quorate::base::{NodeSet, View, ViewId};
 
-use crate::lore::{Lore, real, real_incarnations, set, term};
 use crate::model::{Faults, Model};
+use crate::proposals::{Proposals, real, real_incarnations, set, term};
 use crate::rules::{Property, Rule};
 use crate::search::Limits;
 use crate::state::{NODES, Node, Slot, State, fate, lead, phase, reg};
@@ -47,7 +47,7 @@ pub enum Begin {
 
 impl Begin {
     /// Creates the initial state.
-    pub fn state(self, model: &Model, lore: &mut Lore) -> State {
+    pub fn state(self, model: &Model, proposals: &mut Proposals) -> State {
         let disk = u8::from(model.has_qdisk());
         let mut s = State { qdisk: 1, ..State::default() };
         let incarnation = if self == Begin::StaleKeys { 2 } else { 1 };
@@ -62,7 +62,7 @@ impl Begin {
                     disk.holder = model.nodes as u8;
                 }
             }
-            Begin::Running(members) => run(model, lore, &mut s, members),
+            Begin::Running(members) => run(model, proposals, &mut s, members),
             Begin::Majority => {
                 for node in &mut s.nodes[..model.nodes] {
                     node.qdisk_down = 1;
@@ -73,17 +73,17 @@ impl Begin {
             }
             Begin::Pathless => s.pathless = 1,
             Begin::LowScore | Begin::Apart => {
-                run(model, lore, &mut s, 1);
+                run(model, proposals, &mut s, 1);
                 s.low_score = u8::from(self == Begin::LowScore);
                 s.cut = 7;
             }
             Begin::SurvivorDown => {
                 let last = model.nodes - 1;
-                run(model, lore, &mut s, 1 << last);
+                run(model, proposals, &mut s, 1 << last);
                 s.nodes[last] = Node { last: 1, ..Node::default() };
             }
             Begin::Joining => {
-                run(model, lore, &mut s, model.all());
+                run(model, proposals, &mut s, model.all());
                 let last = model.nodes - 1;
                 s.nodes[last].gate = 0;
                 for disk in &mut s.disks[..model.disks] {
@@ -98,11 +98,11 @@ impl Begin {
 }
 
 /// Makes these nodes members of an active view whose coordinator is the lowest of them.
-fn run(model: &Model, lore: &mut Lore, s: &mut State, members: u8) {
+fn run(model: &Model, proposals: &mut Proposals, s: &mut State, members: u8) {
     let leader = members.trailing_zeros() as usize;
     let incarnations: [u8; NODES] = std::array::from_fn(|node| u8::from(members & 1 << node != 0));
-    let p = lore.number(first_view(members, incarnations, leader, model.has_qdisk()), 0);
-    let entry = lore.get(p);
+    let p = proposals.number(first_view(members, incarnations, leader, model.has_qdisk()), 0);
+    let entry = proposals.get(p);
     s.remember(p, fate::ACTIVE);
     for node in (0..model.nodes).filter(|node| members & 1 << node != 0) {
         let n = &mut s.nodes[node];

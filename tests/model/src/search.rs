@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use zerocopy::IntoBytes;
 
-use crate::lore::Lore;
 use crate::model::{Act, Model, Next};
+use crate::proposals::Proposals;
 use crate::rules::Property;
 use crate::state::State;
 use crate::verdict::Verdict;
@@ -186,16 +186,16 @@ struct Share {
 }
 
 /// Explores a model from its initial state.
-pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outcome {
+pub fn search(model: &Model, proposals: &Proposals, first: State, limits: Limits) -> Outcome {
     let begun = Instant::now();
     let table = Table { shards: (0..SHARDS).map(|_| Mutex::new(Shard::new())).collect(), next: AtomicU32::new(0) };
-    let mut lore = lore.clone();
+    let mut proposals = proposals.clone();
     let (root, _) = table.insert(fingerprint(&first));
     let mut frontier = vec![(root, first)];
     let mut all = Share::default();
     let mut depth = 0;
     let mut is_capped = false;
-    let mut lores: Vec<Lore> = (0..limits.threads).map(|_| lore.clone()).collect();
+    let mut lores: Vec<Proposals> = (0..limits.threads).map(|_| proposals.clone()).collect();
     while !frontier.is_empty() && all.broken.is_none() {
         if table.next.load(Ordering::Relaxed) >= limits.states {
             is_capped = true;
@@ -207,7 +207,7 @@ pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outco
             let threads: Vec<_> = frontier
                 .chunks(share)
                 .zip(&mut lores)
-                .map(|(chunk, lore)| scope.spawn(|| expand(model, lore, chunk, &table, limits.liveness)))
+                .map(|(chunk, proposals)| scope.spawn(|| expand(model, proposals, chunk, &table, limits.liveness)))
                 .collect();
             threads.into_iter().map(|thread| thread.join().expect("a step of the model does not panic")).collect()
         });
@@ -224,13 +224,13 @@ pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outco
     }
     let states = table.next.load(Ordering::Relaxed);
     let violation = all.broken.map(|(from, to, property)| {
-        let trace = trace(model, &mut lore, first, &table, &all.parents, &[to, from], true);
+        let trace = trace(model, &mut proposals, first, &table, &all.parents, &[to, from], true);
         Violation { property, trace }
     });
     let liveness = (limits.liveness && !is_capped && all.broken.is_none()).then(|| backwards(states, &all));
     let violation = violation.or_else(|| {
         let trap = liveness.and_then(|live| live.first_trap)?;
-        let trace = trace(model, &mut lore, first, &table, &all.parents, &[trap], false);
+        let trace = trace(model, &mut proposals, first, &table, &all.parents, &[trap], false);
         Some(Violation { property: Property::Trap, trace })
     });
     Outcome {
@@ -246,17 +246,17 @@ pub fn search(model: &Model, lore: &Lore, first: State, limits: Limits) -> Outco
     }
 }
 
-fn expand(model: &Model, lore: &mut Lore, chunk: &[(u32, State)], table: &Table, liveness: bool) -> Share {
+fn expand(model: &Model, proposals: &mut Proposals, chunk: &[(u32, State)], table: &Table, liveness: bool) -> Share {
     let mut share = Share::default();
     let mut next: Vec<Next> = Vec::new();
     for (number, state) in chunk {
         next.clear();
-        let bounded = model.successors(lore, state, &mut next);
+        let bounded = model.successors(proposals, state, &mut next);
         if liveness {
             if bounded {
                 share.bounded.push(*number);
             }
-            if is_good(model, lore, state) {
+            if is_good(model, proposals, state) {
                 share.good.push(*number);
             }
         }
@@ -286,7 +286,7 @@ fn expand(model: &Model, lore: &mut Lore, chunk: &[(u32, State)], table: &Table,
 /// Follows the shortest path to a violation again.
 fn trace(
     model: &Model,
-    lore: &mut Lore,
+    proposals: &mut Proposals,
     first: State,
     table: &Table,
     parents: &[(u32, u32)],
@@ -304,7 +304,7 @@ fn trace(
     for (position, number) in path.iter().enumerate().skip(1) {
         let (_, state) = *walked.last().expect("never empty");
         let mut next = Vec::new();
-        model.successors(lore, &state, &mut next);
+        model.successors(proposals, &state, &mut next);
         let last = position + 1 == path.len();
         let step = next
             .iter()

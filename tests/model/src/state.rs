@@ -1,7 +1,7 @@
 //! One state of the modelled cluster: a few bytes per node, slot and disk, so that millions of them fit in memory.
 //!
-//! Proposals are numbers in `lore::Lore`, 0 for none. Terms are packed so that they compare as `quorate::base::Term`
-//! does.
+//! Proposals are numbers in `proposals::Proposals`, 0 for none. Terms are packed so that they compare as
+//! `quorate::base::Term` does.
 
 use zerocopy::{Immutable, IntoBytes};
 

@@ -68,7 +68,7 @@ impl Steps<'_> {
             s.nodes[node].promised = slot.promised;
         }
         let held = s.nodes[node].accepted;
-        if slot.accepted != 0 && (held == 0 || self.lore.name(held) < self.lore.name(slot.accepted)) {
+        if slot.accepted != 0 && (held == 0 || self.proposals.name(held) < self.proposals.name(slot.accepted)) {
             s.nodes[node].accepted = slot.accepted;
             s.nodes[node].phase = slot.phase;
         }
@@ -238,7 +238,11 @@ impl Steps<'_> {
 }
 
 /// Whether all running nodes with access to the data disks are members of one active view with open gates.
-pub fn is_good(model: &crate::model::Model, lore: &mut crate::lore::Lore, state: &crate::state::State) -> bool {
+pub fn is_good(
+    model: &crate::model::Model,
+    proposals: &mut crate::proposals::Proposals,
+    state: &crate::state::State,
+) -> bool {
     let able = |node: &usize| state.nodes[*node].incarnation != 0 && state.pathless & 1 << node == 0;
     let up: Vec<usize> = (0..model.nodes).filter(able).collect();
     let Some(first) = up.first() else { return true };
@@ -246,7 +250,7 @@ pub fn is_good(model: &crate::model::Model, lore: &mut crate::lore::Lore, state:
     if p == 0 || state.fate(p) != Some(fate::ACTIVE) {
         return false;
     }
-    let entry = lore.get(p);
+    let entry = proposals.get(p);
     up.iter().all(|node| {
         let n = state.nodes[*node];
         n.committed == p

@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
-use quorate_model::lore::Lore;
 use quorate_model::orderings::{self, Model, Scenario};
+use quorate_model::proposals::Proposals;
 use quorate_model::verdict::Verdict;
-use quorate_model::{Limits, data_disk, lockspaces, regressions, scenarios, search, services, tell};
+use quorate_model::{Limits, data_disk, lockspaces, regressions, report, scenarios, search, services};
 
 fn assert_capped(verdict: Verdict, row: &str) {
     assert_eq!(verdict.exit_code(), 2, "{row}");
@@ -15,10 +15,10 @@ fn assert_capped(verdict: Verdict, row: &str) {
 #[test]
 fn a_capped_search_of_the_protocol_is_no_pass() {
     let scenario = scenarios::all().remove(0);
-    let mut lore = Lore::default();
-    let first = scenario.begin.state(&scenario.model, &mut lore);
-    let outcome = search(&scenario.model, &lore, first, Limits { states: 50, ..scenario.limits });
-    assert_capped(outcome.verdict, &tell::row(scenario.name, &outcome));
+    let mut proposals = Proposals::default();
+    let first = scenario.begin.state(&scenario.model, &mut proposals);
+    let outcome = search(&scenario.model, &proposals, first, Limits { states: 50, ..scenario.limits });
+    assert_capped(outcome.verdict, &report::row(scenario.name, &outcome));
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn a_counterexample_is_not_gone_if_the_search_with_its_rule_is_capped() {
     let mut regression = regressions::all().into_iter().find(|regression| regression.name == "C2").unwrap();
     regression.states = 200;
     let result = regression.run(1, true);
-    assert_capped(result.verdict(regression.property), &tell::regression(&regression, &result));
+    assert_capped(result.verdict(regression.property), &report::regression(&regression, &result));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use crate::shrink::Shrink;
 use crate::{digest, directed, run_caught};
 
 /// Prints a line to stdout. A closed pipe is ignored, so that it cannot change the verdict.
-pub fn say(line: fmt::Arguments) {
+pub fn print_line(line: fmt::Arguments) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
@@ -122,8 +122,8 @@ const PROGRESS: Duration = Duration::from_secs(2);
 const STACK_BYTES: usize = 64 << 20;
 
 /// Runs a command line. `name` is the command as the user typed it.
-pub fn command(name: &str, words: &[&str]) -> ExitCode {
-    let arguments = match Arguments::from_args(&[name], words) {
+pub fn command(name: &str, args: &[&str]) -> ExitCode {
+    let arguments = match Arguments::from_args(&[name], args) {
         Ok(arguments) => arguments,
         Err(exit) => {
             note(format_args!("{}", exit.output.trim_end()));
@@ -186,10 +186,10 @@ fn options(name: &str, seed: u64, overrides: &Overrides) -> Options {
 
 fn one(name: &str, seed: u64, arguments: &Arguments) -> bool {
     let options = Options { trace: arguments.trace, ..options(name, seed, &arguments.overrides()) };
-    say(format_args!("{options:#?}"));
+    print_line(format_args!("{options:#?}"));
     let report = run_caught(options);
-    report.trace.iter().for_each(|line| say(format_args!("{line}")));
-    say(format_args!("{report}\n{}", report.counters));
+    report.trace.iter().for_each(|line| print_line(format_args!("{line}")));
+    print_line(format_args!("{report}\n{}", report.counters));
     report.violation.is_none()
 }
 
@@ -198,13 +198,13 @@ struct Sums {
     counters: Counters,
     runs: u64,
     failed: Vec<(u64, &'static str)>,
-    told: Option<Instant>,
+    printed: Option<Instant>,
 }
 
 fn many(name: &str, arguments: &Arguments) -> bool {
     let (from, end) = (arguments.from, arguments.from + arguments.seeds);
     let next = AtomicU64::new(from);
-    let sums = Mutex::new(Sums { told: Some(Instant::now()), ..Sums::default() });
+    let sums = Mutex::new(Sums { printed: Some(Instant::now()), ..Sums::default() });
     let begun = Instant::now();
     let overrides = arguments.overrides();
     let work = || {
@@ -225,7 +225,7 @@ fn many(name: &str, arguments: &Arguments) -> bool {
     let every_world = Overrides { watchdog, services, only_safety, ..Overrides::default() };
     let mut sums = sums.into_inner().expect("no thread died");
     sums.failed.sort_unstable();
-    tell_sums(&sums, begun.elapsed().as_secs_f64(), arguments.json);
+    print_sums(&sums, begun.elapsed().as_secs_f64(), arguments.json);
     if let Some((seed, checker)) = sums.failed.first().filter(|_| !arguments.no_shrink && overrides == every_world) {
         smaller(name, *seed, checker, every_world);
     }
@@ -249,7 +249,7 @@ fn digests(name: &str, arguments: &Arguments) -> bool {
     };
     let (left, held) = (Mutex::new((scenarios.iter(), seeds)), AtomicBool::new(true));
     let tell = |test: &dyn fmt::Display, (passed, digest): (bool, u64)| {
-        say(format_args!("{test} {digest:016x}{}", if passed { "" } else { " FAILED" }));
+        print_line(format_args!("{test} {digest:016x}{}", if passed { "" } else { " FAILED" }));
         held.fetch_and(passed, Ordering::Relaxed);
     };
     let next_scenario = || left.lock().expect("no thread died").0.next();
@@ -271,17 +271,17 @@ fn take(seed: u64, report: &Report, arguments: &Arguments, sums: &Mutex<Sums>) {
     sums.runs += 1;
     if let Some(violation) = &report.violation {
         if !arguments.json {
-            say(format_args!("{report}"));
+            print_line(format_args!("{report}"));
         }
         sums.failed.push((seed, violation.checker));
     }
-    if sums.told.is_some_and(|told| told.elapsed() >= PROGRESS) {
-        sums.told = Some(Instant::now());
+    if sums.printed.is_some_and(|printed| printed.elapsed() >= PROGRESS) {
+        sums.printed = Some(Instant::now());
         note(format_args!("{} of {} seeds, {} failed", sums.runs, arguments.seeds, sums.failed.len()));
     }
 }
 
-fn tell_sums(sums: &Sums, took_s: f64, json: bool) {
+fn print_sums(sums: &Sums, took_s: f64, json: bool) {
     let counters = &sums.counters;
     let real_time = counters.simulated_us as f64 / 1e6 / took_s;
     let steps = counters.steps as f64 / took_s;
@@ -293,24 +293,24 @@ fn tell_sums(sums: &Sums, took_s: f64, json: bool) {
         value["seconds"] = took_s.into();
         value["times_real_time"] = real_time.into();
         value["steps_per_second"] = steps.into();
-        say(format_args!("{value:#}"));
+        print_line(format_args!("{value:#}"));
         return;
     }
-    say(format_args!("{} seeds in {took_s:.1} s, {} failed {failed:?}", sums.runs, failed.len()));
-    say(format_args!("{counters}"));
-    say(format_args!("speed: {real_time:.0} x real time, {steps:.0} core steps per second"));
+    print_line(format_args!("{} seeds in {took_s:.1} s, {} failed {failed:?}", sums.runs, failed.len()));
+    print_line(format_args!("{counters}"));
+    print_line(format_args!("speed: {real_time:.0} x real time, {steps:.0} core steps per second"));
 }
 
 fn smaller(name: &str, seed: u64, checker: &'static str, begin: Overrides) {
-    let mut told = Instant::now();
+    let mut printed = Instant::now();
     let mut tell = |runs: u32, tried: &Overrides| {
-        if told.elapsed() >= PROGRESS {
-            told = Instant::now();
+        if printed.elapsed() >= PROGRESS {
+            printed = Instant::now();
             note(format_args!("shrinking, {runs} runs:{tried}"));
         }
     };
     let best = Shrink::find(seed, checker, begin, &mut tell);
-    say(format_args!(
+    print_line(format_args!(
         "smallest world of seed {seed} in which {checker} is violated:\n    {name} --seed {seed}{best} --trace"
     ));
 }
@@ -325,8 +325,8 @@ mod tests {
         let given = "--chance 7 --only-safety --accident copy --watchdog --target lio --paths 2 --applies --services \
             --nodes 3 --disks 2 --lockspaces 1 --same-lun --faults crash,qdisk-hang-all --for 60 \
                      --without stale-keys,votes";
-        let words: Vec<&str> = given.split_whitespace().collect();
-        let arguments = Arguments::from_args(&["sim"], &words).expect("the simulator's own arguments");
+        let args: Vec<&str> = given.split_whitespace().collect();
+        let arguments = Arguments::from_args(&["sim"], &args).expect("the simulator's own arguments");
         let command = options("cargo xtask sim", 17, &arguments.overrides()).command;
         assert_eq!(command, format!("cargo xtask sim --seed 17 {given}"));
     }

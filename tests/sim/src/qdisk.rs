@@ -108,14 +108,14 @@ impl Qdisk {
 
     /// The operator adopts the disk.
     pub fn adopt(&mut self) {
-        if let Ok(facts) = self.header() {
-            let header = self.header_of(facts.uuid, true);
+        if let Ok(info) = self.header() {
+            let header = self.header_of(info.uuid, true);
             self.put_header(&header);
         }
     }
 
     /// The facts in the header, or the reason why it is refused.
-    pub fn header(&self) -> Result<quorate::disk::HeaderFacts, HeaderFault> {
+    pub fn header(&self) -> Result<quorate::disk::HeaderInfo, HeaderFault> {
         let mut image = empty_image();
         decode_image(&mut image, &self.own, self.unit, &self.expect);
         image.header

@@ -17,19 +17,19 @@ pub struct Shrink<'a> {
     seed: u64,
     checker: &'static str,
     runs: u32,
-    tell: &'a mut dyn FnMut(u32, &Overrides),
+    report: &'a mut dyn FnMut(u32, &Overrides),
 }
 
 impl<'a> Shrink<'a> {
-    /// Finds the smallest world of `seed` in which `checker` fails, starting from these overrides. `tell` receives the
-    /// number of runs and the best overrides so far.
+    /// Finds the smallest world of `seed` in which `checker` fails, starting from these overrides. `report` receives
+    /// the number of runs and the best overrides so far.
     pub fn find(
         seed: u64,
         checker: &'static str,
         begin: Overrides,
-        tell: &'a mut dyn FnMut(u32, &Overrides),
+        report: &'a mut dyn FnMut(u32, &Overrides),
     ) -> Overrides {
-        let mut search = Shrink { seed, checker, runs: 0, tell };
+        let mut search = Shrink { seed, checker, runs: 0, report };
         let mut best = begin;
         while let Some(smaller) = search.step(&best) {
             best = smaller;
@@ -51,7 +51,7 @@ impl<'a> Shrink<'a> {
             self.runs += 1;
             let chance = (chance != self.seed).then_some(chance);
             let tried = Overrides { chance, ..smaller.clone() };
-            (self.tell)(self.runs, &tried);
+            (self.report)(self.runs, &tried);
             let report = run_caught(tried.options(self.seed));
             if let Some(violation) = report.violation.filter(|violation| violation.checker == self.checker) {
                 // Faults after the violation are irrelevant to it. A violation of liveness, however, is reported only

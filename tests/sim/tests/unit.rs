@@ -85,9 +85,9 @@ fn commands_of_external_tools_are_understood() {
         let (mut by_bytes, mut directly) = (before.clone(), before);
         let (cdb, list) = out(service, scope_and_type, own, other, 0);
         let answer = serve(&mut by_bytes, 1, &cdb, &list, false);
-        let told = directly.execute(1, request);
+        let reported = directly.execute(1, request);
         assert_eq!(by_bytes, directly, "{request:?}");
-        assert_eq!(answer.status == 0, told.is_ok(), "{request:?}");
+        assert_eq!(answer.status == 0, reported.is_ok(), "{request:?}");
     }
 }
 

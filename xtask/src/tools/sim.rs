@@ -7,12 +7,12 @@ use crate::{build, process};
 
 /// The simulator's arguments, passed on unchanged, because it parses its own options.
 pub struct Sim {
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
 impl FromArgs for Sim {
-    fn from_args(_: &[&str], words: &[&str]) -> Result<Sim, EarlyExit> {
-        Ok(Sim { words: words.iter().map(|word| word.to_string()).collect() })
+    fn from_args(_: &[&str], args: &[&str]) -> Result<Sim, EarlyExit> {
+        Ok(Sim { args: args.iter().map(|word| word.to_string()).collect() })
     }
 }
 
@@ -26,28 +26,28 @@ impl SubCommand for Sim {
 
 impl Sim {
     pub fn run(self) -> Result<()> {
-        let (package, words) = program(self.words);
-        process::run(build::simulator(package)?.args(words))
+        let (package, args) = program(self.args);
+        process::run(build::simulator(package)?.args(args))
     }
 }
 
 /// The package that contains the required program, and its arguments. Mutants of the core need a different one.
-fn program(mut words: Vec<String>) -> (&'static str, Vec<String>) {
-    if let Some(all) = words.iter().position(|word| word == "--mutants") {
-        words.remove(all);
-        return ("quorate-mutants", words);
+fn program(mut args: Vec<String>) -> (&'static str, Vec<String>) {
+    if let Some(all) = args.iter().position(|word| word == "--mutants") {
+        args.remove(all);
+        return ("quorate-mutants", args);
     }
-    if let Some(one) = words.iter().position(|word| word == "--mutant") {
+    if let Some(one) = args.iter().position(|word| word == "--mutant") {
         // The program expects `--mutant NAME` first.
-        let end = words.len().min(one + 2);
-        words[..end].rotate_right(end - one);
-        return ("quorate-mutants", words);
+        let end = args.len().min(one + 2);
+        args[..end].rotate_right(end - one);
+        return ("quorate-mutants", args);
     }
-    if let Some(at) = words.iter().position(|word| word == "--random-policy") {
-        words[..=at].rotate_right(1);
-        return ("quorate-mutants", words);
+    if let Some(at) = args.iter().position(|word| word == "--random-policy") {
+        args[..=at].rotate_right(1);
+        return ("quorate-mutants", args);
     }
-    ("quorate-sim", words)
+    ("quorate-sim", args)
 }
 
 #[cfg(test)]
@@ -55,8 +55,8 @@ mod tests {
     use super::program;
 
     fn split(line: &str) -> (&'static str, String) {
-        let (package, words) = program(line.split_whitespace().map(str::to_string).collect());
-        (package, words.join(" "))
+        let (package, args) = program(line.split_whitespace().map(str::to_string).collect());
+        (package, args.join(" "))
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::drv::dlm::{self, SEEN_MAX, Seen, User};
 use crate::drv::os::boot;
 use crate::resource;
 use crate::ui::AgentEvent;
-use crate::ui::facts::DeviceNode;
+use crate::ui::snapshot::DeviceNode;
 
 /// The block devices of this machine.
 pub trait Devices {

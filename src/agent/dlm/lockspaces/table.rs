@@ -8,7 +8,7 @@ use crate::base::limits::LOCKSPACES_MAX;
 use crate::base::{LockspaceError, LockspaceName};
 use crate::cluster::Event;
 use crate::drv::dlm::{Progress, Seen};
-use crate::ui::facts::DeviceNode;
+use crate::ui::snapshot::DeviceNode;
 
 /// Room for all active lockspaces, plus some that are being refused or torn down.
 pub const ENTRIES_MAX: usize = LOCKSPACES_MAX + 8;

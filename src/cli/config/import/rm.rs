@@ -33,9 +33,9 @@ fn is_set(element: &Element, attribute: &str) -> bool {
     matches!(element.get(attribute), Some("1" | "yes" | "on" | "true"))
 }
 
-fn list(words: &mut dyn Iterator<Item = &str>) -> String {
-    let words: Vec<String> = words.map(|word| Text(word).to_string()).collect();
-    format!("[{}]", words.join(", "))
+fn list(items: &mut dyn Iterator<Item = &str>) -> String {
+    let items: Vec<String> = items.map(|word| Text(word).to_string()).collect();
+    format!("[{}]", items.join(", "))
 }
 
 /// A resource with those of the keys that have a value.

@@ -82,7 +82,7 @@ pub fn elements(
     loop {
         chunk.clear();
         let here = reader.get_ref().line;
-        let event = reader.read_event_into(&mut chunk).map_err(|error| (here, words(&error, &encoding)))?;
+        let event = reader.read_event_into(&mut chunk).map_err(|error| (here, message(&error, &encoding)))?;
         let (start, empty) = match &event {
             Event::Start(start) => (start, false),
             Event::Empty(start) => (start, true),
@@ -90,10 +90,12 @@ pub fn elements(
                 open.pop();
                 continue;
             }
-            Event::Decl(says) => {
-                let says = says.encoding().and_then(Result::ok);
-                if let Some(says) = says.filter(|says| is_name(says) && !says.eq_ignore_ascii_case("UTF-8")) {
-                    encoding = says.into_owned();
+            Event::Decl(declared) => {
+                let declared = declared.encoding().and_then(Result::ok);
+                if let Some(declared) =
+                    declared.filter(|declared| is_name(declared) && !declared.eq_ignore_ascii_case("UTF-8"))
+                {
+                    encoding = declared.into_owned();
                 }
                 continue;
             }
@@ -123,8 +125,8 @@ pub fn elements(
 }
 
 /// Describes the error without quoting the input, which may contain fence device passwords.
-fn words(error: &Error, encoding: &str) -> String {
-    let words = match error {
+fn message(error: &Error, encoding: &str) -> String {
+    let message = match error {
         Error::Io(error) if error.kind() == io::ErrorKind::FileTooLarge => {
             return format!("the file has more than {FILE_BYTES_MAX} bytes, which no cluster.conf needs");
         }
@@ -137,7 +139,7 @@ fn words(error: &Error, encoding: &str) -> String {
         Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => "this end tag has no start tag",
         _ => "it is not well-formed XML",
     };
-    words.into()
+    message.into()
 }
 
 /// Whether the text can be the name of an element or an attribute.

@@ -6,7 +6,7 @@
 mod disk;
 mod drain;
 
-pub use disk::{Consequence, DataDisk, Facts, Permit, Registration};
+pub use disk::{Consequence, DataDisk, LocalState, Permit, Registration};
 
 use heapless::Vec;
 
@@ -90,11 +90,11 @@ impl Disks {
         index: usize,
         op: Op,
         outcome: PrOutcome,
-        facts: &Facts,
+        local: &LocalState,
         step: &mut Step<'_>,
     ) -> Consequence {
-        let consequence = self.all[index].answered(op, outcome, facts, step);
-        if facts.warm && self.are_registered() && self[index].showed_no_reservation(op) {
+        let consequence = self.all[index].answered(op, outcome, local, step);
+        if local.warm && self.are_registered() && self[index].showed_no_reservation(op) {
             self.drain.note_keyless_writes();
         }
         consequence

@@ -10,7 +10,7 @@ use crate::cluster::cx::Cx;
 use crate::cluster::event::{Action, Op};
 use crate::cluster::step::Step;
 use crate::cluster::trace::Trace;
-use crate::disk::{DiskError, HeaderFacts, HeaderFault, Image, Slot, SlotRead};
+use crate::disk::{DiskError, HeaderFault, HeaderInfo, Image, Slot, SlotRead};
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +188,7 @@ impl Qdisk {
     }
 
     /// Records the disk's identity. If it has changed, all earlier reads and writes are invalidated.
-    fn identify(&mut self, header: HeaderFacts, header_damaged: bool, step: &mut Step<'_>) {
+    fn identify(&mut self, header: HeaderInfo, header_damaged: bool, step: &mut Step<'_>) {
         self.header_fault = None;
         let is_other = self.uuid() != header.uuid;
         if is_other && self.uuid() != 0 {

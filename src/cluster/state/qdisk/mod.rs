@@ -17,7 +17,7 @@ use crate::base::{Incarnation, NodeId, NodeSet, Term, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::event::Op;
 use crate::cluster::status::QdiskStatus;
-use crate::disk::{DiskError, HeaderFacts, HeaderFault, Slot};
+use crate::disk::{DiskError, HeaderFault, HeaderInfo, Slot};
 
 /// The operation in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -104,7 +104,7 @@ pub struct Qdisk {
     /// When the disk was first and last read successfully.
     read_ms: Option<(u64, u64)>,
     /// Identity of the disk; its uuid is 0 until it was read.
-    header: HeaderFacts,
+    header: HeaderInfo,
     /// Why the header does not match this cluster's quorum disk.
     header_fault: Option<HeaderFault>,
     /// The last error, until the next good cycle.
@@ -134,7 +134,7 @@ impl Qdisk {
             last_good_ms: None,
             cycle_took_ms: 0,
             read_ms: None,
-            header: HeaderFacts { uuid: 0, adopted: false },
+            header: HeaderInfo { uuid: 0, adopted: false },
             header_fault: None,
             error: None,
             errors: 0,

@@ -31,11 +31,11 @@ impl Line {
         let path = ptsname(&ours, Vec::new()).unwrap().into_string().unwrap();
         let ours = File::from(ours);
         let mut reads = ours.try_clone().unwrap();
-        let (tell, shows) = channel();
+        let (sender, shows) = channel();
         let _theirs = open(&path);
         std::thread::spawn(move || {
             let mut byte = [0];
-            while reads.read(&mut byte).is_ok_and(|count| count == 1) && tell.send(byte[0]).is_ok() {}
+            while reads.read(&mut byte).is_ok_and(|count| count == 1) && sender.send(byte[0]).is_ok() {}
         });
         Line { ours, _theirs, path, shows, shown: String::new(), seen: 0 }
     }

@@ -12,7 +12,7 @@ use crate::watch::Watch;
 use crate::writes::LastWrite;
 
 /// The agent's repeated message while its gate stays closed.
-const SHUT: &str = "The gate is shut; waiting for";
+const CLOSED: &str = "The gate is closed; waiting for";
 
 /// Splits the network 2 | 3, checks which side survives, keeps the split until the losers have booted, and restores the
 /// network.
@@ -37,7 +37,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     story.saw(format_args!("{lost:?} have fenced themselves"));
     let booted = watch.marks();
     for &node in &lost {
-        watch.heard(node, SHUT, &booted, BOOT_WITHIN)?;
+        watch.wait_for_line(node, CLOSED, &booted, BOOT_WITHIN)?;
         let status = watch.status(node)?;
         ensure!(status.gate_open.is_none(), "node {node} has opened its gate during the split: {status:?}");
     }

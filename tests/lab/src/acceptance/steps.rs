@@ -21,7 +21,7 @@ pub fn form(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     watch.together(&ids)?;
     story.saw(format_args!("all gates are open in one active view: {}", watch.names(&ids)));
     for &id in &ids {
-        words(watch, id)?;
+        rhcs_terms(watch, id)?;
     }
     let votes = watch.votes(ids.len());
     story.saw(format_args!(
@@ -35,7 +35,7 @@ pub fn form(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
 }
 
 /// Checks the terms that administrators know from cman_tool and clustat.
-fn words(watch: &Watch<'_, impl Machines>, id: u8) -> Result<()> {
+fn rhcs_terms(watch: &Watch<'_, impl Machines>, id: u8) -> Result<()> {
     let count = watch.ids().len();
     let votes = watch.votes(count);
     let wanted = [
@@ -47,12 +47,12 @@ fn words(watch: &Watch<'_, impl Machines>, id: u8) -> Result<()> {
         format!("Quorum: {}", votes / 2 + 1),
     ];
     // Repeated, because the kernel or the workload may write to the console in the middle of a line.
-    wait::until(&format!("the words {wanted:?} from node {id}"), ANSWER_WITHIN, || {
+    wait::until(&format!("the lines {wanted:?} from node {id}"), ANSWER_WITHIN, || {
         let status = watch.lab.command(id, "status", ANSWER_WITHIN)?;
         let nodes = watch.lab.command(id, "nodes", ANSWER_WITHIN)?;
         let online = nodes.lines().filter(|line| line.contains(" Online")).count();
         let qdisk = nodes.lines().any(|line| line.contains("Online, Quorum Disk"));
-        let printed = wanted.iter().all(|words| status.lines().any(|line| line == words));
+        let printed = wanted.iter().all(|expected| status.lines().any(|line| line == expected));
         Ok((printed && qdisk && online == count + 1).then_some(()))
     })
 }

@@ -63,15 +63,15 @@ fn name(id: u8) -> String {
 impl Play<'_> {
     fn key(&mut self, key: u8) -> Result<()> {
         let line = self.console.command_line().map(String::from);
-        let words: Vec<&str> = line.iter().flat_map(|line| line.split_whitespace()).collect();
-        match (key, &words[..]) {
+        let args: Vec<&str> = line.iter().flat_map(|line| line.split_whitespace()).collect();
+        match (key, &args[..]) {
             (CTRL_C, []) if line.is_some() => self.ended = true,
             (b'\r' | b'\n', [verb, nodes @ ..]) if VERBS.contains(verb) => {
                 self.console.take_command_line();
                 let answer = match self.obey(verb, nodes) {
                     Err(error) if self.screen.is_terminal() => format!("Not done: {error:#}."),
                     // The rest of a script relies on this command.
-                    answer => answer.with_context(|| words.join(" "))?,
+                    answer => answer.with_context(|| args.join(" "))?,
                 };
                 if !self.ended {
                     self.console.note(format_args!("{answer}"));

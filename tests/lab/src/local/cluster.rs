@@ -171,11 +171,11 @@ impl Cluster {
     /// both directions, because threads and timers allocate and free, so it has grown only if two ranges do not
     /// overlap.
     pub fn memory_used(&self, id: u8) -> Result<(u64, u64)> {
-        let look = |_| {
+        let poll = |_| {
             std::thread::sleep(MEMORY_POLL_EVERY);
             Ok(self.status(id)?.memory.used)
         };
-        let looks = (0..MEMORY_LOOKS).map(look).collect::<Result<Vec<_>>>()?;
+        let looks = (0..MEMORY_LOOKS).map(poll).collect::<Result<Vec<_>>>()?;
         looks.iter().copied().min().zip(looks.iter().copied().max()).context("no samples were taken")
     }
 
@@ -285,9 +285,9 @@ impl Cluster {
     }
 
     /// Waits for a condition, with the cluster's timeout.
-    pub fn wait_for<T>(&mut self, what: &str, mut look: impl FnMut(&mut Cluster) -> Result<Option<T>>) -> Result<T> {
+    pub fn wait_for<T>(&mut self, what: &str, mut poll: impl FnMut(&mut Cluster) -> Result<Option<T>>) -> Result<T> {
         let timeout = self.timeout;
-        wait::until(what, timeout, || look(self))
+        wait::until(what, timeout, || poll(self))
     }
 
     /// The tails of all logs with their paths, for diagnosis.

@@ -12,7 +12,7 @@ pub const ALL: [u8; 5] = [1, 2, 3, 4, 5];
 /// The timeout of each condition, generous enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// The agent's repeated message while its gate stays closed.
-const SHUT: &str = "The gate is shut; waiting for";
+const CLOSED: &str = "The gate is closed; waiting for";
 /// One vote for each node, and 4 for the quorum disk.
 const ALL_VOTES: u32 = 9;
 
@@ -80,7 +80,7 @@ fn boot_cut_off(cluster: &mut Cluster, ids: &[u8]) -> Result<()> {
         cluster.wait_for(&format!("node {id} to report that its gate stays closed"), |cluster| {
             let agent = cluster.agent(id);
             agent.check_on()?;
-            Ok(agent.log_text()[mark..].contains(SHUT).then_some(()))
+            Ok(agent.log_text()[mark..].contains(CLOSED).then_some(()))
         })?;
     }
     Ok(())

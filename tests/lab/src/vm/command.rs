@@ -70,7 +70,7 @@ struct Up {
 struct Ctl {
     /// the command and its arguments
     #[argh(positional, greedy)]
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
 /// Attach this terminal to the serial console of a node of the running cluster. Ctrl-] or Ctrl-D detaches.
@@ -136,11 +136,11 @@ impl Up {
 
 impl Ctl {
     fn run(self) -> Result<()> {
-        if self.words.is_empty() || self.words == ["help"] {
+        if self.args.is_empty() || self.args == ["help"] {
             println!("{}", control::HELP);
             return Ok(());
         }
-        println!("{}", control::send(&self.words.join(" "))?);
+        println!("{}", control::send(&self.args.join(" "))?);
         Ok(())
     }
 }
@@ -152,6 +152,6 @@ mod tests {
     #[test]
     fn ctl_answers_help_itself() {
         let parsed = Vm::from_args(&["vm"], &["ctl", "help"]);
-        assert!(matches!(parsed, Ok(Vm { command: Command::Ctl(Ctl { words }) }) if words == ["help"]));
+        assert!(matches!(parsed, Ok(Vm { command: Command::Ctl(Ctl { args }) }) if args == ["help"]));
     }
 }

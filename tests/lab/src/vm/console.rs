@@ -9,7 +9,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use fs_err as fs;
-use quorate::drv::os::terminal::{self, Heard, Terminal};
+use quorate::drv::os::terminal::{self, Input, Terminal};
 use rustix::fs::{Mode, OFlags};
 use xtask::process;
 
@@ -88,11 +88,11 @@ impl Console {
             out.write_all(&printed)?;
             out.flush()?;
             match terminal.wait(POLL_MS, &mut keys)? {
-                Heard::Nothing => {}
-                Heard::Typed(count) if !keys[..count].iter().any(|key| DETACH.contains(key)) => {
+                Input::Nothing => {}
+                Input::Typed(count) if !keys[..count].iter().any(|key| DETACH.contains(key)) => {
                     input.write_all(&keys[..count]).context(off)?
                 }
-                Heard::Typed(_) | Heard::End => return Ok(out.write_all(b"\r\n")?),
+                Input::Typed(_) | Input::End => return Ok(out.write_all(b"\r\n")?),
             }
         }
     }

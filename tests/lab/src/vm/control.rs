@@ -69,11 +69,11 @@ pub fn serve(lab: &mut Lab) -> Result<()> {
     });
     println!("{READY}");
     for (line, answer) in incoming {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        if words == ["quit"] {
+        let args: Vec<&str> = line.split_whitespace().collect();
+        if args == ["quit"] {
             break;
         }
-        let text = obey(lab, &words).unwrap_or_else(|error| format!("error: {error:#}"));
+        let text = obey(lab, &args).unwrap_or_else(|error| format!("error: {error:#}"));
         // Fails if the client has disconnected; the command has been executed anyway.
         let _ = answer.send(Some(text));
     }
@@ -133,8 +133,8 @@ fn exchange(line: String, requests: &Sender<Request>) -> Option<String> {
     answer.recv().ok()?
 }
 
-fn obey(lab: &mut Lab, words: &[&str]) -> Result<String> {
-    let Some((&verb, rest)) = words.split_first() else {
+fn obey(lab: &mut Lab, args: &[&str]) -> Result<String> {
+    let Some((&verb, rest)) = args.split_first() else {
         return Ok(String::new());
     };
     let ids = |index: usize| -> Result<u8> {
@@ -167,8 +167,8 @@ fn obey(lab: &mut Lab, words: &[&str]) -> Result<String> {
         ("pings", _) if rest == ["drop"] => lab.drop_pings(&all(lab)),
         ("pings", [set]) if rest[0] == "drop" => lab.drop_pings(&nodes(lab, set)?),
         ("pings", _) if rest == ["answer"] => lab.drop_pings(&[]),
-        ("qdisk", words) if rest.len() > 1 => disturb(lab, Which::Qdisk, rest[0], words)?,
-        ("data", words) if rest.len() > 1 => disturb(lab, Which::Data, rest[0], words)?,
+        ("qdisk", args) if rest.len() > 1 => disturb(lab, Which::Qdisk, rest[0], args)?,
+        ("data", args) if rest.len() > 1 => disturb(lab, Which::Data, rest[0], args)?,
         ("keys", []) => return lab.listed_keys(),
         ("reservation", []) => return lab.listed_reservation(),
         ("help", []) => return Ok(HELP.into()),
@@ -177,7 +177,7 @@ fn obey(lab: &mut Lab, words: &[&str]) -> Result<String> {
             let console = node()?.console();
             return Ok(format!("{}\n{}", console.input().display(), console.log().display()));
         }
-        _ => bail!("unknown command `{}`; the commands are\n{HELP}", words.join(" ")),
+        _ => bail!("unknown command `{}`; the commands are\n{HELP}", args.join(" ")),
     }
     Ok("done".into())
 }
@@ -191,9 +191,9 @@ fn nodes(lab: &Lab, text: &str) -> Result<Vec<u8>> {
 }
 
 /// Examples: `hang 3`, `slow 1,2 2000`, `unplug 3`.
-fn disturb(lab: &Lab, which: Which, verb: &str, words: &[&str]) -> Result<()> {
-    let nodes = nodes(lab, words[0])?;
-    let path = match (verb, &words[1..]) {
+fn disturb(lab: &Lab, which: Which, verb: &str, args: &[&str]) -> Result<()> {
+    let nodes = nodes(lab, args[0])?;
+    let path = match (verb, &args[1..]) {
         ("unplug", []) => return nodes.iter().try_for_each(|node| lab.unplug_disk(*node, which)),
         ("plug", []) => return nodes.iter().try_for_each(|node| lab.plug_disk(*node, which)),
         ("good", []) => Path::Good,

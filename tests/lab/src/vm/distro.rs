@@ -196,8 +196,8 @@ impl Tree {
     /// Writes a disk that GRUB boots, so that each VM uses the initramfs that it has last built. Needs grub-pc-bin.
     pub fn into_disk_with_grub(self, board: &Board, run: &RunDir) -> Result<Installed> {
         // Clearing pages and animating the console are slow under emulation.
-        let words = board.command_line(&["init_on_alloc=0 systemd.show_status=error".into()]);
-        let script = format!("search.file /vmlinuz root\nlinux /vmlinuz {words}\ninitrd /initrd.img\nboot\n");
+        let args = board.command_line(&["init_on_alloc=0 systemd.show_status=error".into()]);
+        let script = format!("search.file /vmlinuz root\nlinux /vmlinuz {args}\ninitrd /initrd.img\nboot\n");
         self.add_file("boot/lab.cfg", 0o644, script)?;
         self.run("grub-mkimage -O i386-pc -p / -c /boot/lab.cfg -o /boot/lab.img biosdisk ext2 search_fs_file linux")?;
         let grub = run.file("debian.grub");

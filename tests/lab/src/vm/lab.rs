@@ -231,8 +231,8 @@ impl Lab {
         eprintln!("target {} is ready at {} after {:.1?}", options.target, target.portal, started.elapsed());
         let ids: Vec<u8> = (1..=options.nodes + u8::from(options.copy_of.is_some())).collect();
         let switch = Switch::start(&run, &[&ids[..], &[GATEWAY_PORT]].concat())?;
-        let describe = |name: &str, host: u8, kernel: &Kernel, initrd: &Path, words: &[String], disks: &[Disk]| {
-            let mut vm = Vm::describe(name, &board, kernel, initrd, words, accelerator, &run);
+        let describe = |name: &str, host: u8, kernel: &Kernel, initrd: &Path, args: &[String], disks: &[Disk]| {
+            let mut vm = Vm::describe(name, &board, kernel, initrd, args, accelerator, &run);
             if nvme {
                 nvmet::attach(&mut vm, &target, &[host])
             } else {

@@ -78,7 +78,7 @@ impl Line {
     }
 
     /// Sends a command to the guest.
-    pub fn tell(&self, command: &Command) -> Result<Asked> {
+    pub fn send(&self, command: &Command) -> Result<Asked> {
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
         let asked = Asked { number, text: command.to_string(), start: self.length() };
         wait::until("the guest's serial line", CONNECTED_WITHIN, || {
@@ -110,14 +110,14 @@ impl Line {
 
     /// Sends a command and waits for the reply.
     pub fn ask(&self, command: &Command, deadline: Duration) -> Result<String> {
-        let asked = self.tell(command)?;
+        let asked = self.send(command)?;
         self.answer(&asked, deadline)
     }
 
     /// Waits for an unsolicited line with these words after `start`, and returns it without the star.
-    pub fn heard(&self, words: &str, start: u64, deadline: Duration) -> Result<String> {
-        let found = wait::until(&format!("`{words}` on the guest's line"), deadline, || {
-            Ok(self.since(start)?.into_iter().find(|line| line.contains(words)))
+    pub fn wait_for_line(&self, text: &str, start: u64, deadline: Duration) -> Result<String> {
+        let found = wait::until(&format!("`{text}` on the guest's line"), deadline, || {
+            Ok(self.since(start)?.into_iter().find(|line| line.contains(text)))
         });
         let line = found.with_context(|| format!("{} ends:\n{}", self.log.display(), self.tail(15)))?;
         Ok(line.trim_start_matches("* ").to_owned())
@@ -203,21 +203,21 @@ mod tests {
         let line = Line::new(socket.clone(), log).unwrap();
         let listener = UnixListener::bind(&socket).unwrap();
         let (mut guest, _) = listener.accept().unwrap();
-        let slow = line.tell(&Command::Stop).unwrap();
-        let quick = line.tell(&Command::Hello).unwrap();
+        let slow = line.send(&Command::Stop).unwrap();
+        let quick = line.send(&Command::Hello).unwrap();
         let mut questions = BufReader::new(guest.try_clone().unwrap()).lines();
         assert_eq!(questions.next().unwrap().unwrap(), "1 stop");
         assert_eq!(questions.next().unwrap().unwrap(), "2 hello");
         guest.write_all(b"2 ok two\\nlines\n* ready 7\n1 error no").unwrap();
         assert_eq!(line.answer(&quick, WITHIN).unwrap(), "two\nlines");
-        assert_eq!(line.heard("ready", 0, WITHIN).unwrap(), "ready 7");
+        assert_eq!(line.wait_for_line("ready", 0, WITHIN).unwrap(), "ready 7");
         assert!(line.answered(&slow).unwrap().is_none(), "an incomplete line was taken for a reply");
         guest.write_all(b" worker\n* ack").unwrap();
         assert_eq!(line.answer(&slow, WITHIN).unwrap_err().to_string(), "`stop` in the guest: no worker");
         drop((guest, questions));
         let (mut guest, _) = listener.accept().unwrap();
         guest.write_all(b"* ready 8\n").unwrap();
-        line.heard("ready 8", 0, WITHIN).unwrap();
+        line.wait_for_line("ready 8", 0, WITHIN).unwrap();
         assert_eq!(line.since(0).unwrap()[3..], ["* ack", "* ready 8"]);
     }
 }

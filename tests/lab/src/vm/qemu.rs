@@ -69,14 +69,14 @@ impl Vm {
         board: &Board,
         kernel: &Kernel,
         initrd: &Path,
-        words: &[String],
+        args: &[String],
         accelerator: Accelerator,
         run: &RunDir,
     ) -> Self {
         let mut vm = Self::bare(name, board, accelerator, run);
         vm.add(&["-kernel", &kernel.vmlinux.display().to_string()]);
         vm.add(&["-initrd", &initrd.display().to_string()]);
-        vm.add(&["-append", &board.command_line(words)]);
+        vm.add(&["-append", &board.command_line(args)]);
         vm
     }
 
@@ -109,7 +109,7 @@ impl Vm {
         name: &str,
         board: &Board,
         system: &Installed,
-        words: &[String],
+        args: &[String],
         accelerator: Accelerator,
         run: &RunDir,
     ) -> Result<Self> {
@@ -120,7 +120,7 @@ impl Vm {
         let mut vm = Self::bare(name, board, accelerator, run);
         vm.add(&["-kernel", &system.kernel.display().to_string()]);
         if let Some(initrd) = &system.initrd {
-            vm.add(&["-initrd", &initrd.display().to_string(), "-append", &board.command_line(words)]);
+            vm.add(&["-initrd", &initrd.display().to_string(), "-append", &board.command_line(args)]);
         }
         vm.add(&["-drive", &format!("if=none,id=root,format=qcow2,file={}", layer.display())]);
         vm.add(&["-device", "virtio-blk-pci,drive=root,bootindex=1"]);
@@ -171,9 +171,9 @@ impl Vm {
     }
 
     /// Adds words to the command line of a kernel that QEMU starts itself.
-    pub fn add_kernel_words(&mut self, words: &str) {
+    pub fn add_kernel_args(&mut self, text: &str) {
         if let Some(line) = self.arguments.iter_mut().skip_while(|argument| *argument != "-append").nth(1) {
-            *line = format!("{line} {words}");
+            *line = format!("{line} {text}");
         }
     }
 

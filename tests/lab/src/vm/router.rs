@@ -37,8 +37,8 @@ fn arp(body: &[u8]) -> Option<Vec<u8>> {
 /// change the IP checksum. The ICMP type decreases by eight in the high byte of the first word, so the ICMP checksum
 /// increases by the same amount.
 fn echo(body: &[u8]) -> Option<Vec<u8>> {
-    let words = usize::from(body.first()? & 15) * 4;
-    let (header, icmp) = body.split_at_checked(words)?;
+    let header_bytes = usize::from(body.first()? & 15) * 4;
+    let (header, icmp) = body.split_at_checked(header_bytes)?;
     if header.len() < 20 || header[9] != ICMP || header[16..20] != ADDRESS.octets() || icmp.len() < 8 || icmp[0] != ECHO
     {
         return None;
@@ -46,11 +46,11 @@ fn echo(body: &[u8]) -> Option<Vec<u8>> {
     let mut reply = body.to_vec();
     reply[12..16].copy_from_slice(&header[16..20]);
     reply[16..20].copy_from_slice(&header[12..16]);
-    reply[words] = 0;
+    reply[header_bytes] = 0;
     // RFC 1624: one's complement addition with end-around carry.
     let sum = u32::from(u16::from_be_bytes([icmp[2], icmp[3]])) + (u32::from(ECHO) << 8);
     let sum = (sum & 0xffff) + (sum >> 16);
-    reply[words + 2..words + 4].copy_from_slice(&(sum as u16).to_be_bytes());
+    reply[header_bytes + 2..header_bytes + 4].copy_from_slice(&(sum as u16).to_be_bytes());
     Some(reply)
 }
 

@@ -213,27 +213,27 @@ mod tests {
         for nic in &nics {
             nic.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
         }
-        let heard = |nic: usize| nics[nic - 1].recv(&mut [0; 64]).is_ok();
+        let has_received = |nic: usize| nics[nic - 1].recv(&mut [0; 64]).is_ok();
         let switch = Switch::start(&run, &[1, 2, 3]).unwrap();
         let to = |node| [0x52, 0x54, 0x00, 0x00, 0x00, node];
 
         send(&run, 1, &[0xff; 6]);
-        assert_eq!([1, 2, 3].map(heard), [false, true, true], "a broadcast goes to all others");
+        assert_eq!([1, 2, 3].map(has_received), [false, true, true], "a broadcast goes to all others");
         send(&run, 1, &to(2));
-        assert_eq!([1, 2, 3].map(heard), [false, true, false], "a unicast to one");
+        assert_eq!([1, 2, 3].map(has_received), [false, true, false], "a unicast to one");
 
         switch.cut(1, 2);
         send(&run, 1, &to(2));
-        assert!(!heard(2));
+        assert!(!has_received(2));
         send(&run, 2, &to(1));
-        assert!(heard(1), "the other direction still works");
+        assert!(has_received(1), "the other direction still works");
 
         switch.partition(&[&[1, 2], &[3]]);
         send(&run, 1, &[0xff; 6]);
-        assert_eq!([1, 2, 3].map(heard), [false, true, false]);
+        assert_eq!([1, 2, 3].map(has_received), [false, true, false]);
         switch.heal();
         send(&run, 3, &to(1));
-        assert!(heard(1));
+        assert!(has_received(1));
         fs_err::remove_dir_all(run.files()).unwrap();
     }
 }

@@ -17,7 +17,7 @@ pub enum Rule {
     NoteOwn,
     /// A node that leaves after a disk fault is noted (`drain::note_evicted_writer`).
     NoteFaultyLeaver,
-    /// A coordinator with a shut gate waits if its base was not active (`drain::note_missed_writers`).
+    /// A coordinator with a closed gate waits if its base was not active (`drain::note_missed_writers`).
     NoteMissed,
     /// It also waits if it finds keys and no view (`drain::note_missed_writers`).
     NoteForgotten,

@@ -40,7 +40,7 @@ pub enum Step {
     /// It reads the proof once more, waits for as long as its rules say, and activates the view.
     Activation(Key),
     /// It learns of the activation.
-    HearActivation(Key),
+    LearnActivation(Key),
     /// It opens its gate, and writes from now on.
     OpenGate(Key),
     /// It leaves with all its writes answered.
@@ -104,7 +104,7 @@ impl World {
         steps.extend(all.iter().skip(1).map(Step::Follow));
         steps.extend(all.iter().flat_map(|key| [Step::Execute(key, Command::Register), Step::Read(key, None)]));
         steps.push(Step::Activation(key(0)));
-        steps.extend(all.iter().flat_map(|key| [Step::HearActivation(key), Step::OpenGate(key)]));
+        steps.extend(all.iter().flat_map(|key| [Step::LearnActivation(key), Step::OpenGate(key)]));
         for key in all.iter().filter(|_| setup.blackout) {
             steps.extend([Step::Crash(key), Step::Boot(Key { incarnation: 2, ..key })]);
         }
@@ -183,7 +183,7 @@ impl World {
     }
 
     /// `transitions::record_activation`.
-    fn hear_activation(&mut self, key: Key) {
+    fn learn_activation(&mut self, key: Key) {
         let node = self.node(key);
         (node.knows_activation, node.is_checked, node.drain) = (true, false, Drain::default());
     }
@@ -242,7 +242,7 @@ impl World {
         }
         self.fenced = self.fenced.union(self.view.expect("it leads one").evicted());
         self.is_active = true;
-        self.hear_activation(key);
+        self.learn_activation(key);
     }
 
     /// A key is back, or the reservation is gone. The model assumes that this lasts for an audit of every node.
@@ -302,7 +302,7 @@ impl World {
         let (key, admissible, may_upset) = (node.key, self.admissible(), self.budget.upsets != Some(0));
         let mut offer = |possible: bool, step| steps.extend(possible.then_some(step));
         offer(!node.is_current && self.view.is_some(), Step::Follow(key));
-        offer(node.is_current && self.is_active && !node.knows_activation, Step::HearActivation(key));
+        offer(node.is_current && self.is_active && !node.knows_activation, Step::LearnActivation(key));
         offer(self.may_open_gate(node), Step::OpenGate(key));
         if let Some(command) = node.command {
             offer(true, Step::Execute(key, command));
@@ -338,7 +338,7 @@ impl World {
                 self.read(key, None)?;
                 self.activation(key);
             }
-            Step::HearActivation(key) => self.hear_activation(key),
+            Step::LearnActivation(key) => self.learn_activation(key),
             Step::OpenGate(key) => self.node(key).gate = true,
             Step::Leave(key) | Step::LeaveAfterFault(key) => {
                 self.budget.leaves -= 1;

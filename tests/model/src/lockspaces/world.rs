@@ -26,17 +26,17 @@ const OP: u64 = 1;
 /// Messages between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)] // two indices of nodes and one of the book
-pub enum Said {
+pub enum Sent {
     /// A report, by its number in the book.
     Report { from: usize, to: usize, report: usize },
     /// An order, by its number in the book.
     Order { from: usize, to: usize, order: usize },
 }
 
-impl Said {
+impl Sent {
     /// The sender and the receiver.
     fn link(&self) -> (usize, usize) {
-        let (Said::Report { from, to, .. } | Said::Order { from, to, .. }) = *self;
+        let (Sent::Report { from, to, .. } | Sent::Order { from, to, .. }) = *self;
         (from, to)
     }
 }
@@ -107,7 +107,7 @@ struct Node {
     knows_active: bool,
     quorate: bool,
     fenced: bool,
-    spaces: LocalLockspaces,
+    lockspaces: LocalLockspaces,
     lockspace_coordinator: LockspaceCoordinator,
     kernel: Option<Kernel>,
     command: Option<Command>,
@@ -126,7 +126,7 @@ pub struct World {
     nodes: Vec<Node>,
     views: Vec<Committed>,
     /// The messages that may arrive, by link and then from oldest to latest.
-    said: Vec<Said>,
+    sent: Vec<Sent>,
     /// The maximum number of them for each link.
     window: usize,
     book: Book,
@@ -164,13 +164,13 @@ pub enum Step {
     /// The newest view is active.
     Activation,
     /// A member learns of the activation.
-    HearActivation(usize),
+    LearnActivation(usize),
     /// A node loses quorum.
     LoseQuorum(usize),
     /// A node regains quorum.
     FindQuorum(usize),
     /// A message arrives.
-    Hear(Said),
+    Receive(Sent),
     /// A kernel executes its command.
     Land(usize),
     /// A kernel command fails, whether it was executed or not.
@@ -203,7 +203,7 @@ impl World {
             knows_active: true,
             quorate: true,
             fenced: false,
-            spaces: LocalLockspaces::new(),
+            lockspaces: LocalLockspaces::new(),
             lockspace_coordinator: LockspaceCoordinator::new(),
             kernel: None,
             command: None,
@@ -211,7 +211,7 @@ impl World {
         let mut world = World {
             nodes: (0..nodes).map(|_| node()).collect(),
             views: Vec::new(),
-            said: Vec::new(),
+            sent: Vec::new(),
             window,
             book: Book::default(),
             now_ms: 0,
@@ -303,7 +303,7 @@ impl World {
                 steps.push(Step::Follow(index));
             }
             if !node.knows_active && self.views[node.follows].active {
-                steps.push(Step::HearActivation(index));
+                steps.push(Step::LearnActivation(index));
             }
             if node.quorate && self.spent.losses < bounds.losses {
                 steps.push(Step::LoseQuorum(index));
@@ -329,13 +329,13 @@ impl World {
         if !self.views[newest].active && self.may_activate(newest) {
             steps.push(Step::Activation);
         }
-        steps.extend(self.said.iter().filter(|said| self.can_hear(said)).map(|said| Step::Hear(*said)));
+        steps.extend(self.sent.iter().filter(|sent| self.can_receive(sent)).map(|sent| Step::Receive(*sent)));
         steps
     }
 
     fn retry_ms(&self) -> Option<u64> {
         let up = self.nodes.iter().filter(|node| node.up);
-        up.flat_map(|node| [node.spaces.retry_ms(self.now_ms), node.lockspace_coordinator.retry_ms(self.now_ms)])
+        up.flat_map(|node| [node.lockspaces.retry_ms(self.now_ms), node.lockspace_coordinator.retry_ms(self.now_ms)])
             .flatten()
             .min()
     }
@@ -368,20 +368,20 @@ impl World {
         })
     }
 
-    fn can_hear(&self, said: &Said) -> bool {
-        self.nodes[said.link().1].up
+    fn can_receive(&self, sent: &Sent) -> bool {
+        self.nodes[sent.link().1].up
     }
 
     /// Sends a message. A repetition changes nothing, since the first one may arrive again.
-    fn say(&mut self, said: Said) {
-        if self.said.contains(&said) {
+    fn record(&mut self, sent: Sent) {
+        if self.sent.contains(&sent) {
             return;
         }
-        let oldest = self.said.partition_point(|other| other.link() < said.link());
-        let end = self.said.partition_point(|other| other.link() <= said.link());
-        self.said.insert(end, said);
+        let oldest = self.sent.partition_point(|other| other.link() < sent.link());
+        let end = self.sent.partition_point(|other| other.link() <= sent.link());
+        self.sent.insert(end, sent);
         if end - oldest == self.window {
-            self.said.remove(oldest);
+            self.sent.remove(oldest);
         }
     }
 
@@ -394,14 +394,14 @@ impl World {
                 let generation = self.generations;
                 self.nodes[node].kernel =
                     Some(Kernel { generation, entered: false, running: false, leaving: false, roster: None });
-                self.tell_of_kernel(node);
+                self.report_kernel(node);
             }
             Step::Unmount(node) => {
                 self.spent.unmounts += 1;
                 if let Some(kernel) = &mut self.nodes[node].kernel {
                     kernel.leaving = true;
                 }
-                self.nodes[node].spaces.offline(name(), self.now_ms);
+                self.nodes[node].lockspaces.offline(name(), self.now_ms);
             }
             Step::Crash(node) => {
                 self.spent.crashes += 1;
@@ -418,7 +418,7 @@ impl World {
                     knows_active: false,
                     quorate: true,
                     fenced: false,
-                    spaces: LocalLockspaces::new(),
+                    lockspaces: LocalLockspaces::new(),
                     lockspace_coordinator: LockspaceCoordinator::new(),
                     kernel: None,
                     command: None,
@@ -437,13 +437,13 @@ impl World {
                 let leader = self.views[newest].view.coordinator().expect("a view has a coordinator").index();
                 self.nodes[leader].knows_active = true;
             }
-            Step::HearActivation(node) => self.nodes[node].knows_active = true,
+            Step::LearnActivation(node) => self.nodes[node].knows_active = true,
             Step::LoseQuorum(node) => {
                 self.spent.losses += 1;
                 self.nodes[node].quorate = false;
             }
             Step::FindQuorum(node) => self.nodes[node].quorate = true,
-            Step::Hear(said) => self.hear(said),
+            Step::Receive(sent) => self.receive(sent),
             Step::Wait => self.now_ms = self.retry_ms().unwrap_or(self.now_ms),
             Step::Land(node) => self.land(node, Ok(()), true)?,
             Step::LandBadly(node, done) => {
@@ -452,8 +452,8 @@ impl World {
             }
             Step::Answer(node) => {
                 if let Some(Command::Done(result)) = self.nodes[node].command.take() {
-                    self.nodes[node].spaces.done(OP, result, self.now_ms);
-                    self.tell_of_kernel(node);
+                    self.nodes[node].lockspaces.done(OP, result, self.now_ms);
+                    self.report_kernel(node);
                 }
             }
         }
@@ -462,10 +462,10 @@ impl World {
     }
 
     /// The agent does not report a lockspace to the core while a command about it is in flight.
-    fn tell_of_kernel(&mut self, node: usize) {
+    fn report_kernel(&mut self, node: usize) {
         let of = &mut self.nodes[node];
         if of.command.is_none() && of.kernel.is_some_and(|kernel| !kernel.entered) {
-            of.spaces.online(name(), self.now_ms);
+            of.lockspaces.online(name(), self.now_ms);
         }
     }
 
@@ -473,8 +473,8 @@ impl World {
     fn fence(&mut self, node: usize) {
         let fenced = &mut self.nodes[node];
         (fenced.fenced, fenced.command) = (true, None);
-        (fenced.spaces, fenced.lockspace_coordinator) = (LocalLockspaces::new(), LockspaceCoordinator::new());
-        self.said.retain(|said| said.link().0 != node && said.link().1 != node);
+        (fenced.lockspaces, fenced.lockspace_coordinator) = (LocalLockspaces::new(), LockspaceCoordinator::new());
+        self.sent.retain(|sent| sent.link().0 != node && sent.link().1 != node);
     }
 
     fn dies(&mut self, node: usize) {
@@ -485,7 +485,7 @@ impl World {
             self.left.insert(kernel.generation);
         }
         dead.command = None;
-        self.said.retain(|said| said.link().1 != node);
+        self.sent.retain(|sent| sent.link().1 != node);
     }
 
     fn commit(&mut self, without: Option<usize>, with: Option<usize>, leader: usize) {
@@ -519,16 +519,16 @@ impl World {
         }
     }
 
-    fn hear(&mut self, said: Said) {
-        match said {
-            Said::Report { from, to, report } => {
+    fn receive(&mut self, sent: Sent) {
+        match sent {
+            Sent::Report { from, to, report } => {
                 let page = self.book.0.borrow().0[report];
                 let follows = self.nodes[to].follows;
                 if self.is_member(from, follows) {
                     self.nodes[to].lockspace_coordinator.reported(id(from), &page);
                 }
             }
-            Said::Order { from, to, order } => {
+            Sent::Order { from, to, order } => {
                 let (change, order) = self.book.0.borrow().1[order];
                 let view = self.views[self.nodes[to].follows].view;
                 if self.is_member(to, self.nodes[to].follows)
@@ -537,7 +537,7 @@ impl World {
                 {
                     let state = self.state(to, &view);
                     let node = &mut self.nodes[to];
-                    node.spaces.take_order(&state, change, name(), &order);
+                    node.lockspaces.take_order(&state, change, name(), &order);
                 }
             }
         }
@@ -572,7 +572,7 @@ impl World {
             self.nodes[node].lockspace_coordinator.follow(view.id);
             for _ in 0..4 {
                 let of = &mut self.nodes[node];
-                of.spaces.report(&state).for_each(|page| of.lockspace_coordinator.reported(me, &page));
+                of.lockspaces.report(&state).for_each(|page| of.lockspace_coordinator.reported(me, &page));
                 let mut orders = Orders::new();
                 of.lockspace_coordinator.poll(&state, &mut orders);
                 self.send(node, &orders, &state);
@@ -584,22 +584,22 @@ impl World {
         }
         let of = &mut self.nodes[node];
         while of.command.is_none()
-            && let Some(tell) = of.spaces.next_command(&state, OP)
+            && let Some(command) = of.lockspaces.next_command(&state, OP)
         {
-            match tell {
+            match command {
                 KernelCommand::Lockspace(_, command) => of.command = Some(Command::Sent(command)),
                 // Irrelevant here: the modelled kernel does not wait for dead peers.
-                KernelCommand::Disconnect(..) => _ = of.spaces.done(OP, Ok(()), self.now_ms),
+                KernelCommand::Disconnect(..) => _ = of.lockspaces.done(OP, Ok(()), self.now_ms),
             }
         }
-        let report = of.spaces.report(&state).next().expect("one lockspace takes one page");
+        let report = of.lockspaces.report(&state).next().expect("one lockspace takes one page");
         let leader = view.coordinator().expect("a view has a coordinator").index();
         if leader == node {
             self.nodes[node].lockspace_coordinator.reported(me, &report);
         } else {
             let report = self.book.report(report);
             // The last report of a node under a view includes all earlier ones, which may still be in flight.
-            self.say(Said::Report { from: node, to: leader, report });
+            self.record(Sent::Report { from: node, to: leader, report });
         }
     }
 
@@ -607,10 +607,10 @@ impl World {
         for (to, change, _, order) in orders {
             for receiver in to.iter() {
                 if receiver == id(node) {
-                    self.nodes[node].spaces.take_order(state, *change, name(), order);
+                    self.nodes[node].lockspaces.take_order(state, *change, name(), order);
                 } else {
                     let order = self.book.order((*change, *order));
-                    self.say(Said::Order { from: node, to: receiver.index(), order });
+                    self.record(Sent::Order { from: node, to: receiver.index(), order });
                 }
             }
         }

@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use quorate::mutant;
-use quorate_sim_mutated::front::{self, note, say};
+use quorate_sim_mutated::front::{self, note, print_line};
 
 /// Seeds that the copy of the core must play exactly like the original, without a mutant.
 const SAME_SEEDS: u64 = 40;
@@ -32,13 +32,13 @@ const SAME_SEEDS: u64 = 40;
 const REDUNDANT_SEEDS: u64 = 100;
 
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    if let [first, name, rest @ ..] = &words[..]
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if let [first, name, rest @ ..] = &args[..]
         && first == "--mutant"
     {
         return with_one_on(name, rest);
     }
-    if let [first, rest @ ..] = &words[..]
+    if let [first, rest @ ..] = &args[..]
         && first == "--random-policy"
     {
         mutant::randomize_policy(true);
@@ -48,9 +48,9 @@ fn main() -> ExitCode {
     let mut seeds = 400;
     let mut only = None;
     let mut share = (0, 1);
-    let mut words = std::env::args().skip(1);
-    while let Some(word) = words.next() {
-        match (word.as_str(), words.next()) {
+    let mut args = std::env::args().skip(1);
+    while let Some(word) = args.next() {
+        match (word.as_str(), args.next()) {
             ("--seeds", Some(value)) if value.parse::<u64>().is_ok() => seeds = value.parse().unwrap_or(seeds),
             ("--only", Some(value)) => only = Some(value),
             ("--share", Some(value)) if let Some(parsed) = parse_share(&value) => share = parsed,
@@ -70,11 +70,11 @@ fn main() -> ExitCode {
     }
     play::silence_panics();
     if let Err(seed) = play::same_as_the_original(1..=SAME_SEEDS) {
-        say(format_args!("without a mutant, seed {seed} differs from the original core: the copy is faulty"));
+        print_line(format_args!("without a mutant, seed {seed} differs from the original core: the copy is faulty"));
         return ExitCode::FAILURE;
     }
     let begun = Instant::now();
-    say(format_args!("without a mutant, {SAME_SEEDS} seeds play like the original core\n\n{}", results::HEAD));
+    print_line(format_args!("without a mutant, {SAME_SEEDS} seeds play like the original core\n\n{}", results::HEAD));
     let mut rows = Vec::new();
     let mut killers = results::read_killers();
     for (index, mutant) in mutant::ALL.iter().enumerate() {
@@ -89,7 +89,7 @@ fn main() -> ExitCode {
         let kill = play::first_kill(mutant, known.as_slice()).or_else(|| play::first_kill(mutant, &candidates));
         killers.extend(kill.as_ref().map(|kill| (mutant.name.to_string(), kill.test)));
         let row = results::Row { mutant, kill };
-        say(format_args!("{row}"));
+        print_line(format_args!("{row}"));
         rows.push(row);
     }
     if std::env::var_os("REWRITE").is_some()
@@ -113,13 +113,13 @@ fn parse_share(text: &str) -> Option<(usize, usize)> {
 }
 
 /// Runs the simulator's own command line.
-fn with_one_on(name: &str, words: &[String]) -> ExitCode {
+fn with_one_on(name: &str, args: &[String]) -> ExitCode {
     let Some(index) = mutant::ALL.iter().position(|mutant| mutant.name == name) else {
         note(format_args!("mutants: table.txt has no mutant `{name}`"));
         return ExitCode::from(2);
     };
     mutant::switch(Some(index));
     mutant::randomize_policy(mutant::ALL[index].random_policy);
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    front::command(&format!("cargo xtask sim --mutant {name}"), &words)
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    front::command(&format!("cargo xtask sim --mutant {name}"), &args)
 }

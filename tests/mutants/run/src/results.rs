@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::{fmt, fs, io};
 
 use quorate::mutant::{self, Mutant};
-use quorate_sim_mutated::front::say;
+use quorate_sim_mutated::front::print_line;
 
 use crate::play::{Kill, Test};
 
@@ -42,7 +42,7 @@ pub fn print_totals(rows: &[Row], took_s: f64) {
     let count = |killed: bool, redundant: bool| {
         rows.iter().filter(|row| (row.kill.is_some(), row.mutant.redundant.is_some()) == (killed, redundant)).count()
     };
-    say(format_args!(
+    print_line(format_args!(
         "\n{} mutants in {took_s:.0} s: {} killed, {} redundant, {} survived, {} wrongly called redundant",
         rows.len(),
         count(true, false),

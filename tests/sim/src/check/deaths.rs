@@ -121,7 +121,7 @@ impl Checker {
         let own = self.incarnations.get(&who).and_then(|entry| entry.learned).or(highest);
         let own_lacks_qdisk = own.and_then(|own| self.views.get(&own)).is_some_and(|own| !own.view.holds_qdisk);
         self.views.values().any(|known| {
-            let known_abandoned = known.abandoned && self.told_abandoned.contains(&(who, known.view.id));
+            let known_abandoned = known.abandoned && self.learned_abandoned.contains(&(who, known.view.id));
             let counts = if surely { known.committed.is_some() } else { !known_abandoned };
             let evicted = known.view.evicts(node, incarnation)
                 && !self.views.values().filter(has_it).any(|other| other.is_after(known));

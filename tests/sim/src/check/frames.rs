@@ -30,7 +30,7 @@ pub struct Emitted {
 
 /// The highest incarnation of a sender that was accepted in one boot of a receiver.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Heard {
+pub struct Received {
     boot: u32,
     incarnation: Incarnation,
 }
@@ -60,12 +60,12 @@ impl Checker {
                 format!("{to} accepted from {from} a message that no node sent: {:?}", opened.message),
             );
         };
-        let heard = &mut self.heard[to.index()][from.index()];
-        if heard.boot != boot {
-            *heard = Heard { boot, incarnation: Incarnation::NONE };
+        let received = &mut self.received[to.index()][from.index()];
+        if received.boot != boot {
+            *received = Received { boot, incarnation: Incarnation::NONE };
         }
-        let back = opened.incarnation < heard.incarnation;
-        heard.incarnation = opened.incarnation;
+        let back = opened.incarnation < received.incarnation;
+        received.incarnation = opened.incarnation;
         for (wrong, text) in [
             (emitted.to != to, "a message to another node"),
             (emitted.from != from, "a message from another node"),

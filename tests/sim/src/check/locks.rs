@@ -66,8 +66,8 @@ impl Checker {
             let text = format!("two generations of {} in {name} have the same number", who.0);
             return self.fail("LOCKS", now, text);
         }
-        for (other, space, writes) in others.iter().filter(|(_, _, writes)| *writes) {
-            if space.running && space.roster != Some(*roster) {
+        for (other, lockspace, writes) in others.iter().filter(|(_, _, writes)| *writes) {
+            if lockspace.running && lockspace.roster != Some(*roster) {
                 let text = format!(
                     "{} (incarnation {}) starts {name} with [{}] while {} (incarnation {}) grants locks with [{}] and \
                      can write ({writes})",
@@ -76,12 +76,12 @@ impl Checker {
                     roster.members,
                     other.0,
                     other.1,
-                    space.roster.map_or(NodeSet::EMPTY, |roster| roster.members)
+                    lockspace.roster.map_or(NodeSet::EMPTY, |roster| roster.members)
                 );
                 return self.fail("LOCKS", now, text);
             }
             let listed = roster.members.contains(other.0) && roster.incarnations.of(other.0) == other.1;
-            if space.entered && !listed && !space.leaving {
+            if lockspace.entered && !listed && !lockspace.leaving {
                 let text =
                     format!("{} starts {name} without {} (incarnation {}), which has joined", who.0, other.0, other.1);
                 return self.fail("LOCKS", now, text);
@@ -93,7 +93,8 @@ impl Checker {
             let instance = self.locks.generations.get(&(*name, was, generation)).copied();
             let left = instance.is_some_and(|instance| self.locks.left.contains(&(*name, instance)));
             // The file system is already unmounted when the kernel waits to leave.
-            let leaves = others.iter().any(|(other, space, _)| *other == was && space.leaving && !space.running);
+            let leaves =
+                others.iter().any(|(other, lockspace, _)| *other == was && lockspace.leaving && !lockspace.running);
             // A lockspace that never started has no journal and no locks.
             if roster.has(node, was.1, generation) || left || leaves || instance.is_none() {
                 continue;

@@ -28,10 +28,10 @@ mod frames;
 mod keys;
 mod lineage;
 mod locks;
+mod promises;
 mod views;
 mod watchdogs;
 mod wishes;
-mod words;
 mod writes;
 
 pub use frames::Emitted;
@@ -118,14 +118,14 @@ pub struct Checker {
     pub(crate) views: BTreeMap<ViewId, Known>,
     pub(crate) active: Vec<(Micros, ViewId)>,
     pub(crate) proofs: BTreeMap<(IncarnationId, u8), Proof>,
-    pub(crate) said_committed: BTreeMap<IncarnationId, ViewId>,
+    pub(crate) reported_committed: BTreeMap<IncarnationId, ViewId>,
     /// Views that an incarnation was told, by frame or slot, to be abandoned.
-    pub(crate) told_abandoned: BTreeSet<(IncarnationId, ViewId)>,
+    pub(crate) learned_abandoned: BTreeSet<(IncarnationId, ViewId)>,
     /// For each frame number, the boot of the receiver that last accepted it; 0 if none did.
     pub(crate) opened_in: Vec<u32>,
     /// Indexed by receiver, then sender.
-    pub(crate) heard: Vec<Vec<frames::Heard>>,
-    pub(crate) slot_marks: Vec<words::SlotMark>,
+    pub(crate) received: Vec<Vec<frames::Received>>,
+    pub(crate) slot_marks: Vec<promises::SlotMark>,
     /// The highest term that each incarnation said it promised or accepted.
     pub(crate) promised: BTreeMap<IncarnationId, Term>,
     /// Incarnations and the terms that they said they promised.
@@ -156,11 +156,11 @@ impl Checker {
             views: BTreeMap::new(),
             active: Vec::new(),
             proofs: BTreeMap::new(),
-            said_committed: BTreeMap::new(),
-            told_abandoned: BTreeSet::new(),
+            reported_committed: BTreeMap::new(),
+            learned_abandoned: BTreeSet::new(),
             opened_in: Vec::new(),
-            heard: vec![vec![frames::Heard::default(); 64]; 64],
-            slot_marks: vec![words::SlotMark::default(); 64],
+            received: vec![vec![frames::Received::default(); 64]; 64],
+            slot_marks: vec![promises::SlotMark::default(); 64],
             promised: BTreeMap::new(),
             promises: BTreeSet::new(),
             looked: BTreeMap::new(),
@@ -182,7 +182,7 @@ impl Checker {
             // Where the qdisk remembers the number, a clock that was set back does not excuse its reuse.
             let reused = (counted && (!clock_back || on_slot)) || entry.reused;
             *entry = IncarnationRecord { boot, reused, second_writer: true, ..IncarnationRecord::default() };
-            self.said_committed.remove(&who);
+            self.reported_committed.remove(&who);
             self.promised.remove(&who);
             self.promises.retain(|(other, _)| *other != who);
             self.views.values_mut().for_each(|known| {
@@ -206,7 +206,7 @@ impl Checker {
     pub fn rewound(&mut self, who: IncarnationId) {
         self.incarnations.entry(who).or_default().rewound = true;
         self.went_back = true;
-        self.said_committed.remove(&who);
+        self.reported_committed.remove(&who);
     }
 
     /// Another machine writes the slot of this incarnation.

@@ -134,8 +134,8 @@ impl Checker {
     }
 
     /// A node learns that a view was abandoned. From then on the view no longer justifies a reset.
-    pub fn told_abandoned(&mut self, who: IncarnationId, id: ViewId) {
-        self.told_abandoned.insert((who, id));
+    pub fn learned_abandoned(&mut self, who: IncarnationId, id: ViewId) {
+        self.learned_abandoned.insert((who, id));
     }
 
     /// The settings by which a view of this configuration is judged.
@@ -281,11 +281,11 @@ impl Checker {
                 "the last read of the qdisk began at {looked:?} us, but the last fence was at {since} us"
             ));
         }
-        let said = known.accepted.iter().filter(|(_, at)| **at >= since).map(|(node, _)| *node);
+        let sent = known.accepted.iter().filter(|(_, at)| **at >= since).map(|(node, _)| *node);
         let coordinator = known.view.coordinator().filter(|node| known.accepted.get(node).is_none_or(|at| *at < since));
         let settings = self.settings_of(known.view.config);
         let qdisk = settings.qdisk.filter(|_| known.view.holds_qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
-        let (votes, quorum) = (votes_of(settings, said.chain(coordinator)) + qdisk, quorum(settings));
+        let (votes, quorum) = (votes_of(settings, sent.chain(coordinator)) + qdisk, quorum(settings));
         if votes < quorum {
             Err(format!("only {votes} of {quorum} votes confirmed the view since {since} us"))
         } else {
@@ -295,7 +295,7 @@ impl Checker {
 
     /// A node names the highest committed view that it knows.
     pub fn names_committed(&mut self, now: Micros, who: IncarnationId, id: ViewId) {
-        let last = self.said_committed.entry(who).or_insert(ViewId::ZERO);
+        let last = self.reported_committed.entry(who).or_insert(ViewId::ZERO);
         if id < *last {
             let text = format!("node {} went back from committed view {last} to {id}", who.0);
             self.fail("I1", now, text);
@@ -354,7 +354,7 @@ impl Checker {
         for slot in slots.iter().filter_map(SlotRead::valid) {
             match (&slot.accepted, slot.phase) {
                 (Some(proposal), Phase::Abandoned) => {
-                    self.told_abandoned(who, proposal.view.id);
+                    self.learned_abandoned(who, proposal.view.id);
                     if let Some(base) = proposal.base.filter(|base| base.evicts(who.0, who.1)) {
                         self.shown.entry((who, base.id)).or_insert(now);
                     }

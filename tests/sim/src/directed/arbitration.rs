@@ -65,8 +65,8 @@ struct Row {
 
 impl Row {
     fn parse(line: &str) -> Row {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [first, split, reaches, low, winners, terms] = words[..] else { panic!("six columns: {line}") };
+        let args: Vec<&str> = line.split_whitespace().collect();
+        let [first, split, reaches, low, winners, terms] = args[..] else { panic!("six columns: {line}") };
         let nodes = |word: &str| -> NodeSet {
             word.chars().filter_map(|letter| letter.to_digit(10)).map(|id| node(id as u8)).collect()
         };
@@ -156,19 +156,23 @@ fn judge(world: &mut World, row: &Row, line: &str) {
         survived || row.winners.is_empty(),
         "{line}\nno active view within {} ms: {}",
         row.within / MS,
-        tell(world, row.all)
+        describe(world, row.all)
     );
     world.run_to(world.now() + if stays { WATCHED } else { RESET_WITHIN });
     holds(world);
     let on: NodeSet = row.all.iter().filter(|id| world.is_on(*id)).collect();
     let spared = if stays { row.all } else { row.winners };
-    assert_eq!(on, spared, "{line}\nnodes still running: {}", tell(world, row.all));
+    assert_eq!(on, spared, "{line}\nnodes still running: {}", describe(world, row.all));
     let quorate: NodeSet = row.all.iter().filter(|id| is_quorate(world, *id)).collect();
-    assert_eq!(quorate, row.winners, "{line}\nnodes with quorum: {}", tell(world, row.all));
+    assert_eq!(quorate, row.winners, "{line}\nnodes with quorum: {}", describe(world, row.all));
     let others = world.checker.active().skip(before).filter(|known| !known.view.members.is_subset(row.winners));
     assert_eq!(others.count(), 0, "{line}\nanother side activated a view");
     if !row.winners.is_empty() {
-        assert!(world.all_in(row.winners), "{line}\nthe survivors did not stay in one view: {}", tell(world, row.all));
+        assert!(
+            world.all_in(row.winners),
+            "{line}\nthe survivors did not stay in one view: {}",
+            describe(world, row.all)
+        );
     }
 }
 
@@ -176,7 +180,7 @@ fn is_quorate(world: &World, id: NodeId) -> bool {
     world.status_of(id).is_some_and(|status| status.flags.contains(NodeFlags::QUORATE))
 }
 
-fn tell(world: &World, all: NodeSet) -> String {
+fn describe(world: &World, all: NodeSet) -> String {
     let one = |id| match world.view_of(id) {
         Some((view, phase)) if world.is_on(id) => format!("{id}: {} {phase:?} {}", view.id, view.members),
         _ => format!("{id}: off"),
@@ -400,6 +404,6 @@ pub(super) fn s7_failing_disks_reset_no_node() {
     });
     let took = world.now() - since;
     assert!(took <= bound("N+T+R+P+D+D"), "after {} ms", took / MS);
-    assert!((1..=4).all(|id| world.is_on(node(id))), "a node was reset: {}", tell(&world, all));
+    assert!((1..=4).all(|id| world.is_on(node(id))), "a node was reset: {}", describe(&world, all));
     check_recovery(world);
 }

@@ -73,7 +73,7 @@ pub(super) fn t1_replayed_dead_coordinator_delays_no_start() {
         let mut world = five(qdisk);
         reach(&mut world, "all are members", |world| world.all_in(set(&FIVE)));
         let dead = led_by(&world, node(1)).unwrap().coordinator().unwrap();
-        let recording = world.record_for(20 * S).said_by(dead);
+        let recording = world.record_for(20 * S).sent_by(dead);
         let rest: Vec<u8> = FIVE.into_iter().filter(|id| node(*id) != dead).collect();
         FIVE.iter().for_each(|id| world.power_off(node(*id)));
         rest.iter().for_each(|id| world.power_on(node(*id), 2 * S));
@@ -96,7 +96,7 @@ pub(super) fn t1_replayed_dead_coordinator_is_evicted() {
     let mut world = five(true);
     reach(&mut world, "all are members", |world| world.all_in(set(&FIVE)));
     let dead = led_by(&world, node(1)).unwrap().coordinator().unwrap();
-    let recording = world.record_for(20 * S).said_by(dead);
+    let recording = world.record_for(20 * S).sent_by(dead);
     world.power_off(dead);
     world.play_recording(&recording);
     let rest = set(&FIVE).without(NodeSet::of(dead));
@@ -158,7 +158,7 @@ pub(super) fn t8_few_replies_to_a_flood() {
 pub(super) fn t8_few_replies_to_flood_of_earlier_incarnation() {
     let mut world = five(true);
     reach(&mut world, "all are members", |world| world.all_in(set(&FIVE)));
-    let recording = world.record_for(S).said_by(node(3));
+    let recording = world.record_for(S).sent_by(node(3));
     world.power_off(node(3));
     world.power_on(node(3), 0);
     reach(&mut world, "all are members again", |world| world.all_in(set(&FIVE)));
@@ -248,11 +248,11 @@ pub(super) fn t1_unacquainted_nodes_hear_each_other_soon() {
         world.run_to(5 * S);
         world.cut(&[node(1)], &[node(2)], false);
         let begun = world.now();
-        let hears = |world: &World, one: u8, other: u8| {
+        let reachable = |world: &World, one: u8, other: u8| {
             let of_other = |status: Status| status.nodes.iter().any(|known| known.id == node(other) && known.alive);
             world.status_of(node(one)).is_some_and(of_other)
         };
-        reach(&mut world, "both heard", |world| hears(world, 1, 2) && hears(world, 2, 1));
+        reach(&mut world, "both heard", |world| reachable(world, 1, 2) && reachable(world, 2, 1));
         let took = world.now() - begun;
         assert!(took < 350 * MS, "seed {seed}: {} ms", took / MS);
     }

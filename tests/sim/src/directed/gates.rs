@@ -35,7 +35,7 @@ fn reads_keys(command: &PrCommand) -> bool {
 }
 
 #[track_caller]
-fn check_gate_stays_shut(world: &mut World, joiner: NodeId) {
+fn check_gate_stays_closed(world: &mut World, joiner: NodeId) {
     let key = world.key_of(joiner);
     assert!(!world.run_until(300 * MS, |world| world.gate_open(joiner)), "the gate has opened");
     holds(world);
@@ -54,7 +54,7 @@ pub(super) fn a1_answer_needs_a_new_check_and_new_keys() {
             world.hold(leader, reads_keys);
         }
         world.resume(joiner);
-        check_gate_stays_shut(&mut world, joiner);
+        check_gate_stays_closed(&mut world, joiner);
         world.release_held(leader);
         check_recovery(world);
     }
@@ -73,7 +73,7 @@ pub(super) fn a1_joiner_without_a_key_gets_no_answer() {
         world.pause(other, true);
         world.run_to(world.now() + 2500 * MS);
         world.release_held(leader);
-        check_gate_stays_shut(&mut world, joiner);
+        check_gate_stays_closed(&mut world, joiner);
         world.resume(other);
         world.release_held(joiner);
         check_recovery(world);
@@ -93,7 +93,7 @@ pub(super) fn i6_answer_under_an_older_view_opens_no_gate() {
     world.request_eviction(leader, other);
     reach(&mut world, "the joiner follows the next view", |world| led_by(world, joiner) != answered);
     assert!(world.now() < arrives, "not reached: an answer that is still on its way");
-    check_gate_stays_shut(&mut world, joiner);
+    check_gate_stays_closed(&mut world, joiner);
     world.release_held(leader);
     check_recovery(world);
 }
@@ -104,7 +104,7 @@ pub(super) fn i6_answer_of_a_superseded_coordinator_opens_no_gate() {
     pause_at(&mut world, leader, answers);
     pause_at(&mut world, other, proposes);
     world.resume(leader);
-    check_gate_stays_shut(&mut world, joiner);
+    check_gate_stays_closed(&mut world, joiner);
     world.resume(other);
     check_recovery(world);
 }
@@ -129,7 +129,7 @@ pub(super) fn i6_joiner_that_may_be_evicted_opens_no_gate() {
     pause_at(&mut world, leader, answers);
     exclude(&mut world, other, joiner);
     world.resume(leader);
-    check_gate_stays_shut(&mut world, joiner);
+    check_gate_stays_closed(&mut world, joiner);
     world.resume(other);
     check_recovery(world);
 }
@@ -144,13 +144,13 @@ pub(super) fn i5_joiner_that_may_be_evicted_does_not_register() {
     world.pause(leader, false);
     exclude(&mut world, other, joiner);
     world.release_held(joiner);
-    check_gate_stays_shut(&mut world, joiner);
+    check_gate_stays_closed(&mut world, joiner);
     assert!(!world.keys(0).contains(&world.key_of(joiner)), "the joiner has registered");
     [leader, other].into_iter().for_each(|id| world.resume(id));
     check_recovery(world);
 }
 
-/// A node whose gate is shut sees its earlier key come back and go, so on LIO it registers again.
+/// A node whose gate is closed sees its earlier key come back and go, so on LIO it registers again.
 fn register_again(world: &mut World, id: NodeId, earlier: PrKey) {
     let (state, renewed) = (world.target_state(0), world.counters.registrations_renewed);
     world.register_earlier_session(id, 0, earlier);
@@ -171,13 +171,13 @@ pub(super) fn f65_answer_to_an_earlier_report_opens_no_gate() {
     register_again(&mut world, joiner, earlier);
     world.hold(leader, reads_keys);
     world.resume(leader);
-    check_gate_stays_shut(&mut world, joiner);
+    check_gate_stays_closed(&mut world, joiner);
     world.release_held(leader);
     check_recovery(world);
 }
 
-/// F65: the same for the coordinator, whose gate stays shut at the activation because its last slot write was refused.
-/// No check follows its new REGISTER under that view.
+/// F65: the same for the coordinator, whose gate stays closed at the activation because its last slot write was
+/// refused. No check follows its new REGISTER under that view.
 pub(super) fn f65_coordinator_that_registers_again_needs_a_new_view() {
     let lio = Options { timing: TIMING, shares_lun: true, ..Options::calm(2, true) }.on(Personality::Lio);
     let ((mut world, ..), all) = (all_in(lio), set(&[1, 2]));
@@ -194,7 +194,7 @@ pub(super) fn f65_coordinator_that_registers_again_needs_a_new_view() {
     world.release_held(leader);
     reach(&mut world, "the other node works", |world| world.gate_open(holder));
     let before = led_by(&world, leader).unwrap();
-    assert!(before.coordinator() == Some(leader) && !world.gate_open(leader), "not reached: a shut gate");
+    assert!(before.coordinator() == Some(leader) && !world.gate_open(leader), "not reached: a closed gate");
     // The holder of the reservation would keep its access.
     world.reserve_by_hand(holder, 0, TYPE_WERO);
     world.hold(holder, fences);

@@ -22,33 +22,33 @@ fn play(script: &str) {
     let alone = View { members: set(&[1]), ..view };
     let next = View { id: ViewId { sequence: view.id.sequence + 1, ..view.id }, ..view };
     let mut state = NodeState { now_ms: 0, me: node(1), view: &view, active: true, quorate: true, gate_open: true };
-    let (mut spaces, name) = (LocalLockspaces::new(), LockspaceName::new("store").unwrap());
+    let (mut lockspaces, name) = (LocalLockspaces::new(), LockspaceName::new("store").unwrap());
     let change = |number: &str| Change { view: view.id, number: number.parse().unwrap() };
     let mut next_result = Ok(());
     for (op, line) in (1..).zip(script.lines()) {
         let (event, expected) = line.split_once(" => ").unwrap_or((line, "nothing"));
         match event.split_whitespace().collect::<Vec<_>>()[..] {
-            ["mount"] => assert!(spaces.online(name, 0)),
-            ["unmount"] => assert!(spaces.offline(name, 0)),
+            ["mount"] => assert!(lockspaces.online(name, 0)),
+            ["unmount"] => assert!(lockspaces.offline(name, 0)),
             ["quorum", word] => state.quorate = word == "regained",
             ["kernel", "fails"] => next_result = Err(LockspaceError::Ignored),
             ["peer", "evicted"] => state.view = &alone,
             ["next", "view"] => state.view = &next,
             ["fence", word] => state.active = word == "ends",
             ["reports", "stopped", "for", number] => {
-                let report = spaces.report(&state).next().and_then(|page| page.spaces[0]).unwrap();
+                let report = lockspaces.report(&state).next().and_then(|page| page.lockspaces[0]).unwrap();
                 assert_eq!(report.stopped.to_string(), number, "line {op}: {line}");
             }
             ["poll"] => {}
-            ["stop", number] => spaces.take_order(&state, change(number), name, &LockspaceOrder::Stop),
+            ["stop", number] => lockspaces.take_order(&state, change(number), name, &LockspaceOrder::Stop),
             ["start", number, generation] => {
                 let members = if generation == "0" { set(&[2]) } else { set(&[1, 2]) };
                 let generations = JoinGenerations([JoinGeneration(generation.parse().unwrap()); _]);
-                spaces.take_order(&state, change(number), name, &LockspaceOrder::Start { members, generations });
+                lockspaces.take_order(&state, change(number), name, &LockspaceOrder::Start { members, generations });
             }
             _ => panic!("unknown event: {line}"),
         }
-        let command = match spaces.next_command(&state, op) {
+        let command = match lockspaces.next_command(&state, op) {
             None => "nothing",
             Some(KernelCommand::Lockspace(_, LockspaceCommand::Start { cluster, .. })) => {
                 assert_eq!(cluster, state.view.members, "the kernel generations connected to other nodes");
@@ -60,7 +60,7 @@ fn play(script: &str) {
             Some(KernelCommand::Disconnect(..)) => "disconnect",
         };
         assert_eq!(command, expected, "line {op}: {line}");
-        if spaces.done(op, next_result, 0).is_some() {
+        if lockspaces.done(op, next_result, 0).is_some() {
             next_result = Ok(());
         }
     }
@@ -172,9 +172,9 @@ fn coordinate(test: impl FnOnce(&mut LockspaceCoordinator, &NodeState<'_>)) {
 
 /// The report of a node that waits to enter the lockspaces with these numbers.
 fn report(state: &NodeState<'_>, version: u32, numbers: std::ops::Range<usize>) -> Vec<LockspacesPage> {
-    let mut spaces = LocalLockspaces::new();
-    numbers.for_each(|number| assert!(spaces.online(LockspaceName::new(&format!("store{number}")).unwrap(), 0)));
-    spaces.report(state).map(|page| LockspacesPage { version, ..page }).collect()
+    let mut lockspaces = LocalLockspaces::new();
+    numbers.for_each(|number| assert!(lockspaces.online(LockspaceName::new(&format!("store{number}")).unwrap(), 0)));
+    lockspaces.report(state).map(|page| LockspacesPage { version, ..page }).collect()
 }
 
 /// The number of new orders after these pages have arrived.
@@ -213,7 +213,8 @@ pub(super) fn locks_announced_report_is_awaited() {
 pub(super) fn locks_stopped_kernel_needs_another_change() {
     coordinate(|coordinator, state| {
         let mut running = report(state, 1, 0..1);
-        running[0].spaces[0].as_mut().unwrap().running = Some((Change { view: state.view.id, number: 1 }, set(&[2])));
+        running[0].lockspaces[0].as_mut().unwrap().running =
+            Some((Change { view: state.view.id, number: 1 }, set(&[2])));
         assert_eq!(orders_after(coordinator, state, 2, &running), 0);
         assert_eq!(orders_after(coordinator, state, 2, &report(state, 2, 0..1)), 1);
     });

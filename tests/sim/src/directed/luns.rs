@@ -168,7 +168,7 @@ pub(super) fn u7_node_without_clock_waits_for_its_slot() {
 
 /// A member's session is renewed between its REGISTER and the join answer: its key is listed for a nexus that is gone.
 /// The refused writes to the quorum disk reveal this before any reply from the data disk does.
-pub(super) fn u9_gate_stays_shut_while_writes_are_refused() {
+pub(super) fn u9_gate_stays_closed_while_writes_are_refused() {
     let trace = std::env::var_os("SIM_TRACE").is_some();
     let mut world = World::new(Options { trace, shares_lun: true, ..Options::calm(3, true) });
     let late = node(3);

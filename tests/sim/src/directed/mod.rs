@@ -249,7 +249,7 @@ macro_rules! each_directed_scenario {
             u5_early_key_of_reachable_node_is_not_evicted,
             u6_member_with_refused_slot_checks_its_key,
             u7_node_without_clock_waits_for_its_slot,
-            u9_gate_stays_shut_while_writes_are_refused,
+            u9_gate_stays_closed_while_writes_are_refused,
             h1_leaving_node_waits_for_its_commands,
             h2_coordinator_is_evicted_on_request,
             h3_coordinator_leaves,

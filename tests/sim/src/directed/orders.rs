@@ -381,7 +381,7 @@ fn go_over(world: &mut World, members: NodeSet, change: impl FnOnce(&mut Setting
 
 /// Boots the removed nodes from their old images, some of them with a connection to a member. They must not form a
 /// cluster, and the members must stay as they are.
-fn removed_nodes_stay_out(world: &mut World, members: &[u8], removed: &[u8], told: &[u8]) {
+fn removed_nodes_stay_out(world: &mut World, members: &[u8], removed: &[u8], notified: &[u8]) {
     let keys: Vec<_> = members.iter().map(|id| world.key_of(node(*id))).collect();
     removed.iter().for_each(|id| world.power_on(node(*id), 0));
     world.run_to(world.now() + 30 * S);
@@ -390,7 +390,12 @@ fn removed_nodes_stay_out(world: &mut World, members: &[u8], removed: &[u8], tol
     assert_eq!(members.iter().map(|id| world.key_of(node(*id))).collect::<Vec<_>>(), keys, "a member was fenced");
     for id in removed {
         let status = world.status_of(node(*id)).unwrap();
-        assert_eq!(matches!(status.waiting_for, Waiting::Removed(_)), told.contains(id), "{:?}", status.waiting_for);
+        assert_eq!(
+            matches!(status.waiting_for, Waiting::Removed(_)),
+            notified.contains(id),
+            "{:?}",
+            status.waiting_for
+        );
         assert!(!world.gate_open(node(*id)), "node {id}");
     }
 }

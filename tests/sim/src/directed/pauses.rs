@@ -332,6 +332,6 @@ pub(super) fn f66_coordinator_that_no_view_may_admit_makes_way() {
     world.lose_no_frames();
     // The coordinator needs a new term for its next view.
     world.power_off(acceptors[2]);
-    reach(&mut world, "the coordinator gives up", |world| world.counters.self_fences.contains_key("shut out"));
+    reach(&mut world, "the coordinator gives up", |world| world.counters.self_fences.contains_key("excluded"));
     check_recovery(world);
 }

@@ -27,7 +27,7 @@ mod run;
 mod search;
 mod worlds;
 
-use crate::front::{note, say};
+use crate::front::{note, print_line};
 use kinds::Place;
 use run::Run;
 use search::{Plan, Tally};
@@ -45,16 +45,16 @@ struct Arguments {
     seed: Option<u64>,
 }
 
-fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
+fn parse(args: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let mut arguments = Arguments::default();
-    let mut words = words.peekable();
-    if let Some(name) = words.next_if(|word| !word.starts_with("--")) {
+    let mut args = args.peekable();
+    if let Some(name) = args.next_if(|word| !word.starts_with("--")) {
         let names = || WORLDS.iter().map(|world| world.name).collect::<Vec<_>>().join(" ");
         let world = WORLDS.iter().find(|world| world.name == name);
         arguments.world = Some(world.ok_or_else(|| format!("`{name}` is not one of {}", names()))?);
     }
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("{word} needs a value"));
+    while let Some(word) = args.next() {
+        let mut value = || args.next().ok_or(format!("{word} needs a value"));
         let number = |text: String| text.parse::<u64>().map_err(|_| format!("`{text}` is not a number"));
         match word.as_str() {
             "--place" => {
@@ -73,8 +73,8 @@ fn parse(words: impl Iterator<Item = String>) -> Result<Arguments, String> {
 }
 
 /// Runs `--explore` with the given arguments.
-pub fn command(words: impl Iterator<Item = String>) -> ExitCode {
-    let held = match parse(words) {
+pub fn command(args: impl Iterator<Item = String>) -> ExitCode {
+    let held = match parse(args) {
         Ok(arguments) => match (arguments.world, &arguments.places) {
             (Some(world), Some(places)) => one(world, places, &arguments),
             (None, Some(_)) => {
@@ -95,14 +95,17 @@ fn one(world: &Explored, places: &[Place], arguments: &Arguments) -> bool {
     let mut run = Run::begin(world, arguments.seed, arguments.trace);
     run.place(places);
     let report = run.play_out();
-    report.trace.iter().for_each(|line| say(format_args!("{line}")));
+    report.trace.iter().for_each(|line| print_line(format_args!("{line}")));
     match &report.violation {
-        None => say(format_args!("all invariants held")),
-        Some(violation) => {
-            say(format_args!("{} at {:.3} ms: {}", violation.checker, violation.at as f64 / 1000.0, violation.text))
-        }
+        None => print_line(format_args!("all invariants held")),
+        Some(violation) => print_line(format_args!(
+            "{} at {:.3} ms: {}",
+            violation.checker,
+            violation.at as f64 / 1000.0,
+            violation.text
+        )),
     }
-    say(format_args!("{}", report.counters));
+    print_line(format_args!("{}", report.counters));
     report.violation.is_none()
 }
 
@@ -110,7 +113,7 @@ fn all(arguments: &Arguments) -> bool {
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
     let begun = Instant::now();
     let mut total = Tally::default();
-    say(format_args!("{}", Tally::HEAD));
+    print_line(format_args!("{}", Tally::HEAD));
     for world in WORLDS.iter().filter(|world| arguments.world.is_none_or(|only| only.name == world.name)) {
         let plan = Plan {
             world,
@@ -119,14 +122,14 @@ fn all(arguments: &Arguments) -> bool {
             pairs_every: if arguments.singles { None } else { arguments.every.or(world.pairs_every) },
         };
         let tally = search::search(&plan);
-        say(format_args!("{}", tally.line(world.name, plan.pairs_every)));
+        print_line(format_args!("{}", tally.line(world.name, plan.pairs_every)));
         for failure in tally.failures.iter().take(FAILURES_TOLD) {
-            say(format_args!("{}", failure.tell(world.name, arguments.seed)));
+            print_line(format_args!("{}", failure.describe(world.name, arguments.seed)));
         }
         total.add(tally);
     }
-    say(format_args!("{}", total.line("all", None)));
-    say(format_args!(
+    print_line(format_args!("{}", total.line("all", None)));
+    print_line(format_args!(
         "{:.0} s, {:.1} M core steps, {:.0} runs per second",
         begun.elapsed().as_secs_f64(),
         total.steps as f64 / 1e6,

@@ -10,7 +10,7 @@ use crate::report::Report;
 use crate::world::World;
 
 /// The interval at which the state of a run is polled.
-const LOOK: Micros = 250 * MS;
+const POLL_INTERVAL: Micros = 250 * MS;
 /// All nodes must have been members for this long before a run counts as finished.
 const TOGETHER: Micros = 750 * MS;
 /// The longest time that a run continues after the last deviation.
@@ -87,7 +87,7 @@ impl Run {
                 return None;
             }
             let now = self.world.now();
-            self.world.run_to((now / LOOK + 1) * LOOK);
+            self.world.run_to((now / POLL_INTERVAL + 1) * POLL_INTERVAL);
         }
     }
 

@@ -39,7 +39,7 @@ impl Failure {
     }
 
     /// Describes the violation, with the command that replays it.
-    pub fn tell(&self, world: &str, seed: Option<u64>) -> String {
+    pub fn describe(&self, world: &str, seed: Option<u64>) -> String {
         let seed = seed.map(|seed| format!(" --seed {seed}")).unwrap_or_default();
         format!(
             "  {} violated at {:.3} ms: {}\n    replay: cargo xtask explore {world} --place {}{seed} --trace",

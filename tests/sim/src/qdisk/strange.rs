@@ -134,7 +134,7 @@ pub(super) fn slot_of(cluster: ClusterId, node: NodeId) -> Slot {
         promised: Term { counter: 1 << 40, node: Some(node), incarnation },
         accepted: None,
         phase: Phase::Accepted,
-        hears: NodeSet::of(node),
+        reachable: NodeSet::of(node),
         score: 1,
         flags: NodeFlags::QUORATE | NodeFlags::WARM,
         disk: 0,

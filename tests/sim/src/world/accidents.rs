@@ -31,7 +31,7 @@ impl World {
         self.counters.heal_us = 0;
         for _ in 0..2 {
             self.run_for_between(S, 3 * S);
-            self.tell(|| format!("*** {accident:?}"));
+            self.log(|| format!("*** {accident:?}"));
             self.counters.accidents += 1;
             match accident {
                 Accident::Switch => self.switch_restarts(false),

@@ -30,7 +30,7 @@ struct Split {
     /// Frames are lost in one direction only: from lower-numbered sides to higher ones.
     one_way: bool,
     /// Nodes without access to the qdisk.
-    shut_off: Vec<bool>,
+    cut_off: Vec<bool>,
     /// How their paths fail.
     outage: Outage,
     /// Nodes whose heuristics fail.
@@ -56,9 +56,9 @@ impl Split {
     }
 
     fn reach(&self) -> &'static str {
-        match self.shut_off.iter().filter(|shut_off| **shut_off).count() {
+        match self.cut_off.iter().filter(|cut_off| **cut_off).count() {
             0 => "qdisk for all",
-            all if all == self.shut_off.len() => "qdisk for none",
+            all if all == self.cut_off.len() => "qdisk for none",
             _ => "qdisk for some",
         }
     }
@@ -140,7 +140,7 @@ impl World {
             side.iter_mut().for_each(|side| *side = 2 - *side);
         }
         let chosen = side[self.rng.below(nodes as u64) as usize];
-        let shut_off = match fault {
+        let cut_off = match fault {
             Fault::SplitQdiskNobody => vec![true; nodes],
             Fault::SplitQdiskOneSide => side.iter().map(|side| *side != chosen).collect(),
             _ => vec![false; nodes],
@@ -151,7 +151,7 @@ impl World {
             _ => vec![false; nodes],
         };
         let outage = self.rng.pick(&[Outage::Hangs, Outage::Fails, Outage::Unplugged]);
-        Split { side, one_way, shut_off, outage, low }
+        Split { side, one_way, cut_off, outage, low }
     }
 
     /// The coordinator of the newest view that any node knows.
@@ -171,7 +171,7 @@ impl World {
         *self.counters.splits.entry(split.shape()).or_default() += 1;
         *self.counters.splits.entry(split.reach().to_string()).or_default() += 1;
         *self.counters.splits.entry(split.score().to_string()).or_default() += 1;
-        self.tell(|| format!("    {split:?}"));
+        self.log(|| format!("    {split:?}"));
         let nodes = self.machines.len();
         for (from, to) in (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to))) {
             let parted = split.side[from] != split.side[to];
@@ -179,7 +179,7 @@ impl World {
                 (0..self.net.links.len()).for_each(|network| self.cut_until(network, from, to, end));
             }
         }
-        self.qdisk_outage(&split.shut_off, split.outage, end);
+        self.qdisk_outage(&split.cut_off, split.outage, end);
         self.lower_scores_until(&split.low, end);
     }
 
@@ -259,7 +259,7 @@ impl World {
         let fault = self.rng.pick(&if self.options.qdisk { kinds } else { [Fault::Split; 6] });
         let split = self.draw_split(fault);
         let begun = self.now;
-        self.tell(|| "*** the last split".to_string());
+        self.log(|| "*** the last split".to_string());
         let bound = begun + self.split_bound() + self.announced_pause_left();
         self.split_until(&split, bound);
         let able: Vec<NodeSet> = split.sides().into_iter().filter(|side| self.can_survive(&split, *side)).collect();
@@ -308,7 +308,7 @@ impl World {
     fn can_survive(&self, split: &Split, side: NodeSet) -> bool {
         let votes = |nodes: NodeSet| nodes.iter().map(|node| u32::from(self.settings.votes[node.index()])).sum::<u32>();
         let is_low = |node: NodeId| self.options.heuristics && split.low[node.index()];
-        let claims = side.iter().any(|node| !split.shut_off[node.index()] && !is_low(node));
+        let claims = side.iter().any(|node| !split.cut_off[node.index()] && !is_low(node));
         let qdisk = self.settings.qdisk.map_or(0, |qdisk| u32::from(qdisk.votes));
         let expected = votes(self.settings.nodes) + qdisk;
         2 * (votes(side) + if claims { qdisk } else { 0 }) > expected

@@ -43,7 +43,7 @@ impl World {
         let mut machine = Machine::new(node);
         machine.boot = boot + 1;
         machine.pauses = old.pauses;
-        (machine.heard, machine.said) = (old.heard, old.said);
+        (machine.received, machine.sent) = (old.received, old.sent);
         machine.wall_off_s = old.wall_off_s;
         machine.well_since = self.now;
         machine.score = old.score;
@@ -54,7 +54,7 @@ impl World {
         self.arm_watchdog(node);
         self.boot_host(node);
         self.counters.boots += 1;
-        self.tell(|| format!("n{}: boots (boot {})", node + 1, boot + 1));
+        self.log(|| format!("n{}: boots (boot {})", node + 1, boot + 1));
         self.start_applications(node);
         self.start_mounts(node);
         self.start_agent(node);
@@ -124,7 +124,7 @@ impl World {
         };
         self.checker.clock_went_back |= wrong_s < self.machines[node].wall_off_s;
         self.machines[node].wall_off_s = wrong_s;
-        self.tell(|| format!("n{}: wall clock off by {wrong_s} s", node + 1));
+        self.log(|| format!("n{}: wall clock off by {wrong_s} s", node + 1));
     }
 
     /// Ends the agent, which loses its state. Machine, kernel, I_T nexuses and mounts remain.
@@ -143,7 +143,7 @@ impl World {
         machine.wake_at = Micros::MAX;
         (machine.log, machine.logged) = (Ring::new(), 0);
         let boot = machine.boot;
-        self.tell(|| format!("n{}: agent ends", node + 1));
+        self.log(|| format!("n{}: agent ends", node + 1));
         self.queue.push(back, Due::AgentStart { node, boot });
         self.start_applications(node);
         self.start_mounts(node);
@@ -169,7 +169,7 @@ impl World {
         // The memory that a snapshot had restored has ended with the old agent.
         (machine.incarnation, machine.must_go) = (Incarnation::NONE, false);
         self.counters.agent_starts += 1;
-        self.tell(|| format!("n{}: agent restarts in the same boot", node + 1));
+        self.log(|| format!("n{}: agent restarts in the same boot", node + 1));
         self.start_agent(node);
     }
 
@@ -190,7 +190,7 @@ impl World {
             return;
         }
         let snapshot = Box::new((self.now, Machine { slot_in_snapshot: self.slot_sequence(node), ..machine.clone() }));
-        self.tell(|| format!("n{}: snapshot", node + 1));
+        self.log(|| format!("n{}: snapshot", node + 1));
         self.queue.push(back, Due::Restore(snapshot));
     }
 
@@ -206,24 +206,24 @@ impl World {
         let who = then.incarnation_id();
         then.boot = now.boot + 1;
         then.pauses = now.pauses;
-        then.rewound = now.rewound || now.incarnation_id() != who || now.said != then.said;
+        then.rewound = now.rewound || now.incarnation_id() != who || now.sent != then.sent;
         // The restore must be detected if peers or disks have seen later actions of this machine. Within a heartbeat or
         // two nobody can tell, and if the machine has made no promise since the snapshot, none can be lost.
         // The qdisk shows it only if a new write has landed since. The first one may repeat a write that had failed.
         let noted = self.now - taken >= REWIND_NOTED
-            && now.heard != then.heard
+            && now.received != then.received
             && now.highest_word() > then.present_word()
             && self.slot_sequence(node) > then.slot_in_snapshot + 1;
         // An earlier restore does not count if the slot that would reveal it has been lost.
         then.must_go = (then.must_go || now.incarnation_id() != who || noted) && now.slot_lost <= taken;
         then.slot_lost = now.slot_lost;
-        (then.heard, then.said, then.word) = (now.heard, now.said, now.highest_word());
+        (then.received, then.sent, then.word) = (now.received, now.sent, now.highest_word());
         then.wall_off_s = now.wall_off_s;
         then.well_since = self.now;
         then.wake_at = Micros::MAX;
         then.clock.forget(taken, self.now);
         let age_ms = (self.now - taken) / MS;
-        self.tell(|| format!("n{}: restored from a snapshot taken {age_ms} ms ago", node + 1));
+        self.log(|| format!("n{}: restored from a snapshot taken {age_ms} ms ago", node + 1));
         if self.rng.coin() {
             self.nexus_lost(node);
         }

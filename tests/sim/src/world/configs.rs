@@ -115,7 +115,7 @@ impl World {
     pub fn make_image(&mut self, node: quorate::base::NodeId, number: usize) {
         self.configs.images[node.index()] = number;
         let config = self.configs.known[number].stamp;
-        self.tell(|| format!("{node}: new image with configuration {config}"));
+        self.log(|| format!("{node}: new image with configuration {config}"));
     }
 
     /// Without a qdisk, a node that boots with outdated votes may have quorum on the wrong side of a split
@@ -164,7 +164,7 @@ impl World {
 
     fn publish(&mut self, settings: Settings, previous: Option<u32>) {
         let (config, machines) = (settings.stamp(), self.machines.len());
-        self.tell(|| {
+        self.log(|| {
             let (votes, key) = (&settings.votes[..machines], settings.key_check);
             let (nodes, qdisk) = (settings.nodes, settings.qdisk);
             format!(

@@ -4,7 +4,7 @@ use super::CLUSTER;
 use crate::check::Emitted;
 use quorate::base::limits::FRAME_BYTES_MAX;
 use quorate::base::{ConfigStamp, NodeId, NodeSet, Nonce};
-use quorate::wire::{Key, Keys, Sequences, Unheard, Verifier};
+use quorate::wire::{Key, Keys, Sequences, Ungreeted, Verifier};
 use std::rc::Rc;
 
 /// A frame as a node sealed it.
@@ -68,7 +68,7 @@ impl Wire {
     }
 
     /// After a refusal: the sender that needs a greeting, if any.
-    pub fn take_unheard(&mut self) -> Option<Unheard> {
-        self.verifier.take_unheard()
+    pub fn take_ungreeted(&mut self) -> Option<Ungreeted> {
+        self.verifier.take_ungreeted()
     }
 }

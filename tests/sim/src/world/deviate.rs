@@ -147,7 +147,7 @@ impl World {
         let at = self.now + length;
         self.queue.push(at, Due::Placed(Later::Rejoin));
         self.extend_busy(length);
-        self.tell(|| format!("*** n{node} is cut off"));
+        self.log(|| format!("*** n{node} is cut off"));
     }
 
     /// The command is executed, but returns an error.
@@ -282,7 +282,7 @@ impl World {
                 for (from, to) in parted {
                     self.cut(&[node_id(from)], &[node_id(to)], false);
                 }
-                self.tell(|| "*** all links work again".to_string());
+                self.log(|| "*** all links work again".to_string());
             }
         }
     }

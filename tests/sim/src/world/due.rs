@@ -130,8 +130,8 @@ impl World {
             Due::App { node, boot } => self.app_turn(node, boot),
             Due::Mounts { node, boot } => self.mounts_turn(node, boot),
             Due::Rescan { node, boot } => self.rescan(node, boot),
-            Due::LockspaceLand(told) => {
-                let (node, boot, op, name, command) = *told;
+            Due::LockspaceLand(order) => {
+                let (node, boot, op, name, command) = *order;
                 self.lockspace_land(node, boot, op, name, command);
             }
             Due::LockspaceAnswer { node, boot, op, result } => self.give(node, boot, Input::LockspaceDone(op, result)),

@@ -34,24 +34,25 @@ impl World {
             return;
         }
         for name in self.lockspace_names() {
-            let (dice, heard) = (self.locks_rng.below(10), self.locks_rng.below(20) > 0);
+            let (dice, received) = (self.locks_rng.below(10), self.locks_rng.below(20) > 0);
             let instance = self.ticket();
-            let spaces = &mut self.machines[node].kernel.spaces;
-            let input = match spaces.get_mut(&name) {
+            let lockspaces = &mut self.machines[node].kernel.lockspaces;
+            let input = match lockspaces.get_mut(&name) {
                 // After all faults are healed, file systems are only mounted.
                 None if dice < 6 || !self.faults_on => {
-                    let space = Lockspace { instance, entered: false, running: false, leaving: false, roster: None };
-                    spaces.insert(name, space);
+                    let lockspace =
+                        Lockspace { instance, entered: false, running: false, leaving: false, roster: None };
+                    lockspaces.insert(name, lockspace);
                     Input::LockspaceOnline(name)
                 }
-                Some(space) if space.entered && !space.leaving && dice == 0 && self.faults_on => {
-                    space.leaving = true;
+                Some(lockspace) if lockspace.entered && !lockspace.leaving && dice == 0 && self.faults_on => {
+                    lockspace.leaving = true;
                     Input::LockspaceOffline(name)
                 }
                 None | Some(_) => continue,
             };
-            self.tell(|| format!("n{}: {input:?}", node + 1));
-            if heard {
+            self.log(|| format!("n{}: {input:?}", node + 1));
+            if received {
                 self.give(node, boot, input);
             }
         }
@@ -60,11 +61,11 @@ impl World {
     /// Unmounts all file systems before the node leaves. Those that are still being mounted follow later.
     pub(super) fn unmount_all(&mut self, node: usize) {
         let boot = self.machines[node].boot;
-        let spaces = self.machines[node].kernel.spaces.iter_mut();
-        let ready = spaces.filter(|(_, space)| space.entered && !space.leaving);
+        let lockspaces = self.machines[node].kernel.lockspaces.iter_mut();
+        let ready = lockspaces.filter(|(_, lockspace)| lockspace.entered && !lockspace.leaving);
         let names: Vec<LockspaceName> = ready
-            .map(|(name, space)| {
-                space.leaving = true;
+            .map(|(name, lockspace)| {
+                lockspace.leaving = true;
                 *name
             })
             .collect();
@@ -76,7 +77,9 @@ impl World {
     /// A mounted file system withdraws.
     pub(super) fn withdraw(&mut self, node: usize) {
         let machine = &self.machines[node];
-        if let Some((name, _)) = machine.kernel.spaces.iter().find(|(_, space)| space.entered && !space.leaving) {
+        if let Some((name, _)) =
+            machine.kernel.lockspaces.iter().find(|(_, lockspace)| lockspace.entered && !lockspace.leaving)
+        {
             self.give(node, machine.boot, Input::LockspaceWithdrawn(*name));
         }
     }
@@ -88,10 +91,10 @@ impl World {
                 continue;
             }
             let Machine { kernel, boot, power: Power::On, .. } = &mut self.machines[node] else { continue };
-            let (boot, killed) = (*boot, kernel.spaces.extract_if(.., |_, space| space.roster.is_none()));
-            for (name, space) in killed.collect::<Vec<_>>() {
-                self.tell(|| format!("n{}: the mount of {name} is killed", node + 1));
-                self.checker.left(name, space.instance);
+            let (boot, killed) = (*boot, kernel.lockspaces.extract_if(.., |_, lockspace| lockspace.roster.is_none()));
+            for (name, lockspace) in killed.collect::<Vec<_>>() {
+                self.log(|| format!("n{}: the mount of {name} is killed", node + 1));
+                self.checker.left(name, lockspace.instance);
                 self.give(node, boot, Input::LockspaceGone(name));
             }
         }
@@ -103,9 +106,9 @@ impl World {
             return;
         }
         self.queue.push(self.now + RESCAN, Due::Rescan { node, boot });
-        let spaces = self.machines[node].kernel.spaces.iter();
-        let waiting: Vec<Input> = spaces
-            .filter_map(|(name, space)| match (space.entered, space.leaving) {
+        let lockspaces = self.machines[node].kernel.lockspaces.iter();
+        let waiting: Vec<Input> = lockspaces
+            .filter_map(|(name, lockspace)| match (lockspace.entered, lockspace.leaving) {
                 (false, _) => Some(Input::LockspaceOnline(*name)),
                 (true, true) => Some(Input::LockspaceOffline(*name)),
                 (true, false) => None,
@@ -169,7 +172,7 @@ impl World {
             false => Ok(()),
         };
         let result = if fails { Err(LockspaceError::Errno(-5)) } else { result };
-        self.tell(|| format!("n{}: kernel {name}: {} {result:?}", node + 1, brief(&command)));
+        self.log(|| format!("n{}: kernel {name}: {} {result:?}", node + 1, brief(&command)));
         self.give(node, boot, Input::LockspaceDone(op, result));
     }
 
@@ -181,11 +184,13 @@ impl World {
         half: bool,
     ) -> Result<(), LockspaceError> {
         let who = self.machines[node].incarnation_id();
-        let Some(space) = self.machines[node].kernel.spaces.get_mut(&name) else { return Err(LockspaceError::Gone) };
+        let Some(lockspace) = self.machines[node].kernel.lockspaces.get_mut(&name) else {
+            return Err(LockspaceError::Gone);
+        };
         match command {
-            LockspaceCommand::Stop => space.running = false,
+            LockspaceCommand::Stop => lockspace.running = false,
             LockspaceCommand::Refuse => {
-                if space.entered {
+                if lockspace.entered {
                     self.checker.fail(
                         "LOCKS",
                         self.now,
@@ -193,39 +198,39 @@ impl World {
                     );
                 }
                 // Its mount fails, so it has written nothing to the disk.
-                let instance = space.instance;
-                self.machines[node].kernel.spaces.remove(&name);
+                let instance = lockspace.instance;
+                self.machines[node].kernel.lockspaces.remove(&name);
                 self.checker.left(name, instance);
             }
             LockspaceCommand::Leave => {
-                if space.running || !space.leaving {
+                if lockspace.running || !lockspace.leaving {
                     self.checker.fail(
                         "LOCKS",
                         self.now,
                         format!("n{}: leaves {name} without a request, or while it is running", node + 1),
                     );
                 }
-                let instance = space.instance;
-                self.machines[node].kernel.spaces.remove(&name);
+                let instance = lockspace.instance;
+                self.machines[node].kernel.lockspaces.remove(&name);
                 self.checker.left(name, instance);
             }
             LockspaceCommand::Start { roster, cluster, incarnations, entering } => {
-                let before = space.roster;
-                let started = Started { name, who, instance: space.instance, roster: *roster, before };
-                if *entering == space.entered {
+                let before = lockspace.roster;
+                let started = Started { name, who, instance: lockspace.instance, roster: *roster, before };
+                if *entering == lockspace.entered {
                     self.checker.fail("LOCKS", self.now, format!("n{}: {name}: entering is {entering}", node + 1));
                 }
-                if space.running {
+                if lockspace.running {
                     let text =
                         format!("n{}: {name} is started while it is running, which the kernel ignores", node + 1);
                     self.checker.fail("LOCKS", self.now, text);
                 }
-                space.roster = Some(*roster);
-                space.running = true;
+                lockspace.roster = Some(*roster);
+                lockspace.running = true;
                 let peers =
                     cluster.iter().map(|node| (node, incarnations.of(node))).filter(|peer| *peer != who).collect();
                 // The mount returns only when the agent reports completion, which is the last part of a start.
-                space.entered |= !half;
+                lockspace.entered |= !half;
                 self.machines[node].kernel.connected = peers;
                 self.counters.lockspace_starts += 1;
                 // A node without access to the disks can do no harm, whatever its kernel was told.
@@ -242,8 +247,8 @@ impl World {
     fn other_kernels(&self, node: usize, name: LockspaceName) -> Vec<(IncarnationId, Lockspace, bool)> {
         let others = self.machines.iter().filter(|machine| machine.index != node && machine.power != Power::Off);
         let with_lockspace = others.filter(|machine| !machine.rewound).filter_map(|machine| {
-            let space = machine.kernel.spaces.get(&name)?.clone();
-            Some((machine.incarnation_id(), space, self.can_write(machine.index)))
+            let lockspace = machine.kernel.lockspaces.get(&name)?.clone();
+            Some((machine.incarnation_id(), lockspace, self.can_write(machine.index)))
         });
         with_lockspace.collect()
     }
@@ -258,8 +263,10 @@ impl World {
         self.lockspace_names().all(|name| {
             let mut first = None;
             self.machines.iter().all(|machine| {
-                let Some(space) = machine.kernel.spaces.get(&name) else { return false };
-                let Some(roster) = space.roster.filter(|_| space.running && space.entered) else { return false };
+                let Some(lockspace) = machine.kernel.lockspaces.get(&name) else { return false };
+                let Some(roster) = lockspace.roster.filter(|_| lockspace.running && lockspace.entered) else {
+                    return false;
+                };
                 roster.members == all && *first.get_or_insert(roster) == roster
             })
         })
@@ -269,14 +276,14 @@ impl World {
     pub(super) fn describe_kernels(&self) -> String {
         let mut text = String::new();
         for machine in &self.machines {
-            for (name, space) in &machine.kernel.spaces {
-                let members = space.roster.map(|roster| roster.members.to_string());
+            for (name, lockspace) in &machine.kernel.lockspaces {
+                let members = lockspace.roster.map(|roster| roster.members.to_string());
                 text.push_str(&format!(
                     "\n    n{} {name}: entered {}, running {}, leaving {}, with [{}]; agent: {:?}",
                     machine.index + 1,
-                    space.entered,
-                    space.running,
-                    space.leaving,
+                    lockspace.entered,
+                    lockspace.running,
+                    lockspace.leaving,
                     members.unwrap_or_default(),
                     machine.node.as_ref().map(|node| node.lockspaces_status())
                 ));

@@ -115,9 +115,9 @@ pub(super) struct Machine {
     pub had_clock: bool,
     /// How often a peer received a frame of this machine, or the qdisk accepted its slot. Keeps counting across boots
     /// and snapshots.
-    pub heard: u64,
+    pub received: u64,
     /// How often the machine sent a frame or performed another action. Keeps counting in the same way.
-    pub said: u64,
+    pub sent: u64,
     /// The highest commitments of earlier states of this incarnation.
     pub word: Option<Word>,
     /// The machine was restored from a snapshot.
@@ -162,7 +162,7 @@ pub(super) struct Wdt {
 /// The lockspaces of one machine.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kernel {
-    pub spaces: BTreeMap<LockspaceName, Lockspace>,
+    pub lockspaces: BTreeMap<LockspaceName, Lockspace>,
     /// The incarnations to which the DLM has connections.
     pub connected: BTreeSet<IncarnationId>,
 }
@@ -214,8 +214,8 @@ impl Machine {
             boot_id: 0,
             wall_off_s: 0,
             had_clock: false,
-            heard: 0,
-            said: 0,
+            received: 0,
+            sent: 0,
             word: None,
             rewound: false,
             must_go: false,
@@ -254,10 +254,12 @@ impl World {
         let (boot, who) = (machine.boot, machine.incarnation_id());
         self.checker.incarnation_ended(who);
         // A lockspace that is waiting to leave has already been unmounted.
-        for (name, space) in kernel.spaces.iter().filter(|(_, space)| space.leaving && !space.running) {
-            self.checker.left(*name, space.instance);
+        for (name, lockspace) in
+            kernel.lockspaces.iter().filter(|(_, lockspace)| lockspace.leaving && !lockspace.running)
+        {
+            self.checker.left(*name, lockspace.instance);
         }
-        self.tell(|| format!("n{}: off ({why})", node + 1));
+        self.log(|| format!("n{}: off ({why})", node + 1));
         let quick = self.options.watchdog.is_some() && self.rng.below(3) == 0;
         let back = self.now + if quick { self.rng.between(300 * MS, 2 * S) } else { self.rng.between(2 * S, 20 * S) };
         self.queue.push(back, Due::Boot { node, boot });
@@ -272,7 +274,7 @@ impl World {
         machine.pauses += 1;
         let number = machine.pauses;
         machine.power = Power::Paused { since: self.now, number, clock_runs };
-        self.tell(|| match length {
+        self.log(|| match length {
             Some(length) => format!("n{}: paused for {} ms, clock {}", node + 1, length / MS, on_off(clock_runs)),
             None => format!("n{}: paused, clock {}", node + 1, on_off(clock_runs)),
         });
@@ -296,7 +298,7 @@ impl World {
             machine.clock.forget(since, self.now);
         }
         let length = self.now - since;
-        self.tell(|| format!("n{}: resumes after {} ms", node + 1, length / MS));
+        self.log(|| format!("n{}: resumes after {} ms", node + 1, length / MS));
         // The most dangerous moment: the kernel writes before the agent has noticed the pause.
         self.app_write(node);
         if self.rng.coin() {
@@ -384,11 +386,11 @@ impl World {
             _ => None,
         };
         let machine = &mut self.machines[node];
-        let unheard = machine.wire.as_mut().and_then(Wire::take_unheard);
-        let clone = unheard.and_then(|unheard| unheard.clone);
+        let ungreeted = machine.wire.as_mut().and_then(Wire::take_ungreeted);
+        let clone = ungreeted.and_then(|ungreeted| ungreeted.clone);
         if matches!(input, Input::Frame(_)) && opened.is_none() && clone.is_none() {
-            if let Some(unheard) = unheard {
-                self.greet(node, &unheard);
+            if let Some(ungreeted) = ungreeted {
+                self.greet(node, &ungreeted);
             }
             return;
         }
@@ -402,9 +404,10 @@ impl World {
         machine.stepped_ms = now_ms;
         let event = match &input {
             Input::Tick => Event::Tick,
-            Input::Frame(_) if opened.is_none() => {
-                Event::Clone { from: unheard.expect("checked above").node, incarnation: clone.expect("checked above") }
-            }
+            Input::Frame(_) if opened.is_none() => Event::Clone {
+                from: ungreeted.expect("checked above").node,
+                incarnation: clone.expect("checked above"),
+            },
             Input::Frame(_) => {
                 let Opened { from, incarnation, nonce, message } = opened.as_ref().expect("opened above");
                 Event::Frame { from: *from, incarnation: *incarnation, nonce: *nonce, message }
@@ -477,8 +480,8 @@ impl World {
         }
         self.read_traces(node);
         self.ask_heuristics(node);
-        if let Some(unheard) = unheard {
-            self.greet(node, &unheard);
+        if let Some(ungreeted) = ungreeted {
+            self.greet(node, &ungreeted);
         }
     }
 
@@ -493,7 +496,7 @@ impl World {
         let news: Vec<Trace> = machine.log.since(machine.logged).map(|entry| entry.what).collect();
         machine.logged = next;
         for what in news {
-            self.tell(|| format!("n{}:   {what:?}", node + 1));
+            self.log(|| format!("n{}:   {what:?}", node + 1));
             match what {
                 Trace::ConfigStaged(config) => self.expect_config(node, config),
                 Trace::ConfigTaken(_) => {
@@ -576,7 +579,7 @@ impl World {
             return self.pause_for(node, Some(length), clock_runs);
         }
         let in_time = todo.checked || self.in_time(node, &todo.action);
-        self.machines[node].said += 1;
+        self.machines[node].sent += 1;
         match todo.action {
             Action::Send { message, .. } if self.loses_frame(node, &message) => {}
             Action::Send { to, message } => self.send(node, to, message),
@@ -590,7 +593,7 @@ impl World {
                 self.begin_operation(node, op, (service, resource), operation, timeout_ms);
             }
             Action::OpenGate { view } => {
-                self.tell(|| format!("n{}: gate opens under {view}", node + 1));
+                self.log(|| format!("n{}: gate opens under {view}", node + 1));
                 let who = self.machines[node].incarnation_id();
                 (self.machines[node].gate_open, self.machines[node].marked) = (true, true);
                 self.checker.gate_opened(self.now, who, view);
@@ -636,7 +639,7 @@ impl World {
     }
 
     fn self_fence(&mut self, node: usize, why: SelfFence) {
-        self.tell(|| format!("n{}: fences itself: {why:?}", node + 1));
+        self.log(|| format!("n{}: fences itself: {why:?}", node + 1));
         let who = self.machines[node].incarnation_id();
         let key = quorate::base::PrKey::new(super::CLUSTER, who.0, who.1);
         // Several paths hide the key from the core when those in the map are gone, or one of them has lost it.
@@ -673,7 +676,7 @@ fn on_off(on: bool) -> &'static str {
 fn reason(why: SelfFence) -> &'static str {
     match why {
         SelfFence::Evicted(_) => "evicted",
-        SelfFence::Excluded(_) => "shut out",
+        SelfFence::Excluded(_) => "excluded",
         SelfFence::KeyGone { .. } => "key gone",
         SelfFence::NexusLost { .. } => "nexus lost",
         SelfFence::RegisterUnknown { .. } => "register unknown",

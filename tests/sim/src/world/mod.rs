@@ -180,7 +180,7 @@ pub struct World {
     /// The counters of the run.
     pub counters: Counters,
     log: Vec<String>,
-    told: VecDeque<String>,
+    log_lines: VecDeque<String>,
 }
 
 /// A trace line that equals one of this many previous lines is omitted.
@@ -259,7 +259,7 @@ impl World {
             services: services::Services::new(options.seed),
             counters: Counters::default(),
             log: Vec::new(),
-            told: VecDeque::new(),
+            log_lines: VecDeque::new(),
             settings,
             locks_rng: Rng::new(options.seed ^ 0x5157_4f52_4d00_0004),
             rng,
@@ -269,7 +269,7 @@ impl World {
         if world.options.qdisk_adopted {
             world.checker.qdisk_adopted(uuid);
         }
-        world.tell_services(specs);
+        world.log_services(specs);
         world.set_up();
         world.set_up_services();
         world
@@ -427,17 +427,17 @@ impl World {
         self.ticket
     }
 
-    fn tell(&mut self, line: impl FnOnce() -> String) {
+    fn log(&mut self, line: impl FnOnce() -> String) {
         if self.options.trace {
             let line = line();
             // Nodes repeat their actions; the trace omits the repetitions.
-            if self.told.contains(&line) {
+            if self.log_lines.contains(&line) {
                 return;
             }
             self.log.push(format!("{:>12.3} {line}", self.now as f64 / 1000.0));
-            self.told.push_back(line);
-            if self.told.len() > STORY_MEMORY {
-                self.told.pop_front();
+            self.log_lines.push_back(line);
+            if self.log_lines.len() > STORY_MEMORY {
+                self.log_lines.pop_front();
             }
         }
     }

@@ -138,7 +138,7 @@ impl World {
         best.map_or(self.disks[disk].nexuses[node], |device| device.nexus)
     }
 
-    /// Whether this is one of several paths, and outside the map or behind a gate that is shut.
+    /// Whether this is one of several paths, and outside the map or behind a gate that is closed.
     pub(super) fn is_idle_path(&self, node: usize, disk: usize, nexus: Nexus) -> bool {
         let devices = self.multipath.host(node, disk).map_or(&[][..], |host| &host.devices);
         devices.iter().any(|device| device.nexus == nexus && !(device.mapped && self.machines[node].gate_open))
@@ -196,7 +196,7 @@ impl World {
 
     /// Changes the condition of a path.
     pub fn set_link(&mut self, node: NodeId, index: usize, link: Link) {
-        self.tell(|| format!("n{node}: path {index} is {link:?}"));
+        self.log(|| format!("n{node}: path {index} is {link:?}"));
         let device = &mut self.multipath.hosts[node.index()].devices[index];
         device.link = link;
         if device.delayed.take().is_some() {
@@ -219,7 +219,7 @@ impl World {
 
     /// Deletes a path device, which ends its commands, and creates it again. udev keeps the new one out of the map.
     pub fn rescan_path(&mut self, node: NodeId, index: usize) {
-        self.tell(|| format!("n{node}: path {index} is a new device"));
+        self.log(|| format!("n{node}: path {index} is a new device"));
         let node = node.index();
         self.multipath.flights.retain(|_, flight| (flight.node, flight.index) != (node, index));
         let host = &mut self.multipath.hosts[node];
@@ -355,7 +355,7 @@ impl World {
             }
         };
         if timeout.is_some() && self.machines[node].boot == boot && self.machines[node].power != Power::Off {
-            self.tell(|| format!("n{}: path {index}: {job:?} -> {:?}", node + 1, outcome.as_ref().err()));
+            self.log(|| format!("n{}: path {index}: {job:?} -> {:?}", node + 1, outcome.as_ref().err()));
             self.multipath.hosts[node].paths.done(index, outcome, self.machines[node].clock.ms(self.now));
             self.poll_paths(node);
         }

@@ -22,7 +22,7 @@ impl World {
         let node = self.rng.below(self.machines.len() as u64) as usize;
         let length = self.rng.magnitude(50 * MS, self.options.fault_length_max);
         self.inject(fault);
-        self.tell(|| format!("*** {fault:?} (n{}, {} ms)", node + 1, length / MS));
+        self.log(|| format!("*** {fault:?} (n{}, {} ms)", node + 1, length / MS));
         self.apply_fault(fault, node, length);
     }
 
@@ -289,7 +289,7 @@ impl World {
 
     /// Clears all faults: every path and link works, and all machines are switched on.
     pub fn heal(&mut self) {
-        self.tell(|| "*** all faults are healed".to_string());
+        self.log(|| "*** all faults are healed".to_string());
         self.faults_on = false;
         self.calm_since = self.now;
         self.options.loss = 0;

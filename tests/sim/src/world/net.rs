@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use quorate::base::limits::FRAME_BYTES_MAX;
 use quorate::base::{NodeId, NodeSet, Nonce, Phase};
-use quorate::wire::{Envelope, Heartbeat, Key, Message, Opened, Refusal, Unheard, seal};
+use quorate::wire::{Envelope, Heartbeat, Key, Message, Opened, Refusal, Ungreeted, seal};
 
 use super::datagram::{Datagram, Sealed};
 use super::machine::Input;
@@ -91,25 +91,25 @@ impl World {
     }
 
     /// Sends a greeting, as the agent does after it refused a frame.
-    pub(super) fn greet(&mut self, node: usize, unheard: &Unheard) {
+    pub(super) fn greet(&mut self, node: usize, ungreeted: &Ungreeted) {
         let Some(core) = &self.machines[node].node else { return };
         let now_ms = self.machines[node].clock.ms(self.now);
-        let greeting = match unheard.removed {
+        let greeting = match ungreeted.removed {
             true => core.removal_notice(),
-            false => core.greeting(now_ms, unheard.node, unheard.asks),
+            false => core.greeting(now_ms, ungreeted.node, ungreeted.asks),
         };
         if let Some(greeting) = greeting {
-            self.send_one(node, unheard.node, Some(unheard), &Rc::new(greeting));
+            self.send_one(node, ungreeted.node, Some(ungreeted), &Rc::new(greeting));
         }
     }
 
-    fn send_one(&mut self, node: usize, receiver: NodeId, unheard: Option<&Unheard>, message: &Rc<Message>) {
+    fn send_one(&mut self, node: usize, receiver: NodeId, ungreeted: Option<&Ungreeted>, message: &Rc<Message>) {
         let machine = &mut self.machines[node];
         let Some((core, wire)) = machine.node.as_ref().zip(machine.wire.as_mut()) else { return };
         let (from, incarnation) = (node_id(node), core.announced_incarnation());
         // A lost frame uses up a sequence number as well.
         let sequence = wire.sequences.next(receiver);
-        let to_nonce = unheard.map_or_else(|| wire.verifier.address(receiver), |unheard| unheard.nonce);
+        let to_nonce = ungreeted.map_or_else(|| wire.verifier.address(receiver), |ungreeted| ungreeted.nonce);
         let nonce = wire.nonce;
         self.counters.frames += 1;
         self.plan_copies(node, receiver.index());
@@ -118,8 +118,8 @@ impl World {
         }
         let envelope = Envelope { cluster: CLUSTER, from, to: receiver, incarnation, nonce, to_nonce, sequence };
         let wire = self.machines[node].wire.as_mut().expect("just seen");
-        let key = match unheard {
-            Some(unheard) => wire.verifier.key_of(unheard),
+        let key = match ungreeted {
+            Some(ungreeted) => wire.verifier.key_of(ungreeted),
             None => wire.verifier.keys_mut().to(receiver, sequence),
         };
         let length = seal(key, &envelope, message, &mut self.net.buffer);
@@ -218,12 +218,12 @@ impl World {
         let intact = datagram.sealed.as_ref().filter(|sealed| *sealed.bytes == *datagram.received());
         self.checker.frame_opened(self.now, (who.0, boot, nonce), &opened, intact.map(|sealed| &sealed.emitted));
         if matches!(opened.message, Message::Heartbeat(_) | Message::ShortHeartbeat { .. }) {
-            self.machines[opened.from.index()].heard += 1;
+            self.machines[opened.from.index()].received += 1;
         }
         match opened.message {
-            Message::Abandoned { id } => self.checker.told_abandoned(who, id),
+            Message::Abandoned { id } => self.checker.learned_abandoned(who, id),
             Message::Promise { accepted: Some(proposal), phase: Phase::Abandoned, .. } => {
-                self.checker.told_abandoned(who, proposal.view.id);
+                self.checker.learned_abandoned(who, proposal.view.id);
             }
             _ => {}
         }
@@ -247,7 +247,7 @@ impl World {
                 checker.acknowledged(now, who, heartbeat.acked_view);
             }
             Message::Promise { term, accepted, phase, flags } => {
-                checker.promise_said(now, who, *term, *flags);
+                checker.promise_sent(now, who, *term, *flags);
                 if let Some(proposal) = accepted {
                     checker.proposal_seen(now, proposal, *phase);
                 }
@@ -255,7 +255,7 @@ impl World {
             Message::Accept { proposal, .. } => checker.proposal_seen(now, proposal, Phase::Accepted),
             Message::Accepted { id, flags, .. } => {
                 checker.check_same_config(now, who, *id, &configs);
-                checker.acceptance_said(now, who, *id, *flags);
+                checker.acceptance_sent(now, who, *id, *flags);
             }
             Message::Commit { view, phase } => {
                 checker.committed(now, view);
@@ -271,7 +271,7 @@ impl World {
             message,
             Message::Heartbeat(_) | Message::ShortHeartbeat { .. } | Message::Alive { .. } | Message::Greeting { .. }
         ) {
-            self.tell(|| format!("n{}: sends {}", node + 1, brief(message)));
+            self.log(|| format!("n{}: sends {}", node + 1, brief(message)));
         }
     }
 }

@@ -7,7 +7,7 @@ use super::{Due, World, node_id};
 use crate::queue::{MS, Micros, S};
 
 /// An agent exits after this time even if the other nodes have not consented to its departure.
-const PATIENCE: Micros = 15 * S;
+const LEAVE_TIMEOUT: Micros = 15 * S;
 /// Requests expire within this time. None is made so late that it would still be valid when all faults are healed.
 const LAST_ORDER: Micros = 31 * S;
 
@@ -48,7 +48,7 @@ impl World {
                 && core.is_some_and(|core| core.may_confirm_off(node_id(victim)).is_ok())
                 && !self.has_commands_in_flight(victim)
             {
-                self.tell(|| format!("n{}: operator confirms that n{} is off", by + 1, victim + 1));
+                self.log(|| format!("n{}: operator confirms that n{} is off", by + 1, victim + 1));
                 self.confirm_off(node_id(by), node_id(victim));
             }
         }
@@ -72,7 +72,7 @@ impl World {
         machine.gate_open = false;
         let boot = machine.boot;
         self.shut_down(node_id(node));
-        self.tell(|| format!("n{}: stops its workload in order to leave", node + 1));
+        self.log(|| format!("n{}: stops its workload in order to leave", node + 1));
         self.queue.push(self.now + 20 * MS, Due::Leave { node, boot, since: self.now });
     }
 
@@ -82,7 +82,7 @@ impl World {
         if machine.boot != boot || machine.node.is_none() {
             return;
         }
-        if self.now >= since + PATIENCE && machine.power == Power::On {
+        if self.now >= since + LEAVE_TIMEOUT && machine.power == Power::On {
             self.counters.left_without_consent += 1;
             return self.kill(node, "leaves without consent");
         }
@@ -94,14 +94,14 @@ impl World {
         let writes =
             self.writes.values().any(|flight| flight.is_awaited_by(node)) || !self.services_are_stopped(node_id(node));
         let machine = &mut self.machines[node];
-        if !writes && machine.kernel.spaces.is_empty() {
+        if !writes && machine.kernel.lockspaces.is_empty() {
             machine.asked_to_leave = true;
             self.give(node, boot, Input::Leave);
         }
     }
 
     pub(super) fn left(&mut self, node: usize, view: ViewId) {
-        self.tell(|| format!("n{}: left by {view}", node + 1));
+        self.log(|| format!("n{}: left by {view}", node + 1));
         let who = self.machines[node].incarnation_id();
         self.checker.left_cluster(self.now, who);
         self.counters.left += 1;

@@ -25,10 +25,10 @@ impl World {
             0 => (to, self.noise()),
             1 | 2 => (to, self.sealed_with_another_key(CLUSTER, to)),
             3 => (to, self.sealed_with_another_key(ClusterId(CLUSTER.0 ^ 1), to)),
-            4 => (to, self.said_in_another_cluster(to)),
+            4 => (to, self.frame_of_another_cluster(to)),
             5 | 6 => self.recorded_and_changed(to),
             7 => self.recorded_for_another(to),
-            8 => (to, self.said_in_a_copy(to)),
+            8 => (to, self.frame_of_a_copy(to)),
             _ => return self.play_some(),
         };
         self.counters.frames_forged += 1;
@@ -59,19 +59,19 @@ impl World {
                 committed: id,
                 active: true,
                 acked_view: id,
-                hears: NodeSet::EMPTY,
+                reachable: NodeSet::EMPTY,
                 score: u16::MAX,
                 flags: NodeFlags::all(),
                 config: self.settings.stamp(),
                 staged: self.settings.stamp(),
-                spaces: u32::MAX,
+                lockspaces: u32::MAX,
                 eviction_request: None,
                 returned_keys: NodeSet::EMPTY,
             }),
             1 => Message::Prepare { term },
             2 => Message::Abandoned { id: self.status(to).and_then(|status| status.view).map_or(id, |view| view.0.id) },
             _ => match self.status(to).and_then(|status| status.view) {
-                None => Message::Ack { id, spaces: u32::MAX },
+                None => Message::Ack { id, lockspaces: u32::MAX },
                 Some((view, _)) => {
                     let members = view.members.without(NodeSet::of(node_id(to)));
                     Message::Commit { view: View { id, members, ..view }, phase: Phase::Active }
@@ -101,13 +101,13 @@ impl World {
     }
 
     /// A frame of another cluster that uses the same key on the same network.
-    fn said_in_another_cluster(&mut self, to: usize) -> Box<[u8]> {
+    fn frame_of_another_cluster(&mut self, to: usize) -> Box<[u8]> {
         let (key, cluster) = (self.net.key.clone(), ClusterId(CLUSTER.0 ^ 1 << self.rng.below(16)));
         self.seal_as(&key, cluster, to)
     }
 
     /// A frame of a copy of this cluster in another network, with the same key but other nonces.
-    fn said_in_a_copy(&mut self, to: usize) -> Box<[u8]> {
+    fn frame_of_a_copy(&mut self, to: usize) -> Box<[u8]> {
         let (key, nonce) = (self.net.key.clone(), self.rng.bits() & 1);
         let nonce = if nonce == 0 { Nonce(0) } else { Nonce(self.rng.bits() | 1) };
         self.seal_to(&key, CLUSTER, to, nonce)

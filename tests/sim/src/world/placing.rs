@@ -25,7 +25,7 @@ const AUDIT_GAP: Micros = 450 * MS;
 
 /// Previous outputs of one node, by which new ones are recognized.
 #[derive(Debug, Clone, Default)]
-struct Said {
+struct Sent {
     heartbeats: HashMap<NodeSet, Heartbeat>,
     messages: HashMap<u64, u8>,
     slot: Option<u64>,
@@ -47,7 +47,7 @@ pub(super) struct Placing {
     /// The node and the output before which the world is stopped.
     stopped: Option<(usize, Stop)>,
     plan: Vec<Place>,
-    said: Vec<Said>,
+    sent: Vec<Sent>,
     /// Perform the next action without checking for a deviation.
     pub(super) free: bool,
     /// Links that are cut independently of the deviations, as sender and receiver.
@@ -79,7 +79,7 @@ impl World {
             stop_at: None,
             stopped: None,
             plan: Vec::new(),
-            said: vec![Said::default(); self.machines.len()],
+            sent: vec![Sent::default(); self.machines.len()],
             free: false,
             parted: Vec::new(),
             waits: Vec::new(),
@@ -194,7 +194,7 @@ impl World {
         let todo = self.first_receiver(node, todo);
         self.cast((node, discriminant(&todo.action), receivers(&todo.action)));
         let boot = self.machines[node].boot;
-        let counted = self.books().said[node].counted.take();
+        let counted = self.books().sent[node].counted.take();
         let point = match counted.filter(|(when, _)| *when == boot) {
             Some((_, point)) => point,
             None => {
@@ -214,7 +214,7 @@ impl World {
         let Some(index) = plan.iter().position(|place| place.point == point) else { return Some(todo) };
         let kind = plan.remove(index).kind;
         self.books().placed_at = self.now;
-        self.tell(|| format!("*** output {point}: {kind}"));
+        self.log(|| format!("*** output {point}: {kind}"));
         self.deviate(node, todo, point, kind);
         None
     }
@@ -223,7 +223,7 @@ impl World {
     pub(super) fn put_back(&mut self, node: usize, point: u32, todo: Todo) {
         let boot = self.machines[node].boot;
         self.machines[node].todo.push_front(todo);
-        self.books().said[node].counted = Some((boot, point));
+        self.books().sent[node].counted = Some((boot, point));
     }
 
     /// A message to several nodes counts as several outputs.
@@ -252,7 +252,7 @@ impl World {
         books.story = hasher.finish();
         let point = books.next;
         books.next += 1;
-        self.tell(|| format!("n{}: output {point}: {}", node + 1, brief(action)));
+        self.log(|| format!("n{}: output {point}: {}", node + 1, brief(action)));
         point
     }
 
@@ -260,27 +260,27 @@ impl World {
     fn output_of(&mut self, node: usize, action: &Action) -> Option<Output> {
         let (now, settled) = (self.now, self.is_settled(node, action));
         let books = self.books();
-        let said = &mut books.said[node];
+        let sent = &mut books.sent[node];
         let output = match action {
             Action::Send { to, message: Message::Heartbeat(heartbeat) } => {
                 let plain = Heartbeat { number: 0, echo: 0, ..*heartbeat };
-                (said.heartbeats.insert(*to, plain) != Some(plain)).then_some(Output::Frame)
+                (sent.heartbeats.insert(*to, plain) != Some(plain)).then_some(Output::Frame)
             }
             Action::Send { message: Message::ShortHeartbeat { .. }, .. } => None,
             Action::Send { to, message } => {
-                let times = said.messages.entry(hash((to, message))).or_default();
+                let times = sent.messages.entry(hash((to, message))).or_default();
                 *times = times.saturating_add(1);
                 (*times <= REPEATS_COUNTED).then_some(Output::Frame)
             }
             Action::QdiskWrite { slot, .. } => {
                 let says = hash((slot.incarnation, slot.promised, slot.accepted, slot.phase, slot.flags));
-                said.slot_is_new = said.slot.replace(says) != Some(says);
-                said.slot_is_new.then_some(Output::SlotWrite)
+                sent.slot_is_new = sent.slot.replace(says) != Some(says);
+                sent.slot_is_new.then_some(Output::SlotWrite)
             }
-            Action::QdiskRead { .. } => said.slot_is_new.then_some(Output::QdiskRead),
+            Action::QdiskRead { .. } => sent.slot_is_new.then_some(Output::QdiskRead),
             Action::QdiskRepair { .. } => Some(Output::Repair),
             Action::Pr { disk, command: command @ (PrCommand::ReadKeys | PrCommand::ReadReservation), .. } => {
-                let last = said.reads.insert((*disk, *command), now);
+                let last = sent.reads.insert((*disk, *command), now);
                 let audit = settled && last.is_some_and(|last| now >= last + AUDIT_GAP);
                 (!audit).then_some(Output::Pr)
             }
@@ -292,9 +292,9 @@ impl World {
             Action::SelfFence(_) | Action::Left(_) => Some(Output::Reset),
         };
         // Messages into a cut link have no effect.
-        let unheard = |to: &NodeSet| to.iter().all(|to| books.parted.contains(&(node, to.index())));
+        let is_cut_off = |to: &NodeSet| to.iter().all(|to| books.parted.contains(&(node, to.index())));
         match action {
-            Action::Send { to, .. } if unheard(to) => None,
+            Action::Send { to, .. } if is_cut_off(to) => None,
             _ => output.filter(|_| books.counting),
         }
     }

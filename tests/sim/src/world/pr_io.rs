@@ -65,7 +65,7 @@ impl World {
         if !in_time {
             return self.enqueue(node, boot, Input::PrDone(disk, op, Box::new(Err(PrError::Stale))));
         }
-        self.tell(|| format!("n{}: disk {disk} <- {command:?}", node + 1));
+        self.log(|| format!("n{}: disk {disk} <- {command:?}", node + 1));
         if self.machines[node].pr_busy[usize::from(disk)] {
             self.checker.fail("contract", self.now, format!("n{}: two commands in flight to disk {disk}", node + 1));
         }
@@ -214,14 +214,14 @@ impl World {
         let outcome = self.disks[disk].target.execute(nexus, command, &mut effects);
         let index = disk as u8;
         if let Some((_, key)) = effects.registered {
-            self.tell(|| format!("   disk {disk}: key {key} registered"));
+            self.log(|| format!("   disk {disk}: key {key} registered"));
             // A further path may register after a fence. It carries no write then, which I4 verifies.
             if !self.is_idle_path(node, disk, nexus) && self.checker.register_landed(self.now, index, key) {
                 self.disks[disk].returned.push(key);
             }
         }
         for (nexus, key) in &effects.removed {
-            self.tell(|| format!("   disk {disk}: key {key} of nexus {} preempted by n{}", nexus + 1, node + 1));
+            self.log(|| format!("   disk {disk}: key {key} of nexus {} preempted by n{}", nexus + 1, node + 1));
             self.checker.preempted(self.now, who, index, *key);
             self.counters.keys_removed += 1;
             self.note_preempt_of_paths(disk, *key);
@@ -317,7 +317,7 @@ impl World {
             self.disks[flight.disk].unseen.retain(|key| !(key.is_earlier_than(own) && keys.contains(key)));
         }
         if let Err(error) = &outcome {
-            self.tell(|| format!("n{}: disk {} -> {error:?} for {:?}", flight.node + 1, flight.disk, flight.command));
+            self.log(|| format!("n{}: disk {} -> {error:?} for {:?}", flight.node + 1, flight.disk, flight.command));
         }
         self.enqueue(flight.node, flight.boot, Input::PrDone(flight.disk as u8, flight.op, Box::new(outcome)));
         self.pump(flight.node);
@@ -344,7 +344,7 @@ impl World {
         // The commands in its queue are lost.
         self.lose_queue(disk);
         let lost = self.disks[disk].target.power_cycle();
-        self.tell(|| format!("   disk {disk}: power cycle, registrations {}", if lost { "lost" } else { "kept" }));
+        self.log(|| format!("   disk {disk}: power cycle, registrations {}", if lost { "lost" } else { "kept" }));
         if lost {
             self.disks[disk].unguarded = true;
             self.checker.registrations_lost(disk as u8);
@@ -353,7 +353,7 @@ impl World {
 
     /// A target comes back with an earlier state of its reservations. The keys in it can write again.
     pub fn restore_target(&mut self, disk: usize, state: Unit) {
-        self.tell(|| format!("   disk {disk}: goes back to the keys {:?}", state.keys().collect::<Vec<_>>()));
+        self.log(|| format!("   disk {disk}: goes back to the keys {:?}", state.keys().collect::<Vec<_>>()));
         let before: Vec<PrKey> = self.disks[disk].target.keys().collect();
         self.disks[disk].returned.extend(state.keys().filter(|key| !before.contains(key)));
         self.disks[disk].unseen.extend(state.keys().filter(|key| !before.contains(key)));

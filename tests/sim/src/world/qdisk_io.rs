@@ -83,7 +83,7 @@ impl World {
                 self.checker.activated_by(self.now, who, &proposal.view);
             }
         }
-        self.tell(|| {
+        self.log(|| {
             let accepted =
                 slot.accepted.map(|p| format!(" accepted {} {:?}", p.view.id, slot.phase)).unwrap_or_default();
             format!("n{}: writes slot {}: promised {}{accepted}", node + 1, slot.sequence, slot.promised)
@@ -207,7 +207,7 @@ impl World {
     }
 
     fn slot_write_refused(&mut self, node: usize, boot: u32, slot: bool) {
-        self.tell(|| format!("n{}: write to the qdisk refused by the reservation", node + 1));
+        self.log(|| format!("n{}: write to the qdisk refused by the reservation", node + 1));
         self.counters.slots_refused += 1;
         if slot && self.machines[node].boot == boot {
             let who = self.machines[node].incarnation_id();
@@ -301,7 +301,7 @@ impl World {
         self.qdisk.write(node, write.offset, &write.bytes, sectors);
         let Some(slot) = &write.slot else { return };
         if write.landed == write.bytes.len() / SECTOR_BYTES {
-            self.machines[slot.node.index()].heard += 1;
+            self.machines[slot.node.index()].received += 1;
             self.checker.slot_landed(slot);
         }
         if slot.node.index() != node {
@@ -499,7 +499,7 @@ impl World {
     pub(super) fn place_strange_qdisk(&mut self) {
         let what = self.rng.pick(&Strange::ALL);
         let uuid = u128::from(self.rng.bits()) << 64 | 3;
-        self.tell(|| format!("    it is {what:?}"));
+        self.log(|| format!("    it is {what:?}"));
         self.qdisk.place(what, uuid);
     }
 

@@ -116,7 +116,7 @@ impl Recording {
     }
 
     /// Keeps only the frames of this node.
-    pub fn said_by(mut self, node: quorate::base::NodeId) -> Recording {
+    pub fn sent_by(mut self, node: quorate::base::NodeId) -> Recording {
         self.frames.retain(|(_, sealed)| sealed.emitted.from == node);
         self
     }

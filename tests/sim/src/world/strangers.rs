@@ -66,7 +66,7 @@ impl World {
                 self.abort_writes(nexus, disk);
             }
         }
-        self.tell(|| format!("   disk {disk}: foreign key {}", if there { "registered" } else { "gone" }));
+        self.log(|| format!("   disk {disk}: foreign key {}", if there { "registered" } else { "gone" }));
     }
 
     /// A key of another cluster that may remain on the disk after this node has fenced its victims, because only
@@ -89,14 +89,14 @@ impl World {
     pub(super) fn register_over(&mut self, node: usize, disk: usize) {
         let nexus = self.nexus_of(node, disk);
         let _ = self.tool(disk, nexus, PrCommand::Register { key: FOREIGN_KEY, aptpl: self.options.target_persists });
-        self.tell(|| format!("   disk {disk}: the path of n{} is registered under a foreign key", node + 1));
+        self.log(|| format!("   disk {disk}: the path of n{} is registered under a foreign key", node + 1));
     }
 
     /// Registers a key that looks like one of ours but belongs to no known incarnation.
     pub(super) fn register_outside_key(&mut self, disk: usize, key: PrKey) {
         let aptpl = self.options.target_persists;
         let _ = self.tool(disk, FOREIGN, PrCommand::Register { key, aptpl });
-        self.tell(|| format!("   disk {disk}: key {key} registered by an outside initiator"));
+        self.log(|| format!("   disk {disk}: key {key} registered by an outside initiator"));
     }
 
     /// The outside initiator stays until the fault ends.
@@ -117,7 +117,7 @@ impl World {
 
     fn reserve_foreign(&mut self, disk: usize, kind: u8) {
         let outcome = self.tool(disk, FOREIGN, Request::Reserve { key: FOREIGN_KEY, kind });
-        self.tell(|| format!("   disk {disk}: foreign RESERVE of type {kind}: {outcome:?}"));
+        self.log(|| format!("   disk {disk}: foreign RESERVE of type {kind}: {outcome:?}"));
     }
 
     /// An outside initiator takes over the reservation, and stays until all faults are healed.
@@ -141,7 +141,7 @@ impl World {
         let registrations = self.disks[disk].target.registrations();
         let nexuses: Vec<Nexus> = registrations.filter(|(_, key)| *key == victim).map(|(nexus, _)| nexus).collect();
         let outcome = self.tool(disk, FOREIGN, Request::Preempt { own: FOREIGN_KEY, victim, kind, abort: false });
-        self.tell(|| format!("   disk {disk}: foreign PREEMPT of {victim}, type {kind}: {outcome:?}"));
+        self.log(|| format!("   disk {disk}: foreign PREEMPT of {victim}, type {kind}: {outcome:?}"));
         if outcome.is_ok() {
             self.checker.preempted_from_outside(disk as u8, victim);
             nexuses.into_iter().for_each(|nexus| self.abort_writes(nexus, disk));
@@ -172,7 +172,7 @@ impl World {
         if outcome.is_ok() {
             nexuses.into_iter().for_each(|nexus| self.abort_writes(nexus, disk));
         }
-        self.tell(|| format!("   disk {disk}: foreign CLEAR: {outcome:?}"));
+        self.log(|| format!("   disk {disk}: foreign CLEAR: {outcome:?}"));
     }
 
     /// LOGICAL UNIT RESET: the commands in the unit's queue are lost.

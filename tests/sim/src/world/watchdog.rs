@@ -76,7 +76,7 @@ impl World {
             return;
         }
         let hangs = machine.power != Power::On || machine.node.is_none();
-        self.tell(|| format!("n{}: reset by its watchdog", node + 1));
+        self.log(|| format!("n{}: reset by its watchdog", node + 1));
         *self.counters.self_fences.entry("watchdog").or_default() += 1;
         if !hangs {
             self.check_watchdog_reset(node);

@@ -216,7 +216,7 @@ impl Stage {
 
     fn start(&mut self, id: u8, config: &Path) -> Result<()> {
         let socket = self.socket(id);
-        let words = [
+        let args = [
             "agent",
             "--config",
             &config.to_string_lossy(),
@@ -229,15 +229,15 @@ impl Stage {
             "--die-with-parent",
             "--no-workload",
         ];
-        let words = words.map(String::from).into();
-        let mut agent = Agent::new(id, &self.binary, words, socket, self.dir.join(format!("node{id}.log")));
+        let args = args.map(String::from).into();
+        let mut agent = Agent::new(id, &self.binary, args, socket, self.dir.join(format!("node{id}.log")));
         agent.start()?;
         self.agents.push(agent);
         Ok(())
     }
 
-    fn quorate(&self, id: u8, words: &[&str]) -> Result<String> {
-        let printed = process::output(Command::new(&self.binary).args(words).args(["--socket", &self.socket(id).0]))?;
+    fn quorate(&self, id: u8, args: &[&str]) -> Result<String> {
+        let printed = process::output(Command::new(&self.binary).args(args).args(["--socket", &self.socket(id).0]))?;
         Ok(String::from_utf8_lossy(&printed).into_owned())
     }
 
@@ -246,9 +246,9 @@ impl Stage {
         incarnations.collect()
     }
 
-    fn wait(&mut self, what: &str, look: impl Fn(&Stage) -> Result<bool>) -> Result<()> {
+    fn wait(&mut self, what: &str, poll: impl Fn(&Stage) -> Result<bool>) -> Result<()> {
         let begun = Instant::now();
-        wait::until(what, TIMEOUT, || Ok(look(self)?.then_some(())))?;
+        wait::until(what, TIMEOUT, || Ok(poll(self)?.then_some(())))?;
         println!("{what}: after {} ms", begun.elapsed().as_millis());
         Ok(())
     }

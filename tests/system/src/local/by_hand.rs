@@ -52,14 +52,14 @@ fn run(cluster: &mut Cluster, binary: &Path) -> Result<()> {
     let (by, victim, leaver) = (others[0], others[1], others[2]);
 
     // Invalid or unconfirmed requests must have no effect.
-    for (words, why) in [
+    for (args, why) in [
         (&["fence", "9", "--yes"][..], "no such node"),
         (&["fence", &by.to_string(), "--yes"], "does not fence itself"),
         (&["fence", &victim.to_string()], "no terminal to confirm on"),
     ] {
-        let output = order(cluster, binary, by, words)?;
+        let output = order(cluster, binary, by, args)?;
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
-        ensure!(!output.status.success() && printed.contains(why), "{words:?}: {printed}");
+        ensure!(!output.status.success() && printed.contains(why), "{args:?}: {printed}");
     }
     ensure!(cluster.is_active(&ALL)?.is_some(), "a refused request evicted a node");
 
@@ -133,9 +133,9 @@ fn leaves(cluster: &mut Cluster, binary: &Path, leaver: u8, rest: &[u8]) -> Resu
     Ok(())
 }
 
-fn order(cluster: &mut Cluster, binary: &Path, on: u8, words: &[&str]) -> Result<Output> {
+fn order(cluster: &mut Cluster, binary: &Path, on: u8, args: &[&str]) -> Result<Output> {
     let socket = cluster.agent(on).socket.0.clone();
-    Ok(Command::new(binary).args(words).args(["--socket", &socket]).output()?)
+    Ok(Command::new(binary).args(args).args(["--socket", &socket]).output()?)
 }
 
 fn succeeds(output: &Output) -> Result<()> {

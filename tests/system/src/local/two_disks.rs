@@ -101,7 +101,7 @@ fn second_is_usable(cluster: &mut Cluster, id: u8, wanted: bool) -> Result<()> {
 }
 
 /// Waits until a node logs this text after `mark`.
-fn says(cluster: &mut Cluster, id: u8, mark: usize, what: &str) -> Result<()> {
+fn wait_for_line(cluster: &mut Cluster, id: u8, mark: usize, what: &str) -> Result<()> {
     cluster.wait_for(&format!("{what:?} in the log of node {id}"), |cluster| {
         let agent = cluster.agent(id);
         agent.check_on()?;
@@ -133,7 +133,7 @@ fn without_the_first_disk_no_node_is_fenced_on_the_second() {
             cluster.cut_path(id, 0)?;
         }
         cluster.agent(roles.victim).kill()?;
-        says(cluster, roles.coordinator, mark, CANNOT_FENCE)?;
+        wait_for_line(cluster, roles.coordinator, mark, CANNOT_FENCE)?;
         assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (ALL.to_vec(), ALL.to_vec()));
         for id in roles.survivors() {
             cluster.mend_path(id, 0)?;
@@ -151,7 +151,7 @@ fn without_the_second_disk_no_view_is_active() {
             cluster.cut_path(id, 1)?;
         }
         cluster.agent(roles.victim).kill()?;
-        says(cluster, roles.coordinator, mark, CANNOT_FENCE)?;
+        wait_for_line(cluster, roles.coordinator, mark, CANNOT_FENCE)?;
         assert_eq!((keys(cluster, 0)?, keys(cluster, 1)?), (roles.survivors(), ALL.to_vec()));
         let printed = cluster.agent(roles.coordinator).log_text().split_off(mark);
         assert!(!printed.contains(" is active: "), "{printed}");

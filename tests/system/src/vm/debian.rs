@@ -40,7 +40,7 @@ const LEFT: &str = "this node left the cluster";
 /// The timeout for a recovery of the file system under emulation.
 const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
 /// How many times the waiting message must repeat to prove that a lone node keeps waiting.
-const TOLD: usize = 3;
+const REPEATS: usize = 3;
 
 /// Installs Debian, boots it, and injects faults.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
@@ -64,11 +64,11 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let mut make = extras::gfs2_program("mkfs.gfs2")?;
     make.args(["-O", "-p", "lock_dlm", "-t", &table, "-j", "3", "-J", "8"]).arg(&lab.data_file().path);
     process::output(&mut make)?;
-    let done = lab.run(|lab| tell(story, &Watch::new(lab, cluster)));
+    let done = lab.run(|lab| report(story, &Watch::new(lab, cluster)));
     run.finish(&mut lab, done)
 }
 
-fn tell(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+fn report(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.step("one of three nodes boots: its mount waits, but the boot completes", |story| alone(story, watch))?;
     story.step("the second node boots: the gates open, and the file systems are mounted", |story| {
         joins(story, watch, 2, &[1, 2])?;
@@ -84,16 +84,16 @@ fn tell(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn alone(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (node, marks, started) = (watch.lab.node(1)?, watch.marks(), Instant::now());
     node.boot()?;
-    for words in [AWAKE, MOVED] {
-        let line = watch.heard(1, words, &marks, watch.lab.boot_within())?;
+    for expected in [AWAKE, MOVED] {
+        let line = watch.wait_for_line(1, expected, &marks, watch.lab.boot_within())?;
         story.saw(format_args!("after {:.1} s: {line}", started.elapsed().as_secs_f32()));
     }
     node.wait_ready(watch.lab.boot_within())?;
     story.saw(format_args!("the system accepts commands after {:.1} s", started.elapsed().as_secs_f32()));
-    let reported = wait::until(&format!("`{WAITS}` {TOLD} times"), watch.lab.boot_within(), || {
+    let reported = wait::until(&format!("`{WAITS}` {REPEATS} times"), watch.lab.boot_within(), || {
         let printed = watch.printed(1, &marks)?;
         let reported: Vec<String> = printed.lines().filter(|line| line.contains(WAITS)).map(plain).collect();
-        Ok((reported.len() >= TOLD).then_some(reported))
+        Ok((reported.len() >= REPEATS).then_some(reported))
     })?;
     reported.iter().for_each(|line| story.saw(line));
     let (status, _) = node.shell(&format!("findmnt {MOUNT_POINT}"), ANSWER_WITHIN)?;
@@ -125,7 +125,7 @@ fn agent(story: &Story, watch: &Watch<'_>, id: u8) -> Result<()> {
 fn joins(story: &mut Story, watch: &Watch<'_>, id: u8, all: &[u8]) -> Result<()> {
     let (node, marks, started) = (watch.lab.node(id)?, watch.marks(), Instant::now());
     node.boot()?;
-    watch.heard(id, AWAKE, &marks, watch.lab.boot_within())?;
+    watch.wait_for_line(id, AWAKE, &marks, watch.lab.boot_within())?;
     story.saw(format_args!("the agent is ready after {:.1} s", started.elapsed().as_secs_f32()));
     node.wait_ready(watch.lab.boot_within())?;
     let took = started.elapsed().as_secs_f32();
@@ -139,7 +139,7 @@ fn joins(story: &mut Story, watch: &Watch<'_>, id: u8, all: &[u8]) -> Result<()>
 
 /// Waits until the service on the file system has run `times` times in total.
 fn serves(story: &Story, watch: &Watch<'_>, id: u8, marks: &Marks, times: usize) -> Result<()> {
-    watch.heard(id, SERVES, marks, RECOVERED_WITHIN)?;
+    watch.wait_for_line(id, SERVES, marks, RECOVERED_WITHIN)?;
     let node = watch.lab.node(id)?;
     let mount = node.command(&format!("findmnt -n {MOUNT_POINT}"), ANSWER_WITHIN)?;
     // The system also writes to this console.
@@ -179,7 +179,7 @@ fn resume(story: &mut Story, watch: &Watch<'_>, id: u8, incarnation: u32) -> Res
     let marks = watch.marks();
     watch.lab.node(id)?.resume()?;
     story.did(format_args!("resumed node {id}"));
-    let awake = watch.heard(id, AWAKE, &marks, watch.lab.boot_within())?;
+    let awake = watch.wait_for_line(id, AWAKE, &marks, watch.lab.boot_within())?;
     let printed = watch.printed(id, &marks)?;
     let why = printed.lines().find(|line| line.contains(RESETS)).map(plain);
     story.saw(why.unwrap_or_else(|| "it was reset by its watchdog".into()));
@@ -203,13 +203,13 @@ fn reboot(story: &mut Story, watch: &Watch<'_>, id: u8) -> Result<()> {
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(id)?.command("systemctl --no-block reboot", ANSWER_WITHIN)?;
     story.did(format_args!("ran `systemctl reboot` on node {id}"));
-    let left = watch.heard(id, LEFT, &marks, RECOVERED_WITHIN)?;
+    let left = watch.wait_for_line(id, LEFT, &marks, RECOVERED_WITHIN)?;
     story.saw(format_args!("after {:.1} s: {left}", since.elapsed().as_secs_f32()));
     let (took, line) = watch.wait_active(&watch.but(&[id]), &marks, since, RECOVERED_WITHIN)?;
     story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
     let report = watch.lab.node(1)?.report("fences", ANSWER_WITHIN)?;
     let last = report["fences"].as_array().and_then(|fences| fences.last()).context("the report lists no fence")?;
     ensure!(last["node"] == id && last["why"] == "left", "node {id} should have left: {report}");
-    watch.heard(id, AWAKE, &marks, watch.lab.boot_within())?;
+    watch.wait_for_line(id, AWAKE, &marks, watch.lab.boot_within())?;
     returns(story, watch, id, incarnation, &marks)
 }

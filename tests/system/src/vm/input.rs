@@ -15,7 +15,7 @@ use super::Run;
 /// The timeout for the first report of a problem. Repetitions follow every few seconds.
 const LOGGED_WITHIN: Duration = Duration::from_secs(60);
 /// The agent's message while it waits.
-const SHUT: &str = "The gate is shut; waiting for";
+const CLOSED: &str = "The gate is closed; waiting for";
 
 /// Runs all cases.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
@@ -25,27 +25,27 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     story.step("a quorum disk that is formatted late", |story| unformatted(run, story, &config))?;
     story.step("a missing data disk", |story| {
         let config = config.clone().with_data_device("lun:7");
-        reported(run, story, config, "The gate is shut; waiting for data disk lun:7, which does not answer")
+        reported(run, story, config, "The gate is closed; waiting for data disk lun:7, which does not answer")
     })?;
     story.step("a damaged configuration", |story| {
         reported(
             run,
             story,
             config.clone().damaged(),
-            "the gate is shut: /etc/quorate/config: the compiled configuration is damaged",
+            "the gate is closed: /etc/quorate/config: the compiled configuration is damaged",
         )
     })
 }
 
 /// A single node must report repeatedly why its gate stays closed.
-fn reported(run: &Run, story: &Story, config: Config, words: &str) -> Result<()> {
+fn reported(run: &Run, story: &Story, config: Config, text: &str) -> Result<()> {
     let cluster = Config::for_lab("five-node")?.cluster()?;
     let mut lab = Lab::start(&LabOptions { nodes: 1, ..run.options(1, Some(config)) })?;
     lab.run(|lab| {
         let watch = Watch::new(lab, cluster);
-        let line = watch.heard(1, words, &Default::default(), BOOT_WITHIN)?;
+        let line = watch.wait_for_line(1, text, &Default::default(), BOOT_WITHIN)?;
         story.saw(line);
-        let line = watch.heard(1, words, &watch.marks(), LOGGED_WITHIN)?;
+        let line = watch.wait_for_line(1, text, &watch.marks(), LOGGED_WITHIN)?;
         story.saw(format_args!("and again: {line}"));
         Ok(())
     })
@@ -56,8 +56,8 @@ pub fn refused(run: &Run, story: &mut Story, config: &Config) -> Result<()> {
     let mut lab = Lab::start(&LabOptions { nodes: 1, ..run.options(1, Some(config.clone())) })?;
     lab.run(|lab| {
         let watch = Watch::new(lab, config.cluster()?);
-        let words = format!("{SHUT} data disk {}, refused", watch.cluster.data[0].device);
-        story.saw(watch.heard(1, &words, &Default::default(), BOOT_WITHIN)?);
+        let expected = format!("{CLOSED} data disk {}, refused", watch.cluster.data[0].device);
+        story.saw(watch.wait_for_line(1, &expected, &Default::default(), BOOT_WITHIN)?);
         ensure!(watch.keys()?.is_empty(), "there are keys on a refused disk");
         ensure!(watch.status(1)?.gate_open.is_none(), "the gate is open");
         story.saw("no key on the disk, and the gate is closed");
@@ -74,11 +74,11 @@ fn unformatted(run: &Run, story: &Story, config: &Config) -> Result<()> {
             lab.node(id)?.boot()?;
         }
         for id in [1, 2] {
-            let line = watch.heard(id, "there is no quorum disk on it", &Default::default(), BOOT_WITHIN)?;
+            let line = watch.wait_for_line(id, "there is no quorum disk on it", &Default::default(), BOOT_WITHIN)?;
             story.saw(format_args!("node {id}: {line}"));
-            let line = watch.heard(id, SHUT, &Default::default(), LOGGED_WITHIN)?;
+            let line = watch.wait_for_line(id, CLOSED, &Default::default(), LOGGED_WITHIN)?;
             story.saw(format_args!("node {id}: {line}"));
-            watch.heard(id, SHUT, &watch.marks(), LOGGED_WITHIN)?;
+            watch.wait_for_line(id, CLOSED, &watch.marks(), LOGGED_WITHIN)?;
         }
         story.did(lab.format_qdisk(config)?);
         let members = watch.together(&[1, 2])?;

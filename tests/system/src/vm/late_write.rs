@@ -71,7 +71,7 @@ fn round(story: &mut Story, watch: &Watch<'_>, coordinator_dies: bool) -> Result
     // Without its network the victim cannot join again, and write as a member, before the region is read.
     watch.lab.partition(&[&watch.but(&[VICTIM])]);
     watch.lab.node(VICTIM)?.thaw()?;
-    watch.heard(VICTIM, BOOTS, &marks, BOOT_WITHIN)?;
+    watch.wait_for_line(VICTIM, BOOTS, &marks, BOOT_WITHIN)?;
     let late = zeros()?;
     watch.lab.heal();
     story

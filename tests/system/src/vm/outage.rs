@@ -37,7 +37,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>, rounds: u32) -> Result<()> {
     story.step("a copy boots in a network of its own, with the disks", |story| {
         watch.lab.partition(&[&ids]);
         let marks = boot(story, watch, copy)?;
-        let line = watch.heard(copy, RUNS_ELSEWHERE, &marks, TOGETHER_WITHIN)?;
+        let line = watch.wait_for_line(copy, RUNS_ELSEWHERE, &marks, TOGETHER_WITHIN)?;
         story.saw(format_args!("the copy: {line}"));
         unharmed(story, watch, &ids, &before)
     })?;
@@ -62,7 +62,7 @@ pub fn run(story: &mut Story, watch: &Watch<'_>, rounds: u32) -> Result<()> {
     story.step("the copy boots in the original's network, with its address", |story| {
         let before = watch.together(&ids)?;
         let marks = boot(story, watch, copy)?;
-        let line = watch.heard(copy, HAS_ADDRESS, &marks, TOGETHER_WITHIN)?;
+        let line = watch.wait_for_line(copy, HAS_ADDRESS, &marks, TOGETHER_WITHIN)?;
         story.saw(format_args!("the copy: {line}"));
         watch.lasts(&ids, SILENCE * 2)?;
         unharmed(story, watch, &ids, &before)

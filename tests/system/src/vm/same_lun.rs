@@ -84,7 +84,7 @@ fn resume(story: &mut Story, watch: &Watch<'_>, paused: Paused) -> Result<()> {
     let marks = watch.marks();
     watch.lab.node(node)?.resume()?;
     story.did(format_args!("resumed node {node}"));
-    watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
+    watch.wait_for_line(node, BOOTS, &marks, BOOT_WITHIN)?;
     no_late_slot(story, watch, node, fenced)?;
     steps::comes_back(story, watch, node, incarnation, &last_write, &marks)?;
     let_in(story, watch, node, &marks).map(drop)
@@ -108,16 +108,16 @@ fn booted(watch: &Watch<'_>, node: u8, marks: &Marks) -> Result<String> {
 }
 
 /// Waits for a message of a node after its boot, and returns the line.
-fn heard_booted(watch: &Watch<'_>, node: u8, words: &str, marks: &Marks) -> Result<String> {
-    wait::until(&format!("`{words}` from node {node} after its boot"), BOOT_WITHIN, || {
-        Ok(booted(watch, node, marks)?.lines().find(|line| line.contains(words)).map(plain))
+fn logged_after_boot(watch: &Watch<'_>, node: u8, text: &str, marks: &Marks) -> Result<String> {
+    wait::until(&format!("`{text}` from node {node} after its boot"), BOOT_WITHIN, || {
+        Ok(booted(watch, node, marks)?.lines().find(|line| line.contains(text)).map(plain))
     })
 }
 
 /// Checks that a booted node writes its slot without another reset. Returns whether the write was refused before, which
 /// depends on whether its key was registered in time.
 fn let_in(story: &Story, watch: &Watch<'_>, node: u8, marks: &Marks) -> Result<bool> {
-    let used = heard_booted(watch, node, USED, marks)?;
+    let used = logged_after_boot(watch, node, USED, marks)?;
     let printed = booted(watch, node, marks)?;
     ensure!(!printed.contains(RESETS), "node {node} has fenced itself before it joined:\n{printed}");
     let refused = printed.lines().find(|line| line.contains(REFUSED));
@@ -136,7 +136,7 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.did(format_args!("unplugged the network of node {node}; it still reaches the LUN"));
     let last = steps::evicted(story, watch, &[node], &before, &marks, since)?;
     let fenced = slot(watch, node)?;
-    story.saw(heard_booted(watch, node, REFUSED, &marks)?);
+    story.saw(logged_after_boot(watch, node, REFUSED, &marks)?);
     no_late_slot(story, watch, node, fenced)?;
     watch.lasts(&[node], Duration::from_millis(2 * u64::from(watch.cluster.timing.io_timeout_ms)))?;
     let members = watch.together(&left)?;
@@ -175,13 +175,13 @@ fn closed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 
 fn detached(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let node = coordinator(watch)?.1[0];
-    let words =
+    let expected =
         [("status", "Quorum disk: NOT usable: the device is missing"), ("keys", "Last error: the device is missing")];
     let fault = || {
         watch.lab.unplug_disk(node, Which::Data)?;
         Ok(format!("detached the LUN from node {node}"))
     };
-    without_disks(story, watch, node, &words, fault, || watch.lab.plug_disk(node, Which::Data))
+    without_disks(story, watch, node, &expected, fault, || watch.lab.plug_disk(node, Which::Data))
 }
 
 /// One node loses both disks for a while, and no node is reset because of it. If its initiator had to log in again, the
@@ -190,12 +190,12 @@ fn without_disks(
     story: &mut Story,
     watch: &Watch<'_>,
     node: u8,
-    words: &[(&str, &str)],
+    expected: &[(&str, &str)],
     fault: impl FnOnce() -> Result<String>,
     heal: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     // Only the coordinator counts the quorum disk, so another node's loss of it does not change the total.
-    let seen = Seen { by: &[node], words, votes: Some(watch.votes(watch.ids().len())) };
+    let seen = Seen { by: &[node], expected, votes: Some(watch.votes(watch.ids().len())) };
     let meanwhile = |story: &mut Story, before: &Members| {
         let well: Members =
             before.iter().filter(|(id, _)| **id != node).map(|(id, incarnation)| (*id, *incarnation)).collect();

@@ -157,8 +157,8 @@ fn link(lab: &Lab) -> Result<()> {
 /// Tests the guest tool on a file system in memory.
 fn guest(lab: &Lab) -> Result<()> {
     let (node, line) = (lab.node(2)?, lab.node(2)?.line()?);
-    let tell = |text: &str| line.tell(&Command::parse(text).map_err(anyhow::Error::msg)?);
-    let guest = |text: &str| line.answer(&tell(text)?, ANSWER_WITHIN);
+    let send = |text: &str| line.send(&Command::parse(text).map_err(anyhow::Error::msg)?);
+    let guest = |text: &str| line.answer(&send(text)?, ANSWER_WITHIN);
     start_guest(node)?;
     guest("mount none /scratch tmpfs size=8m")?;
     guest("write /scratch/text one")?;
@@ -168,7 +168,7 @@ fn guest(lab: &Lab) -> Result<()> {
     ensure!(guest("read /scratch/nothing").is_err(), "a missing file was read");
     // Blocks in the kernel until something is written to the pipe.
     ask(node, "mkfifo /scratch/pipe")?;
-    let waiting = tell("read /scratch/pipe")?;
+    let waiting = send("read /scratch/pipe")?;
     guest("hello")?;
     ensure!(line.answered(&waiting)?.is_none(), "a pipe without a writer was read");
     ask(node, "echo three >/scratch/pipe; rm /scratch/pipe")?;
@@ -177,7 +177,7 @@ fn guest(lab: &Lab) -> Result<()> {
     for lock in ["flock", "posix"] {
         let start = line.length();
         let incarnation = guest(&format!("work /scratch 2 {lock} 0"))?;
-        line.heard(&format!("acknowledged {incarnation} 100"), start, ANSWER_WITHIN)?;
+        line.wait_for_line(&format!("acknowledged {incarnation} 100"), start, ANSWER_WITHIN)?;
         guest("stop")?;
         let before = report.records;
         report = guest("check /scratch")?.parse().map_err(|_| anyhow::anyhow!("the check returned no valid report"))?;
@@ -195,7 +195,7 @@ fn start_guest(node: &Node) -> Result<String> {
     let line = node.line()?;
     let start = line.length();
     ask(node, "/bin/guest /dev/ttyS1 & true")?;
-    line.heard("* ready ", start, ANSWER_WITHIN)
+    line.wait_for_line("* ready ", start, ANSWER_WITHIN)
 }
 
 fn restarts(lab: &Lab) -> Result<()> {

@@ -25,12 +25,12 @@ fn boot(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     for (id, node) in watch.lab.nodes() {
         node.wait_ready(watch.lab.boot_within())?;
         let printed = console::text(&node.console().since(0)?);
-        let line = |words: &str| printed.lines().find_map(|line| line.find(words).map(|at| &line[at..]));
+        let line = |text: &str| printed.lines().find_map(|line| line.find(text).map(|at| &line[at..]));
         ensure!(line(STARTS).is_some(), "node {id} was not started by its firmware");
         let who = line(AWAKE).unwrap_or_default();
         ensure!(who.starts_with(&format!("{AWAKE}{id} ")), "node {id} has the wrong identity: {who}");
-        for words in [STARTS, "EFI stub: Loaded initrd", BOOTS, AWAKE] {
-            line(words).iter().for_each(|line| story.saw(format_args!("node {id}: {line}")));
+        for text in [STARTS, "EFI stub: Loaded initrd", BOOTS, AWAKE] {
+            line(text).iter().for_each(|line| story.saw(format_args!("node {id}: {line}")));
         }
     }
     Ok(())
@@ -42,6 +42,6 @@ fn resume(story: &mut Story, watch: &Watch<'_>, paused: &steps::Paused) -> Resul
     watch.lab.node(*node)?.resume()?;
     story.did(format_args!("resumed node {node}"));
     // Includes the time for the firmware.
-    watch.heard(*node, BOOTS, &marks, watch.lab.boot_within())?;
+    watch.wait_for_line(*node, BOOTS, &marks, watch.lab.boot_within())?;
     steps::comes_back(story, watch, *node, *incarnation, last_write, &marks)
 }

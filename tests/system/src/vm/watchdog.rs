@@ -33,11 +33,11 @@ fn leaves(story: &mut Story, watch: &Watch<'_>, node: u8) -> Result<()> {
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.node(node)?.command("leave\nyes", ANSWER_WITHIN)?;
     story.did(format_args!("typed `leave` on node {node}"));
-    watch.heard(node, "this node left the cluster", &marks, ACTIVE_WITHIN)?;
+    watch.wait_for_line(node, "this node left the cluster", &marks, ACTIVE_WITHIN)?;
     story.saw(format_args!("it left after {} ms", since.elapsed().as_millis()));
     let (took, line) = watch.wait_active(&watch.but(&[node]), &marks, since, ACTIVE_WITHIN)?;
     story.saw(format_args!("activated after {} ms; {line}", took.as_millis()));
-    watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
+    watch.wait_for_line(node, BOOTS, &marks, BOOT_WITHIN)?;
     let printed = watch.printed(node, &marks)?;
     ensure!(!printed.contains(RESETS), "the node fenced itself: {printed}");
     let now = watch.together(&watch.ids())?;
@@ -50,8 +50,8 @@ fn form(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let members = watch.together(&watch.ids())?;
     watch.writing(&members)?;
     story.saw(format_args!("all gates are open, and every workload writes: {members:?} (node: incarnation)"));
-    let words = watch.answers(1, "status", "Watchdog: may be fed", ANSWER_WITHIN)?;
-    words.lines().filter(|line| line.contains("atchdog")).for_each(|line| story.saw(line));
+    let status = watch.answers(1, "status", "Watchdog: may be fed", ANSWER_WITHIN)?;
+    status.lines().filter(|line| line.contains("atchdog")).for_each(|line| story.saw(line));
     Ok(())
 }
 
@@ -77,7 +77,7 @@ fn cut_off(story: &mut Story, watch: &Watch<'_>, watchdog: &Watchdog, node: u8) 
     // QEMU's reset waits for commands in flight. If the watchdog had not fired, the agent would now read its eviction
     // on the qdisk.
     watch.lab.set_path(&[node], Which::Qdisk, Path::Good)?;
-    watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
+    watch.wait_for_line(node, BOOTS, &marks, BOOT_WITHIN)?;
     let printed = watch.printed(node, &marks)?;
     ensure!(
         !printed.contains(RESETS),

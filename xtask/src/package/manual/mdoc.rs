@@ -85,8 +85,8 @@ impl Page {
 
     /// Starts a list item.
     pub fn item(&mut self, markdown: &str) {
-        let words: Vec<String> = inline(markdown).split_whitespace().map(quoted).collect();
-        self.raw_item(&words.join(" "));
+        let args: Vec<String> = inline(markdown).split_whitespace().map(quoted).collect();
+        self.raw_item(&args.join(" "));
     }
 
     /// Starts a list item whose tag contains macros.

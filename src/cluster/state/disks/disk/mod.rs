@@ -180,7 +180,7 @@ pub struct DataDisk {
 
 /// The node state needed to interpret a disk's response.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
+pub struct LocalState {
     /// This incarnation.
     pub own: Identity,
     /// The incarnation is still being chosen or announced.

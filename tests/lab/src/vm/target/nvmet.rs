@@ -84,7 +84,7 @@ pub fn with_initiator(extras: Extras) -> Extras {
 pub fn attach(vm: &mut Vm, target: &Target, hosts: &[u8]) {
     let port = target.portal.rsplit(':').next().unwrap_or_default();
     let hosts: Vec<String> = hosts.iter().map(u8::to_string).collect();
-    vm.add_kernel_words(&format!("rdinit=/connect port={port} hosts={}", hosts.join(",")));
+    vm.add_kernel_args(&format!("rdinit=/connect port={port} hosts={}", hosts.join(",")));
     // The high slot keeps the name eth0 for the cluster's card.
     vm.add(&["-netdev", "user,id=storage,ipv6=off", "-device", "virtio-net-pci,netdev=storage,addr=0x10"]);
 }

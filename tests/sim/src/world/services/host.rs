@@ -55,7 +55,7 @@ pub struct Host {
     /// The machine reboots when its services are stopped, and at this time at the latest.
     pub(super) reboot_by: Option<Micros>,
     /// The state of the system that an agent was told last, and the number of that agent's start.
-    told: Option<(System, u32)>,
+    reported: Option<(System, u32)>,
     pub(super) reasons: Reasons,
 }
 
@@ -90,7 +90,7 @@ impl World {
     /// Whether a node that shuts down need not wait for its services any longer.
     pub fn services_are_stopped(&self, node: NodeId) -> bool {
         let machine = &self.machines[node.index()];
-        let knows = machine.host.told == Some((System::ShuttingDown, machine.boot));
+        let knows = machine.host.reported == Some((System::ShuttingDown, machine.boot));
         !self.has_services() || (knows && machine.node.as_ref().is_some_and(|core| core.services_are_stopped()))
     }
 
@@ -129,7 +129,7 @@ impl World {
         self.services.calls.push(call);
         if !operation.only_reads() {
             self.count_service(if operation == Operation::Start { "starts" } else { "stops" });
-            self.tell(|| format!("n{}: {operation:?} resource {resource} of {service:?} (op {op})", node + 1));
+            self.log(|| format!("n{}: {operation:?} resource {resource} of {service:?} (op {op})", node + 1));
         }
         self.check_call(call, &spec, view);
         self.check_reason(call, service, view);
@@ -175,8 +175,8 @@ impl World {
             false if self.now >= machine.host.up_at => System::Up,
             false => return None,
         };
-        let told = (system, machine.boot);
-        (machine.host.told.replace(told) != Some(told)).then_some(Input::System(system))
+        let reported = (system, machine.boot);
+        (machine.host.reported.replace(reported) != Some(reported)).then_some(Input::System(system))
     }
 
     fn next_result(&mut self, node: usize) -> Option<Input> {

@@ -92,7 +92,7 @@ impl World {
         let (incident, length) = (rng.pick(&self.services.incidents), rng.magnitude(500 * MS, 64 * S));
         let holders = self.holders_of(resource);
         let nodes = self.services.rng.pick(&[holders, holders, NodeSet::of(node), self.settings.nodes]);
-        self.tell(|| format!("*** {incident:?} ({node}, resource {resource} on {nodes}, {} ms)", length / MS));
+        self.log(|| format!("*** {incident:?} ({node}, resource {resource} on {nodes}, {} ms)", length / MS));
         match incident {
             // The address of the same service, if it has one.
             Incident::Defect(Defect::NoLink) => self.add_defect(Defect::NoLink, nodes, resource | 3, length),
@@ -149,7 +149,7 @@ impl World {
             machine.power == Power::On && machine.node.as_ref().is_some_and(|core| core.may_request(request).is_ok());
         if accepted {
             self.services.typed.push((by, request));
-            self.tell(|| format!("{by}: operator requests {request:?}"));
+            self.log(|| format!("{by}: operator requests {request:?}"));
             self.give(by.index(), self.machines[by.index()].boot, Input::ServiceRequest(request));
         }
         accepted

@@ -125,13 +125,13 @@ impl World {
         }
         draw_rivals(rng, specs);
         self.count_service("configurations");
-        self.tell_services(specs);
+        self.log_services(specs);
     }
 
-    pub(in crate::world) fn tell_services(&mut self, specs: &[ServiceSpec]) {
+    pub(in crate::world) fn log_services(&mut self, specs: &[ServiceSpec]) {
         for spec @ ServiceSpec { id, nodes, failback, apart_from, outside, .. } in specs {
             let resources = resources_of(spec);
-            self.tell(|| {
+            self.log(|| {
                 format!(
                     "{id:?}: {resources:?} on {nodes:?}, failback {failback}, apart {apart_from:?}, outside {outside}"
                 )

@@ -37,7 +37,7 @@ fn leaves(story: &mut Story, stage: &Stage<'_>, leaver: u8) -> Result<()> {
     let replays = format!("jid={journal}: Replaying");
     let since = Instant::now();
     run_command(story, stage, leaver, "leave\nyes")?;
-    watch.heard(leaver, LEFT, &console, RECOVERED_WITHIN)?;
+    watch.wait_for_line(leaver, LEFT, &console, RECOVERED_WITHIN)?;
     let all = since.elapsed().as_millis();
     let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
     story.saw(format_args!("node {leaver} left after {all} ms; activated after {} ms; {line}", active.as_millis()));

@@ -34,7 +34,7 @@ pub fn run_command(story: &Story, stage: &Stage<'_>, id: u8, lines: &str) -> Res
 
 /// Waits until a node that was reset since the marks has joined, mounted, and resumed work.
 pub fn back(story: &mut Story, stage: &Stage<'_>, id: u8, console: &Marks, lines: &Marks) -> Result<()> {
-    stage.watch.heard(id, BOOTS, console, BOOT_WITHIN)?;
+    stage.watch.wait_for_line(id, BOOTS, console, BOOT_WITHIN)?;
     stage.watch.together(&stage.ids())?;
     stage.mounted(&[id], lines)?;
     stage.work(&[id])?;

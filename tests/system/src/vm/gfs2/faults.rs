@@ -48,7 +48,7 @@ impl Fault {
             Self::Pause => node.resume(),
             Self::Cut => {
                 // The node learns from the disks that it was evicted.
-                stage.watch.heard(id, BOOTS, marks, BOOT_WITHIN)?;
+                stage.watch.wait_for_line(id, BOOTS, marks, BOOT_WITHIN)?;
                 node.set_link(true)
             }
             Self::Kill => node.boot(),
@@ -188,7 +188,7 @@ pub fn rise(story: &mut Story, stage: &Stage<'_>, fallen: &Fallen) -> Result<()>
         fault.mend(stage, id, console)?;
     }
     for &(id, fault) in &fallen.struck {
-        watch.heard(id, BOOTS, console, BOOT_WITHIN)?;
+        watch.wait_for_line(id, BOOTS, console, BOOT_WITHIN)?;
         let printed = watch.printed(id, console)?;
         let why = printed.lines().find_map(|line| line.split_once(RESETS)).map(|(_, why)| why.trim().to_owned());
         match (fault, why) {

@@ -18,19 +18,19 @@ const ADDS_WITHOUT_LOCK: &str = "Updated master statfs";
 
 /// Runs fsck.gfs2. Fails if it reports any error except for totals that a kernel is known to have corrupted.
 pub fn run(stage: &Stage<'_>, disk: &Path) -> Result<String> {
-    let looked = look(disk)?;
+    let looked = check(disk)?;
     if looked.status.success() {
         return Ok("fsck.gfs2 -n finds no errors".into());
     }
     let complaint = String::from_utf8_lossy(&looked.stderr);
     let off = sums(&complaint).with_context(|| format!("fsck.gfs2 -n: {}\n{complaint}", looked.status))?;
-    let added = stage.kernels_said(ADDS_WITHOUT_LOCK)?;
+    let added = stage.count_kernel_lines(ADDS_WITHOUT_LOCK)?;
     ensure!(added > 0, "the totals are wrong although no journal was replayed:\n{complaint}");
     // fsck reports further errors only after the totals are repaired, so they are repaired in a copy.
     let copy = stage.watch.lab.files().join("mended.disk");
     process::run(Command::new("cp").arg("--sparse=always").arg(disk).arg(&copy))?;
     gfs2_program("fsck.gfs2")?.args(["-y", "-q"]).arg(&copy).output().context("fsck.gfs2 -y")?;
-    let again = look(&copy)?;
+    let again = check(&copy)?;
     fs::remove_file(&copy)?;
     if !again.status.success() {
         bail!("fsck.gfs2 -n after repairs by -y: {}\n{}", again.status, String::from_utf8_lossy(&again.stderr));
@@ -41,7 +41,7 @@ pub fn run(stage: &Stage<'_>, disk: &Path) -> Result<String> {
     ))
 }
 
-fn look(disk: &Path) -> Result<Output> {
+fn check(disk: &Path) -> Result<Output> {
     gfs2_program("fsck.gfs2")?.arg("-n").arg(disk).output().context("fsck.gfs2 -n")
 }
 

@@ -84,7 +84,7 @@ fn play(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
 }
 
 fn mount(stage: &Stage<'_>, id: u8) -> Result<quorate_lab::vm::line::Asked> {
-    stage.line(id)?.tell(&Command::Mount {
+    stage.line(id)?.send(&Command::Mount {
         device: VOLUME.into(),
         directory: stage.directory().into(),
         kind: "gfs2".into(),

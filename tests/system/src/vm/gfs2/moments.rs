@@ -52,8 +52,8 @@ pub fn mounting(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.unmount(&[comes])?;
     story.did(format_args!("unmounted on node {comes}"));
     let struck = Struck::soon(stage, &[(falls, Fault::Kill)])?;
-    let mount = stage.tell_mount(comes)?;
-    stage.kernel_says(comes, "joining the lockspace group", &struck.lines)?;
+    let mount = stage.begin_mount(comes)?;
+    stage.wait_for_kernel_line(comes, "joining the lockspace group", &struck.lines)?;
     Fault::Kill.inject(stage, falls)?;
     story.did(format_args!("{}, while node {comes} mounts", Fault::Kill.reported(falls)));
     let took = struck.replayed(story, stage)?;
@@ -72,7 +72,7 @@ pub fn race(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     stage.mount_on(&[])?;
     let pair = comes_and_falls(stage)?;
     let since = Instant::now();
-    let mounts = [stage.tell_mount(pair.0)?, stage.tell_mount(pair.1)?];
+    let mounts = [stage.begin_mount(pair.0)?, stage.begin_mount(pair.1)?];
     stage.done(pair.0, &mounts[0])?;
     stage.done(pair.1, &mounts[1])?;
     let whole = since.elapsed();
@@ -85,8 +85,8 @@ pub fn race(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         let mounted = if round % 2 == 0 { stage.watch.but(&[stays, falls]) } else { Vec::new() };
         stage.mount_on(&mounted)?;
         let (lines, since) = (stage.marks()?, Instant::now());
-        let mount = stage.tell_mount(stays)?;
-        stage.tell_mount(falls)?;
+        let mount = stage.begin_mount(stays)?;
+        stage.begin_mount(falls)?;
         let moment = whole * round / stage.rounds;
         std::thread::sleep(moment.saturating_sub(since.elapsed()));
         let since = Instant::now();
@@ -106,8 +106,10 @@ pub fn race(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
             Err(error) => {
                 // The kernel lists its blocked tasks. The guest replies with an error, because this file cannot be
                 // synced.
-                stage.line(stays)?.tell(&Command::Write { file: "/proc/sysrq-trigger".into(), text: "w".into() })?;
-                stage.kernel_says(stays, WAITS_FOR_ITS_MOUNT, &lines).map_err(|_| error.context(what.clone()))?;
+                stage.line(stays)?.send(&Command::Write { file: "/proc/sysrq-trigger".into(), text: "w".into() })?;
+                stage
+                    .wait_for_kernel_line(stays, WAITS_FOR_ITS_MOUNT, &lines)
+                    .map_err(|_| error.context(what.clone()))?;
                 story.saw(format_args!("{what}: GFS2 on node {stays} hit its known deadlock"));
                 deadlocks += 1;
                 Fault::Reset.inject(stage, stays)?;
@@ -135,13 +137,13 @@ pub fn leaving(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let struck = Struck::soon(stage, &[(falls, Fault::Kill)])?;
     Fault::Kill.inject(stage, falls)?;
     story.did(Fault::Kill.reported(falls));
-    let unmount = stage.tell_unmount(leaves)?;
+    let unmount = stage.begin_unmount(leaves)?;
     story.did(format_args!("started to unmount on node {leaves}"));
     let took = struck.replayed(story, stage)?;
     stage.done(leaves, &unmount)?;
     story
         .saw(format_args!("node {leaves} has unmounted within {} ms of the fault", struck.since.elapsed().as_millis()));
-    stage.done(leaves, &stage.tell_mount(leaves)?)?;
+    stage.done(leaves, &stage.begin_mount(leaves)?)?;
     story.did(format_args!("mounted again on node {leaves}"));
     stage.work(&[leaves])?;
     let fallen = faults::gone_on(story, stage, struck, took)?;
@@ -171,7 +173,7 @@ pub fn remount(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
         story.did(format_args!("unmounted on node {id}"));
     }
     for &id in &ids {
-        stage.done(id, &stage.tell_mount(id)?)?;
+        stage.done(id, &stage.begin_mount(id)?)?;
         story.did(format_args!("mounted on node {id}"));
     }
     stage.work(&ids)?;

@@ -18,7 +18,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let [data, other] = stage.disks(node)?;
     let inside = format!("0 {} linear {data} 0", DATA_BYTES / 512);
     let extended = format!("{inside}\n{} 8 linear {other} 0", DATA_BYTES / 512);
-    let dmsetup = |words: &str| stage.program(node, &format!("/sbin/dmsetup --noudevsync {words}"));
+    let dmsetup = |message: &str| stage.program(node, &format!("/sbin/dmsetup --noudevsync {message}"));
     let load = |table: &str| {
         for (at, line) in table.lines().enumerate() {
             let (file, text) = (TABLE.into(), line.into());
@@ -47,7 +47,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.saw(format_args!("node {node} has mounted {VOLUME}, which lies on the data disk"));
     load(&extended)?;
     story.did(format_args!("extended {VOLUME} onto {other}"));
-    story.saw(watch.heard(node, "ALARM: storage on", &console, RECOVERED_WITHIN)?);
+    story.saw(watch.wait_for_line(node, "ALARM: storage on", &console, RECOVERED_WITHIN)?);
     await_alarm(true)?;
     load(&inside)?;
     await_alarm(false)?;
@@ -58,8 +58,8 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let lines = stage.marks()?;
     let refused = mount();
     ensure!(refused.as_ref().is_err_and(|why| format!("{why:#}").contains("Permission denied")), "{refused:?}");
-    story.saw(watch.heard(node, &format!("Refused to mount storage: {VOLUME}"), &console, RECOVERED_WITHIN)?);
-    stage.kernel_says(node, "dlm_new_lockspace error -13", &lines)?;
+    story.saw(watch.wait_for_line(node, &format!("Refused to mount storage: {VOLUME}"), &console, RECOVERED_WITHIN)?);
+    stage.wait_for_kernel_line(node, "dlm_new_lockspace error -13", &lines)?;
     let printed = stage.kernel(node, &lines)?;
     ensure!(
         !printed.iter().any(|line| line.contains("jid=")),
@@ -68,7 +68,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     story.saw("the mount of the extended volume fails before any journal is read");
 
     dmsetup("remove --retry volume")?;
-    stage.done(node, &stage.tell_mount(node)?)?;
+    stage.done(node, &stage.begin_mount(node)?)?;
     watch.check_no_reset_except(&[], &console)?;
     stage.work(&stage.ids())
 }

@@ -129,7 +129,7 @@ fn apply(story: &Story, stage: &Stage<'_>, operator: u8, cluster: &Cluster) -> R
     stage.ask(operator, &Command::Write { file: FILE.into(), text: text(cluster)? })?;
     let arguments = ["config", "apply", FILE, "--yes"].map(str::to_owned).to_vec();
     let line = stage.line(operator)?;
-    let asked = line.tell(&Command::Run { program: QUORATE.into(), arguments })?;
+    let asked = line.send(&Command::Run { program: QUORATE.into(), arguments })?;
     let printed = wait::until("`config apply` to finish", RECOVERED_WITHIN, || line.answered(&asked))?;
     story.did(format_args!("on node {operator}: quorate config apply {FILE} --yes"));
     match &printed {
@@ -177,9 +177,9 @@ fn goes_over(
     let (console, lines) = (watch.marks(), stage.marks()?);
     let since = Instant::now();
     apply(story, stage, operator, next)?;
-    let words = format!("Now running configuration {}", next.version);
+    let expected = format!("Now running configuration {}", next.version);
     for id in stage.ids() {
-        watch.heard(id, &words, &console, RECOVERED_WITHIN)?;
+        watch.wait_for_line(id, &expected, &console, RECOVERED_WITHIN)?;
     }
     let took = since.elapsed().as_millis();
     numbers(stage, next)?;
@@ -241,7 +241,7 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
     for line in ["reboot now", "yes"] {
         watch.lab.node(id)?.console().type_line(line)?;
     }
-    watch.heard(id, RESETS, &console, RECOVERED_WITHIN)?;
+    watch.wait_for_line(id, RESETS, &console, RECOVERED_WITHIN)?;
     story.did(format_args!(
         "`reboot now` on the console of node {id}, whose image has version {}",
         watch.cluster.version
@@ -249,9 +249,9 @@ fn comes_back(story: &mut Story, stage: &Stage<'_>, id: u8, now: &Cluster) -> Re
     stage.forget_workers(&[id]);
     let (active, line) = watch.wait_active(&left, &console, since, RECOVERED_WITHIN)?;
     story.saw(format_args!("the others have evicted it after {} ms; {line}", active.as_millis()));
-    watch.heard(id, BOOTS, &console, BOOT_WITHIN)?;
+    watch.wait_for_line(id, BOOTS, &console, BOOT_WITHIN)?;
     let booted = since.elapsed();
-    watch.heard(id, &format!("Now running configuration {}", now.version), &console, BOOT_WITHIN)?;
+    watch.wait_for_line(id, &format!("Now running configuration {}", now.version), &console, BOOT_WITHIN)?;
     let taken = since.elapsed();
     let members = watch.together(&stage.ids())?;
     let member = since.elapsed();

@@ -83,8 +83,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs a program in a guest.
-    pub fn program(&self, id: u8, words: &str) -> Result<String> {
-        let command = Command::parse(&format!("run {words}")).map_err(|error| anyhow!(error))?;
+    pub fn program(&self, id: u8, text: &str) -> Result<String> {
+        let command = Command::parse(&format!("run {text}")).map_err(|error| anyhow!(error))?;
         self.ask(id, &command)
     }
 
@@ -109,12 +109,12 @@ impl<'a> Stage<'a> {
             let mount = mounts.lines().find(|line| line.split(' ').nth(1) == Some(self.directory()));
             let mount =
                 mount.with_context(|| format!("node {id} has nothing mounted on {}:\n{mounts}", self.directory))?;
-            let words: Vec<&str> = mount.split(' ').collect();
-            ensure!(words[2] == "gfs2", "node {id} has mounted the wrong file system: {mount}");
+            let args: Vec<&str> = mount.split(' ').collect();
+            ensure!(args[2] == "gfs2", "node {id} has mounted the wrong file system: {mount}");
             // Options that need not be given again.
-            let options = words[3].split(',').filter(|option| *option != "rw" && *option != "rgrplvb");
+            let options = args[3].split(',').filter(|option| *option != "rw" && *option != "rgrplvb");
             let options = options.collect::<Vec<_>>().join(",");
-            self.devices.borrow_mut().insert(id, (words[0].to_owned(), options));
+            self.devices.borrow_mut().insert(id, (args[0].to_owned(), options));
         }
         Ok(())
     }
@@ -123,8 +123,8 @@ impl<'a> Stage<'a> {
     /// configuration.
     pub fn ready(&self, id: u8, marks: &Marks) -> Result<()> {
         let start = marks.get(&id).copied().unwrap_or(0);
-        let heard = self.line(id)?.heard(&format!("* {READY} "), start, MOUNTED_WITHIN);
-        heard.with_context(|| format!("node {id} has not started its workload")).map(drop)
+        let line = self.line(id)?.wait_for_line(&format!("* {READY} "), start, MOUNTED_WITHIN);
+        line.with_context(|| format!("node {id} has not started its workload")).map(drop)
     }
 
     /// Starts a worker on each of these nodes without one, and waits until all have had a record acknowledged.
@@ -143,9 +143,9 @@ impl<'a> Stage<'a> {
     pub fn works_on(&self, ids: &[u8]) -> Result<()> {
         let marks = self.marks()?;
         for &id in ids {
-            let words = format!("* {ACKNOWLEDGED} {:x} ", self.incarnation(id)?);
-            let heard = self.line(id)?.heard(&words, marks[&id], RECOVERED_WITHIN);
-            heard.with_context(|| format!("node {id} has stopped working"))?;
+            let expected = format!("* {ACKNOWLEDGED} {:x} ", self.incarnation(id)?);
+            let line = self.line(id)?.wait_for_line(&expected, marks[&id], RECOVERED_WITHIN);
+            line.with_context(|| format!("node {id} has stopped working"))?;
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ impl<'a> Stage<'a> {
     pub fn rest(&self, ids: &[u8]) -> Result<()> {
         let reported = ids.iter().filter(|id| self.incarnations.borrow().contains_key(id));
         let reported =
-            reported.map(|&id| Ok((id, self.line(id)?.tell(&Command::Stop)?))).collect::<Result<Vec<_>>>()?;
+            reported.map(|&id| Ok((id, self.line(id)?.send(&Command::Stop)?))).collect::<Result<Vec<_>>>()?;
         for (id, asked) in reported {
             self.line(id)?.answer(&asked, RECOVERED_WITHIN).with_context(|| format!("node {id}"))?;
             self.forget_workers(&[id]);
@@ -173,7 +173,7 @@ impl<'a> Stage<'a> {
 
     /// The records that a node finds on the file system.
     pub fn check(&self, id: u8) -> Result<Report> {
-        let asked = self.line(id)?.tell(&Command::Check { directory: self.directory.clone() })?;
+        let asked = self.line(id)?.send(&Command::Check { directory: self.directory.clone() })?;
         self.checked(id, &asked)
     }
 
@@ -200,7 +200,7 @@ impl<'a> Stage<'a> {
     pub fn verify(&self, story: &Story, ids: &[u8]) -> Result<Report> {
         self.rest(ids)?;
         let asked = ids.iter().map(|&id| {
-            let asked = self.line(id)?.tell(&Command::Check { directory: self.directory.clone() })?;
+            let asked = self.line(id)?.send(&Command::Check { directory: self.directory.clone() })?;
             Ok((id, asked))
         });
         let asked = asked.collect::<Result<Vec<_>>>()?;
@@ -278,28 +278,28 @@ impl<'a> Stage<'a> {
     }
 
     /// The number of lines with these words in all kernel logs since the first boot.
-    pub fn kernels_said(&self, words: &str) -> Result<usize> {
-        let count = |id| Ok(self.kernel(id, &Marks::new())?.iter().filter(|line| line.contains(words)).count());
+    pub fn count_kernel_lines(&self, text: &str) -> Result<usize> {
+        let count = |id| Ok(self.kernel(id, &Marks::new())?.iter().filter(|line| line.contains(text)).count());
         self.ids().into_iter().map(count).sum()
     }
 
     /// Waits for a message of a node's kernel.
-    pub fn kernel_says(&self, id: u8, words: &str, marks: &Marks) -> Result<String> {
-        wait::until(&format!("`{words}` in the kernel's log of node {id}"), RECOVERED_WITHIN, || {
-            Ok(self.kernel(id, marks)?.into_iter().find(|line| line.contains(words)))
+    pub fn wait_for_kernel_line(&self, id: u8, text: &str, marks: &Marks) -> Result<String> {
+        wait::until(&format!("`{text}` in the kernel's log of node {id}"), RECOVERED_WITHIN, || {
+            Ok(self.kernel(id, marks)?.into_iter().find(|line| line.contains(text)))
         })
     }
 
     /// Starts to mount the file system again. The reply arrives when it is mounted.
-    pub fn tell_mount(&self, id: u8) -> Result<Asked> {
+    pub fn begin_mount(&self, id: u8) -> Result<Asked> {
         let known = self.devices.borrow().get(&id).cloned();
         let (device, options) = known.with_context(|| format!("node {id} has never mounted"))?;
-        self.line(id)?.tell(&Command::Mount { device, directory: self.directory.clone(), kind: "gfs2".into(), options })
+        self.line(id)?.send(&Command::Mount { device, directory: self.directory.clone(), kind: "gfs2".into(), options })
     }
 
     /// Starts to unmount. The reply arrives when it is unmounted.
-    pub fn tell_unmount(&self, id: u8) -> Result<Asked> {
-        self.line(id)?.tell(&Command::Umount { directory: self.directory.clone() })
+    pub fn begin_unmount(&self, id: u8) -> Result<Asked> {
+        self.line(id)?.send(&Command::Umount { directory: self.directory.clone() })
     }
 
     /// Stops all workers, and changes the mounts so that only these nodes have the file system mounted.
@@ -309,8 +309,8 @@ impl<'a> Stage<'a> {
             let mounts = self.ask(id, &Command::Read { file: "/proc/mounts".into() })?;
             let has = mounts.lines().any(|line| line.split(' ').nth(1) == Some(self.directory()));
             match (has, wanted.contains(&id)) {
-                (true, false) => self.done(id, &self.tell_unmount(id)?)?,
-                (false, true) => self.done(id, &self.tell_mount(id)?)?,
+                (true, false) => self.done(id, &self.begin_unmount(id)?)?,
+                (false, true) => self.done(id, &self.begin_mount(id)?)?,
                 _ => {}
             }
         }
@@ -320,7 +320,7 @@ impl<'a> Stage<'a> {
     /// Stops the workers of these nodes and unmounts on all of them at the same time.
     pub fn unmount(&self, ids: &[u8]) -> Result<()> {
         self.rest(ids)?;
-        let reported = ids.iter().map(|&id| Ok((id, self.tell_unmount(id)?))).collect::<Result<Vec<_>>>()?;
+        let reported = ids.iter().map(|&id| Ok((id, self.begin_unmount(id)?))).collect::<Result<Vec<_>>>()?;
         reported.iter().try_for_each(|(id, asked)| self.done(*id, asked))
     }
 

@@ -52,7 +52,7 @@ fn leaves_its_journal(release: &str) -> Result<bool> {
 /// Makes GFS2 withdraw. The reply may come late, or never.
 fn withdraw(story: &Story, stage: &Stage<'_>, node: u8) -> Result<Asked> {
     let file = format!("/sys/fs/gfs2/{}:{FILE_SYSTEM}/withdraw", stage.watch.cluster.name);
-    let asked = stage.line(node)?.tell(&Command::Write { file, text: "1".into() })?;
+    let asked = stage.line(node)?.send(&Command::Write { file, text: "1".into() })?;
     story.did(format_args!("asked GFS2 on node {node} to withdraw"));
     Ok(asked)
 }
@@ -69,7 +69,7 @@ fn resets(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     stage.ask(node, &Command::Write { file: file("before"), text: "withdrawn".into() })?;
     let since = Instant::now();
     withdraw(story, stage, node)?;
-    let why = watch.heard(node, JOURNAL_LEFT, &console, RECOVERED_WITHIN)?;
+    let why = watch.wait_for_line(node, JOURNAL_LEFT, &console, RECOVERED_WITHIN)?;
     story.saw(format_args!("node {node}: {why}"));
     // The node may have booted before the others detect its loss. Then a single view evicts the old incarnation and
     // admits the new one.
@@ -103,7 +103,7 @@ fn stays(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     let (took, printed) = stage.replayed(&left, journal, &lines, since)?;
     story.saw(format_args!("journal {journal} of node {node} is replayed after {} ms; {printed}", took.as_millis()));
     stage.done(node, &asked)?;
-    watch.heard(node, WITHDRAWS, &console, RECOVERED_WITHIN)?;
+    watch.wait_for_line(node, WITHDRAWS, &console, RECOVERED_WITHIN)?;
     stage.works_on(&left)?;
     let last = stage.last_records(&[node], left[0])?;
     // The node is not told to unmount, because on Linux 6.1 that hangs forever after a withdrawal. The cluster itself
@@ -114,7 +114,7 @@ fn stays(story: &mut Story, stage: &Stage<'_>, node: u8) -> Result<()> {
     story.saw("the node is still a member, and the others keep working");
     Fault::Reset.inject(stage, node)?;
     story.did(Fault::Reset.reported(node));
-    watch.heard(node, BOOTS, &console, BOOT_WITHIN)?;
+    watch.wait_for_line(node, BOOTS, &console, BOOT_WITHIN)?;
     watch.together(&ids)?;
     stage.mounted(&[node], &lines)?;
     stage.work(&[node])?;

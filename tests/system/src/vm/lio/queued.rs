@@ -154,12 +154,12 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     let queued = fill_queue(lab, victim, writes)?;
     story.saw(format_args!("{queued} writes of node {victim} are queued in LIO"));
     let (marks, sessions_before) = (watch.marks(), sessions(lab, &others)?);
-    landings.look()?;
+    landings.poll()?;
     let since = Instant::now();
     lab.partition(&[&others]);
     story.did(format_args!("cut the network of node {victim}"));
     if death == Death::AtPreempt {
-        wait::until("a PREEMPT", ACTIVE_WITHIN, || landings.look().and_then(|()| lab.first_preempt(since)))?;
+        wait::until("a PREEMPT", ACTIVE_WITHIN, || landings.poll().and_then(|()| lab.first_preempt(since)))?;
     }
     set_paths(lab, &[victim], Path::Hang)?;
     // Otherwise its initiator would try to log in again.
@@ -169,12 +169,12 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     let active = wait::until("an active view without the victim", ACTIVE_WITHIN, || {
         // In this order, a write that is found together with the activation counts as late.
         let active = is_active(watch, victim, &marks)?.then(Instant::now);
-        landings.look()?;
+        landings.poll()?;
         Ok(active)
     })?;
     wait::until("LIO's queue to empty", QUEUE_WITHIN, || {
         let empty = lio.queued_writes()? == 0;
-        landings.look()?;
+        landings.poll()?;
         Ok(empty.then_some(()))
     })?;
     lio.limit_writes(0)?;
@@ -188,7 +188,7 @@ fn round(story: &Story, watch: &Watch<'_>, (death, role): (Death, Role), writes:
     story.saw(format_args!("the PREEMPT{kind} of node {sender} was {end}"));
     ensure!(!watch.keys()?.contains_key(&victim), "the key of node {victim} is still on the disk");
     bring_back(story, watch, victim)?;
-    landings.look()?;
+    landings.poll()?;
     Ok(Figures {
         queued,
         preempt: preempt.sent - since,
@@ -208,7 +208,7 @@ fn fill_queue(lab: &Lab, victim: u8, writes: u8) -> Result<usize> {
     // The guest tool starts a moment after the gate has opened, and misses what is sent before.
     wait::until("the guest tool", BOOT_WITHIN, || Ok(line.ask(&Command::Hello, Duration::from_secs(2)).ok()))?;
     lio.limit_writes(1)?;
-    line.tell(&Command::Run { program: "/writers".into(), arguments: vec![writes.to_string(), SECTORS.to_string()] })?;
+    line.send(&Command::Run { program: "/writers".into(), arguments: vec![writes.to_string(), SECTORS.to_string()] })?;
     wait::until(&format!("{writes} writes in LIO's queue"), QUEUE_WITHIN, || {
         Ok(Some(lio.queued_writes()?).filter(|queued| *queued >= writes.into()))
     })
@@ -262,7 +262,7 @@ impl<'a> Landings<'a> {
         Ok(Self { lab, region, times: Vec::new() })
     }
 
-    fn look(&mut self) -> Result<()> {
+    fn poll(&mut self) -> Result<()> {
         self.lab.data_file().read_at(&mut self.region, 0)?;
         let written = self.region.iter().step_by(SECTOR_BYTES).filter(|byte| **byte == 0).count();
         self.times.resize(written, Instant::now());

@@ -118,7 +118,7 @@ fn resume(story: &Story, watch: &Watch<'_>, victim: &Paused) -> Result<()> {
     lab.set_path(&[node], Which::Qdisk, Path::Errors)?;
     lab.node(node)?.resume()?;
     story.did(format_args!("resumed node {node}, without its network and the quorum disk"));
-    watch.heard(node, RESETS, &marks, BOOT_WITHIN)?;
+    watch.wait_for_line(node, RESETS, &marks, BOOT_WITHIN)?;
     // The reset may come before the writer's message.
     let printed = watch.printed(node, &marks)?;
     let refused = printed.lines().find_map(|line| line.split_once("write refused: ")).map(|(_, why)| why);
@@ -141,15 +141,15 @@ fn fence_holder(story: &Story, watch: &Watch<'_>) -> Result<Paused> {
 /// Cuts the power and boots the machine. Returns what it has restored, before any node can log in.
 fn restart(story: &Story, watch: &Watch<'_>, trial: Trial) -> Result<Registrations> {
     let (lab, lio) = (watch.lab, watch.lab.lio()?);
-    let shut_out = || set_paths(lab, &watch.ids(), Path::Cut);
+    let cut_paths = || set_paths(lab, &watch.ids(), Path::Cut);
     match trial {
         Trial::KeysStay | Trial::NewIsids | Trial::NoAcls => lio.sync()?,
         // A member's next REGISTER would write the file again.
-        Trial::OldKeys => shut_out().and_then(|()| lio.restore_aptpl_files())?,
-        Trial::NoKeys => shut_out().and_then(|()| lio.empty_aptpl_files())?,
+        Trial::OldKeys => cut_paths().and_then(|()| lio.restore_aptpl_files())?,
+        Trial::NoKeys => cut_paths().and_then(|()| lio.empty_aptpl_files())?,
     }
     lio.kill();
-    shut_out()?;
+    cut_paths()?;
     story.did("cut the power of LIO's machine");
     lio.boot()?;
     // The observer's commands wait for its new session, and the first one gets a unit attention.

@@ -71,8 +71,8 @@ pub struct Host {
 impl Host {
     /// Starts the VM.
     pub fn boot(id: u8, place: &Place<'_>, target: &Target, initrd: &Path) -> Result<Self> {
-        let (name, words) = (format!("node{id}"), [format!("quorate.node={id}")]);
-        let mut vm = Vm::describe(&name, place.board, place.kernel, initrd, &words, place.accelerator, place.run);
+        let (name, args) = (format!("node{id}"), [format!("quorate.node={id}")]);
+        let mut vm = Vm::describe(&name, place.board, place.kernel, initrd, &args, place.accelerator, place.run);
         let log = place.run.file(&format!("{name}.log"));
         vm.add_switched_nic(place.board, id, place.run);
         vm.add(&["-netdev", "user,id=san", "-device", "virtio-net-pci,netdev=san"]);
@@ -131,14 +131,14 @@ impl Host {
     }
 
     /// The first line with these words after a mark, and after the start of the agent.
-    fn find(&self, words: &str, mark: u64) -> Result<Option<String>> {
+    fn find(&self, text: &str, mark: u64) -> Result<Option<String>> {
         let printed = console::text(&console::since(&self.log, mark.max(self.started.get()))?);
-        Ok(printed.split_inclusive('\n').find(|line| line.contains(words) && line.ends_with('\n')).map(String::from))
+        Ok(printed.split_inclusive('\n').find(|line| line.contains(text) && line.ends_with('\n')).map(String::from))
     }
 
     /// Waits for such a line.
-    pub fn heard(&self, words: &str, mark: u64) -> Result<String> {
-        wait::until(&format!("`{words}` in {}", self.log.display()), WITHIN, || self.find(words, mark))
+    pub fn wait_for_line(&self, text: &str, mark: u64) -> Result<String> {
+        wait::until(&format!("`{text}` in {}", self.log.display()), WITHIN, || self.find(text, mark))
     }
 
     /// The number of writes that the data disk has accepted through a path since then.
@@ -157,8 +157,8 @@ impl Host {
 
     /// Fails if the node has reset itself or lost a write.
     pub fn check_unharmed(&self) -> Result<()> {
-        for words in [REFUSED, RESETS] {
-            let line = self.find(words, 0)?;
+        for text in [REFUSED, RESETS] {
+            let line = self.find(text, 0)?;
             ensure!(line.is_none(), "node {}: {}", self.id, line.unwrap_or_default());
         }
         Ok(())

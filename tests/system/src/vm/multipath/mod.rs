@@ -87,7 +87,7 @@ fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32, layout: Layout) -> 
         hosts.iter().try_for_each(|host| host.await_paths(2).and_then(|()| host.run("udevadm settle").map(drop)))?;
         hosts.iter().flat_map(|host| &host.relays).for_each(|relay| relay.set(WORKS));
         hosts.iter().try_for_each(Host::start_agent)?;
-        hosts.iter().try_for_each(|host| host.heard(WRITES, 0).map(drop))?;
+        hosts.iter().try_for_each(|host| host.wait_for_line(WRITES, 0).map(drop))?;
         story.saw(hosts[0].run("multipath -ll | cat")?);
         mend(hosts)
     })?;
@@ -112,7 +112,7 @@ fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32, layout: Layout) -> 
             fence(story, &hosts[1 - path], victim, path, fault)?;
             victim.log_out(path)?;
             victim.start_agent()?;
-            victim.heard(WRITES, 0)?;
+            victim.wait_for_line(WRITES, 0)?;
             victim.log_in(path)?;
             mend(hosts)
         })?;
@@ -143,10 +143,10 @@ fn misdirected(story: &Story, hosts: &[Host; 2]) -> Result<()> {
     for (path, host) in hosts.iter().enumerate() {
         let mark = host.mark();
         host.relays[path].set(Path::Misdirected);
-        story.saw(host.heard("no longer leads to", mark)?);
-        story.saw(host.heard("has failed", mark)?);
+        story.saw(host.wait_for_line("no longer leads to", mark)?);
+        story.saw(host.wait_for_line("has failed", mark)?);
         host.relays[path].set(WORKS);
-        story.saw(host.heard("is registered and in use", mark)?);
+        story.saw(host.wait_for_line("is registered and in use", mark)?);
     }
     mend(hosts)
 }
@@ -173,17 +173,17 @@ fn fence(story: &mut Story, survivor: &Host, victim: &Host, path: usize, fault: 
     victim.check_unharmed()?;
     let mark = survivor.mark();
     victim.run("signal_agent STOP")?;
-    survivor.heard(COMMITTED, mark)?;
+    survivor.wait_for_line(COMMITTED, mark)?;
     fault.inject(survivor, path)?;
     fault.inject(victim, path)?;
-    story.saw(survivor.heard(ACTIVE, mark)?);
+    story.saw(survivor.wait_for_line(ACTIVE, mark)?);
     let active = Instant::now();
-    story.figure(survivor.heard(FENCED, mark)?.rsplit("quorate: ").take(1).collect::<String>().trim());
-    story.saw(victim.heard(REFUSED, 0)?);
+    story.figure(survivor.wait_for_line(FENCED, mark)?.rsplit("quorate: ").take(1).collect::<String>().trim());
+    story.saw(victim.wait_for_line(REFUSED, 0)?);
     [survivor, victim].iter().for_each(|host| host.relays[path].set(WORKS));
     victim.run("write_through_each_path")?;
     victim.run("signal_agent CONT")?;
-    story.saw(victim.heard(RESETS, 0)?);
+    story.saw(victim.wait_for_line(RESETS, 0)?);
     let late: usize = BOTH.iter().map(|&path| victim.writes(path, active)).sum();
     ensure!(late == 0, "the disk accepted {late} writes of node {} after its fence", victim.id);
     victim.run("as_after_reboot")?;
@@ -197,9 +197,9 @@ fn join(story: &Story, host: &Host, path: usize, early: bool) -> Result<()> {
         host.relays[path].set(Path::Cut);
     }
     host.start_agent()?;
-    host.heard(COMMITTED, 0)?;
+    host.wait_for_line(COMMITTED, 0)?;
     host.relays[path].set(Path::Cut);
-    host.heard(WRITES, 0)?;
+    host.wait_for_line(WRITES, 0)?;
     story.saw(format_args!("node {} has joined and writes through path {}", host.id, 1 - path));
     host.await_writes(&[1 - path])
 }

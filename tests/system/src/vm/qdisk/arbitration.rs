@@ -160,8 +160,8 @@ fn between_members(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     watch.lab.cut(from, to);
     story.did(format_args!("cut the link from node {from} to node {to}; node {first} is the coordinator"));
     for (asked, lost) in [(to, from), (from, to)] {
-        let words = format!("Lost contact with {} (node {lost})", watch.names(&[lost]));
-        story.saw(format_args!("node {asked}: {}", watch.heard(asked, &words, &marks, LOGGED_WITHIN)?));
+        let expected = format!("Lost contact with {} (node {lost})", watch.names(&[lost]));
+        story.saw(format_args!("node {asked}: {}", watch.wait_for_line(asked, &expected, &marks, LOGGED_WITHIN)?));
     }
     watch.lasts(&ids, HELD_FOR)?;
     watch.check_no_reset_except(&[], &marks)?;

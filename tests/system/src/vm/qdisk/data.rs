@@ -49,13 +49,13 @@ fn path(story: &mut Story, watch: &Watch<'_>, path: Path) -> Result<()> {
     let (_, others) = coordinator(watch)?;
     let ill = others[0];
     let sessions = watch.lab.sessions(ill, Which::Data)?;
-    let words = match path {
+    let expected = match path {
         Path::Gone => [("status", "Waiting for: data disk lun:0"), ("keys", "the target no longer maps this LUN")],
         _ => {
             [("status", "Waiting for: data disk lun:0, which does not answer"), ("keys", "Hung: a command is overdue")]
         }
     };
-    let seen = Seen { by: &[ill], words: &words, votes: Some(watch.votes(watch.ids().len())) };
+    let seen = Seen { by: &[ill], expected: &expected, votes: Some(watch.votes(watch.ids().len())) };
     let fault = || {
         watch.lab.set_path(&[ill], Which::Data, path)?;
         Ok(format!("made the data disk's path {path} for node {ill}"))
@@ -95,13 +95,13 @@ fn errors(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (_, others) = coordinator(watch)?;
     let ill = others[0];
     let marks = watch.marks();
-    let seen = Seen { by: &[], words: &[], votes: Some(watch.votes(watch.ids().len())) };
+    let seen = Seen { by: &[], expected: &[], votes: Some(watch.votes(watch.ids().len())) };
     let fault = || {
         watch.lab.set_path(&[ill], Which::Data, Path::Errors)?;
         Ok(format!("made reads and writes of the data disk fail for node {ill}"))
     };
     let meanwhile = |story: &mut Story, before: &Members| {
-        let line = watch.heard(ill, "workload: write refused", &marks, LOGGED_WITHIN)?;
+        let line = watch.wait_for_line(ill, "workload: write refused", &marks, LOGGED_WITHIN)?;
         story.saw(format_args!("node {ill}: {line}"));
         let incarnation = before[&ill];
         let count = || Ok::<_, anyhow::Error>(writes::highest(watch.lab.data_file(), ill)?.get(&incarnation).copied());
@@ -124,7 +124,7 @@ fn renewed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (_, others) = coordinator(watch)?;
     let ill = others[0];
     let sessions = watch.lab.sessions(ill, Which::Data)?;
-    let seen = Seen { by: &[], words: &[], votes: None };
+    let seen = Seen { by: &[], expected: &[], votes: None };
     let fault = || {
         watch.lab.set_path(&[ill], Which::Data, Path::Hang)?;
         Ok(format!("made the data disk's path hang for node {ill}"))
@@ -145,8 +145,8 @@ fn renewed(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn unplugged(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let (_, others) = coordinator(watch)?;
     let ill = others[0];
-    let words = [("status", "Waiting for: data disk lun:0"), ("keys", "the device is missing")];
-    let seen = Seen { by: &[ill], words: &words, votes: Some(watch.votes(watch.ids().len())) };
+    let expected = [("status", "Waiting for: data disk lun:0"), ("keys", "the device is missing")];
+    let seen = Seen { by: &[ill], expected: &expected, votes: Some(watch.votes(watch.ids().len())) };
     let fault = || {
         watch.lab.unplug_disk(ill, Which::Data)?;
         Ok(format!("detached the data disk from node {ill}"))
@@ -195,7 +195,10 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     // The disk may have hung longer than QEMU's initiator waits, which then logs in again.
     let renewed = watch.lab.sessions(first, Which::Data)? > sessions;
     if renewed {
-        story.saw(format_args!("node {first}: {}", watch.heard(first, "an earlier I_T nexus", &marks, BOOT_WITHIN)?));
+        story.saw(format_args!(
+            "node {first}: {}",
+            watch.wait_for_line(first, "an earlier I_T nexus", &marks, BOOT_WITHIN)?
+        ));
     }
     let after = if renewed { watch.together(&ids)? } else { after };
     let same =

@@ -56,14 +56,14 @@ fn path(story: &mut Story, watch: &Watch<'_>, ill: Ill, path: Path) -> Result<()
     let (_, others) = coordinator(watch)?;
     let ids = watch.ids();
     let ill = if ill == Ill::All { ids.clone() } else { others[..1].to_vec() };
-    let words = match path {
+    let text = match path {
         Path::Slow(_) => "Quorum disk: NOT usable: too slow",
         Path::Hang => "Quorum disk: NOT usable: it does not answer",
         _ => "Quorum disk: NOT usable: input/output error",
     };
     // Only the coordinator counts the disk, so another node's loss of it does not change the total.
     let votes = if ill.len() == ids.len() { ids.len() } else { watch.votes(ids.len()) as usize };
-    let seen = Seen { by: &ill, words: &[("status", words)], votes: Some(votes as u32) };
+    let seen = Seen { by: &ill, expected: &[("status", text)], votes: Some(votes as u32) };
     let fault = || {
         watch.lab.set_path(&ill, Which::Qdisk, path)?;
         Ok(format!("made the quorum disk's path {path} for {ill:?}"))
@@ -116,7 +116,7 @@ fn then_a_node_dies(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     watch.writing(&members)?;
     watch.lab.set_path(&[first], Which::Qdisk, Path::Good)?;
     watch.lab.node(dead)?.boot()?;
-    watch.heard(dead, BOOTS, &marks, BOOT_WITHIN)?;
+    watch.wait_for_line(dead, BOOTS, &marks, BOOT_WITHIN)?;
     story.did("restored the path, and switched on the node");
     let after = watch.together(&watch.ids())?;
     ensure!(members.iter().all(|(id, incarnation)| after[id] == *incarnation), "another node was reset");
@@ -128,7 +128,7 @@ fn unplugged(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let ill = others[0];
     let seen = Seen {
         by: &[ill],
-        words: &[("status", "Quorum disk: NOT usable: the device is missing")],
+        expected: &[("status", "Quorum disk: NOT usable: the device is missing")],
         votes: Some(watch.votes(watch.ids().len())),
     };
     let fault = || {
@@ -175,14 +175,14 @@ fn replaced(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
 fn trial_of_contents(
     story: &mut Story,
     watch: &Watch<'_>,
-    words: &str,
+    text: &str,
     contents: Vec<u8>,
     name: &str,
     back: impl FnOnce() -> Result<String>,
 ) -> Result<()> {
     let ids = watch.ids();
-    let words = format!("Quorum disk: NOT usable: {words}");
-    let seen = Seen { by: &ids, words: &[("status", &words)], votes: Some(ids.len() as u32) };
+    let text = format!("Quorum disk: NOT usable: {text}");
+    let seen = Seen { by: &ids, expected: &[("status", &text)], votes: Some(ids.len() as u32) };
     let file = watch.lab.qdisk_file();
     let fault = || {
         file.write(&contents)?;

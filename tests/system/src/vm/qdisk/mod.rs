@@ -135,7 +135,7 @@ pub(super) fn one_side_survives(
     watch.one_side(winners, &marks)?;
     calm(watch)?;
     for &node in &lost {
-        watch.heard(node, BOOTS, &marks, BOOT_WITHIN)?;
+        watch.wait_for_line(node, BOOTS, &marks, BOOT_WITHIN)?;
     }
     story.saw(format_args!("{lost:?} have fenced themselves; restored everything"));
     let after = watch.together(&ids)?;
@@ -166,7 +166,7 @@ pub(super) struct Seen<'a> {
     /// The nodes whose status reports the fault.
     pub by: &'a [u8],
     /// Commands, and the expected words in their output.
-    pub words: &'a [(&'a str, &'a str)],
+    pub expected: &'a [(&'a str, &'a str)],
     /// The total votes that every node must count at some moment.
     pub votes: Option<u32>,
 }
@@ -187,9 +187,9 @@ pub(super) fn lasts(
     let sessions = sessions(watch)?;
     let (marks, since) = (watch.marks(), Instant::now());
     story.did(fault()?);
-    for &(command, words) in seen.words {
+    for &(command, expected) in seen.expected {
         for &node in seen.by {
-            let line = watch.answers(node, command, words, LOGGED_WITHIN)?;
+            let line = watch.answers(node, command, expected, LOGGED_WITHIN)?;
             if node == seen.by[0] {
                 story.saw(format_args!("node {node}, `{command}`, after {} ms: {line}", since.elapsed().as_millis()));
             }
@@ -232,12 +232,12 @@ fn check_recovery(
     let mut renewed = Vec::new();
     for &id in &ids {
         if watch.lab.sessions(id, Which::Data)? > sessions[&id] {
-            let why = watch.heard(id, RESETS, marks, BOOT_WITHIN)?;
+            let why = watch.wait_for_line(id, RESETS, marks, BOOT_WITHIN)?;
             ensure!(
                 why.contains("is registered to an earlier I_T nexus"),
                 "node {id} was reset for another reason: {why}"
             );
-            watch.heard(id, BOOTS, marks, BOOT_WITHIN)?;
+            watch.wait_for_line(id, BOOTS, marks, BOOT_WITHIN)?;
             story.saw(format_args!("node {id} has a new session with the data disk and resets: {why}"));
             renewed.push(id);
         }

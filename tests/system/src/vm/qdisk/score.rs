@@ -27,8 +27,11 @@ const LOW: &str = "1 needed, too low: this node does not use";
 
 fn trap(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     let ids = watch.ids();
-    let seen =
-        Seen { by: &ids, words: &[("status", LOW), ("heuristics", "no reply within")], votes: Some(ids.len() as u32) };
+    let seen = Seen {
+        by: &ids,
+        expected: &[("status", LOW), ("heuristics", "no reply within")],
+        votes: Some(ids.len() as u32),
+    };
     let fault = || {
         watch.lab.drop_pings(&ids);
         Ok("made the router ignore all pings".into())

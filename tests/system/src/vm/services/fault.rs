@@ -173,14 +173,14 @@ impl Fault {
                 // A kernel that has booted without LUN 0 has missed the quorum disk too, and does not look again.
                 stage.wait_for(id, "echo 0 0 - > /sys/class/scsi_host/host0/scan")?;
             }
-            Self::Holder | Self::Container => story.saw(watch.heard(id, HOLDER, marks, Duration::ZERO)?),
+            Self::Holder | Self::Container => story.saw(watch.wait_for_line(id, HOLDER, marks, Duration::ZERO)?),
             Self::Drain => {
                 node.console().type_line("reboot")?;
-                watch.heard(id, BOOTS, marks, DONE_WITHIN)?;
+                watch.wait_for_line(id, BOOTS, marks, DONE_WITHIN)?;
                 stage.wait_ready()?;
                 stage.run(story, id, "quorate undrain --yes")?;
             }
-            Self::Reboot => drop(watch.heard(id, BOOTS, marks, DONE_WITHIN)?),
+            Self::Reboot => drop(watch.wait_for_line(id, BOOTS, marks, DONE_WITHIN)?),
             Self::Agent => {
                 node.reset()?;
                 node.qmp("watchdog-set-action", json!({ "action": "reset" }))?;
@@ -218,9 +218,9 @@ fn hold(story: &Story, stage: &Stage<'_>, id: u8, wrapper: &str) -> Result<()> {
 /// The time between the last start of a service and the activation before it, by the agent's clock.
 pub fn start_after_ms(report: &Value) -> Result<u64> {
     let mut events = report["events"].as_array().into_iter().flatten().rev();
-    let mut ms_ago = |words: &str| {
-        let event = events.find(|event| event["text"].as_str().is_some_and(|text| text.contains(words)));
-        event.and_then(|event| event["ms_ago"].as_u64()).with_context(|| format!("no event `{words}` in {report}"))
+    let mut ms_ago = |message: &str| {
+        let event = events.find(|event| event["text"].as_str().is_some_and(|text| text.contains(message)));
+        event.and_then(|event| event["ms_ago"].as_u64()).with_context(|| format!("no event `{message}` in {report}"))
     };
     let started = ms_ago("is starting on")?;
     Ok(ms_ago("is active: ")?.saturating_sub(started))

@@ -16,7 +16,7 @@ struct Mistake {
     make: &'static str,
     undo: &'static str,
     /// An excerpt of the refusal.
-    says: &'static str,
+    message: &'static str,
 }
 
 const MISTAKES: [Mistake; 4] = [
@@ -28,35 +28,35 @@ const MISTAKES: [Mistake; 4] = [
             "\\E/$& =~ y|0-9|9|r/ge' >/usr/sbin/quorate && chmod +x /usr/sbin/quorate"
         ),
         undo: "rm /usr/sbin/quorate",
-        says: "node3 has quorate 9.9.9",
+        message: "node3 has quorate 9.9.9",
     },
     Mistake {
         name: "a wrong clock",
         make: "date -s '-2 hours'",
         undo: "date -s '+2 hours'",
-        says: "The clock of node3 is ... behind",
+        message: "The clock of node3 is ... behind",
     },
     Mistake {
         name: "a firewall that drops the heartbeats",
         make: "nft 'table inet t { chain c { type filter hook input priority 0; udp dport 5405 drop; }; }'",
         undo: "nft flush ruleset",
-        says: "cannot reach UDP port 5405 of node3",
+        message: "cannot reach UDP port 5405 of node3",
     },
     Mistake {
         name: "a firewall that drops the DLM's connections",
         make: "nft 'table inet t { chain c { type filter hook input priority 0; tcp dport 21064 drop; }; }'",
         undo: "nft flush ruleset",
-        says: "cannot reach TCP port 21064 of node3",
+        message: "cannot reach TCP port 21064 of node3",
     },
 ];
 
 /// Makes one mistake after the other, and ends with a working cluster.
 pub fn run(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
     admin.follow(story, PAGE, "1. Install")?;
-    for Mistake { name, make, undo, says } in MISTAKES {
+    for Mistake { name, make, undo, message } in MISTAKES {
         story.step(name, |story| {
             admin.type_line(story, 3, make, &[])?;
-            refused(story, admin, SETUP, says)?;
+            refused(story, admin, SETUP, message)?;
             admin.check(3, undo)
         })?;
     }
@@ -69,10 +69,10 @@ pub fn run(story: &mut Story, admin: &mut Admin<'_>) -> Result<()> {
 }
 
 /// Checks that the command reports this problem and no other, and has written neither configuration nor disk.
-fn refused(story: &Story, admin: &mut Admin<'_>, command: &str, says: &str) -> Result<()> {
+fn refused(story: &Story, admin: &mut Admin<'_>, command: &str, message: &str) -> Result<()> {
     let (status, output) = admin.type_with(story, 1, command, |_| None)?;
     ensure!(status == 1 && output.matches("Problem:").count() == 1, "expected one problem, and exit code 1");
-    ensure!(page::missing(&[says.into()], &output).is_none(), "the refusal does not say `{says}`");
+    ensure!(page::missing(&[message.into()], &output).is_none(), "the refusal does not say `{message}`");
     let mut start = vec![0; 1 << 20];
     admin.lab.data_file().read_at(&mut start, 0)?;
     ensure!(start.iter().all(|byte| *byte == 0), "the disk was written to");

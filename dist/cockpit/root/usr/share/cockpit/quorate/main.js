@@ -30,7 +30,7 @@ async function loadCluster() {
         ...node,
         online: node.state === "online",
         // The event log reports silences from the same length on.
-        silent: node.member && !node.local && node.heard_ms_ago > cluster.status.silence_limit_ms / 2,
+        silent: node.member && !node.local && node.seen_ms_ago > cluster.status.silence_limit_ms / 2,
     }));
     return { ...cluster, nodes, name: id => names.get(id) ?? `node ${id}` };
 }

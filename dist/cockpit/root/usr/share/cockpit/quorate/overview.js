@@ -16,7 +16,7 @@ function storage({ status, gate }) {
     if (gate.open && status.quorate && !status.self_fence) {
         return verdict("Shared storage", "good", "May be used", hint(`${status.node_name} may mount and write.`));
     }
-    const why = hint(gate.shut_because);
+    const why = hint(gate.closed_because);
     if (!status.gate_open || status.leaving || status.self_fence) return verdict("Shared storage", "bad", "Must not be used", why);
     if (!status.quorate) return verdict("Shared storage", "bad", "Blocked", why);
     return verdict("Shared storage", "warn", "New mounts wait", why);
@@ -51,7 +51,7 @@ export const alarms = ({ status }) => [
 ];
 
 function nodeState(node, cluster) {
-    if (node.online && node.silent) return state("warn", `Silent for ${duration(node.heard_ms_ago)}`);
+    if (node.online && node.silent) return state("warn", `Silent for ${duration(node.seen_ms_ago)}`);
     if (!node.online) return state(node.state === "joining" ? "warn" : "bad", node.status);
     const limits = [
         !node.flags.includes("data-ok") && "no data disk",

@@ -25,7 +25,7 @@ const track = (reached, otherwise) => h("ol.track.phases", Object.keys(PHASES).m
 }));
 
 function silence(nodes, { silence_limit_ms }) {
-    const longest = Math.max(...nodes.map(node => node.heard_ms_ago));
+    const longest = Math.max(...nodes.map(node => node.seen_ms_ago));
     return [
         h("p", state("warn", `No heartbeat from ${nodes.map(node => node.name).join(", ")}.`)),
         track({ silence: [duration(longest), `The usual limit is ${duration(silence_limit_ms)}`] }, "Not yet"),
@@ -37,8 +37,8 @@ function failover(fence, { events, nodes, name }) {
     const lost = fence.why === "lost" && before.findLast(event => event.node === fence.node);
     const after = events.filter(event => event.phase && event.time_ms >= fence.time_ms - SLACK_MS);
     // The wait differs from case to case, and is known only until the node is heard again.
-    const heardMsAgo = nodes.find(node => node.id === fence.node)?.heard_ms_ago ?? 0;
-    const silenceMs = lost ? Math.max(0, heardMsAgo - lost.ms_ago) : 0;
+    const seenMsAgo = nodes.find(node => node.id === fence.node)?.seen_ms_ago ?? 0;
+    const silenceMs = lost ? Math.max(0, seenMsAgo - lost.ms_ago) : 0;
     const beginMs = lost ? lost.time_ms - silenceMs : fence.time_ms;
     const reached = {};
     let endMs = beginMs;

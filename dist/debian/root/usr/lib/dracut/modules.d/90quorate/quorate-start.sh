@@ -3,5 +3,5 @@
 # dracut sources this.
 
 udevadm settle --timeout=10
-# Without an agent the gate stays shut. That is no reason not to boot.
+# Without an agent the gate stays closed. That is no reason not to boot.
 /usr/lib/quorate/start || echo "quorate: no agent yet; the system tries again"

@@ -2,16 +2,16 @@
 
 use std::fmt::Write;
 
-use crate::lore::{Lore, id, mask};
 use crate::model::{Act, NOBODY};
+use crate::proposals::{Proposals, id, mask};
 use crate::regressions::{Consequence, Regression};
 use crate::search::{Outcome, Violation};
 use crate::state::{NODES, P, State};
 use crate::verdict::Verdict;
 
 /// The members of a view with their incarnations, as in `{1.1 3.2}`.
-fn members(lore: &mut Lore, p: P) -> String {
-    let entry = lore.get(p);
+fn members(proposals: &mut Proposals, p: P) -> String {
+    let entry = proposals.get(p);
     let names: Vec<String> = (0..NODES)
         .filter(|node| entry.members & 1 << node != 0)
         .map(|node| format!("{}.{}", id(node), entry.incarnations[node]))
@@ -24,7 +24,7 @@ fn members(lore: &mut Lore, p: P) -> String {
 }
 
 /// Describes one step. `before` is the state in which it was taken.
-pub fn step(lore: &mut Lore, act: &Act, before: &State, after: &State) -> String {
+pub fn step(proposals: &mut Proposals, act: &Act, before: &State, after: &State) -> String {
     let incarnation = if before.nodes[act.node].incarnation != 0 {
         before.nodes[act.node].incarnation
     } else {
@@ -40,19 +40,19 @@ pub fn step(lore: &mut Lore, act: &Act, before: &State, after: &State) -> String
         let _ = if disk { write!(line, " {}", act.other) } else { write!(line, " {}", id(act.other)) };
     }
     if act.p != 0 {
-        let _ = write!(line, " {}", members(lore, act.p));
+        let _ = write!(line, " {}", members(proposals, act.p));
     }
     line
 }
 
 /// Describes the whole path to a violation.
-pub fn trace(lore: &mut Lore, violation: &Violation) -> String {
+pub fn trace(proposals: &mut Proposals, violation: &Violation) -> String {
     let mut text = format!("  {} broken after {} steps:\n", violation.property, violation.trace.len() - 1);
     for (number, pair) in violation.trace.windows(2).enumerate() {
         let (_, before) = &pair[0];
         let (act, after) = &pair[1];
         let act = act.as_ref().expect("every state but the first has a step");
-        let _ = writeln!(text, "  {:3} {}", number + 1, step(lore, act, before, after));
+        let _ = writeln!(text, "  {:3} {}", number + 1, step(proposals, act, before, after));
     }
     text
 }

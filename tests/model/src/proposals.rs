@@ -120,13 +120,13 @@ struct Shared {
 
 /// One thread's view of the shared table. Entries are never freed: there are only a few thousand.
 #[derive(Clone, Default)]
-pub struct Lore {
+pub struct Proposals {
     known: Vec<&'static Entry>,
     numbers: HashMap<(View, P), P>,
     shared: Arc<Mutex<Shared>>,
 }
 
-impl Lore {
+impl Proposals {
     /// The entry of a proposal.
     ///
     /// # Panics

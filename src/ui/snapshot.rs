@@ -22,7 +22,7 @@ use crate::scsi::paths::PathCount;
 
 /// The state of this agent's process and configuration, gathered for each answer.
 #[derive(Debug, Clone, Copy)]
-pub struct AgentFacts<'a> {
+pub struct AgentInfo<'a> {
     /// The configuration: names, addresses, devices.
     pub cluster: &'a Cluster,
     /// Version of the binary.
@@ -46,13 +46,13 @@ pub struct AgentFacts<'a> {
     /// The node's heuristics.
     pub heuristics: &'a Tracker,
     /// State of the configured mounts, in the order of the configuration.
-    pub mounts: &'a [MountFacts],
+    pub mounts: &'a [MountInfo],
     /// The lockspaces that this node's kernel is in, joining or leaving.
-    pub spaces: &'a [LockspaceFacts],
+    pub lockspaces: &'a [LockspaceInfo],
     /// POSIX locks.
     pub plocks: &'a Plocks,
     /// The services.
-    pub services: ServiceFacts<'a>,
+    pub services: ServiceInfo<'a>,
     /// Progress of leaving the cluster, if it was requested.
     pub leaving: Option<Leaving>,
     /// A request was accepted in this turn of the loop; the status does not reflect it yet.
@@ -88,7 +88,7 @@ pub enum Mismatch {
 
 /// The core's knowledge of the services.
 #[derive(Clone, Copy)]
-pub struct ServiceFacts<'a> {
+pub struct ServiceInfo<'a> {
     /// The members' reports; `None` if this node is not a member.
     pub overview: Option<Overview<'a>>,
     /// The request of this node's operator that no view has carried out yet.
@@ -101,9 +101,9 @@ pub struct ServiceFacts<'a> {
     pub names: &'a [ServiceName],
 }
 
-impl ServiceFacts<'_> {
+impl ServiceInfo<'_> {
     /// The facts of a cluster without services.
-    pub const NONE: ServiceFacts<'static> = ServiceFacts {
+    pub const NONE: ServiceInfo<'static> = ServiceInfo {
         overview: None,
         pending: None,
         may_request: &|_| Err(ServiceRefused::Unknown),
@@ -112,7 +112,7 @@ impl ServiceFacts<'_> {
     };
 }
 
-impl fmt::Debug for ServiceFacts<'_> {
+impl fmt::Debug for ServiceInfo<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.debug_struct("ServiceFacts").field("overview", &self.overview).finish_non_exhaustive()
     }
@@ -173,7 +173,7 @@ pub struct Counter {
 
 /// A mount of the configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MountFacts {
+pub struct MountInfo {
     /// Its state.
     pub state: MountState,
     /// Start of this state, on the event log's clock.
@@ -216,7 +216,7 @@ pub type DeviceNode = Word<40>;
 
 /// A lockspace of the kernel's DLM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LockspaceFacts {
+pub struct LockspaceInfo {
     /// Its name.
     pub name: LockspaceName,
     /// The id that the kernels use in their messages.
@@ -281,7 +281,7 @@ pub struct Snapshot<'a> {
     /// From the core.
     pub status: &'a Status,
     /// From the agent.
-    pub facts: &'a AgentFacts<'a>,
+    pub agent: &'a AgentInfo<'a>,
     /// The event log.
     pub traces: &'a Ring<AgentEvent>,
 }
@@ -321,7 +321,7 @@ pub enum AgentEvent {
 impl<'a> Snapshot<'a> {
     /// A node's name; empty if the configuration does not know it.
     pub fn name(&self, node: NodeId) -> &'a str {
-        self.facts.cluster.node(node).map_or("", |node| node.name.as_str())
+        self.agent.cluster.node(node).map_or("", |node| node.name.as_str())
     }
 
     /// A node's name as a request argument; `?` if the configuration does not know it.
@@ -331,69 +331,69 @@ impl<'a> Snapshot<'a> {
 
     /// Resolves a node name or id. Names take precedence, since a name may be numeric.
     pub fn find(&self, name: &NodeName) -> Option<NodeId> {
-        let cluster = self.facts.cluster;
+        let cluster = self.agent.cluster;
         let by_name = cluster.nodes.iter().find(|node| node.name == name.as_str());
         by_name.or_else(|| cluster.node(NodeId::new(name.as_str().parse().ok()?)?)).map(|node| node.id)
     }
 
     /// The configured nodes that an operator has drained.
     pub fn drained(&self) -> NodeSet {
-        let drained = self.facts.services.overview.map_or(NodeSet::EMPTY, |overview| overview.view.directives.drained);
-        drained.iter().filter(|node| self.facts.cluster.node(*node).is_some()).collect()
+        let drained = self.agent.services.overview.map_or(NodeSet::EMPTY, |overview| overview.view.directives.drained);
+        drained.iter().filter(|node| self.agent.cluster.node(*node).is_some()).collect()
     }
 
     /// Device of a data disk.
     pub fn data_device(&self, disk: usize) -> &'a str {
-        self.facts.cluster.data.get(disk).map_or("?", |disk| disk.device.as_str())
+        self.agent.cluster.data.get(disk).map_or("?", |disk| disk.device.as_str())
     }
 
     /// Device of the quorum disk.
     pub fn qdisk_device(&self) -> &'a str {
-        self.facts.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
+        self.agent.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
     }
 
     /// Whether a peer is heard, or this node itself. An evicted incarnation does not count: it is about to end.
-    pub fn is_heard(&self, node: &NodeStatus) -> bool {
+    pub fn is_seen(&self, node: &NodeStatus) -> bool {
         let is_gone = |gone: &Departure| (gone.node, gone.incarnation) == (node.id, node.incarnation);
-        node.id == self.status.node || (node.alive && (node.member || !self.facts.departures.iter().any(is_gone)))
+        node.id == self.status.node || (node.alive && (node.member || !self.agent.departures.iter().any(is_gone)))
     }
 
     /// For how long a member has been paused, if that is noticeable and still tolerated.
     pub fn paused_ms(&self, node: &NodeStatus) -> Option<u64> {
-        let timing = &self.facts.cluster.timing;
+        let timing = &self.agent.cluster.timing;
         let noticeable_ms = timing.echo_lag_ms().max(MAX_PAUSE_MS.into()).min(timing.silence_ms());
-        node.heard_ms_ago.filter(|ms| *ms > noticeable_ms && node.member && node.alive && node.id != self.status.node)
+        node.seen_ms_ago.filter(|ms| *ms > noticeable_ms && node.member && node.alive && node.id != self.status.node)
     }
 
     /// The mismatch that keeps this node from hearing a peer.
     pub fn mismatch(&self, node: NodeId) -> Option<Mismatch> {
-        self.facts.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Clone).map(|(_, why)| *why)
+        self.agent.mismatches.iter().find(|(id, why)| *id == node && *why != Mismatch::Clone).map(|(_, why)| *why)
     }
 
     /// Whether shared storage may be mounted here. `gate`, `wait --active` and `mount` all give this answer.
     pub fn may_mount(&self) -> bool {
         // The view may be activated before this node is admitted.
-        self.status.stage == Stage::Active && self.status.gate_open.is_some() && self.facts.leaving.is_none()
+        self.status.stage == Stage::Active && self.status.gate_open.is_some() && self.agent.leaving.is_none()
     }
 
     /// Configured peers that we are not hearing from.
     pub fn missing(&self) -> NodeSet {
-        let heard = |node: &&NodeStatus| node.alive || node.id == self.status.node;
-        self.status.nodes.iter().filter(|node| !heard(node)).map(|node| node.id).collect()
+        let seen = |node: &&NodeStatus| node.alive || node.id == self.status.node;
+        self.status.nodes.iter().filter(|node| !seen(node)).map(|node| node.id).collect()
     }
 
     /// Whether a silent peer is still writing to the quorum disk, which means that only its network connection can have
     /// failed.
     pub fn is_on_qdisk(&self, node: &NodeStatus) -> bool {
-        let timing = &self.facts.cluster.timing;
+        let timing = &self.agent.cluster.timing;
         let interval_ms = u64::from(timing.disk_interval_ms);
         let fresh_ms = timing.tolerated_pause_ms().clamp(2 * interval_ms, 6 * interval_ms);
         let reads = self.status.qdisk.is_some_and(|qdisk| qdisk.usable);
         // The last write of a node that has left looks fresh for a while.
-        let just_left = self.facts.departures.iter().any(|gone| {
+        let just_left = self.agent.departures.iter().any(|gone| {
             gone.node == node.id
                 && gone.reason == DepartureReason::Left
-                && self.facts.now_ms <= gone.since_ms + 2 * fresh_ms
+                && self.agent.now_ms <= gone.since_ms + 2 * fresh_ms
         });
         let other_cause = just_left || node.other_config.is_some() || self.mismatch(node.id).is_some();
         reads && !node.alive && !other_cause && node.slot_ms_ago.is_some_and(|age_ms| age_ms <= fresh_ms)

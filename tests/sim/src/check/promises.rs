@@ -26,14 +26,14 @@ impl Default for SlotMark {
 
 impl Checker {
     /// A node says that it promised a term.
-    pub fn promise_said(&mut self, now: Micros, who: IncarnationId, term: Term, flags: NodeFlags) {
+    pub fn promise_sent(&mut self, now: Micros, who: IncarnationId, term: Term, flags: NodeFlags) {
         self.check_term(now, who, term, flags, "promises");
         self.promises.insert((who, term));
     }
 
     /// A node says that it accepted a view. That counts only if the incarnation promised the term, or has been a member
     /// of a committed view.
-    pub fn acceptance_said(&mut self, now: Micros, who: IncarnationId, id: ViewId, flags: NodeFlags) {
+    pub fn acceptance_sent(&mut self, now: Micros, who: IncarnationId, id: ViewId, flags: NodeFlags) {
         self.check_term(now, who, id.term, flags, "accepts a view of");
         let warm = self.remembers(who);
         let promised = self.promises.contains(&(who, id.term));

@@ -6,26 +6,26 @@ use super::lockspaces::Lockspaces;
 use crate::base::limits::LOCKSPACES_MAX;
 use crate::cluster::Node;
 use crate::cluster::lockspaces::{Activity, LockspaceStatus, WaitingFor};
-use crate::ui::{LockspaceFacts, LockspaceState, LockspaceWait};
+use crate::ui::{LockspaceInfo, LockspaceState, LockspaceWait};
 
 /// All lockspaces that this node's kernel is in, joining or leaving.
-pub fn gather(node: &Node, kernel: Option<&Lockspaces>) -> Vec<LockspaceFacts, LOCKSPACES_MAX> {
+pub fn gather(node: &Node, kernel: Option<&Lockspaces>) -> Vec<LockspaceInfo, LOCKSPACES_MAX> {
     let entries = kernel.map(Lockspaces::states).unwrap_or_default();
-    let spaces = node.lockspaces_status();
-    spaces
+    let lockspaces = node.lockspaces_status();
+    lockspaces
         .into_iter()
-        .map(|(space, waits)| {
-            let entry = entries.iter().find(|entry| entry.name == space.name);
+        .map(|(lockspace, waits)| {
+            let entry = entries.iter().find(|entry| entry.name == lockspace.name);
             let recovering = entry.is_some_and(|entry| !entry.progress.is_done());
-            LockspaceFacts {
-                name: space.name,
-                id: space.name.id(),
-                members: space.members,
-                change: (space.change.view.sequence, space.change.number),
-                state: state(space.activity, recovering),
-                waits: waits_for(node, &space, waits),
-                since_ms: space.since_ms,
-                error: space.error,
+            LockspaceInfo {
+                name: lockspace.name,
+                id: lockspace.name.id(),
+                members: lockspace.members,
+                change: (lockspace.change.view.sequence, lockspace.change.number),
+                state: state(lockspace.activity, recovering),
+                waits: waits_for(node, &lockspace, waits),
+                since_ms: lockspace.since_ms,
+                error: lockspace.error,
                 unfenced: entry.and_then(|entry| entry.unfenced),
             }
         })
@@ -46,7 +46,7 @@ fn state(activity: Activity, recovering: bool) -> LockspaceState {
 
 /// The condition that a lockspace waits for. Only the coordinator knows which nodes are outstanding; other nodes can
 /// only report their own kernel or the coordinator.
-fn waits_for(node: &Node, space: &LockspaceStatus, waits: Option<WaitingFor>) -> Option<LockspaceWait> {
+fn waits_for(node: &Node, lockspace: &LockspaceStatus, waits: Option<WaitingFor>) -> Option<LockspaceWait> {
     match waits {
         Some(WaitingFor::Reports(nodes)) => return Some(LockspaceWait::Report(nodes)),
         Some(WaitingFor::ToStop(nodes)) => return Some(LockspaceWait::ToStop(nodes)),
@@ -55,7 +55,7 @@ fn waits_for(node: &Node, space: &LockspaceStatus, waits: Option<WaitingFor>) ->
         Some(WaitingFor::Activation) => return Some(LockspaceWait::Activation),
         None => {}
     }
-    match space.activity {
+    match lockspace.activity {
         Activity::Running => None,
         Activity::Starting | Activity::Stopping => Some(LockspaceWait::Kernel),
         Activity::Entering | Activity::Stopped | Activity::Leaving => {
