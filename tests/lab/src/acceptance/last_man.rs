@@ -55,6 +55,7 @@ pub fn rise(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
         back.insert(back.len() - 1, node);
         let members = watch.together(&back)?;
         watch.keys_of(&members)?;
+        watch.writing(&members)?;
         story.saw(watch.votes_table(node)?);
         story.saw(format_args!("{} nodes in the view, {} votes, {0} keys", back.len(), watch.votes(back.len())));
     }
