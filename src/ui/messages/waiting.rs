@@ -1,0 +1,199 @@
+//! The condition that a node waits for, and what ends the wait.
+
+use core::fmt::{self, Display, Formatter};
+
+use super::disks::{RemoveKey, SlotRefused};
+use super::{Age, Disk, LostSlots, Plain, WithNames, first_mismatch};
+use crate::cluster::status::{Stage, Waiting};
+use crate::cluster::trace::DrainWait;
+
+/// One word for the reason why the node waits.
+pub const fn waiting_kind(waiting: &Waiting) -> &'static str {
+    match waiting {
+        Waiting::Nothing => "nothing",
+        Waiting::Startup => "startup",
+        Waiting::Clock => "clock",
+        Waiting::Votes { .. } => "votes",
+        Waiting::Coordinator(_) => "coordinator",
+        Waiting::Network(_) => "network",
+        Waiting::Copy => "copy",
+        Waiting::OtherConfig { .. } => "other-config",
+        Waiting::Config(_) => "config",
+        Waiting::Removed(_) => "removed",
+        Waiting::QdiskAdoption => "qdisk-adoption",
+        Waiting::SlotRefused => "slot-refused",
+        Waiting::DataDisk { .. } => "data-disk",
+        Waiting::TargetRefused { .. } => "target-refused",
+        Waiting::ForeignKey { .. } => "foreign-key",
+        Waiting::Fencing(_) => "fencing",
+        Waiting::Drain(_) => "queued-writes",
+        Waiting::Abort(_) => "abort",
+        Waiting::LateRegister(_) => "late-register",
+        Waiting::Watchdogs { .. } => "watchdogs",
+        Waiting::EarlierKey { .. } => "earlier-key",
+        Waiting::Acks(_) => "acks",
+        Waiting::Proof => "proof",
+        Waiting::Registering => "registering",
+        Waiting::JoinAnswer => "join-answer",
+    }
+}
+
+impl Display for WithNames<'_, Waiting> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, waiting) = *self;
+        let shares_lun = snapshot.agent.cluster.shares_lun();
+        let disk = |disk| WithNames(snapshot, Disk(disk));
+        match waiting {
+            Waiting::Nothing => f.write_str("nothing"),
+            Waiting::Startup => f.write_str(
+                "the first reads of the disks and the first heartbeats. If this persists, a disk does not answer: see \
+                 `qdisk` \
+                 and `keys`",
+            ),
+            Waiting::Clock => f.write_str(
+                "the machine's clock, which is not set, or a quorum disk that it can read and write: one of them must \
+                 distinguish this boot from earlier ones. Set the clock (RTC, time sync of the host) or repair the \
+                 quorum disk",
+            ),
+            Waiting::Votes { have, need } => {
+                write!(f, "votes: {have} present, {need} needed. ")?;
+                let (missing, qdisk) = (snapshot.missing(), snapshot.status.qdisk.as_ref());
+                if let Some(mismatch) = first_mismatch(snapshot, missing) {
+                    return mismatch.fmt(f);
+                }
+                if !snapshot.lost_slots().is_empty() {
+                    let missing = WithNames(snapshot, missing);
+                    return write!(f, "Missing: {missing}. On the quorum disk, {}", LostSlots(snapshot));
+                }
+                if missing.is_empty() {
+                    return f.write_str("`votes` shows which do not count");
+                }
+                write!(f, "Start or reconnect {}", WithNames(snapshot, missing))?;
+                match qdisk.filter(|qdisk| !qdisk.usable && have + u32::from(qdisk.votes) >= need) {
+                    Some(_) => f.write_str(", or repair the quorum disk: see `qdisk`"),
+                    None => Ok(()),
+                }
+            }
+            Waiting::Copy => write!(
+                f,
+                "its next boot: another machine already runs as {}. If this machine is the copy, switch it off. If it \
+                 is to replace the other one, switch the other one off, then `reboot` this one",
+                WithNames(snapshot, snapshot.status.node)
+            ),
+            Waiting::Network(nodes) if let Some(mismatch) = first_mismatch(snapshot, nodes) => {
+                write!(f, "heartbeats from {}. {mismatch}", WithNames(snapshot, nodes))
+            }
+            Waiting::Network(nodes) => write!(
+                f,
+                "heartbeats from {}: the quorum disk shows that they are running. If this persists, repair the \
+                 network, or switch off the nodes that this one cannot hear",
+                WithNames(snapshot, nodes)
+            ),
+            Waiting::Coordinator(node) if node == snapshot.status.node => f.write_str("a new view to be agreed"),
+            Waiting::Coordinator(node) if snapshot.status.stage == Stage::Committed => {
+                write!(
+                    f,
+                    "{} to complete the new view. If this persists, see `status` \
+                    there",
+                    WithNames(snapshot, node)
+                )
+            }
+            Waiting::Coordinator(node) => {
+                write!(f, "{} to admit this node. If this persists, see `status` there", WithNames(snapshot, node))
+            }
+            Waiting::Config(config) => write!(
+                f,
+                "configuration {config}, with which the last view was agreed. This node gets it from a node that has \
+                 it, from `quorate config apply`, \
+                 or from an image of that version or a later one. If this node was removed from the cluster, switch \
+                 it off"
+            ),
+            Waiting::Removed(config) => write!(
+                f,
+                "a configuration that includes this node: it was removed from the cluster, which runs configuration \
+                 {config}. Switch this machine off, or add the node with `quorate config apply` on a member"
+            ),
+            Waiting::OtherConfig { node, theirs, ours } => write!(
+                f,
+                "the same configuration on all nodes: {} runs version {theirs}, this node {ours}. Nodes that count \
+                 votes \
+                 differently do not vote together; boot them with the same image",
+                WithNames(snapshot, node)
+            ),
+            Waiting::QdiskAdoption => f.write_str(
+                "the quorum disk to be adopted: this cluster has not seen it before. Start all nodes. If no node of \
+                 this cluster is running anywhere, you can format it instead with `quorate qdisk format --adopt`",
+            ),
+            // A running cluster would admit this node in spite of the reservation, if it could understand it.
+            Waiting::SlotRefused => match first_mismatch(snapshot, snapshot.missing()) {
+                Some(mismatch) => write!(f, "the other nodes: {mismatch}"),
+                None => write!(f, "its slot on the quorum disk: {}", SlotRefused { shares_lun }),
+            },
+            Waiting::DataDisk { disk: index } => {
+                write!(f, "{}, which does not answer. Check that it is still attached", disk(index))
+            }
+            Waiting::TargetRefused { disk: index, why } => write!(f, "{}, {}", disk(index), Plain(why)),
+            Waiting::ForeignKey { disk: index, key } => write!(
+                f,
+                "the key {key} of another cluster to be removed from {}, which needs an operator. {}",
+                disk(index),
+                WithNames(snapshot, RemoveKey { disk: index, key })
+            ),
+            Waiting::Drain(wait) => WithNames(snapshot, wait).fmt(f),
+            Waiting::Abort(nodes) => {
+                write!(f, "the end of the last writes of {} on an NVMe disk. ", WithNames(snapshot, nodes))?;
+                f.write_str(if snapshot.status.nodes.iter().any(|node| node.ack_refused.is_none()) {
+                    "If this lasts longer than a minute, restart that machine, or switch it off and confirm that \
+                     here with `confirm-off NODE`"
+                } else {
+                    "If this lasts for minutes, the target hangs: see its log"
+                })
+            }
+            Waiting::LateRegister(nodes) => write!(
+                f,
+                "proof that {} is off. A data disk had lost its keys, and that node may still register again. Restart \
+                 its machine, or switch it off and confirm that here with `confirm-off NODE`",
+                WithNames(snapshot, nodes)
+            ),
+            Waiting::Fencing(nodes) => write!(
+                f,
+                "proof that {} can no longer write. If this persists, the coordinator cannot reach a data disk: see \
+                 `keys` there",
+                WithNames(snapshot, nodes)
+            ),
+            Waiting::Watchdogs { victims, left_ms: Some(ms) } => {
+                write!(f, "the watchdog of {} to fire, in {ms} ms at the latest", WithNames(snapshot, victims))
+            }
+            Waiting::Watchdogs { victims, left_ms: None } => write!(
+                f,
+                "the eviction of {} to be written to the quorum disk. If this persists, the coordinator cannot write \
+                 there",
+                WithNames(snapshot, victims)
+            ),
+            Waiting::EarlierKey { disk: index } => write!(
+                f,
+                "another node to take over the reservation of {}, which this node held before its last boot. LIO \
+                 accepts that only \
+                 from another machine: start one more node",
+                disk(index)
+            ),
+            Waiting::Acks(nodes) => {
+                write!(f, "{} to confirm the new view. A node that stays silent is evicted", WithNames(snapshot, nodes))
+            }
+            Waiting::Proof => {
+                f.write_str("proof that only members can write to the data disks. If this persists, see `keys`")
+            }
+            Waiting::Registering => f.write_str("this node's own registration on the data disks"),
+            Waiting::JoinAnswer => f.write_str("the coordinator to confirm this node's keys"),
+        }
+    }
+}
+
+impl Display for WithNames<'_, DrainWait> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let WithNames(snapshot, DrainWait { left_ms, disk, unanswered }) = *self;
+        let why = if unanswered { "this node has no answer to their abort" } else { "see fencing.drain_ms" };
+        let (disk, left) = (WithNames(snapshot, Disk(disk)), Age(left_ms));
+        write!(f, "writes of evicted nodes that may still be queued in {disk}. A timer decides, in {left}: {why}")
+    }
+}
