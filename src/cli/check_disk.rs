@@ -105,8 +105,7 @@ fn common_name(device: &str) -> Result<String, Failure> {
         return Ok(path.display().to_string());
     }
     let why = "it has no WWID, so the other machine cannot find it. Name a SCSI or NVMe disk: virtio-blk disks and \
-        logical \
-               volumes have no reservations of their own.";
+        logical volumes have no reservations of their own.";
     let name = wwid::of(&path).ok_or((Exit::Device, why.into()))?;
     Ok(name.split("-part").next().unwrap_or_default().into())
 }

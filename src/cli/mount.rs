@@ -87,8 +87,7 @@ impl MountCommand {
                 Exit::Usage,
                 format!(
                     "{kind}{without} cannot be shared: a second node that mounts it destroys it. Make sure that no \
-                     other node has \
-                     {device} mounted, and use --alone"
+                     other node has {device} mounted, and use --alone"
                 ),
             ));
         }

@@ -58,8 +58,7 @@ impl fmt::Display for BlobError {
             ),
             BlobError::Text => f.write_str(
                 "this is text, not a compiled configuration; compile it with `quorate config compile FILE -o \
-                 COMPILED`, \
-                 or apply it with `quorate config apply FILE` in a shell",
+                 COMPILED`, or apply it with `quorate config apply FILE` in a shell",
             ),
             BlobError::Version(found) => write!(
                 f,

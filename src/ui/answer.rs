@@ -181,8 +181,7 @@ fn heuristics(snapshot: &Snapshot<'_>, out: &mut dyn Write) -> Outcome {
     writeln!(
         out,
         "With configuration {}, the score of {} is too low to count the quorum disk. Nodes that may fail without its \
-         votes: {}. \
-         Correct the heuristics and apply them with a higher version.",
+         votes: {}. Correct the heuristics and apply them with a higher version.",
         snapshot.status.config,
         WithNames(snapshot, low.collect::<NodeSet>()),
         render::may_fail_with(snapshot, 0)

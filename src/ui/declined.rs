@@ -2,8 +2,7 @@
 
 /// Setting votes at run time.
 pub const VOTES: &str = "Votes are part of the configuration, so that all nodes count the same. Change them there and \
-    apply it \
-                         with `config apply`: all nodes switch to it, and none restarts.";
+    apply it with `config apply`: all nodes switch to it, and none restarts.";
 
 /// `cman_tool version -r`.
 pub(super) const REREAD: &str =
@@ -24,8 +23,7 @@ pub(super) const MIGRATE: &str =
     "A service is stopped and started as a whole: `clusvcadm -r` moves it, and `-R` restarts it.";
 
 const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven \
-    fenced. \
-                    `status` shows what it is waiting for; `leave` shuts it.";
+    fenced. `status` shows what it is waiting for; `leave` shuts it.";
 
 const SHELL: &str = "That command needs a shell. If this machine has none, run it on another machine that has quorate \
                      and sees the same disks.";

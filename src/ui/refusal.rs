@@ -118,8 +118,8 @@ impl Display for Consequences<'_> {
             Request::ConfirmOff(name) => write!(
                 f,
                 "DANGER: the cluster stops waiting for {} and continues as if that machine were off. If it is still \
-                 running, both sides write \
-                 and the file system is destroyed. Make sure that it is off before you type yes.",
+                 running, both sides write and the file system is destroyed. Make sure that it is off before you type \
+                 yes.",
                 node(name)
             ),
             Request::Dismiss => {

@@ -89,8 +89,7 @@ pub static WORDS: [Usage; 38] = [
         Kind::Show,
         "cman_tool",
         "status | nodes [-af] [-n NODE] [-F id,name,type,addr,votes,exp,state] | version | expected | votes | \
-         services | \
-         kill -n NODE | leave [force]",
+         services | kill -n NODE | leave [force]",
         "status, nodes, version, votes, kill, leave and more, as in RHCS",
         &["status", "nodes", "version", "expected", "votes", "services", "kill", "leave"],
     ),

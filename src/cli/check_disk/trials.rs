@@ -20,8 +20,7 @@ pub struct Trial {
 
 const NO_RESERVATIONS: &str = "Enable persistent reservations for this disk in the hypervisor or the storage.";
 const ONE_INITIATOR: &str = "The target may take both machines for one: give each its own initiator name \
-    (/etc/iscsi/initiatorname.iscsi) \
-     or NVMe host ID (/etc/nvme/hostid).";
+    (/etc/iscsi/initiatorname.iscsi) or NVMe host ID (/etc/nvme/hostid).";
 const FAULTY: &str = "The target does not follow SPC-4 here; use another.";
 
 /// In the order in which they run.

@@ -154,8 +154,7 @@ impl Apply {
             if now >= until {
                 print_error(
                     "Gave up waiting. The agents continue: the configuration comes into force as soon as all members \
-                     have it. If one \
-                     refuses it, `quorate config status` on that node shows why.",
+                     have it. If one refuses it, `quorate config status` on that node shows why.",
                 );
                 return Ok(Exit::Timeout);
             }

@@ -43,8 +43,7 @@ services           Show the lockspaces
 
 /// The hint for changing votes.
 const CONFIGURED: &str = "votes are part of the configuration, so that all nodes count the same; change them there \
-    and use \
-                          `quorate config apply FILE` (docs/reference/configuration.md)";
+    and use `quorate config apply FILE` (docs/reference/configuration.md)";
 
 pub(super) fn run(socket: Option<&str>, args: &[&str]) -> ExitCode {
     let options = match Options::of(CMAN_TOOL, args) {

@@ -144,8 +144,7 @@ pub(super) fn file_system(choices: &Choices, machines: &[Survey], plan: &mut Pla
     for kernel in machines.iter().filter(|machine| lacks(machine)).map(|machine| machine.one("kernel")) {
         plan.refuse(format!(
             "Kernel {kernel} of {} lacks the modules gfs2 and dlm. Install linux-image-amd64 in place of a cloud \
-             kernel \
-             (on Ubuntu: linux-modules-extra-{kernel}), and reboot.",
+             kernel (on Ubuntu: linux-modules-extra-{kernel}), and reboot.",
             names(machines, &|machine| lacks(machine) && machine.one("kernel") == kernel).unwrap_or_default()
         ));
     }
@@ -196,8 +195,7 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
             if machine.has("member") || installed.as_ref().is_some_and(|theirs| theirs.data != cluster.data) {
                 plan.refuse(format!(
                     "{name} is in a cluster with a different key than {SOURCE} has. Use that cluster's file; to \
-                     change its \
-                     key, keep the old one as previous_key. To take {name} out of it, {RELEASE}."
+                     change its key, keep the old one as previous_key. To take {name} out of it, {RELEASE}."
                 ));
             } else {
                 plan.warn(format!(

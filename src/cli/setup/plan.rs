@@ -308,9 +308,8 @@ impl Planner<'_> {
             plan.on(at, "Add a journal for each new node", Action::Run, command);
             plan.warn(format!(
                 "A kernel knows only the journals that existed when it mounted. Afterwards unmount and mount \
-                 {directory} \
-                 on each of the present nodes, one at a time. Until then a failure of a new node blocks the file \
-                 system."
+                 {directory} on each of the present nodes, one at a time. Until then a failure of a new node blocks \
+                 the file system."
             ));
         }
         let options = "noatime,nosuid,nodev,_netdev,nofail,x-systemd.requires=quorate-active.target";

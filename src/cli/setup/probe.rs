@@ -81,8 +81,7 @@ async fn probe(hosts: &Hosts, goal: &Goal, plan: &mut Plan) -> Result<(), String
             if !missing.is_empty() {
                 let text = format!(
                     "{} cannot reach {port}. Open it in the firewall: see `nft list ruleset` on these machines, and \
-                     the \
-                     rules of the hypervisor.",
+                     the rules of the hypervisor.",
                     missing.join(", ")
                 );
                 plan.problem(fatal, text);

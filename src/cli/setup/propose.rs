@@ -149,8 +149,7 @@ fn choose_disks(
     let data = options.data.clone().or_else(|| best.map(|disk| ask("Data disk", &shown(&disk.name))));
     let data = data.ok_or(
         "The machines share no empty disk. Attach one SCSI or NVMe disk to all of them (virtio-blk will not do), or \
-         name one \
-         with --data. `lsblk -o NAME,SIZE,WWN` shows the same WWN for it on each.",
+         name one with --data. `lsblk -o NAME,SIZE,WWN` shows the same WWN for it on each.",
     )?;
     let data = resolve(own, &data)?;
     choices.named_partitions = lun_of(&data).1;

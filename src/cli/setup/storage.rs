@@ -110,8 +110,7 @@ impl Storage<'_> {
         if let Some(names) = names(self.machines, &has_namesake).filter(|_| self.choices.gfs2.is_some()) {
             plan.refuse(format!(
                 "Another disk of {names} has a GFS2 with the label {label}, and could be mounted by mistake. Detach \
-                 it; \
-                 `lsblk -f` shows which it is."
+                 it; `lsblk -f` shows which it is."
             ));
         }
     }

@@ -28,8 +28,7 @@ impl Display for WithNames<'_, RemoveKey> {
         write!(
             f,
             "First find out whose it is, since another cluster may be using this disk: `quorate pr initiators \
-             {device}` names \
-             the machine. If it is not needed, "
+             {device}` names the machine. If it is not needed, "
         )?;
         if status.disks.get(usize::from(disk)).is_some_and(|disk| disk.registered) {
             let own = PrKey::new(snapshot.agent.cluster.id, status.node, status.incarnation);
@@ -58,8 +57,7 @@ impl Display for Plain<TargetRefusal> {
             ),
             TargetRefusal::NoPersistence => f.write_str(
                 "refused: it forgets registrations when it loses power, so a fenced node could write again. Use a \
-                 target \
-                 that keeps them, or accept that with fencing.persist = \"preferred\"",
+                 target that keeps them, or accept that with fencing.persist = \"preferred\"",
             ),
             TargetRefusal::Multipath => f.write_str(
                 "refused: it belongs to dm-multipath, and the agent cannot register all its paths. The kernel log has \
@@ -117,12 +115,10 @@ impl Display for SlotRefused {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(if self.shares_lun {
             "the LUN's reservation refuses this node, which has no key there. A running cluster admits it; without \
-             one, \
-             it registers by itself"
+             one, it registers by itself"
         } else {
             "a reservation refuses this node's writes, so the quorum disk shares a LUN with data. Give it a LUN of \
-             its own, or \
-             configure both as partitions, like lun:0-part1 and lun:0-part2"
+             its own, or configure both as partitions, like lun:0-part1 and lun:0-part2"
         })
     }
 }
@@ -136,8 +132,7 @@ impl Display for Plain<HeaderFault> {
             HeaderFault::Corrupt => f.write_str("its header is damaged. Reformat it with `quorate qdisk format`"),
             HeaderFault::Unsigned => f.write_str(
                 "nothing on it is signed with this node's qdisk.signing_key. If other nodes use the disk, they have a \
-                 different key: give this node their \
-                 configuration. Otherwise format it with `quorate qdisk format`",
+                 different key: give this node their configuration. Otherwise format it with `quorate qdisk format`",
             ),
             HeaderFault::Version(version) => {
                 write!(f, "its format version {version} is not supported by this version. Run one version on all nodes")
@@ -179,8 +174,7 @@ pub fn qdisk_trouble<'a>(snapshot: &'a Snapshot<'a>) -> Option<impl Display + 'a
                 }
                 (None, None, _) if qdisk.usable => f.write_str(
                     "NOT counted: the cluster has not adopted this disk yet. It does so once the nodes alone have \
-                     quorum: \
-                     start the missing ones",
+                     quorum: start the missing ones",
                 ),
                 (None, None, Some(age)) => write!(
                     f,

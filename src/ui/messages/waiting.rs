@@ -47,8 +47,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Nothing => f.write_str("nothing"),
             Waiting::Startup => f.write_str(
                 "the first reads of the disks and the first heartbeats. If this persists, a disk does not answer: see \
-                 `qdisk` \
-                 and `keys`",
+                 `qdisk` and `keys`",
             ),
             Waiting::Clock => f.write_str(
                 "the machine's clock, which is not set, or a quorum disk that it can read and write: one of them must \
@@ -104,9 +103,8 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::Config(config) => write!(
                 f,
                 "configuration {config}, with which the last view was agreed. This node gets it from a node that has \
-                 it, from `quorate config apply`, \
-                 or from an image of that version or a later one. If this node was removed from the cluster, switch \
-                 it off"
+                 it, from `quorate config apply`, or from an image of that version or a later one. If this node was \
+                 removed from the cluster, switch it off"
             ),
             Waiting::Removed(config) => write!(
                 f,
@@ -116,8 +114,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::OtherConfig { node, theirs, ours } => write!(
                 f,
                 "the same configuration on all nodes: {} runs version {theirs}, this node {ours}. Nodes that count \
-                 votes \
-                 differently do not vote together; boot them with the same image",
+                 votes differently do not vote together; boot them with the same image",
                 WithNames(snapshot, node)
             ),
             Waiting::QdiskAdoption => f.write_str(
@@ -173,8 +170,7 @@ impl Display for WithNames<'_, Waiting> {
             Waiting::EarlierKey { disk: index } => write!(
                 f,
                 "another node to take over the reservation of {}, which this node held before its last boot. LIO \
-                 accepts that only \
-                 from another machine: start one more node",
+                 accepts that only from another machine: start one more node",
                 disk(index)
             ),
             Waiting::Acks(nodes) => {

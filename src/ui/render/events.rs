@@ -144,8 +144,7 @@ impl Display for WithNames<'_, AgentEvent> {
             ),
             AgentEvent::PlockRefused { unlocks: true } => f.write_str(
                 "The POSIX lock table is full: an unlock failed with ENOLCK. Its range stays locked until the process \
-                 closes the \
-                 file.",
+                 closes the file.",
             ),
         }
     }

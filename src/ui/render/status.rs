@@ -238,8 +238,7 @@ fn warnings(snapshot: &Snapshot<'_>, mut emit: impl FnMut(fmt::Arguments<'_>) ->
         if fencing.persist == Demand::Preferred && disk.persist == Some(false) {
             emit(format_args!(
                 "{device} forgets registrations when it loses power: an evicted node that has not rebooted can then \
-                 write \
-                 until the disk is reserved again"
+                 write until the disk is reserved again"
             ))?;
         }
     }

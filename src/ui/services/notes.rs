@@ -145,13 +145,11 @@ fn held(row: &Row<'_>, emit: Emit<'_>) -> fmt::Result {
             Fate::Asks(why) if outdated => emit(format_args!("{on} keeps trying, and is not reset, because {why}.")),
             Fate::Asks(why) if row.obstacle(node) == Some(Obstacle::Drained) && row.is_enabled() => emit(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service restart {name} --force` resets the \
-                 machine {on}; \
-                 `undrain {on}`, then `service start {name}` calls the stop off."
+                 machine {on}; `undrain {on}`, then `service start {name}` calls the stop off."
             )),
             Fate::Asks(why) => emit(format_args!(
                 "{on} keeps trying, and is not reset, because {why}. `service {} {name} --force` resets the machine \
-                 {on}; \
-                 `service start {name}` calls the stop off.",
+                 {on}; `service start {name}` calls the stop off.",
                 if row.has(Flags::STOPPED) { "stop" } else { "restart" }
             )),
         },

@@ -26,8 +26,7 @@ pub fn form(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
     let votes = watch.votes(ids.len());
     story.saw(format_args!(
         "on every console `Nodes: {0} of {0} online`, `Expected votes: {votes}`, `Total votes: {votes}`, `Quorum: \
-         {1}`; {0} nodes and \
-         the quorum disk Online",
+         {1}`; {0} nodes and the quorum disk Online",
         ids.len(),
         votes / 2 + 1
     ));

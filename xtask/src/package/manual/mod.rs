@@ -166,9 +166,8 @@ fn command_page(commands: &Commands) -> Result<String> {
     page.paragraph(
         "`quorate console` and each serial console of a node provide a built-in shell with the commands under \
          \"Status\" and \"Services\", `fence`, `confirm-off`, `leave`, `reboot`, `poweroff`, `config show`, `config \
-         status`, \
-         `clustat`, `clusvcadm` and `cman_tool`. \
-         Line editing works as in bash. Tab completes keywords and names; `help` lists everything.",
+         status`, `clustat`, `clusvcadm` and `cman_tool`. Line editing works as in bash. Tab completes keywords and \
+         names; `help` lists everything.",
     );
     markdown::write(&mut page, markdown::section(&documented, "## Consoles")?)?;
     closing(&mut page);
