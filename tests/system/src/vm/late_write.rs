@@ -22,7 +22,8 @@ const VICTIM: u8 = 3;
 const REGION_BYTES: usize = 4 << 20;
 const WORKLOAD: &str = r#"#!/bin/busybox sh
 /bin/busybox --install -s /bin
-disk=$(ls /dev/nvme0n1 /dev/sda 2>/dev/null)
+# The kernel probes SCSI disks in parallel, so sda may be either LUN.
+disk=/dev/$(ls /sys/class/scsi_device/*:0:0:0/device/block 2>/dev/null || echo nvme0n1)
 grep -q quorate.node=3 /proc/cmdline && for at in 0 1 2 3; do
     while dd if=/dev/zero of=$disk bs=64k count=16 seek=$((at * 16)) oflag=direct conv=notrunc 2>/dev/null; do :; done &
 done
