@@ -96,13 +96,13 @@ impl MountCommand {
             println!("{directory} is already mounted");
             return Ok(());
         }
-        let for_device = format!("waiting for the device {device}");
-        let asks = format!("waiting for the kernel to mount {directory}; for gfs2 see `quorate lockspaces`");
+        let device_wait = format!("waiting for the device {device}");
+        let kernel_wait = format!("waiting for the kernel to mount {directory}; for gfs2 see `quorate lockspaces`");
         let took_ms = match follow(
             "mount",
             Task::Mount(Wanted { device, directory, kind, options }),
             until,
-            [&for_device, &asks],
+            [&device_wait, &kernel_wait],
         )? {
             Ok(took_ms) => took_ms,
             Err(fault) => {
@@ -232,8 +232,8 @@ fn follow(
     loop {
         let wake = until.map_or(progress_at, |until| until.min(progress_at));
         match helper.wait(wake.saturating_duration_since(Instant::now())) {
-            Received::Report(Report::Searching) | Received::Nothing => {}
-            Received::Report(Report::Asks) => asked = true,
+            Received::Report(Report::WaitingForDevice) | Received::Nothing => {}
+            Received::Report(Report::WaitingForKernel) => asked = true,
             Received::Report(Report::Done { took_ms, .. }) => return Ok(Ok(took_ms)),
             Received::Report(Report::Failed(fault)) => return Ok(Err(fault)),
             Received::End => return Ok(Err(Fault::Lost)),

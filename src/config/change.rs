@@ -45,7 +45,7 @@ pub fn allowed_or(before: &Cluster, after: &Cluster, me: NodeId, outage: &str) -
     if before.key != after.key && after.previous_key != Some(before.key) {
         return refuse!(
             "cluster.previous_key";
-            "cluster.key changes, and this is not the current key: nodes that have not switched would be rejected";
+            "cluster.key changes, but this is not the key in use: nodes that have not switched would be rejected";
             "write the key in use now as previous_key, and remove it with a later change"
         );
     }

@@ -206,7 +206,7 @@ macro_rules! table {
             $(
                 $(#[doc = $meaning:literal])+
                 $field:ident $(as $name:literal)? : $type:ty
-                    $(= $default:expr $(=> $described:literal)?)? $(, $least:literal ..= $most:expr)?;
+                    $(= $default:expr $(=> $default_text:literal)?)? $(, $least:literal ..= $most:expr)?;
             )*
         }
     ) => {
@@ -225,7 +225,7 @@ macro_rules! table {
                     name: table!(@name $field $($name)?),
                     takes: <$type as Setting>::TAKES,
                     range: table!(@range $($least, $most)?),
-                    default: table!(@described $type $(= $default $(=> $described)?)?),
+                    default: table!(@default_text $type $(= $default $(=> $default_text)?)?),
                     meaning: concat!($($meaning),+),
                 },
             )*]);
@@ -260,9 +260,9 @@ macro_rules! table {
     (@name $field:ident $name:literal) => { $name };
     (@range) => { ANY };
     (@range $least:literal, $most:expr) => { ($least, $most as u32) };
-    (@described $type:ty) => { <$type as Setting>::DEFAULT };
-    (@described $type:ty = $default:expr) => { stringify!($default) };
-    (@described $type:ty = $default:expr => $described:literal) => { $described };
+    (@default_text $type:ty) => { <$type as Setting>::DEFAULT };
+    (@default_text $type:ty = $default:expr) => { stringify!($default) };
+    (@default_text $type:ty = $default:expr => $default_text:literal) => { $default_text };
     (@default $table:ident) => { $table.required()? };
     (@default $table:ident $default:expr) => { $default };
     (@constant $table:ident [] $($rest:tt)*) => {};

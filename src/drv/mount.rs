@@ -45,9 +45,9 @@ pub struct Wanted<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Report {
     /// Waiting for the device.
-    Searching,
+    WaitingForDevice,
     /// Waiting for mount(2) or umount2(2).
-    Asks,
+    WaitingForKernel,
     /// Success.
     Done {
         /// Duration of the system call in ms; 0 if nothing was left to do.
@@ -85,8 +85,8 @@ impl Report {
     /// Encoding: kind, detail, two zero bytes, and a number, which is a duration in ms or an errno.
     pub fn encode(self) -> [u8; REPORT_BYTES] {
         let (kind, more, number) = match self {
-            Report::Searching => (1, 0, 0),
-            Report::Asks => (2, 0, 0),
+            Report::WaitingForDevice => (1, 0, 0),
+            Report::WaitingForKernel => (2, 0, 0),
             Report::Done { took_ms, listed } => (3, u8::from(listed), took_ms),
             Report::Failed(fault) => {
                 let (fault, errno) = match fault {
@@ -111,8 +111,8 @@ impl Report {
         let number = u32::from_le_bytes([a, b, c, d]);
         let errno = number as i32;
         Some(match (kind, more) {
-            (1, _) => Report::Searching,
-            (2, _) => Report::Asks,
+            (1, _) => Report::WaitingForDevice,
+            (2, _) => Report::WaitingForKernel,
             (3, listed) => Report::Done { took_ms: number, listed: listed == 1 },
             (4, 1) => Report::Failed(Fault::Kernel(errno)),
             (4, 2) => Report::Failed(Fault::Directory(errno)),
@@ -128,7 +128,7 @@ impl Report {
 
 /// Waits for the device without a time limit, and mounts it. `emit` receives the progress.
 pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Report)) -> Report {
-    emit(Report::Searching);
+    emit(Report::WaitingForDevice);
     let device = match find(wanted.device) {
         Ok(device) => device,
         Err(fault) => return Report::Failed(fault),
@@ -145,7 +145,7 @@ pub fn mount(wanted: &Wanted<'_>, now_ms: fn() -> u64, emit: &mut dyn FnMut(Repo
         Ok(prepared) => prepared,
         Err(fault) => return Report::Failed(fault),
     };
-    emit(Report::Asks);
+    emit(Report::WaitingForKernel);
     let asked_ms = now_ms();
     let (flags, data) = split(wanted.kind, &options);
     match rustix::mount::mount(&device, wanted.directory, wanted.kind, flags, data.as_deref()) {
@@ -178,7 +178,7 @@ fn prepare(wanted: &Wanted<'_>, device: &Path) -> Result<(String, Option<ocfs2::
 
 /// Unmounts the file system on this directory.
 pub fn unmount(directory: &str, now_ms: fn() -> u64, emit: &mut dyn FnMut(Report)) -> Report {
-    emit(Report::Asks);
+    emit(Report::WaitingForKernel);
     let asked_ms = now_ms();
     match rustix::mount::unmount(directory, UnmountFlags::NOFOLLOW) {
         Ok(()) => Report::Done { took_ms: since(asked_ms, now_ms), listed: false },
@@ -444,7 +444,7 @@ mod tests {
             Fault::Local,
         ];
         let done = [true, false].map(|listed| Report::Done { took_ms: u32::MAX, listed });
-        let reports = [Report::Searching, Report::Asks, done[0], done[1]];
+        let reports = [Report::WaitingForDevice, Report::WaitingForKernel, done[0], done[1]];
         for report in faults.map(Report::Failed).into_iter().chain(reports) {
             assert_eq!(Report::decode(report.encode()), Some(report));
         }

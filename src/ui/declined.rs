@@ -23,7 +23,7 @@ pub(super) const MIGRATE: &str =
     "A service is stopped and started as a whole: `clusvcadm -r` moves it, and `-R` restarts it.";
 
 const GATE: &str = "The gate opens by itself when a quorum has agreed on a view and every evicted node is proven \
-    fenced. `status` shows what it is waiting for; `leave` shuts it.";
+    fenced. `status` shows what it is waiting for; `leave` closes it.";
 
 const SHELL: &str = "That command needs a shell. If this machine has none, run it on another machine that has quorate \
                      and sees the same disks.";

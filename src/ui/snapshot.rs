@@ -102,7 +102,7 @@ pub struct ServiceInfo<'a> {
 }
 
 impl ServiceInfo<'_> {
-    /// The facts of a cluster without services.
+    /// The value for a cluster without services.
     pub const NONE: ServiceInfo<'static> = ServiceInfo {
         overview: None,
         pending: None,
@@ -114,7 +114,7 @@ impl ServiceInfo<'_> {
 
 impl fmt::Debug for ServiceInfo<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServiceFacts").field("overview", &self.overview).finish_non_exhaustive()
+        f.debug_struct("ServiceInfo").field("overview", &self.overview).finish_non_exhaustive()
     }
 }
 
@@ -352,7 +352,7 @@ impl<'a> Snapshot<'a> {
         self.agent.cluster.qdisk.as_ref().map_or("-", |qdisk| qdisk.device.as_str())
     }
 
-    /// Whether a peer is heard, or this node itself. An evicted incarnation does not count: it is about to end.
+    /// Whether a peer is seen, or this node itself. An evicted incarnation does not count: it is about to end.
     pub fn is_seen(&self, node: &NodeStatus) -> bool {
         let is_gone = |gone: &Departure| (gone.node, gone.incarnation) == (node.id, node.incarnation);
         node.id == self.status.node || (node.alive && (node.member || !self.agent.departures.iter().any(is_gone)))
@@ -378,8 +378,8 @@ impl<'a> Snapshot<'a> {
 
     /// Configured peers that we are not hearing from.
     pub fn missing(&self) -> NodeSet {
-        let seen = |node: &&NodeStatus| node.alive || node.id == self.status.node;
-        self.status.nodes.iter().filter(|node| !seen(node)).map(|node| node.id).collect()
+        let is_alive = |node: &&NodeStatus| node.alive || node.id == self.status.node;
+        self.status.nodes.iter().filter(|node| !is_alive(node)).map(|node| node.id).collect()
     }
 
     /// Whether a silent peer is still writing to the quorum disk, which means that only its network connection can have

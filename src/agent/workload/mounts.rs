@@ -174,7 +174,7 @@ impl Mounts {
         let wanted = Wanted { device, directory, kind: &mount.kind, options: &mount.options };
         match Helper::start(Task::Mount(wanted), Some(std::process::id())) {
             Ok(helper) => {
-                self.plan.mount_reported(index, Report::Searching, now_ms, &self.known);
+                self.plan.mount_reported(index, Report::WaitingForDevice, now_ms, &self.known);
                 let log_ms = now_ms + LOG_MS.0;
                 self.helper = Some(Running { helper, index, unmounts: false, over: false, log_ms });
             }
@@ -306,7 +306,7 @@ impl Plan {
     fn unmount_reported(&mut self, index: usize, report: Report, now_ms: u64, known: &Known) {
         let Some(directory) = known.mounts.get(index).map(|mount| &mount.directory) else { return };
         match report {
-            Report::Searching | Report::Asks => {}
+            Report::WaitingForDevice | Report::WaitingForKernel => {}
             Report::Done { took_ms, .. } => {
                 log::info!("mount {directory}: unmounted in {}", Age(took_ms.into()));
                 self.set(index, MountState::Waiting(MountWait::Gate), now_ms);
@@ -330,8 +330,8 @@ impl Plan {
         let Some(mount) = known.mounts.get(index) else { return };
         let Mount { device, directory, kind, .. } = mount;
         match report {
-            Report::Searching => self.set(index, MountState::Waiting(MountWait::Device), now_ms),
-            Report::Asks => {
+            Report::WaitingForDevice => self.set(index, MountState::Waiting(MountWait::Device), now_ms),
+            Report::WaitingForKernel => {
                 self.set(index, MountState::Mounting, now_ms);
                 if self.reported.is_none() {
                     log::info!("mount {directory}: mounting {device} as {kind}");
@@ -419,9 +419,9 @@ mod tests {
         assert_eq!((plan.due(10), states(&plan)), (Some(0), [TURN, TURN]));
         let mut now_ms = 10;
         for pause_ms in [2_000, 4_000, 8_000, 16_000, 16_000] {
-            plan.mount_reported(0, Report::Searching, now_ms, &known);
+            plan.mount_reported(0, Report::WaitingForDevice, now_ms, &known);
             assert_eq!(states(&plan), [DEVICE, TURN]);
-            plan.mount_reported(0, Report::Asks, now_ms, &known);
+            plan.mount_reported(0, Report::WaitingForKernel, now_ms, &known);
             plan.mount_reported(0, Report::Failed(Fault::Kernel(19)), now_ms, &known);
             assert_eq!(plan.due(now_ms + pause_ms - 1), None);
             assert_eq!(plan.due(now_ms + pause_ms), Some(0), "the second mount must wait for the first");

@@ -547,12 +547,12 @@ fn ping(program: &str) -> Option<IpAddr> {
         return None;
     }
     let mut found = None;
-    while let Some(word) = args.next() {
-        if matches!(word, ">/dev/null" | "1>/dev/null" | "2>/dev/null" | "&>/dev/null" | "2>&1") {
+    while let Some(arg) = args.next() {
+        if matches!(arg, ">/dev/null" | "1>/dev/null" | "2>/dev/null" | "&>/dev/null" | "2>&1") {
             continue;
         }
-        let Some(option) = word.strip_prefix('-') else {
-            if found.replace(word.parse().ok()?).is_some() {
+        let Some(option) = arg.strip_prefix('-') else {
+            if found.replace(arg.parse().ok()?).is_some() {
                 return None;
             }
             continue;

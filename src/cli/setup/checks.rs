@@ -199,7 +199,7 @@ pub(super) fn ownership(machines: &[Survey], cluster: Option<&Cluster>, plan: &m
                 ));
             } else {
                 plan.warn(format!(
-                    "{name} has a different cluster key, so its peers reject it. Setup will replace the key."
+                    "{name} has a different cluster key. Setup will replace it with the key in this file."
                 ));
             }
         }

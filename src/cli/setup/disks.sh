@@ -46,13 +46,13 @@ contents() {
 	fact "volume $1 $3 ${kind:-unknown} $label"
 }
 
-for folder in /sys/block/*; do
-	disk=${folder##*/} device=/dev/${folder##*/}
-	wwid=$(cat "$folder/device/wwid" "$folder/wwid" 2>/dev/null | head -n 1)
+for dir in /sys/block/*; do
+	disk=${dir##*/} device=/dev/${dir##*/}
+	wwid=$(cat "$dir/device/wwid" "$dir/wwid" 2>/dev/null | head -n 1)
 	[ -n "$wwid" ] && [ -e "$device" ] && [ "${disk#sr}" = "$disk" ] || continue
 	fact "disk $disk $wwid"
-	fact "model $disk $(cat "$folder/device/vendor" "$folder/device/model" | tr -s ' \n' ' ')"
-	for address in "$folder"/device/scsi_disk/*; do
+	fact "model $disk $(cat "$dir/device/vendor" "$dir/device/model" | tr -s ' \n' ' ')"
+	for address in "$dir"/device/scsi_disk/*; do
 		fact "lun $disk ${address##*:}"
 	done
 	users=$(lsblk -nro NAME,TYPE,MOUNTPOINT "$device") || fact "unread $disk lsblk"
@@ -63,13 +63,13 @@ for folder in /sys/block/*; do
 		esac
 	done
 	dd if="$device" iflag=nocache count=0 status=none
-	contents "$disk" 0 $(($(cat "$folder/size") * 512))
+	contents "$disk" 0 $(($(cat "$dir/size") * 512))
 	partx -gro NR,START,SECTORS,NAME "$device" |
 		while read -r number start sectors name; do
 			contents "$disk-part$number" $((start * 512)) $((sectors * 512))
 			fact "partition $disk-part$number $name"
-			grep -qsx "$start" "$folder/$disk$number/start" \
-				"$folder/${disk}p$number/start" || fact "outdated $disk"
+			grep -qsx "$start" "$dir/$disk$number/start" \
+				"$dir/${disk}p$number/start" || fact "outdated $disk"
 		done
 	[ -z "$agent" ] || continue
 	# A machine without quorate is asked again after its installation.

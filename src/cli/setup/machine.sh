@@ -21,14 +21,14 @@ grep -hxE 'corosync|pacemakerd|dlm_controld|sbd' /proc/[0-9]*/comm |
 grep -qvx pcie /sys/class/nvme/*/transport &&
 	fact "nvme-host $(cat /sys/class/nvme/*/hostid | head -n 1)"
 
-ip -o address show up scope global | while read -r _ card _ address flags; do
-	case "$card $flags" in
+ip -o address show up scope global | while read -r _ interface _ address flags; do
+	case "$interface $flags" in
 	docker* | virbr* | podman* | lxcbr* | *temporary*) continue ;;
 	*dynamic*) kind=dynamic ;;
 	*) kind=static ;;
 	esac
-	[ -e "/sys/class/net/$card/device" ] || fact "virtual $card"
-	fact "address $address $card $(cat "/sys/class/net/$card/address") $kind"
+	[ -e "/sys/class/net/$interface/device" ] || fact "virtual $interface"
+	fact "address $address $interface $(cat "/sys/class/net/$interface/address") $kind"
 done
 sed 's/^/mac /' /sys/class/net/*/address
 ip route show default | while read -r _ _ router _; do

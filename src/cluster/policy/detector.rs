@@ -59,7 +59,7 @@ impl Watch {
         given_up: false,
     };
 
-    /// The last moment at which the peer counts as heard unless another frame arrives.
+    /// The last moment at which the peer counts as seen unless another frame arrives.
     fn seen_until_ms(&self, cx: &Cx) -> Option<u64> {
         Some((self.last_seen_ms? + cx.settings.timing.silence_ms()).max(self.tolerated_until_ms(cx)))
     }

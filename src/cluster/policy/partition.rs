@@ -54,12 +54,9 @@ fn stronger(cx: &Cx, state: &State) -> Option<NodeId> {
     let (mine, slots) = (state.peers.reachable(), state.qdisk.slots());
     let others = fresh(cx, state).intersection(cx.settings.nodes).without(mine);
     let own_strength = strength(cx, state, mine, true);
-    let reachable = |one: NodeId, other: NodeId| slots.of(one).is_some_and(|slot| slot.reachable.contains(other));
+    let sees = |one: NodeId, other: NodeId| slots.of(one).is_some_and(|slot| slot.reachable.contains(other));
     others.iter().filter(|node| slots.of(*node).is_some()).find(|&node| {
-        let side = others
-            .iter()
-            .filter(|&other| other == node || (reachable(node, other) && reachable(other, node)))
-            .collect();
+        let side = others.iter().filter(|&other| other == node || (sees(node, other) && sees(other, node))).collect();
         strength(cx, state, side, false) > own_strength
     })
 }

@@ -1,4 +1,4 @@
-//! The commands that a data disk may be sent, and the facts by which their answers are judged.
+//! The commands that a data disk may be sent, and the local state by which their answers are judged.
 
 use super::{register, returned_keys};
 use crate::cluster::cx::Cx;
@@ -25,7 +25,7 @@ pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<P
     })
 }
 
-/// The facts by which the answer of this disk is judged.
+/// The local state by which the answer of this disk is judged.
 pub fn local_state(cx: &Cx, state: &State, index: usize) -> LocalState {
     let members = state.member.committed().into_iter().flat_map(|view| {
         view.members.iter().filter(|node| *node != cx.me() && state.peers.is_member_of(cx, view, *node))

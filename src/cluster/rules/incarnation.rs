@@ -13,7 +13,7 @@ use crate::wire::Message;
 /// the node never starts.
 pub fn choose(cx: &Cx, state: &State) -> Option<Incarnation> {
     assert!(!cx.has_incarnation(), "a boot has one incarnation");
-    let asked_peers = state.startup.has_seen_all(cx) || cx.waited_ms() >= cx.inquiry_ms();
+    let asked_peers = state.startup.has_seen_all_peers(cx) || cx.waited_ms() >= cx.inquiry_ms();
     let asked_disks = (!cx.has_qdisk() || state.qdisk.was_tried()) && state.disks.iter().all(DataDisk::was_tried);
     // With a valid clock, wait at most one I/O timeout for an unresponsive disk: the clock alone yields a higher
     // incarnation.
@@ -39,7 +39,7 @@ pub fn knows_earlier_ones(cx: &Cx, state: &State) -> bool {
     cx.has_qdisk() && state.qdisk.own_slot_is_writable() && state.disks.were_read_after(0)
 }
 
-/// Can a clone be ruled out? The best evidence is a peer that hears no clone; the next best is an idle slot.
+/// Can a clone be ruled out? The best evidence is a peer that sees no clone; the next best is an idle slot.
 fn clone_is_ruled_out(cx: &Cx, state: &State) -> bool {
     if state.startup.clone_suspected(cx) || state.startup.original_may_be_paused(cx) {
         return false;
@@ -60,7 +60,7 @@ fn own_slot_is_idle(cx: &Cx, state: &State) -> bool {
 /// clone whose disks are attached late.
 fn must_start_without_slot(cx: &Cx, state: &State) -> bool {
     let unreadable = state.qdisk.read_ms().is_none() || cx.waited_ms() >= cx.io_timeout_ms();
-    let has_peers = state.startup.has_seen_any() || cx.votes(cx.others(), false) == 0;
+    let has_peers = state.startup.has_seen_any_peer() || cx.votes(cx.others(), false) == 0;
     let has_data_disks = state.disks.were_read_after(0);
     // A peer that has started may need this node's vote.
     let peer_started = cx.others().iter().any(|peer| state.peers.of(peer).incarnation != Incarnation::NONE);

@@ -155,7 +155,7 @@ fn foreign_keys_are_harmless(cx: &Cx, state: &State, view: &View, disk: &DataDis
         || disk.known_foreign().is_some_and(|known| predate(known, disk.ports(), view.victims, last_seen_ms))
 }
 
-/// Was each of these registrations there while every victim was still heard, on a port that belongs to no node?
+/// Was each of these registrations there while every victim was still seen, on a port that belongs to no node?
 fn predate(
     known: &[(Registrant, u64)],
     ports: &[Option<Port>],
@@ -233,13 +233,13 @@ mod tests {
 
     #[test]
     fn each_condition_alone_makes_a_foreign_key_block_the_activation() {
-        // The key was first seen at 100 ms on port 9. Columns: the victim's port, when it was last heard.
+        // The key was first seen at 100 ms on port 9. Columns: the victim's port, when it was last seen.
         let table = [
             (Some(2), Some(101), "harmless"),
             (Some(9), Some(101), "it is on the victim's port"),
             (None, Some(101), "the victim's port is unknown"),
-            (Some(2), Some(100), "it appeared after the victim was last heard"),
-            (Some(2), None, "the victim was never heard"),
+            (Some(2), Some(100), "it appeared after the victim was last seen"),
+            (Some(2), None, "the victim was never seen"),
         ];
         for (port, last_seen_ms, case) in table {
             let known = [(Registrant { key: PrKey(7), port: Port(9) }, 100)];

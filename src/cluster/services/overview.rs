@@ -175,7 +175,7 @@ impl Overview<'_> {
         }
     }
 
-    /// The evicted owner of a service with `outside`. The service waits until that node rejoins, or for `ack`.
+    /// The evicted owner of a service with `outside`. The service waits until that node rejoins, or for `confirm-off`.
     pub fn awaited(&self, service: usize) -> Option<NodeId> {
         self.directive(service).owner.filter(|owner| self.specs[service].outside && !self.view.members.contains(*owner))
     }

@@ -49,7 +49,7 @@ impl Startup {
         cx.now_ms < self.may_be_paused_until_ms
     }
 
-    /// Has a member reported that it hears no other machine with this node's id?
+    /// Has a member reported that it sees no other machine with this node's id?
     pub fn peer_sees_no_clone(&self) -> bool {
         self.peer_sees_none
     }
@@ -59,12 +59,12 @@ impl Startup {
         self.slot_sequence.is_some()
     }
 
-    pub fn has_seen_any(&self) -> bool {
+    pub fn has_seen_any_peer(&self) -> bool {
         !self.seen.is_empty()
     }
 
     /// Has a recent frame of every other node arrived?
-    pub fn has_seen_all(&self, cx: &Cx) -> bool {
+    pub fn has_seen_all_peers(&self, cx: &Cx) -> bool {
         cx.others().is_subset(self.seen) && !self.was_stalled
     }
 
@@ -75,7 +75,7 @@ impl Startup {
         is_first
     }
 
-    /// Records a member's report of how long ago it last heard this node; `None` if never.
+    /// Records a member's report of how long ago it last seen this node; `None` if never.
     pub fn record_greeting(&mut self, cx: &Cx, seen_ms_ago: Option<u32>, step: &mut Step<'_>) {
         let last_seen_ms = seen_ms_ago.and_then(|ago_ms| cx.now_ms.checked_sub(ago_ms.into()));
         match last_seen_ms.filter(|last_seen_ms| *last_seen_ms > cx.started_ms) {

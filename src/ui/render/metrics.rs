@@ -97,7 +97,7 @@ const NODES: [Family<NodeStatus>; 9] = [
     ("node_votes", "Configured votes of the node.", |node| number(node.votes)),
     ("node_score", "Heuristics score that the node last reported.", |node| number(node.score)),
     ("node_incarnation", "Last known incarnation of the node.", |node| number(node.incarnation.0)),
-    ("node_heard_age_seconds", "Time since the latest heartbeat that echoed ours.", |node| {
+    ("node_last_seen_age_seconds", "Time since the latest heartbeat that echoed ours.", |node| {
         node.seen_ms_ago.map(Value::Ms)
     }),
     ("node_slot_age_seconds", "Time since the last change of the node's slot on the quorum disk.", |node| {

@@ -164,9 +164,9 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
                 row.number("id", node.id.get())?;
                 row.text("name", snapshot.name(node.id))?;
                 row.number("votes", node.votes)?;
-                let (state, message) = state(snapshot, node);
+                let (state, status_text) = state(snapshot, node);
                 row.text("state", state)?;
-                row.text("status", message)?;
+                row.text("status", status_text)?;
                 row.flag("local", node.id == status.node)?;
                 row.flag("member", node.member)?;
                 row.flag("alive", node.alive)?;

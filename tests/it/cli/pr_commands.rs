@@ -48,9 +48,9 @@ impl Scratch {
     }
 
     /// Runs a command while the agent owns no disk.
-    fn pr(&self, text: &str) -> (Option<i32>, String, String) {
+    fn pr(&self, args: &str) -> (Option<i32>, String, String) {
         let (name, _) = agent(self.0.file_name().unwrap().to_str().unwrap(), owns(&[]));
-        self.pr_beside(&name, text)
+        self.pr_beside(&name, args)
     }
 }
 

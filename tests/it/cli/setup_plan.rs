@@ -86,11 +86,11 @@ impl World {
             ("off", _) => drop(self.machines.pop()),
             ("fresh", _) => self.machines.push(fresh(self.machines.len() + 1)),
             (which, fact) => {
-                for (n, output) in ('1'..).zip(&mut self.machines) {
+                for (n, lines) in ('1'..).zip(&mut self.machines) {
                     match fact.split_at(1) {
                         _ if !which.contains([n, '*']) => {}
-                        ("+", fact) => output.insert(0, fact.into()),
-                        (_, start) => output.retain(|fact| !fact.starts_with(start)),
+                        ("+", fact) => lines.insert(0, fact.into()),
+                        (_, start) => lines.retain(|fact| !fact.starts_with(start)),
                     }
                 }
             }

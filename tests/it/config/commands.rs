@@ -221,7 +221,7 @@ fn sample(name: &str) -> String {
 }
 
 fn strings(args: &[&str]) -> Vec<String> {
-    args.iter().map(|word| word.to_string()).collect()
+    args.iter().map(|arg| arg.to_string()).collect()
 }
 
 fn import(text: impl AsRef<[u8]>, given: &Given<'_>) -> Result<Imported, (Exit, String)> {

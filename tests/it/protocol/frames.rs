@@ -298,7 +298,9 @@ fn the_largest_messages_fit() {
         frame.len()
     });
     let longest: Vec<usize> = longest.collect();
-    println!("promise, accept, commit, heartbeat, lockspaces, order, plock ask and tell: {longest:?} bytes");
+    println!(
+        "promise, accept, commit, heartbeat, lockspaces, their order, plock requests and answers: {longest:?} bytes"
+    );
     assert!(longest.iter().all(|&len| len <= FRAME_BYTES_MAX));
 }
 
@@ -553,8 +555,8 @@ fn a_flood_of_replays_gets_few_answers_and_blocks_no_node() {
 #[test]
 fn at_most_ten_frames_per_second_from_foreign_addresses_are_checked() {
     let mut verifier = verifier();
-    let looks = (0..3_000).filter(|now_ms| verifier.admits_foreign_address(5_000 + now_ms)).count();
-    assert_eq!(looks, 30);
+    let admitted = (0..3_000).filter(|now_ms| verifier.admits_foreign_address(5_000 + now_ms)).count();
+    assert_eq!(admitted, 30);
     assert!(verifier.drops().iter().any(|(refusal, count)| refusal == Refusal::Address && count == 2_970));
 }
 

@@ -57,14 +57,14 @@ fn print(reported: &mut String, note: Note) {
 type Started = [u64; 8];
 
 fn moment(tracker: &mut Tracker, started: &mut Started, doubts_since_ms: &mut Option<u64>, line: &str) -> String {
-    let (args, printed) = line.split_once(" says ").unwrap_or((line, ""));
-    let args: Vec<&str> = args.split_whitespace().collect();
-    let now_ms: u64 = args[0].parse().unwrap();
+    let (fields, printed) = line.split_once(" says ").unwrap_or((line, ""));
+    let fields: Vec<&str> = fields.split_whitespace().collect();
+    let now_ms: u64 = fields[0].parse().unwrap();
     let mut reported = String::new();
     let mut report = |note| print(&mut reported, note);
-    if let [_, "doubt", rest @ ..] = &args[..] {
+    if let [_, "doubt", rest @ ..] = &fields[..] {
         *doubts_since_ms = rest.first().map(|since| since.parse().unwrap());
-    } else if let [which, result, rest @ ..] = &args[1..] {
+    } else if let [which, result, rest @ ..] = &fields[1..] {
         let heuristic = which.parse::<usize>().unwrap() - 1;
         let took_ms = rest.get(1).map_or(1, |took| took.parse().unwrap());
         let number = started[heuristic] - u64::from(*result == "old");

@@ -12,9 +12,9 @@ fn request(text: &str) -> Request {
     if let Some(command) = scsi_table::command(text) {
         return Request::Pr(command);
     }
-    let args: Vec<&str> = text.split_whitespace().collect();
+    let tokens: Vec<&str> = text.split_whitespace().collect();
     let kind = |word: &str| word.parse().expect("a type");
-    match args[..] {
+    match tokens[..] {
         ["register", existing, "to", new] => Request::Register { existing: key(existing), new: key(new), aptpl: false },
         ["reserve", own, "type", of] => Request::Reserve { key: key(own), kind: kind(of) },
         ["release", own, "type", of] => Request::Release { key: key(own), kind: kind(of) },

@@ -81,7 +81,7 @@ impl<'a, M: Machines> Watch<'a, M> {
         Ok(self.lab.command(id, command, ANSWER_WITHIN)?.replace("\n    ", " "))
     }
 
-    /// Waits until the reply of a node to a command contains these words. Returns the matching line.
+    /// Waits until the reply of a node to a command contains this text. Returns the matching line.
     pub fn answers(&self, id: u8, command: &str, text: &str, within: Duration) -> Result<String> {
         let mut last = String::new();
         let found = wait::until(&format!("`{text}` in the reply of node {id} to `{command}`"), within, || {
@@ -209,7 +209,7 @@ impl<'a, M: Machines> Watch<'a, M> {
         Ok(self.lab.log_since(id, start)?.replace("\n    ", " "))
     }
 
-    /// Waits for these words on the console of a node. Returns the matching line.
+    /// Waits for this text on the console of a node. Returns the matching line.
     pub fn wait_for_line(&self, id: u8, text: &str, marks: &Marks, within: Duration) -> Result<String> {
         wait::until(&format!("`{text}` on the console of node {id}"), within, || {
             let printed = self.printed(id, marks)?;

@@ -321,7 +321,7 @@ impl Steps<'_> {
 
     /// Whether the node sees a view that excludes it and may be committed (`exclusion::on_qdisk`,
     /// `activation::poll_membership`).
-    pub fn exclude(&mut self, node: usize) {
+    pub fn sees_exclusion(&mut self, node: usize) {
         let n = self.s.nodes[node];
         if !self.reads_qdisk(node) {
             return;

@@ -10,7 +10,7 @@ impl Steps<'_> {
         let n = self.s.nodes[node];
         self.take_join_answer(node);
         if self.model.has_qdisk() {
-            self.exclude(node);
+            self.sees_exclusion(node);
         }
         if n.lead != lead::LEADING || n.outstanding != 0 || n.committed == 0 || n.committed != n.base {
             return;
@@ -123,9 +123,9 @@ impl Steps<'_> {
                 entry.view.cleared_disks & 1 << disk != 0 && n.ordered_keys_read & 1 << (peer + 3 * disk) == 0
             })
         };
-        let heard_later = |peer: usize| self.s.nodes[peer].incarnation > entry.incarnations[peer];
+        let seen_later = |peer: usize| self.s.nodes[peer].incarnation > entry.incarnations[peer];
         !self.model.has(Rule::OrderedIsDoubtful)
-            || (0..self.model.nodes).all(|peer| doubtful & 1 << peer == 0 || !pending(peer) || heard_later(peer))
+            || (0..self.model.nodes).all(|peer| doubtful & 1 << peer == 0 || !pending(peer) || seen_later(peer))
     }
 
     fn activation(&mut self, node: usize) {

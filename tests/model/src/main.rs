@@ -81,11 +81,11 @@ fn recall(wanted: &dyn Fn(&str) -> bool, large: bool, traces: bool) -> Vec<Verdi
         let mut result = regression.run(2, large || !regression.is_large);
         println!("{}", report::regression(&regression, &result));
         if let Some(violation) = result.without.violation.as_ref().filter(|_| traces) {
-            print!("{}", report::trace(&mut result.lores[0], violation));
+            print!("{}", report::trace(&mut result.proposals[0], violation));
         }
         if let Some(violation) = result.with.as_ref().and_then(|with| with.violation.as_ref()) {
             println!("  and with the rule:");
-            print!("{}", report::trace(&mut result.lores[1], violation));
+            print!("{}", report::trace(&mut result.proposals[1], violation));
         }
         result.verdict(regression.property)
     })

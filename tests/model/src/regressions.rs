@@ -50,7 +50,7 @@ pub struct Consequence {
     /// The search with the rule, if it was asked for.
     pub with: Option<Outcome>,
     /// The proposals of both searches, for their traces.
-    pub lores: [Proposals; 2],
+    pub proposals: [Proposals; 2],
 }
 
 /// The default maximum number of states per search.
@@ -91,7 +91,7 @@ impl Regression {
         };
         let (without, proposals) = explore(&broken);
         let (with, other) = both.then(|| explore(&mended)).unzip();
-        Consequence { without, with, lores: [proposals, other.unwrap_or_default()] }
+        Consequence { without, with, proposals: [proposals, other.unwrap_or_default()] }
     }
 }
 

@@ -195,7 +195,7 @@ pub fn search(model: &Model, proposals: &Proposals, first: State, limits: Limits
     let mut all = Share::default();
     let mut depth = 0;
     let mut is_capped = false;
-    let mut lores: Vec<Proposals> = (0..limits.threads).map(|_| proposals.clone()).collect();
+    let mut per_thread: Vec<Proposals> = (0..limits.threads).map(|_| proposals.clone()).collect();
     while !frontier.is_empty() && all.broken.is_none() {
         if table.next.load(Ordering::Relaxed) >= limits.states {
             is_capped = true;
@@ -206,7 +206,7 @@ pub fn search(model: &Model, proposals: &Proposals, first: State, limits: Limits
         let shares: Vec<Share> = std::thread::scope(|scope| {
             let threads: Vec<_> = frontier
                 .chunks(share)
-                .zip(&mut lores)
+                .zip(&mut per_thread)
                 .map(|(chunk, proposals)| scope.spawn(|| expand(model, proposals, chunk, &table, limits.liveness)))
                 .collect();
             threads.into_iter().map(|thread| thread.join().expect("a step of the model does not panic")).collect()

@@ -198,13 +198,13 @@ struct Sums {
     counters: Counters,
     runs: u64,
     failed: Vec<(u64, &'static str)>,
-    printed: Option<Instant>,
+    printed_at: Option<Instant>,
 }
 
 fn many(name: &str, arguments: &Arguments) -> bool {
     let (from, end) = (arguments.from, arguments.from + arguments.seeds);
     let next = AtomicU64::new(from);
-    let sums = Mutex::new(Sums { printed: Some(Instant::now()), ..Sums::default() });
+    let sums = Mutex::new(Sums { printed_at: Some(Instant::now()), ..Sums::default() });
     let begun = Instant::now();
     let overrides = arguments.overrides();
     let work = || {
@@ -275,8 +275,8 @@ fn take(seed: u64, report: &Report, arguments: &Arguments, sums: &Mutex<Sums>) {
         }
         sums.failed.push((seed, violation.checker));
     }
-    if sums.printed.is_some_and(|printed| printed.elapsed() >= PROGRESS) {
-        sums.printed = Some(Instant::now());
+    if sums.printed_at.is_some_and(|printed_at| printed_at.elapsed() >= PROGRESS) {
+        sums.printed_at = Some(Instant::now());
         note(format_args!("{} of {} seeds, {} failed", sums.runs, arguments.seeds, sums.failed.len()));
     }
 }
@@ -302,10 +302,10 @@ fn print_sums(sums: &Sums, took_s: f64, json: bool) {
 }
 
 fn smaller(name: &str, seed: u64, checker: &'static str, begin: Overrides) {
-    let mut printed = Instant::now();
+    let mut printed_at = Instant::now();
     let mut tell = |runs: u32, tried: &Overrides| {
-        if printed.elapsed() >= PROGRESS {
-            printed = Instant::now();
+        if printed_at.elapsed() >= PROGRESS {
+            printed_at = Instant::now();
             note(format_args!("shrinking, {runs} runs:{tried}"));
         }
     };

@@ -210,11 +210,11 @@ fn fault_name(fault: impl fmt::Debug) -> String {
 }
 
 /// Parses a list of faults; `none` is the empty list.
-pub fn parse_faults(args: &str) -> Result<Vec<Fault>, String> {
+pub fn parse_faults(list: &str) -> Result<Vec<Fault>, String> {
     let all = Fault::ALL;
     let known = |word: &str| all.into_iter().find(|fault| fault_name(*fault) == word);
-    let args = args.split(',').filter(|word| *word != "none");
-    args.map(|word| known(word).ok_or_else(|| format!("`{word}` is not a fault; the faults are {}", names()))).collect()
+    let list = list.split(',').filter(|word| *word != "none");
+    list.map(|word| known(word).ok_or_else(|| format!("`{word}` is not a fault; the faults are {}", names()))).collect()
 }
 
 fn names() -> String {
@@ -234,8 +234,8 @@ pub fn parse_target(word: &str) -> Result<Personality, String> {
 }
 
 /// Parses a list of features to remove.
-pub fn parse_without(args: &str) -> Result<Vec<Nuisance>, String> {
+pub fn parse_without(list: &str) -> Result<Vec<Nuisance>, String> {
     let known = |word: &str| NUISANCES.into_iter().find(|nuisance| nuisance.name == word);
     let names = NUISANCES.map(|nuisance| nuisance.name).join(", ");
-    args.split(',').map(|word| known(word).ok_or_else(|| format!("`{word}` is not one of {names}"))).collect()
+    list.split(',').map(|word| known(word).ok_or_else(|| format!("`{word}` is not one of {names}"))).collect()
 }

@@ -114,7 +114,7 @@ impl Qdisk {
         }
     }
 
-    /// The facts in the header, or the reason why it is refused.
+    /// The header's contents, or the reason why it is refused.
     pub fn header(&self) -> Result<quorate::disk::HeaderInfo, HeaderFault> {
         let mut image = empty_image();
         decode_image(&mut image, &self.own, self.unit, &self.expect);

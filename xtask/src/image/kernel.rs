@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     fn index() -> Index {
-        let own = |args: &[&str]| args.iter().map(|&word| word.to_owned()).collect();
+        let own = |args: &[&str]| args.iter().map(|&arg| arg.to_owned()).collect();
         Index {
             needs: vec![
                 ("scsi/sd_mod.ko".into(), own(&["block/t10-pi.ko", "lib/crc-t10dif.ko"])),

@@ -157,8 +157,8 @@ fn cargo_test(args: &[&str]) -> Result<Count> {
 }
 
 fn summary(line: &str) -> Option<Count> {
-    let args: Vec<&str> = line.strip_prefix("test result: ")?.split(' ').collect();
-    let [_, passed, "passed;", failed, "failed;", ..] = args[..] else { return None };
+    let fields: Vec<&str> = line.strip_prefix("test result: ")?.split(' ').collect();
+    let [_, passed, "passed;", failed, "failed;", ..] = fields[..] else { return None };
     Some(Count { passed: passed.parse().ok()?, failed: failed.parse().ok()? })
 }
 

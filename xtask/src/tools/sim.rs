@@ -12,7 +12,7 @@ pub struct Sim {
 
 impl FromArgs for Sim {
     fn from_args(_: &[&str], args: &[&str]) -> Result<Sim, EarlyExit> {
-        Ok(Sim { args: args.iter().map(|word| word.to_string()).collect() })
+        Ok(Sim { args: args.iter().map(|arg| arg.to_string()).collect() })
     }
 }
 
@@ -33,17 +33,17 @@ impl Sim {
 
 /// The package that contains the required program, and its arguments. Mutants of the core need a different one.
 fn program(mut args: Vec<String>) -> (&'static str, Vec<String>) {
-    if let Some(all) = args.iter().position(|word| word == "--mutants") {
+    if let Some(all) = args.iter().position(|arg| arg == "--mutants") {
         args.remove(all);
         return ("quorate-mutants", args);
     }
-    if let Some(one) = args.iter().position(|word| word == "--mutant") {
+    if let Some(one) = args.iter().position(|arg| arg == "--mutant") {
         // The program expects `--mutant NAME` first.
         let end = args.len().min(one + 2);
         args[..end].rotate_right(end - one);
         return ("quorate-mutants", args);
     }
-    if let Some(at) = args.iter().position(|word| word == "--random-policy") {
+    if let Some(at) = args.iter().position(|arg| arg == "--random-policy") {
         args[..=at].rotate_right(1);
         return ("quorate-mutants", args);
     }

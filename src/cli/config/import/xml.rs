@@ -90,8 +90,8 @@ pub fn elements(
                 open.pop();
                 continue;
             }
-            Event::Decl(declared) => {
-                let declared = declared.encoding().and_then(Result::ok);
+            Event::Decl(declaration) => {
+                let declared = declaration.encoding().and_then(Result::ok);
                 if let Some(declared) =
                     declared.filter(|declared| is_name(declared) && !declared.eq_ignore_ascii_case("UTF-8"))
                 {

@@ -3,7 +3,7 @@
 //! An unreadable slot may contain a promise, so until it is repaired no view is committed with the disk's votes.
 //! 1. If the owner runs, it overwrites the slot within a disk interval.
 //! 2. Otherwise every node that remembers the slot writes back the same contents.
-//! 3. If no node remembers it, its owner has to start, or an operator confirms that it stays off (`ack`).
+//! 3. If no node remembers it, its owner has to start, or an operator confirms that it stays off (`replace-slot`).
 //!
 //! A repair must not overwrite a write by the returning owner, so the two exclude each other as in Dekker's algorithm.
 //! The repairing node announces the repair in its own slot (`announce_repair`), and then reads whether the slot is

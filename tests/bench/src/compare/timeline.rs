@@ -66,6 +66,6 @@ fn rectangle(x: i64, y: i64, width: i64, height: i64, colour: &str) -> String {
     format!("<rect x='{x}' y='{y}' width='{width}' height='{height}' fill='{colour}'/>\n")
 }
 
-fn text(x: i64, y: i64, style: &str, message: &str) -> String {
-    format!("<text x='{x}' y='{y}' {style}>{message}</text>\n")
+fn text(x: i64, y: i64, style: &str, label: &str) -> String {
+    format!("<text x='{x}' y='{y}' {style}>{label}</text>\n")
 }

@@ -29,7 +29,7 @@ const KEY: [u8; 32] = *b"lab-key-not-for-production-use!!";
 /// The minimum drain time that a configuration accepts. An emulated disk has no queue.
 const DRAIN_MS: u32 = 1000;
 /// The number of samples of a node's memory. In almost all of them the disk threads are idle.
-const MEMORY_LOOKS: u32 = 50;
+const MEMORY_SAMPLES: u32 = 50;
 /// The interval between samples. Together they span several heartbeats and disk cycles, and thus outlast temporary
 /// allocations.
 const MEMORY_POLL_EVERY: Duration = Duration::from_millis(40);
@@ -175,8 +175,8 @@ impl Cluster {
             std::thread::sleep(MEMORY_POLL_EVERY);
             Ok(self.status(id)?.memory.used)
         };
-        let looks = (0..MEMORY_LOOKS).map(poll).collect::<Result<Vec<_>>>()?;
-        looks.iter().copied().min().zip(looks.iter().copied().max()).context("no samples were taken")
+        let samples = (0..MEMORY_SAMPLES).map(poll).collect::<Result<Vec<_>>>()?;
+        samples.iter().copied().min().zip(samples.iter().copied().max()).context("no samples were taken")
     }
 
     /// The committed view of a node.

@@ -114,7 +114,7 @@ impl Line {
         self.answer(&asked, deadline)
     }
 
-    /// Waits for an unsolicited line with these words after `start`, and returns it without the star.
+    /// Waits for an unsolicited line that contains `text` after `start`, and returns it without the star.
     pub fn wait_for_line(&self, text: &str, start: u64, deadline: Duration) -> Result<String> {
         let found = wait::until(&format!("`{text}` on the guest's line"), deadline, || {
             Ok(self.since(start)?.into_iter().find(|line| line.contains(text)))

@@ -171,9 +171,9 @@ impl Vm {
     }
 
     /// Adds words to the command line of a kernel that QEMU starts itself.
-    pub fn add_kernel_args(&mut self, text: &str) {
+    pub fn add_kernel_args(&mut self, args: &str) {
         if let Some(line) = self.arguments.iter_mut().skip_while(|argument| *argument != "-append").nth(1) {
-            *line = format!("{line} {text}");
+            *line = format!("{line} {args}");
         }
     }
 

@@ -26,17 +26,17 @@ const OP: u64 = 1;
 /// Messages between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)] // two indices of nodes and one of the book
-pub enum Sent {
+pub enum Packet {
     /// A report, by its number in the book.
     Report { from: usize, to: usize, report: usize },
     /// An order, by its number in the book.
     Order { from: usize, to: usize, order: usize },
 }
 
-impl Sent {
+impl Packet {
     /// The sender and the receiver.
     fn link(&self) -> (usize, usize) {
-        let (Sent::Report { from, to, .. } | Sent::Order { from, to, .. }) = *self;
+        let (Packet::Report { from, to, .. } | Packet::Order { from, to, .. }) = *self;
         (from, to)
     }
 }
@@ -126,7 +126,7 @@ pub struct World {
     nodes: Vec<Node>,
     views: Vec<Committed>,
     /// The messages that may arrive, by link and then from oldest to latest.
-    sent: Vec<Sent>,
+    sent: Vec<Packet>,
     /// The maximum number of them for each link.
     window: usize,
     book: Book,
@@ -170,7 +170,7 @@ pub enum Step {
     /// A node regains quorum.
     FindQuorum(usize),
     /// A message arrives.
-    Receive(Sent),
+    Receive(Packet),
     /// A kernel executes its command.
     Land(usize),
     /// A kernel command fails, whether it was executed or not.
@@ -368,12 +368,12 @@ impl World {
         })
     }
 
-    fn can_receive(&self, sent: &Sent) -> bool {
+    fn can_receive(&self, sent: &Packet) -> bool {
         self.nodes[sent.link().1].up
     }
 
     /// Sends a message. A repetition changes nothing, since the first one may arrive again.
-    fn record(&mut self, sent: Sent) {
+    fn send(&mut self, sent: Packet) {
         if self.sent.contains(&sent) {
             return;
         }
@@ -519,16 +519,16 @@ impl World {
         }
     }
 
-    fn receive(&mut self, sent: Sent) {
+    fn receive(&mut self, sent: Packet) {
         match sent {
-            Sent::Report { from, to, report } => {
+            Packet::Report { from, to, report } => {
                 let page = self.book.0.borrow().0[report];
                 let follows = self.nodes[to].follows;
                 if self.is_member(from, follows) {
                     self.nodes[to].lockspace_coordinator.reported(id(from), &page);
                 }
             }
-            Sent::Order { from, to, order } => {
+            Packet::Order { from, to, order } => {
                 let (change, order) = self.book.0.borrow().1[order];
                 let view = self.views[self.nodes[to].follows].view;
                 if self.is_member(to, self.nodes[to].follows)
@@ -575,12 +575,12 @@ impl World {
                 of.lockspaces.report(&state).for_each(|page| of.lockspace_coordinator.reported(me, &page));
                 let mut orders = Orders::new();
                 of.lockspace_coordinator.poll(&state, &mut orders);
-                self.send(node, &orders, &state);
+                self.send_orders(node, &orders, &state);
             }
             // Orders are repeated with every heartbeat, so at any time.
             let mut orders = Orders::new();
             self.nodes[node].lockspace_coordinator.repeat(view.id, &mut orders);
-            self.send(node, &orders, &state);
+            self.send_orders(node, &orders, &state);
         }
         let of = &mut self.nodes[node];
         while of.command.is_none()
@@ -599,18 +599,18 @@ impl World {
         } else {
             let report = self.book.report(report);
             // The last report of a node under a view includes all earlier ones, which may still be in flight.
-            self.record(Sent::Report { from: node, to: leader, report });
+            self.send(Packet::Report { from: node, to: leader, report });
         }
     }
 
-    fn send(&mut self, node: usize, orders: &Orders, state: &NodeState<'_>) {
+    fn send_orders(&mut self, node: usize, orders: &Orders, state: &NodeState<'_>) {
         for (to, change, _, order) in orders {
             for receiver in to.iter() {
                 if receiver == id(node) {
                     self.nodes[node].lockspaces.take_order(state, *change, name(), order);
                 } else {
                     let order = self.book.order((*change, *order));
-                    self.record(Sent::Order { from: node, to: receiver.index(), order });
+                    self.send(Packet::Order { from: node, to: receiver.index(), order });
                 }
             }
         }

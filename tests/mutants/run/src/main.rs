@@ -42,21 +42,21 @@ fn main() -> ExitCode {
         && first == "--random-policy"
     {
         mutant::randomize_policy(true);
-        let rest = rest.iter().map(String::as_str).filter(|word| *word != "--only-safety");
+        let rest = rest.iter().map(String::as_str).filter(|arg| *arg != "--only-safety");
         return front::command("cargo xtask sim --random-policy", &rest.chain(["--only-safety"]).collect::<Vec<_>>());
     }
     let mut seeds = 400;
     let mut only = None;
     let mut share = (0, 1);
     let mut args = std::env::args().skip(1);
-    while let Some(word) = args.next() {
-        match (word.as_str(), args.next()) {
+    while let Some(arg) = args.next() {
+        match (arg.as_str(), args.next()) {
             ("--seeds", Some(value)) if value.parse::<u64>().is_ok() => seeds = value.parse().unwrap_or(seeds),
             ("--only", Some(value)) => only = Some(value),
             ("--share", Some(value)) if let Some(parsed) = parse_share(&value) => share = parsed,
             _ => {
                 note(format_args!(
-                    "mutants: unknown option, or option without a value: `{word}`; see tests/mutants/run/src/main.rs"
+                    "mutants: unknown option, or option without a value: `{arg}`; see tests/mutants/run/src/main.rs"
                 ));
                 return ExitCode::from(2);
             }

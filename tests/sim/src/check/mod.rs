@@ -4,7 +4,7 @@
 //! | file | checks |
 //! |---|---|
 //! | `frames` | messages that receivers accept |
-//! | `words` | I1, B7: what acceptors promise, and what their slots hold |
+//! | `promises` | I1, B7: what acceptors promise, and what their slots hold |
 //! | `views` | I1, I2, A4: proposals, acceptances, commits and activations |
 //! | `lineage` | I1: what a view inherits from the one it is based on |
 //! | `keys` | I3, I5, I6: registrations, preemptions and proofs |

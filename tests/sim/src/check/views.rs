@@ -281,11 +281,11 @@ impl Checker {
                 "the last read of the qdisk began at {looked:?} us, but the last fence was at {since} us"
             ));
         }
-        let sent = known.accepted.iter().filter(|(_, at)| **at >= since).map(|(node, _)| *node);
+        let acceptors = known.accepted.iter().filter(|(_, at)| **at >= since).map(|(node, _)| *node);
         let coordinator = known.view.coordinator().filter(|node| known.accepted.get(node).is_none_or(|at| *at < since));
         let settings = self.settings_of(known.view.config);
         let qdisk = settings.qdisk.filter(|_| known.view.holds_qdisk).map_or(0, |qdisk| u32::from(qdisk.votes));
-        let (votes, quorum) = (votes_of(settings, sent.chain(coordinator)) + qdisk, quorum(settings));
+        let (votes, quorum) = (votes_of(settings, acceptors.chain(coordinator)) + qdisk, quorum(settings));
         if votes < quorum {
             Err(format!("only {votes} of {quorum} votes confirmed the view since {since} us"))
         } else {

@@ -65,8 +65,8 @@ struct Row {
 
 impl Row {
     fn parse(line: &str) -> Row {
-        let args: Vec<&str> = line.split_whitespace().collect();
-        let [first, split, reaches, low, winners, terms] = args[..] else { panic!("six columns: {line}") };
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let [first, split, reaches, low, winners, terms] = columns[..] else { panic!("six columns: {line}") };
         let nodes = |word: &str| -> NodeSet {
             word.chars().filter_map(|letter| letter.to_digit(10)).map(|id| node(id as u8)).collect()
         };

@@ -248,11 +248,11 @@ pub(super) fn t1_unacquainted_nodes_hear_each_other_soon() {
         world.run_to(5 * S);
         world.cut(&[node(1)], &[node(2)], false);
         let begun = world.now();
-        let reachable = |world: &World, one: u8, other: u8| {
+        let sees = |world: &World, one: u8, other: u8| {
             let of_other = |status: Status| status.nodes.iter().any(|known| known.id == node(other) && known.alive);
             world.status_of(node(one)).is_some_and(of_other)
         };
-        reach(&mut world, "both heard", |world| reachable(world, 1, 2) && reachable(world, 2, 1));
+        reach(&mut world, "both reachable", |world| sees(world, 1, 2) && sees(world, 2, 1));
         let took = world.now() - begun;
         assert!(took < 350 * MS, "seed {seed}: {} ms", took / MS);
     }

@@ -61,8 +61,8 @@ pub(super) fn e2_restarting_switch_resets_no_node() {
         ";
     let mut wrong = Vec::new();
     for line in table.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let args: Vec<&str> = line.split_whitespace().collect();
-        let [nodes, router, disks, silent_s, resets] = args[..] else { panic!("{line}") };
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let [nodes, router, disks, silent_s, resets] = columns[..] else { panic!("{line}") };
         for phase in 0..4 {
             let options = Options { heuristics: router == "yes", ..behind_a_switch(nodes.parse().unwrap()) };
             let trace = std::env::var_os("SIM_TRACE").is_some();

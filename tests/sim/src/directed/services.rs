@@ -400,13 +400,13 @@ pub(super) fn v6_frozen_service_is_left_alone() {
     let mut world = running(&[web(&[2, 3])]);
     command(&mut world, Verb::Freeze, 0);
     assert!(!world.request_service(node(1), request(Verb::Restart, 0)));
-    let looks = |world: &World| (times(world, Check, DAEMON), times(world, Probe, DAEMON));
-    let before = looks(&world);
+    let polls = |world: &World| (times(world, Check, DAEMON), times(world, Probe, DAEMON));
+    let before = polls(&world);
     world.end_resource(DAEMON);
     stays(&mut world, 10 * S);
     world.power_off(node(2));
     stays(&mut world, 30 * S);
-    assert_eq!(looks(&world), before);
+    assert_eq!(polls(&world), before);
     command(&mut world, Verb::Thaw, 0);
     arrives(&mut world, 3);
 }

@@ -48,15 +48,15 @@ struct Arguments {
 fn parse(args: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let mut arguments = Arguments::default();
     let mut args = args.peekable();
-    if let Some(name) = args.next_if(|word| !word.starts_with("--")) {
+    if let Some(name) = args.next_if(|arg| !arg.starts_with("--")) {
         let names = || WORLDS.iter().map(|world| world.name).collect::<Vec<_>>().join(" ");
         let world = WORLDS.iter().find(|world| world.name == name);
         arguments.world = Some(world.ok_or_else(|| format!("`{name}` is not one of {}", names()))?);
     }
-    while let Some(word) = args.next() {
-        let mut value = || args.next().ok_or(format!("{word} needs a value"));
+    while let Some(arg) = args.next() {
+        let mut value = || args.next().ok_or(format!("{arg} needs a value"));
         let number = |text: String| text.parse::<u64>().map_err(|_| format!("`{text}` is not a number"));
-        match word.as_str() {
+        match arg.as_str() {
             "--place" => {
                 let places: Result<Vec<Place>, String> = value()?.split(',').map(str::parse).collect();
                 arguments.places = Some(places?);

@@ -43,7 +43,7 @@ impl World {
         let mut machine = Machine::new(node);
         machine.boot = boot + 1;
         machine.pauses = old.pauses;
-        (machine.received, machine.sent) = (old.received, old.sent);
+        (machine.delivered, machine.sent) = (old.delivered, old.sent);
         machine.wall_off_s = old.wall_off_s;
         machine.well_since = self.now;
         machine.score = old.score;
@@ -211,13 +211,13 @@ impl World {
         // two nobody can tell, and if the machine has made no promise since the snapshot, none can be lost.
         // The qdisk shows it only if a new write has landed since. The first one may repeat a write that had failed.
         let noted = self.now - taken >= REWIND_NOTED
-            && now.received != then.received
+            && now.delivered != then.delivered
             && now.highest_word() > then.present_word()
             && self.slot_sequence(node) > then.slot_in_snapshot + 1;
         // An earlier restore does not count if the slot that would reveal it has been lost.
         then.must_go = (then.must_go || now.incarnation_id() != who || noted) && now.slot_lost <= taken;
         then.slot_lost = now.slot_lost;
-        (then.received, then.sent, then.word) = (now.received, now.sent, now.highest_word());
+        (then.delivered, then.sent, then.word) = (now.delivered, now.sent, now.highest_word());
         then.wall_off_s = now.wall_off_s;
         then.well_since = self.now;
         then.wake_at = Micros::MAX;

@@ -115,7 +115,7 @@ pub(super) struct Machine {
     pub had_clock: bool,
     /// How often a peer received a frame of this machine, or the qdisk accepted its slot. Keeps counting across boots
     /// and snapshots.
-    pub received: u64,
+    pub delivered: u64,
     /// How often the machine sent a frame or performed another action. Keeps counting in the same way.
     pub sent: u64,
     /// The highest commitments of earlier states of this incarnation.
@@ -214,7 +214,7 @@ impl Machine {
             boot_id: 0,
             wall_off_s: 0,
             had_clock: false,
-            received: 0,
+            delivered: 0,
             sent: 0,
             word: None,
             rewound: false,

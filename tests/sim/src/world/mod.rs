@@ -180,7 +180,7 @@ pub struct World {
     /// The counters of the run.
     pub counters: Counters,
     log: Vec<String>,
-    log_lines: VecDeque<String>,
+    recent_lines: VecDeque<String>,
 }
 
 /// A trace line that equals one of this many previous lines is omitted.
@@ -259,7 +259,7 @@ impl World {
             services: services::Services::new(options.seed),
             counters: Counters::default(),
             log: Vec::new(),
-            log_lines: VecDeque::new(),
+            recent_lines: VecDeque::new(),
             settings,
             locks_rng: Rng::new(options.seed ^ 0x5157_4f52_4d00_0004),
             rng,
@@ -431,13 +431,13 @@ impl World {
         if self.options.trace {
             let line = line();
             // Nodes repeat their actions; the trace omits the repetitions.
-            if self.log_lines.contains(&line) {
+            if self.recent_lines.contains(&line) {
                 return;
             }
             self.log.push(format!("{:>12.3} {line}", self.now as f64 / 1000.0));
-            self.log_lines.push_back(line);
-            if self.log_lines.len() > STORY_MEMORY {
-                self.log_lines.pop_front();
+            self.recent_lines.push_back(line);
+            if self.recent_lines.len() > STORY_MEMORY {
+                self.recent_lines.pop_front();
             }
         }
     }

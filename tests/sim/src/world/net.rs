@@ -218,7 +218,7 @@ impl World {
         let intact = datagram.sealed.as_ref().filter(|sealed| *sealed.bytes == *datagram.received());
         self.checker.frame_opened(self.now, (who.0, boot, nonce), &opened, intact.map(|sealed| &sealed.emitted));
         if matches!(opened.message, Message::Heartbeat(_) | Message::ShortHeartbeat { .. }) {
-            self.machines[opened.from.index()].received += 1;
+            self.machines[opened.from.index()].delivered += 1;
         }
         match opened.message {
             Message::Abandoned { id } => self.checker.learned_abandoned(who, id),

@@ -273,8 +273,8 @@ impl World {
                 (*times <= REPEATS_COUNTED).then_some(Output::Frame)
             }
             Action::QdiskWrite { slot, .. } => {
-                let says = hash((slot.incarnation, slot.promised, slot.accepted, slot.phase, slot.flags));
-                sent.slot_is_new = sent.slot.replace(says) != Some(says);
+                let digest = hash((slot.incarnation, slot.promised, slot.accepted, slot.phase, slot.flags));
+                sent.slot_is_new = sent.slot.replace(digest) != Some(digest);
                 sent.slot_is_new.then_some(Output::SlotWrite)
             }
             Action::QdiskRead { .. } => sent.slot_is_new.then_some(Output::QdiskRead),

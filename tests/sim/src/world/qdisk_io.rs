@@ -301,7 +301,7 @@ impl World {
         self.qdisk.write(node, write.offset, &write.bytes, sectors);
         let Some(slot) = &write.slot else { return };
         if write.landed == write.bytes.len() / SECTOR_BYTES {
-            self.machines[slot.node.index()].received += 1;
+            self.machines[slot.node.index()].delivered += 1;
             self.checker.slot_landed(slot);
         }
         if slot.node.index() != node {

@@ -64,11 +64,11 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
     let mut make = extras::gfs2_program("mkfs.gfs2")?;
     make.args(["-O", "-p", "lock_dlm", "-t", &table, "-j", "3", "-J", "8"]).arg(&lab.data_file().path);
     process::output(&mut make)?;
-    let done = lab.run(|lab| report(story, &Watch::new(lab, cluster)));
+    let done = lab.run(|lab| run_steps(story, &Watch::new(lab, cluster)));
     run.finish(&mut lab, done)
 }
 
-fn report(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
+fn run_steps(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     story.step("one of three nodes boots: its mount waits, but the boot completes", |story| alone(story, watch))?;
     story.step("the second node boots: the gates open, and the file systems are mounted", |story| {
         joins(story, watch, 2, &[1, 2])?;

@@ -18,12 +18,12 @@ const ADDS_WITHOUT_LOCK: &str = "Updated master statfs";
 
 /// Runs fsck.gfs2. Fails if it reports any error except for totals that a kernel is known to have corrupted.
 pub fn run(stage: &Stage<'_>, disk: &Path) -> Result<String> {
-    let looked = check(disk)?;
-    if looked.status.success() {
+    let checked = check(disk)?;
+    if checked.status.success() {
         return Ok("fsck.gfs2 -n finds no errors".into());
     }
-    let complaint = String::from_utf8_lossy(&looked.stderr);
-    let off = sums(&complaint).with_context(|| format!("fsck.gfs2 -n: {}\n{complaint}", looked.status))?;
+    let complaint = String::from_utf8_lossy(&checked.stderr);
+    let off = sums(&complaint).with_context(|| format!("fsck.gfs2 -n: {}\n{complaint}", checked.status))?;
     let added = stage.count_kernel_lines(ADDS_WITHOUT_LOCK)?;
     ensure!(added > 0, "the totals are wrong although no journal was replayed:\n{complaint}");
     // fsck reports further errors only after the totals are repaired, so they are repaired in a copy.

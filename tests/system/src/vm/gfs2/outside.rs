@@ -18,7 +18,7 @@ pub fn run(story: &mut Story, stage: &Stage<'_>) -> Result<()> {
     let [data, other] = stage.disks(node)?;
     let inside = format!("0 {} linear {data} 0", DATA_BYTES / 512);
     let extended = format!("{inside}\n{} 8 linear {other} 0", DATA_BYTES / 512);
-    let dmsetup = |message: &str| stage.program(node, &format!("/sbin/dmsetup --noudevsync {message}"));
+    let dmsetup = |args: &str| stage.program(node, &format!("/sbin/dmsetup --noudevsync {args}"));
     let load = |table: &str| {
         for (at, line) in table.lines().enumerate() {
             let (file, text) = (TABLE.into(), line.into());

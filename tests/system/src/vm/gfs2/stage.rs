@@ -83,8 +83,8 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs a program in a guest.
-    pub fn program(&self, id: u8, text: &str) -> Result<String> {
-        let command = Command::parse(&format!("run {text}")).map_err(|error| anyhow!(error))?;
+    pub fn program(&self, id: u8, command_line: &str) -> Result<String> {
+        let command = Command::parse(&format!("run {command_line}")).map_err(|error| anyhow!(error))?;
         self.ask(id, &command)
     }
 
@@ -109,12 +109,12 @@ impl<'a> Stage<'a> {
             let mount = mounts.lines().find(|line| line.split(' ').nth(1) == Some(self.directory()));
             let mount =
                 mount.with_context(|| format!("node {id} has nothing mounted on {}:\n{mounts}", self.directory))?;
-            let args: Vec<&str> = mount.split(' ').collect();
-            ensure!(args[2] == "gfs2", "node {id} has mounted the wrong file system: {mount}");
+            let fields: Vec<&str> = mount.split(' ').collect();
+            ensure!(fields[2] == "gfs2", "node {id} has mounted the wrong file system: {mount}");
             // Options that need not be given again.
-            let options = args[3].split(',').filter(|option| *option != "rw" && *option != "rgrplvb");
+            let options = fields[3].split(',').filter(|option| *option != "rw" && *option != "rgrplvb");
             let options = options.collect::<Vec<_>>().join(",");
-            self.devices.borrow_mut().insert(id, (args[0].to_owned(), options));
+            self.devices.borrow_mut().insert(id, (fields[0].to_owned(), options));
         }
         Ok(())
     }
@@ -161,10 +161,10 @@ impl<'a> Stage<'a> {
 
     /// Stops the workers of these nodes.
     pub fn rest(&self, ids: &[u8]) -> Result<()> {
-        let reported = ids.iter().filter(|id| self.incarnations.borrow().contains_key(id));
-        let reported =
-            reported.map(|&id| Ok((id, self.line(id)?.send(&Command::Stop)?))).collect::<Result<Vec<_>>>()?;
-        for (id, asked) in reported {
+        let requests = ids.iter().filter(|id| self.incarnations.borrow().contains_key(id));
+        let requests =
+            requests.map(|&id| Ok((id, self.line(id)?.send(&Command::Stop)?))).collect::<Result<Vec<_>>>()?;
+        for (id, asked) in requests {
             self.line(id)?.answer(&asked, RECOVERED_WITHIN).with_context(|| format!("node {id}"))?;
             self.forget_workers(&[id]);
         }
@@ -320,8 +320,8 @@ impl<'a> Stage<'a> {
     /// Stops the workers of these nodes and unmounts on all of them at the same time.
     pub fn unmount(&self, ids: &[u8]) -> Result<()> {
         self.rest(ids)?;
-        let reported = ids.iter().map(|&id| Ok((id, self.begin_unmount(id)?))).collect::<Result<Vec<_>>>()?;
-        reported.iter().try_for_each(|(id, asked)| self.done(*id, asked))
+        let requests = ids.iter().map(|&id| Ok((id, self.begin_unmount(id)?))).collect::<Result<Vec<_>>>()?;
+        requests.iter().try_for_each(|(id, asked)| self.done(*id, asked))
     }
 
     /// Waits until a node has completed a command, possibly after a recovery.

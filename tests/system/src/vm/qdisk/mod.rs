@@ -165,7 +165,7 @@ fn resets(watch: &Watch<'_>, lost: &[u8], marks: &Marks) -> Result<()> {
 pub(super) struct Seen<'a> {
     /// The nodes whose status reports the fault.
     pub by: &'a [u8],
-    /// Commands, and the expected words in their output.
+    /// Commands, and the expected text in their output.
     pub expected: &'a [(&'a str, &'a str)],
     /// The total votes that every node must count at some moment.
     pub votes: Option<u32>,

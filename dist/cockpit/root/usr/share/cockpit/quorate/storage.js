@@ -42,9 +42,9 @@ export function lockspaces({ lockspaces, status, name }) {
         ...status.mounts.map(mount => item(mount.directory,
             state({ mounted: "good", failed: "bad" }[mount.state] ?? "warn", capital(mount.state)),
             hint(mount.reason ?? `${mount.type} on ${mount.device}`))),
-        ...lockspaces.map(space => item(`Lockspace ${space.name}`,
-            state(space.state === "running" ? "good" : "warn", capital(space.state)),
-            hint(space.waiting_for?.text), facts({ Members: space.members.map(name).join(", ") }))),
+        ...lockspaces.map(lockspace => item(`Lockspace ${lockspace.name}`,
+            state(lockspace.state === "running" ? "good" : "warn", capital(lockspace.state)),
+            hint(lockspace.waiting_for?.text), facts({ Members: lockspace.members.map(name).join(", ") }))),
     ];
     return card("Lockspaces", null, items.length ? items : hint("None. Each mounted GFS2 file system has one."));
 }

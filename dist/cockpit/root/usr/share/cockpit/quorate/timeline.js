@@ -36,7 +36,7 @@ function failover(fence, { events, nodes, name }) {
     const before = events.filter(event => event.phase === "silence" && event.time_ms <= fence.time_ms + SLACK_MS);
     const lost = fence.why === "lost" && before.findLast(event => event.node === fence.node);
     const after = events.filter(event => event.phase && event.time_ms >= fence.time_ms - SLACK_MS);
-    // The wait differs from case to case, and is known only until the node is heard again.
+    // The wait differs from case to case, and is known only until the node is seen again.
     const seenMsAgo = nodes.find(node => node.id === fence.node)?.seen_ms_ago ?? 0;
     const silenceMs = lost ? Math.max(0, seenMsAgo - lost.ms_ago) : 0;
     const beginMs = lost ? lost.time_ms - silenceMs : fence.time_ms;
