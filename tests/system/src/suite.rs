@@ -136,6 +136,9 @@ impl Played {
         let mut story = Story::begin();
         let result = scenario.play(run, &mut story);
         story.table();
+        if let Err(error) = &result {
+            println!("the scenario has failed: {error:#}");
+        }
         Self { story, result }
     }
 

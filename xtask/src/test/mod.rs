@@ -13,7 +13,7 @@ use argh::FromArgs;
 use fs_err as fs;
 
 use self::checks::{CHECKS, Check, Kind};
-use self::results::{Count, Results};
+use self::results::{Count, Results, Start};
 use crate::paths;
 use crate::process::Process;
 
@@ -27,7 +27,7 @@ pub struct Test {
     /// every test and every scenario, which takes hours; writes the table to target/lab/full.md
     #[argh(switch)]
     full: bool,
-    /// with --full: skip the tests that have passed since the last run without --resume
+    /// with --full: skip the scenarios that have passed since the last whole run began
     #[argh(switch)]
     resume: bool,
     /// print the names of the tests instead of running them
@@ -52,14 +52,19 @@ impl Test {
         }
         fs::create_dir_all(paths::lab())?;
         let results = Results(paths::lab().join(if self.full { "full.jsonl" } else { "test.jsonl" }));
-        if !self.resume {
+        // A part of the full run adds to its results.
+        if !self.resume && (!self.full || self.names.is_empty()) {
             fs::write(&results.0, "")?;
         }
-        let passed = results.passed()?;
-        self.side_by_side(chosen.iter().filter(|name| !passed.contains(name)).collect(), &results)?;
-        if self.full {
-            fs::write(paths::lab().join("full.md"), results.table(&choose(&all, &[], true)?)?.0)?;
-        }
+        let write_table = || match self.full {
+            true => Ok(fs::write(paths::lab().join("full.md"), results.table(&choose(&all, &[], true)?)?.0)?),
+            false => anyhow::Ok(()),
+        };
+        // An interrupted run must not leave the table of an earlier one.
+        write_table()?;
+        let passed = if self.resume { results.passed()? } else { Vec::new() };
+        let ran = self.side_by_side(still_due(&chosen, &passed), &results);
+        write_table().and(ran)?;
         let (table, Count { passed, failed }) = results.table(&chosen)?;
         println!("\n{table}\n{} s\n{passed} passed, {failed} failed", started.elapsed().as_secs());
         ensure!(failed == 0, "{failed} of {} tests failed", passed + failed);
@@ -97,17 +102,24 @@ impl Test {
         let is_together = |a: &&String, b: &&String| system::scenario(a) == system::scenario(b);
         let groups: Vec<&[&String]> = names.chunk_by(is_together).collect();
         for (number, group) in (1..).zip(&groups) {
-            let (name, started) = (system::scenario(group[0]), Instant::now());
+            let (name, start) = (system::scenario(group[0]), Start::now());
             println!("\n== {number} of {}: {name}", groups.len());
             let Some(check) = check(name) else {
-                system::run(group, results)?;
+                system::run(group, results, &start)?;
                 continue;
             };
             let count = (check.run)(self.full).inspect_err(|error| println!("== {name} FAILED: {error:#}"));
-            results.add(name, count.unwrap_or(Count::FAILURE), started.elapsed().as_secs())?;
+            results.add(name, count.unwrap_or(Count::FAILURE), &start)?;
         }
         Ok(())
     }
+}
+
+/// The tests of all scenarios in which one has not passed. The checks at the end of a scenario are about all its trials,
+/// and a failed trial hides their result.
+fn still_due<'a>(chosen: &'a [String], passed: &[String]) -> Vec<&'a String> {
+    let scenarios = chosen.chunk_by(|a, b| system::scenario(a) == system::scenario(b));
+    scenarios.filter(|tests| !tests.iter().all(|test| passed.contains(test))).flatten().collect()
 }
 
 fn check(name: &str) -> Option<&'static Check> {
@@ -135,6 +147,13 @@ fn choose(all: &[(String, bool)], names: &[String], full: bool) -> Result<Vec<St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scenario_is_resumed_with_all_its_trials() {
+        let chosen = ["unit", "vm::gfs2::cut", "vm::gfs2::kill", "vm::qdisk::deaf"].map(String::from);
+        let passed = ["unit", "vm::gfs2::kill", "vm::qdisk::deaf"].map(String::from);
+        assert_eq!(still_due(&chosen, &passed), ["vm::gfs2::cut", "vm::gfs2::kill"]);
+    }
 
     #[test]
     fn a_name_selects_slow_tests_only_if_it_has_no_others() {

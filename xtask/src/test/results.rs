@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use fs_err as fs;
@@ -41,13 +42,28 @@ struct Record {
     date: String,
 }
 
+/// The time and the state of the checkout when a test begins.
+pub struct Start {
+    time: Instant,
+    commit: Option<String>,
+    is_changed: bool,
+}
+
+impl Start {
+    pub fn now() -> Self {
+        let is_changed = git(&["status", "--porcelain"]).is_some_and(|changes| !changes.is_empty());
+        Self { time: Instant::now(), commit: commit(), is_changed }
+    }
+}
+
 /// A file with a line of JSON for each result. Several processes may add to it.
 pub struct Results(pub PathBuf);
 
 impl Results {
-    pub fn add(&self, name: &str, count: Count, seconds: u64) -> Result<()> {
-        let is_changed = git(&["status", "--porcelain"]).is_some_and(|changes| !changes.is_empty());
-        let commit = commit().unwrap_or("-".into()) + if is_changed { "+" } else { "" };
+    pub fn add(&self, name: &str, count: Count, start: &Start) -> Result<()> {
+        let (seconds, end) = (start.time.elapsed().as_secs(), Start::now());
+        let is_changed = start.is_changed || end.is_changed || start.commit != end.commit;
+        let commit = start.commit.clone().unwrap_or("-".into()) + if is_changed { "+" } else { "" };
         let date = String::from_utf8(process::output(Command::new("date").args(["--utc", "+%F"]))?)?.trim().into();
         let line = serde_json::to_string(&Record { name: name.into(), count, seconds, commit, date })? + "\n";
         Ok(fs::OpenOptions::new().create(true).append(true).open(&self.0)?.write_all(line.as_bytes())?)
@@ -69,7 +85,7 @@ impl Results {
             format!("| {name:<width$} | {result:<10} | {seconds:>4} | {commit:<9} | {date:<10} |")
         };
         let mut table = row(["test", "result", "s", "commit", "date"]) + "\n|---|---|--:|---|---|\n";
-        let mut counts = Vec::new();
+        let (mut counts, mut unsteady) = (Vec::new(), 0);
         for name in names {
             let Some(Record { count, seconds, commit, date, .. }) = latest(&records, name) else {
                 counts.push(Count::FAILURE);
@@ -79,6 +95,7 @@ impl Results {
             let failures = records.iter().filter(|record| record.name == *name && record.count.failed > 0).count();
             let result = match count {
                 Count { failed: 0, passed } if failures > 0 => {
+                    unsteady += 1;
                     format!("{passed} passed, but failed in {failures} runs")
                 }
                 Count { failed: 0, passed } => format!("{passed} passed"),
@@ -86,6 +103,9 @@ impl Results {
             };
             counts.push(*count);
             writeln!(table, "{}", row([name, &result, &seconds.to_string(), commit, date]))?;
+        }
+        if unsteady > 0 {
+            writeln!(table, "\nTests that passed only after a failure, which needs an explanation: {unsteady}")?;
         }
         Ok((table, counts.into_iter().sum()))
     }
@@ -120,12 +140,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let results = Results(dir.path().join("results"));
         for (name, count) in [("a", Count::FAILURE), ("b", Count::ONE), ("a", Count::ONE), ("b", Count::FAILURE)] {
-            results.add(name, count, 1).unwrap();
+            results.add(name, count, &Start::now()).unwrap();
         }
         assert_eq!(results.passed().unwrap(), ["a", "a"]);
         let (table, count) = results.table(&["a", "b", "c"].map(String::from)).unwrap();
         assert_eq!(count, Count { passed: 1, failed: 2 });
-        let rows: Vec<&str> = table.lines().skip(2).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
+        let rows: Vec<&str> = table.lines().skip(2).take(3).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
         assert_eq!(rows, ["1 passed, but failed in 1 runs", "1 FAILED", "NOT RUN"]);
+        assert!(table.ends_with("explanation: 1\n"), "{table}");
     }
 }

@@ -1,13 +1,12 @@
 //! Lists and runs the tests on clusters, which are in tests/system.
 
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::Result;
 use fs_err as fs;
 use serde::Deserialize;
 
-use super::results::{Count, Results};
+use super::results::{Count, Results, Start};
 use crate::{build, paths, process};
 
 /// The time after which a scenario is taken for hung. The longest ones take about half of it.
@@ -41,10 +40,11 @@ pub fn scenario(test: &str) -> &str {
 }
 
 /// Runs tests of one scenario in one process, so that they share a boot, and records their results.
-pub fn run(tests: &[&String], results: &Results) -> Result<()> {
-    let (log, started) = (tempfile::NamedTempFile::new()?, Instant::now());
-    let (cargo, mut command) = (program(), Command::new("timeout"));
-    command.current_dir(paths::workspace()).arg(TIMEOUT).arg(cargo.get_program()).args(cargo.get_args());
+pub fn run(tests: &[&String], results: &Results, start: &Start) -> Result<()> {
+    let (log, cargo, mut command) = (tempfile::NamedTempFile::new()?, program(), Command::new("setpriv"));
+    // `timeout` starts a process group of its own, which Ctrl-C does not reach. It passes this signal on to the group.
+    command.args(["--pdeathsig", "TERM", "timeout", TIMEOUT]);
+    command.current_dir(paths::workspace()).arg(cargo.get_program()).args(cargo.get_args());
     command.args(["--include-ignored", "--exact", "--format", "json", "--logfile"]).arg(log.path());
     // libtest-mimic takes one name to run, but any number of names to skip.
     for (other, _) in list()?.iter().filter(|(name, _)| !tests.contains(&name)) {
@@ -61,7 +61,7 @@ pub fn run(tests: &[&String], results: &Results) -> Result<()> {
             let why = last.and_then(|last| last.stdout.clone()).unwrap_or(format!("no result; {status}"));
             println!("== {test} FAILED: {}", why.trim_end());
         }
-        results.add(test, if has_passed { Count::ONE } else { Count::FAILURE }, started.elapsed().as_secs())?;
+        results.add(test, if has_passed { Count::ONE } else { Count::FAILURE }, start)?;
     }
     Ok(())
 }
