@@ -149,10 +149,26 @@ impl<'a, M: Machines> Watch<'a, M> {
 
     /// Fails if a view without any member of this side was activated since the marks.
     pub fn one_side(&self, winners: &[u8], marks: &Marks) -> Result<()> {
+        self.check_activations_are_recognized()?;
         for (node, names) in self.activations(marks)? {
             let winner = winners.iter().any(|id| names.split(", ").any(|name| name == self.names(&[*id])));
             ensure!(winner, "TWO SIDES: node {node} reports an active view of {names}");
         }
+        Ok(())
+    }
+
+    /// Fails if any view was activated since the marks.
+    pub fn check_no_activation(&self, marks: &Marks) -> Result<()> {
+        self.check_activations_are_recognized()?;
+        let activations = self.activations(marks)?;
+        ensure!(activations.is_empty(), "a view was activated: {activations:?}");
+        Ok(())
+    }
+
+    /// Activations are read from the consoles, the only record that outlasts a reset. If their message were reworded,
+    /// a search for a wrong one would find nothing, and pass. But every cluster has logged its first one.
+    fn check_activations_are_recognized(&self) -> Result<()> {
+        ensure!(!self.activations(&Marks::new())?.is_empty(), "no console shows an activation; was it reworded?");
         Ok(())
     }
 

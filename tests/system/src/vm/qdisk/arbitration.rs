@@ -132,11 +132,7 @@ fn nobody(story: &mut Story, watch: &Watch<'_>, count: usize) -> Result<()> {
     let blocked = since.elapsed();
     watch.lasts(&ids, HELD_FOR)?;
     watch.check_no_reset_except(&[], &marks)?;
-    ensure!(
-        watch.activations(&marks)?.is_empty(),
-        "a view was activated without a quorum: {:?}",
-        watch.activations(&marks)?
-    );
+    watch.check_no_activation(&marks)?;
     let healed = Instant::now();
     calm(watch)?;
     story.did("restored the network and the quorum disk");
@@ -170,7 +166,7 @@ fn between_members(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
         ensure!(status.quorate && status.nodes as usize == ids.len(), "node {node}: {status:?}");
     }
     watch.writing(&before)?;
-    ensure!(watch.activations(&marks)?.is_empty(), "the view changed: {:?}", watch.activations(&marks)?);
+    watch.check_no_activation(&marks)?;
     calm(watch)?;
     ensure!(watch.together(&ids)? == before, "a node was reset");
     story.saw("the view does not change, all nodes have quorum and write, and none is reset");

@@ -78,11 +78,7 @@ fn trap_and_split(story: &mut Story, watch: &Watch<'_>) -> Result<()> {
     }
     watch.lasts(&ids, super::HELD_FOR)?;
     watch.check_no_reset_except(&[], &marks)?;
-    ensure!(
-        watch.activations(&marks)?.is_empty(),
-        "a view was activated without a quorum: {:?}",
-        watch.activations(&marks)?
-    );
+    watch.check_no_activation(&marks)?;
     story.saw(watch.votes_table(many[0])?);
     super::calm(watch)?;
     story.did("restored the network and the router");
