@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::check_disk::initiator;
-use super::pr;
+use super::disk::check_disk::initiator;
+use super::disk::pr;
 use super::term::finish;
 use crate::api::report::{Nodes, Services};
 use crate::api::{Client, Exit, Failure};

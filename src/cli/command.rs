@@ -2,26 +2,26 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::check_disk::CheckDiskCommand;
 use super::child::ChildCommand;
 use super::config::ConfigCommand;
-use super::follow::{EventsCommand, WatchCommand};
-use super::membership::{
+use super::control::follow::{EventsCommand, WatchCommand};
+use super::control::membership::{
     AdmitCommand, ConfirmOffCommand, DismissCommand, ExpectPauseCommand, FenceCommand, LeaveCommand,
     ReplaceSlotCommand, TakeOverCommand,
 };
-use super::mount::{MountCommand, UmountCommand};
-use super::pr::PrCommandLine;
-use super::qdisk::QdiskCommand;
-use super::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
-use super::setup::SetupCommand;
-use super::shell::ConsoleCommand;
-use super::show::{
+use super::control::service::{DrainCommand, ServiceCommandLine, UndrainCommand};
+use super::control::shell::ConsoleCommand;
+use super::control::show::{
     FencesCommand, GateCommand, HeuristicsCommand, KeysCommand, LockspacesCommand, NodesCommand, PlocksCommand,
     ReservationCommand, ServicesCommand, StatsCommand, StatusCommand, ViewCommand, VotesCommand,
 };
+use super::control::wait::WaitCommand;
+use super::disk::check_disk::CheckDiskCommand;
+use super::disk::pr::PrCommandLine;
+use super::disk::qdisk::QdiskCommand;
+use super::mount::{MountCommand, UmountCommand};
+use super::setup::SetupCommand;
 use super::system::SystemCommand;
-use super::wait::WaitCommand;
 use crate::ui::options::AgentCommand;
 
 /// Membership, quorum disk and SCSI-3 fencing for a few VMs on shared disks.

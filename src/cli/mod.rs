@@ -14,27 +14,19 @@ macro_rules! eprintln {
     ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
 }
 
-mod ask;
-pub(crate) mod check_disk;
 pub(crate) mod child;
 pub mod command;
 pub mod config;
-pub(crate) mod follow;
+pub mod control;
+pub mod disk;
 pub mod help;
-pub(crate) mod membership;
 pub(crate) mod mount;
-pub(crate) mod pr;
-pub mod qdisk;
 pub(crate) mod remote;
 pub mod rhcs;
-pub(crate) mod service;
 pub mod setup;
-pub mod shell;
-pub(crate) mod show;
 pub(crate) mod system;
 mod tasks;
 mod term;
-pub(crate) mod wait;
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -169,7 +161,7 @@ pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
         Command::Leave(command) => command.run().into(),
         Command::CheckDisk(command) => command.run().into(),
         Command::Pr(command) => command.run().into(),
-        Command::Metrics(command) => ask::ask(command.socket.as_deref(), "metrics", false).into(),
+        Command::Metrics(command) => control::ask::ask(command.socket.as_deref(), "metrics", false).into(),
         Command::System(command) => command.run().into(),
         Command::Wait(command) => command.run().into(),
         Command::Clustat(_)

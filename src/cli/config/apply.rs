@@ -14,7 +14,7 @@ use crate::api::reply::Activation;
 use crate::api::report::Services;
 use crate::api::{Client, Exit, Failure, Reply, State};
 use crate::base::ConfigStamp;
-use crate::cli::service::DONE_WITHIN_S;
+use crate::cli::control::service::DONE_WITHIN_S;
 use crate::cli::term::{Wait, confirm, print_error, print_text};
 use crate::cluster::Settings;
 use crate::config::Cluster;

@@ -8,7 +8,7 @@ use crate::api::Exit;
 use crate::api::report::Services;
 use crate::api::{Client, Failure, reply};
 use crate::base::directives::Verb;
-use crate::cli::service::carry_out;
+use crate::cli::control::service::carry_out;
 use crate::ui::query::{CLUSVCADM, Query, SocketQuery};
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::services::rgmanager::{FAILURE, SUCCESS};

@@ -2,12 +2,12 @@
 
 use std::process::ExitCode;
 
-use super::super::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
-use super::super::{ask, wait};
 use super::options::{Options, code, refuse, waited};
 use crate::api::report::{Node, NodeState, Nodes};
 use crate::api::{Client, Exit};
 use crate::base::nearest::{Meant, nearest};
+use crate::cli::control::membership::{FENCED_WITHIN_S, FenceCommand, LeaveCommand};
+use crate::cli::control::{ask, wait};
 use crate::ui::query::{CMAN_TOOL, Goal};
 
 const TOOL: &str = "cman_tool";

@@ -4,9 +4,9 @@ use std::fmt::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
-use super::super::qdisk::{self, FormatCommand, Found, Kind, ShowCommand};
 use super::options::{Options, code, refuse};
 use crate::api::{Exit, Failure};
+use crate::cli::disk::qdisk::{self, FormatCommand, Found, Kind, ShowCommand};
 use crate::cli::term::prompt;
 use crate::disk::Unit;
 use crate::ui::date::{Ctime, Date};

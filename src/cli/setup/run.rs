@@ -8,7 +8,8 @@ use super::report::Report;
 use super::source::SOURCE;
 use super::step::{Action, Plan, Problem, Step};
 use super::storage::Storage;
-use crate::cli::{check_disk, tasks};
+use crate::cli::disk::check_disk;
+use crate::cli::tasks;
 
 const STEP_TIMEOUT_S: u64 = 1800;
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(900);

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::support::dir::TestDir;
 use crate::support::samples::*;
 use crate::support::text::{self, fits, unwrapped};
-use quorate::cli::qdisk::{
+use quorate::cli::disk::qdisk::{
     Extent, Found, Listing, ReadError, Shown, SlotAge, Wanted, Watch, format, list, read_here, render, render_json,
     render_shown, render_shown_json, same_label,
 };
@@ -51,7 +51,7 @@ impl Disk {
     }
 
     /// One read of the whole area.
-    fn area(&self) -> quorate::cli::qdisk::Area {
+    fn area(&self) -> quorate::cli::disk::qdisk::Area {
         read_here(&self.0, Extent::Whole).unwrap()
     }
 

@@ -56,7 +56,7 @@ use std::fmt::Write as _;
 
 use quorate::api::{Exit, socket};
 use quorate::base::{ConfigStamp, Incarnation, NodeSet, Phase};
-use quorate::cli::qdisk::{Found, Kind};
+use quorate::cli::disk::qdisk::{Found, Kind};
 use quorate::cli::rhcs::mkqdisk;
 use quorate::cluster::status::{QdiskStatus, Stage, Status, Waiting};
 use quorate::config::Cluster;

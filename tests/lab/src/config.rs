@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use argh::FromArgs;
 use quorate::base::ClusterId;
-use quorate::cli::qdisk::{FormatCommand, Wanted, format};
+use quorate::cli::disk::qdisk::{FormatCommand, Wanted, format};
 use quorate::config::build::LAB_TIMING;
 use quorate::config::{Cluster, TIMING, Timing, Workload, check, defaults};
 use quorate_guest::writer;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use quorate::api::reply::Events;
-use quorate::cli::shell::{ConsoleCommand, Follow};
+use quorate::cli::control::shell::{ConsoleCommand, Follow};
 use quorate::drv::os::clock::boottime_ms;
 use quorate::ui::console::Console;
 use quorate::ui::query::{Query, SocketQuery};

@@ -11,9 +11,9 @@ use std::path::Path;
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::term::print_error;
 use crate::api::{Client, Exit, Failure, socket};
 use crate::base::PrKey;
+use crate::cli::term::print_error;
 use crate::drv::disk::emu::EmuDisk;
 use crate::drv::disk::ioc_pr::{PrDevice, Refused};
 use crate::drv::disk::nvme::NvmeDisk;
@@ -399,7 +399,7 @@ impl Job {
 }
 
 /// `Ok` if the disk says that it has no registrations, `No` if it has some, and `Device` if it does not say.
-pub(super) fn has_no_keys(path: &Path) -> Exit {
+pub(in crate::cli) fn has_no_keys(path: &Path) -> Exit {
     judge_keys(
         Disk::open(path, None, None).map_err(Refused::from).and_then(|disk| disk.ask(PrCommand::ReadKeys.into())),
     )
@@ -425,7 +425,7 @@ fn failure(refused: Refused) -> Failure {
 }
 
 /// Whether the agent uses this disk, under any name.
-pub(super) fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
+pub(in crate::cli) fn owned(agent: &str, path: &Path) -> Result<bool, Failure> {
     let names: Vec<String> = Client::new(Some(agent)).query(SocketQuery::DataDisks)?.into_value()?;
     Ok(names.iter().filter_map(|name| resolve_device(name).ok().flatten()).any(|other| scan::same_unit(&other, path)))
 }

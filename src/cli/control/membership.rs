@@ -5,14 +5,14 @@ use std::time::Instant;
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::term::{self, Wait, finish, print_text};
 use crate::api::reply::Left;
 use crate::api::{Client, Exit, Failure, Reply, socket};
+use crate::cli::term::{self, Wait, finish, print_text};
 use crate::ui::query::{Query, SocketQuery};
 use crate::ui::request::{NodeName, Request, pause_s};
 
 /// Default time to wait for a fence, in seconds.
-pub(super) const FENCED_WITHIN_S: u64 = 40;
+pub(in crate::cli) const FENCED_WITHIN_S: u64 = 40;
 
 /// Evict and fence a member: the others remove its key from the data disks, and if it is running, it resets itself.
 /// Returns when it is proven fenced. Exit code 1: refused; 7: timed out.
@@ -180,7 +180,7 @@ impl FenceCommand {
     }
 
     /// Like `run`, but prefixes messages with `tool`.
-    pub(super) fn run_as(&self, tool: &str) -> Exit {
+    pub(in crate::cli) fn run_as(&self, tool: &str) -> Exit {
         finish(tool, self.fence(Client::new(self.socket.as_deref()), tool))
     }
 
@@ -206,7 +206,7 @@ impl LeaveCommand {
     }
 
     /// Like `run`, but prefixes messages with `tool`.
-    pub(super) fn run_as(&self, tool: &str) -> Exit {
+    pub(in crate::cli) fn run_as(&self, tool: &str) -> Exit {
         finish(tool, self.leave(Client::new(self.socket.as_deref()), tool))
     }
 
@@ -250,13 +250,13 @@ fn send(agent: Client<'_>, request: Request, is_confirmed: bool) -> Result<Exit,
 }
 
 /// Prints what the request would do. Fails if the agent would refuse it.
-pub(super) fn show_consequences(agent: Client<'_>, request: Request) -> Result<Exit, Failure> {
+pub(in crate::cli) fn show_consequences(agent: Client<'_>, request: Request) -> Result<Exit, Failure> {
     print!("{}", accepted(agent.command(Query::May(request))?)?);
     Ok(Exit::Ok)
 }
 
 /// Sends the request, and returns the answer if it is accepted.
-pub(super) fn submit(agent: Client<'_>, request: Request) -> Result<String, Failure> {
+pub(in crate::cli) fn submit(agent: Client<'_>, request: Request) -> Result<String, Failure> {
     accepted(agent.command(request).map_err(|(exit, why)| match exit {
         Exit::Timeout => (exit, format!("{why} It may still carry out the request: check before you retry.")),
         _ => (exit, why),

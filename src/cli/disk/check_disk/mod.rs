@@ -11,10 +11,10 @@ mod trials;
 use argh::{ArgsInfo, FromArgs};
 use smol::block_on;
 
-use super::remote::{Dialogue, Machine, quote};
-use super::term::print_error;
 use crate::api::Exit;
 use crate::api::Failure;
+use crate::cli::remote::{Dialogue, Machine, quote};
+use crate::cli::term::print_error;
 use crate::drv::disk::wwid;
 use answer::Answer;
 use initiator::{SILENCE_S, how_to_clear};

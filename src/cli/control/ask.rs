@@ -2,8 +2,8 @@
 
 use std::io::Write as _;
 
-use super::term::finish;
 use crate::api::{Client, Exit};
+use crate::cli::term::finish;
 
 /// Asks the agent and prints its answer, on standard error if the request failed. Returns the exit code. `quiet` prints
 /// nothing.
@@ -12,7 +12,7 @@ pub fn ask(socket: Option<&str>, request: &str, quiet: bool) -> Exit {
 }
 
 /// Like `ask`, but prefixes errors with `tool`.
-pub(super) fn ask_as(tool: &str, socket: Option<&str>, request: &str, quiet: bool) -> Exit {
+pub(in crate::cli) fn ask_as(tool: &str, socket: Option<&str>, request: &str, quiet: bool) -> Exit {
     let printed = Client::new(socket).command(request).map(|(exit, text)| {
         // A closed pipe ends the output, and is not an error.
         let _ = match exit {

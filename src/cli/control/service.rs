@@ -3,14 +3,14 @@
 use argh::{ArgsInfo, FromArgs};
 
 use super::membership::{show_consequences, submit};
-use super::term::{Wait, confirm, finish, print_text};
 use crate::api::{Client, Exit, Failure, Reply};
+use crate::cli::term::{Wait, confirm, finish, print_text};
 use crate::ui::query::SocketQuery;
 use crate::ui::request::{Request, ServiceCommand};
 use crate::ui::usage::{self, Misuse};
 
 /// Default time to wait, in seconds.
-pub(super) const DONE_WITHIN_S: u64 = 300;
+pub(in crate::cli) const DONE_WITHIN_S: u64 = 300;
 
 /// Defines a command with the options that all requests about services have. `args` gives the request as it is typed
 /// on a console.
@@ -169,7 +169,7 @@ fn run(tool: &str, args: &[&str], agent: Client<'_>, options: Options) -> Result
 }
 
 /// Sends the command, waits until it is done, and returns the result as a sentence.
-pub(super) fn carry_out(
+pub(in crate::cli) fn carry_out(
     tool: &str,
     command: ServiceCommand,
     agent: Client<'_>,

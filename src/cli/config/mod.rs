@@ -24,7 +24,7 @@ use argh::{ArgsInfo, FromArgs};
 
 use self::difference::{Changes, version_stands};
 use self::load::load_for_use;
-use super::ask::ask;
+use super::control::ask::ask;
 use super::term::{print_error, print_text};
 use crate::api::{Client, Exit, Failure};
 use crate::config::show;

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use self::options::{Options, code, refuse};
-use super::ask;
+use super::control::ask;
 use crate::api::{Client, Exit, Reply, State, reply};
 use crate::ui::query::{CLUSTAT, Goal, Query, RhcsQuery, SocketQuery, clustat_interval};
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 
 use super::ask::ask;
-use super::term::finish;
 use crate::api::Exit;
 use crate::api::reply::Events;
 use crate::api::{Client, Failure};
+use crate::cli::term::finish;
 use crate::ui::console::WATCH_MS;
 use crate::ui::query::{Query, SocketQuery};
 

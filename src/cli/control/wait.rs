@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::term::finish;
 use crate::api::{Client, Exit, Reply, State};
+use crate::cli::term::finish;
 use crate::ui::query::{Goal, SocketQuery};
 
 /// Polling interval.
@@ -49,7 +49,7 @@ impl WaitCommand {
 }
 
 /// Polls until the goal is reached. Also waits if no agent is running, since one may be about to start.
-pub(super) fn wait(socket: Option<&str>, goal: Goal, timeout_s: Option<u64>, tool: &str) -> Exit {
+pub(in crate::cli) fn wait(socket: Option<&str>, goal: Goal, timeout_s: Option<u64>, tool: &str) -> Exit {
     wait_with_progress(socket, goal, timeout_s, None, tool)
 }
 

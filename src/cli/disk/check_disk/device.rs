@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use crate::api::Exit;
 use crate::api::{Failure, socket};
 use crate::base::CRC32C;
-use crate::cli::pr::owned;
+use crate::cli::disk::pr::owned;
 use crate::disk::header;
 use crate::disk::record::first_record;
 use crate::disk::signature::{PROBE_BYTES, Signature, at_start};

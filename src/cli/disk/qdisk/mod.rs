@@ -21,9 +21,9 @@ use argh::{ArgsInfo, FromArgs};
 use rustix::fs::{FileType, stat};
 
 use self::options::read_timeout;
-use super::show::QdiskStatusCommand;
-use super::term::{self, print_error, print_text};
 use crate::api::{Exit, Failure};
+use crate::cli::control::show::QdiskStatusCommand;
+use crate::cli::term::{self, print_error, print_text};
 use crate::drv::disk::scan;
 
 pub use area::Area;
@@ -89,7 +89,7 @@ impl FormatCommand {
         refuse_taken_label(wanted, &listing.found)
     }
 
-    pub(super) fn run_as(self, tool: &str, confirm: fn() -> Result<(), Failure>) -> Exit {
+    pub(in crate::cli) fn run_as(self, tool: &str, confirm: fn() -> Result<(), Failure>) -> Exit {
         let declined = std::cell::Cell::new(None);
         let ask = |question: &str| {
             print_text(question);
@@ -150,7 +150,7 @@ impl ListCommand {
 }
 
 impl ShowCommand {
-    pub(super) fn run_as(self, tool: &str) -> Exit {
+    pub(in crate::cli) fn run_as(self, tool: &str) -> Exit {
         let timeout = read_timeout(self.timeout);
         let devices = match self.devices(timeout, tool) {
             Ok(devices) => devices,
@@ -196,7 +196,7 @@ impl ReadAreaCommand {
 }
 
 /// The quorum disks of this machine, or the only one with this label. Reports errors.
-pub(super) fn find_disks(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> {
+pub(in crate::cli) fn find_disks(label: Option<&str>, tool: &str) -> Result<Vec<Found>, Exit> {
     let timeout = read_timeout(None);
     let mut disks = scan::disks();
     if let Some(label) = label {

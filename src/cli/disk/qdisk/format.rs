@@ -4,7 +4,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::super::config::load_and_warn;
 use super::area::Area;
 use super::find::{FindError, find};
 use super::list::Found;
@@ -13,6 +12,7 @@ use super::reader::ReadError;
 use super::survey::{Kind, image};
 use crate::api::Exit;
 use crate::base::{Key, NodeSet};
+use crate::cli::config::load_and_warn;
 use crate::config::Cluster;
 use crate::disk::layout::RECORD_BYTES;
 use crate::disk::record::{self, first_record};
