@@ -32,7 +32,8 @@ class Browser:
     def __init__(self):
         options = webdriver.ChromeOptions()
         # The namespaces need root, and as root Chromium has no sandbox. It can reach only the test's machines.
-        for flag in ["headless", "no-sandbox", "disable-gpu", "disable-dev-shm-usage", "no-proxy-server", "disable-lcd-text"]:
+        for flag in ["headless", "no-sandbox", "disable-gpu", "disable-dev-shm-usage", "no-proxy-server",
+                     "disable-lcd-text"]:
             options.add_argument(f"--{flag}")
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(service=Service("/usr/bin/chromedriver"), options=options)
@@ -41,7 +42,8 @@ class Browser:
 
     def open(self, url):
         self.driver.get(f"{url}/quorate")
-        frame = until("the page", lambda: self.driver.find_element(By.CSS_SELECTOR, "iframe[name$='/quorate'][data-loaded]"))
+        frame = until("the page",
+            lambda: self.driver.find_element(By.CSS_SELECTOR, "iframe[name$='/quorate'][data-loaded]"))
         self.driver.switch_to.frame(frame)
 
     def resize(self, size):
@@ -74,7 +76,8 @@ class Browser:
 
     def click(self, *labels):
         for label in map(json.dumps, labels):
-            path = f"//*[self::button or self::a or self::summary][@aria-label={label} or not(@aria-label) and .={label}]"
+            is_labelled = f"@aria-label={label} or not(@aria-label) and .={label}"
+            path = f"//*[self::button or self::a or self::summary][{is_labelled}]"
             # A key, since a refresh can move a button between the aiming and the click of a mouse.
             until(f"the button {label}", lambda: self._find(path).send_keys(Keys.ENTER) or True)
 

@@ -11,7 +11,15 @@ CHECKS = []
 check = CHECKS.append
 
 COMMENT = "# Slow on purpose: a busy host must not fence a node. <img src=x>"
-TIMING = f"\n{COMMENT}\n[timing]\nmax_pause_ms = 14000  # 14 s\nheartbeat_ms = 200\njoin_wait_ms = 16000\nio_timeout_ms = 15000\nfence_timeout_ms = 40000\n"
+TIMING = f"""
+{COMMENT}
+[timing]
+max_pause_ms = 14000  # 14 s
+heartbeat_ms = 200
+join_wait_ms = 16000
+io_timeout_ms = 15000
+fence_timeout_ms = 40000
+"""
 
 
 def apply(page, *differences, result="Done"):
@@ -216,7 +224,8 @@ def service_requests(lab, page):
     page.click("Next", "Move")
     page.finish()
     page.card("Services", "web Running node1")
-    states = {"Restart": "Running", "Freeze": "Running, frozen", "Thaw": "Running node1", "Stop": "Stopped", "Start": "Running"}
+    states = {"Restart": "Running", "Freeze": "Running, frozen", "Thaw": "Running node1", "Stop": "Stopped",
+        "Start": "Running"}
     for verb, state in states.items():
         page.click(f"{verb} web", verb)
         page.finish()

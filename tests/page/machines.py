@@ -39,7 +39,8 @@ mount --bind /usr/local/dev /dev
 
 
 def sh(script, *words, enter=(), input=""):
-    done = subprocess.run([*enter, "sh", "-ec", script, "sh", *words], input=input, text=True, capture_output=True, timeout=300)
+    done = subprocess.run([*enter, "sh", "-ec", script, "sh", *words], input=input, text=True, capture_output=True,
+        timeout=300)
     assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}"
     return done.stdout
 
@@ -83,7 +84,8 @@ def prepare(directory, binary, cockpit):
 class Machine:
     def __init__(self, number):
         self.name, self.address = f"node{number}", f"10.0.0.{number}"
-        holder = subprocess.Popen(["unshare", "--mount", "--net", "--uts", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE)
+        holder = subprocess.Popen(["unshare", "--mount", "--net", "--uts", "sh", "-c", "echo; exec sleep infinity"],
+            stdout=subprocess.PIPE)
         holder.stdout.readline()
         self.enter = ["nsenter", "--target", str(holder.pid), "--mount", "--net", "--uts"]
         (LAB / f"{self.name}.pid").write_text(str(holder.pid))

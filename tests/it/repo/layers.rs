@@ -260,8 +260,10 @@ fn every_field_is_encoded() {
 fn no_line_is_wider_than_rustfmt_allows() {
     let settings: toml::Table = fs::read_to_string("rustfmt.toml").unwrap().parse().unwrap();
     let (width, mut files) = (settings["max_width"].as_integer().unwrap() as usize, Vec::new());
-    ["src", "tests", "xtask"].iter().for_each(|directory| sources(Path::new(directory), &mut files));
-    let is_ours = |path: &&PathBuf| path.extension() == Some("rs".as_ref()) && path.iter().all(|name| name != "target");
+    ["src", "tests", "xtask", "dist"].iter().for_each(|directory| sources(Path::new(directory), &mut files));
+    let is_code =
+        |path: &Path| ["rs", "js", "css", "py", "sh", "pl"].iter().any(|it| path.extension() == Some(it.as_ref()));
+    let is_ours = |path: &&PathBuf| is_code(path) && path.iter().all(|name| name != "target");
     for path in files.iter().filter(is_ours) {
         let too_wide = fs::read_to_string(path).unwrap().lines().position(|line| line.chars().count() > width);
         assert_eq!(too_wide.map(|index| index + 1), None, "a line of {}", path.display());

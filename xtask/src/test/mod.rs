@@ -115,8 +115,8 @@ impl Test {
     }
 }
 
-/// The tests of all scenarios in which one has not passed. The checks at the end of a scenario are about all its trials,
-/// and a failed trial hides their result.
+/// The tests of all scenarios in which one has not passed. The checks at the end of a scenario are about all its
+/// trials, and a failed trial hides their result.
 fn still_due<'a>(chosen: &'a [String], passed: &[String]) -> Vec<&'a String> {
     let scenarios = chosen.chunk_by(|a, b| system::scenario(a) == system::scenario(b));
     scenarios.filter(|tests| !tests.iter().all(|test| passed.contains(test))).flatten().collect()

@@ -16,7 +16,8 @@ Type=exec
 RemainAfterExit=no
 Environment=WRITER_EMULATE=/disks/data1/disk-part2 WRITER_LOG=/disks/%H.log
 ExecStart=
-ExecStart=/bin/sh -c 'exec quorate agent --config /etc/quorate/config --emulate /disks --node $$(cat /etc/quorate/node) 2>>/disks/%H.log'
+ExecStart=/bin/sh -c 'exec quorate agent --config /etc/quorate/config --emulate /disks \
+    --node $$(cat /etc/quorate/node) 2>>/disks/%H.log'
 ExecStartPost=
 ExecStartPost=/bin/sh -c 'until [ -S /run/quorate/quorate ]; do sleep 0.1; done'
 ExecStopPost=/bin/sh -c '[ "$$EXIT_STATUS" != 86 ] || echo 1 >/sys/fs/cgroup/cgroup.kill'

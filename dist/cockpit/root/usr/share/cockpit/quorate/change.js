@@ -35,8 +35,8 @@ export function change(title, original, body, edit) {
 
 const LIVE = {
     label: "Apply",
-    about: () => hint("Setup changes the running cluster over, and no node restarts. It also gives every machine the file, "
-        + "any lines for /etc/quorate/allowed, and a new initramfs."),
+    about: () => hint("Setup changes the running cluster over, and no node restarts. It also gives every machine "
+        + "the file, any lines for /etc/quorate/allowed, and a new initramfs."),
     async finish(log) {
         // An agent that somebody has stopped must not start as a side effect.
         const words = ["--start", "later"];

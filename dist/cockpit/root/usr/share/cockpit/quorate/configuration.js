@@ -26,8 +26,10 @@ export function drift({ file, running, boot, error }) {
         return notice("warn", "Some changes wait for a reboot of this node", differences);
     }
     if (running.code === EXIT.no) {
-        const apply = () => change("Apply the file", file, h("p", `Bring the cluster to ${SOURCE} as it is now.`), () => {});
-        return notice("warn", "cluster.toml is not the active configuration", differences, button("Apply the file", apply));
+        const apply = () => change("Apply the file", file, h("p", `Bring the cluster to ${SOURCE} as it is now.`),
+            () => {});
+        return notice("warn", "cluster.toml is not the active configuration", differences,
+            button("Apply the file", apply));
     }
     return boot.code !== EXIT.ok
         && notice("warn", "This node would boot with a different configuration", button("Update all machines", repair));
@@ -52,7 +54,8 @@ function quorumDisk(file) {
         rowButton("Remove", "quorum disk", () => remove("Remove the quorum disk", file, "qdisk", 0,
             "Its heuristics go with it, and quorum will need a majority of the nodes' votes.")),
     ]]);
-    return card("Quorum disk", !rows.length && button("Add quorum disk", () => edit("Add a quorum disk", file, "qdisk")),
+    return card("Quorum disk",
+        !rows.length && button("Add quorum disk", () => edit("Add a quorum disk", file, "qdisk")),
         table(["Device", "Votes", "Actions"], rows, "None. With a quorum disk the last node can continue alone."));
 }
 
@@ -63,11 +66,13 @@ function heuristics(file) {
         const name = `${test.kind} ${test.target}`;
         return [name, test.score ?? 1, [
             rowButton("Edit", name, () => edit("Edit a heuristic", file, TABLE, index)),
-            rowButton("Remove", name, () => remove(`Remove ${name}`, file, TABLE, index, "The nodes stop running this test.")),
+            rowButton("Remove", name,
+                () => remove(`Remove ${name}`, file, TABLE, index, "The nodes stop running this test.")),
         ]];
     });
     return card("Heuristics", button("Add heuristic", () => edit("Add a heuristic", file, TABLE)),
-        table(["Test", "Score", "Actions"], rows, "None. A ping of the router tells a node whether it is the one that is cut off."));
+        table(["Test", "Score", "Actions"], rows,
+            "None. A ping of the router tells a node whether it is the one that is cut off."));
 }
 
 function services(file) {
@@ -79,7 +84,8 @@ function services(file) {
         const name = service.name;
         return [name, list(service.nodes) || "Any", all(service, "resource").map(describe), [
             rowButton("Edit", name, () => editService(`Edit ${name}`, file, index)),
-            rowButton("Remove", name, () => remove(`Remove ${name}`, file, "service", index, "The service stops. Its data stays.")),
+            rowButton("Remove", name,
+                () => remove(`Remove ${name}`, file, "service", index, "The service stops. Its data stays.")),
         ]];
     });
     return card("Services", button("Add service", () => editService("Add a service", file)),

@@ -59,7 +59,9 @@ export const inspectDraft = (words, text) => withDraft(text, path => inspect(wor
 
 /** Replaces the file atomically, unless it has changed since it was read as `original`. */
 export const save = (text, original) => withDraft(text, async path => {
-    if (await readText() !== original) throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
+    if (await readText() !== original) {
+        throw new Error(`${SOURCE} was changed meanwhile. Nothing was done; begin again.`);
+    }
     await must(run(["sync", path]));
     await must(run(["mv", path, SOURCE]));
     await must(run(["sync", "/etc/quorate"]));

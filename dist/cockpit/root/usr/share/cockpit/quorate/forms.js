@@ -42,10 +42,13 @@ const FIELDS = {
 export const RESOURCES = {
     address: [["address", "Address", NEEDED, "As ip/prefix."], ["interface", "Interface (optional)", TEXT]],
     unit: [["unit", "systemd unit", NEEDED, "Its full name, such as apache2.service."]],
-    mount: [["directory", "Mount point", NEEDED], ["device", "Device", NEEDED], ["options", "Options (optional)", TEXT]],
+    mount: [["directory", "Mount point", NEEDED], ["device", "Device", NEEDED],
+        ["options", "Options (optional)", TEXT]],
     lvm: [["group", "Volume group", NEEDED]],
-    agent: [["agent", "OCF agent", NEEDED, "As provider:type."], ["parameters", "Parameters", LINES, "One name=value per line."]],
-    program: [["program", "Program", NEEDED, "Works like an init script."], ["arguments", "Arguments", LINES, "One per line."]],
+    agent: [["agent", "OCF agent", NEEDED, "As provider:type."],
+        ["parameters", "Parameters", LINES, "One name=value per line."]],
+    program: [["program", "Program", NEEDED, "Works like an init script."],
+        ["arguments", "Arguments", LINES, "One per line."]],
     port: [["port", "TCP port", { ...NEEDED, read: Number }]],
 };
 
@@ -106,7 +109,8 @@ export function removeNode(name, file, index, { nodes, qdisk }) {
     const votes = input("", { type: "number", min: 1, placeholder: "Unchanged" });
     change(`Remove ${name}`, file, [
         h("p", `Let ${name} leave the cluster first. Keep it off afterwards, or purge quorate from it.`),
-        qdisk && field("Votes of each remaining node", votes, `Together they need more than the quorum disk's ${qdisk.votes}.`),
+        qdisk && field("Votes of each remaining node", votes,
+            `Together they need more than the quorum disk's ${qdisk.votes}.`),
     ], tables => {
         if (nodes.some(node => node.name === name && node.member)) throw new Error(`${name} is still a member.`);
         tables.node.splice(index, 1);
@@ -114,7 +118,9 @@ export function removeNode(name, file, index, { nodes, qdisk }) {
         if (votes.value) tables.node.forEach(node => node.votes = Number(votes.value));
         for (const service of all(tables, "service")) {
             service.nodes = service.nodes?.filter(node => node !== name);
-            if (service.nodes?.length === 0) throw new Error(`Service ${service.name} may only run on ${name}. Change it first.`);
+            if (service.nodes?.length === 0) {
+                throw new Error(`Service ${service.name} may only run on ${name}. Change it first.`);
+            }
         }
     });
 }

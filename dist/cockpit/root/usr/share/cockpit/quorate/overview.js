@@ -17,7 +17,9 @@ function storage({ status, gate }) {
         return verdict("Shared storage", "good", "May be used", hint(`${status.node_name} may mount and write.`));
     }
     const why = hint(gate.closed_because);
-    if (!status.gate_open || status.leaving || status.self_fence) return verdict("Shared storage", "bad", "Must not be used", why);
+    if (!status.gate_open || status.leaving || status.self_fence) {
+        return verdict("Shared storage", "bad", "Must not be used", why);
+    }
     if (!status.quorate) return verdict("Shared storage", "bad", "Blocked", why);
     return verdict("Shared storage", "warn", "New mounts wait", why);
 }
@@ -36,17 +38,21 @@ function redundancy({ status, nodes }) {
     const details = hint(missing.length ? `${online}; missing: ${missing.join(", ")}` : online);
     if (!status.quorate) return verdict("Redundancy", "bad", "None", details);
     // The agent still counts a silent node, so its number would be too high.
-    if (nodes.some(node => node.online && node.silent)) return verdict("Redundancy", "warn", "A node is silent", details);
+    if (nodes.some(node => node.online && node.silent)) {
+        return verdict("Redundancy", "warn", "A node is silent", details);
+    }
     // An agent keeps running through a package upgrade, so it can be older than this page.
     if (status.may_fail === undefined) return verdict("Redundancy", "idle", "Unknown", details);
-    const words = status.may_fail ? `${count(status.may_fail, missing.length ? "more node" : "node")} may fail` : "No node may fail";
+    const words = status.may_fail ? `${count(status.may_fail, missing.length ? "more node" : "node")} may fail`
+        : "No node may fail";
     return verdict("Redundancy", status.may_fail && !missing.length ? "good" : "warn", words, details);
 }
 
 export const alarms = ({ status }) => [
     status.self_fence && notice("bad", "This machine is about to reset", h("p", capital(status.self_fence))),
     status.leaving && notice("warn", "This node is leaving", h("p", capital(status.leaving))),
-    status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting", h("p", `For ${status.waiting_for.text}.`)),
+    status.waiting_for.kind !== "nothing" && notice("warn", "The cluster is waiting",
+        h("p", `For ${status.waiting_for.text}.`)),
     status.alarms.length > 0 && notice("bad", "Alarm", status.alarms.map(alarm => h("p", alarm))),
 ];
 
@@ -90,7 +96,8 @@ function serviceActions(service, { nodes }) {
     const action = verb => rowButton(capital(verb), name, () => request(verb, name, ["service", verb, name]));
     if (service.frozen) return action("thaw");
     const running = [rowButton("Move", name, () => move(service, nodes)), action("restart")];
-    return [service.state === "running" ? running : action("start"), service.enabled && action("stop"), action("freeze")];
+    const first = service.state === "running" ? running : action("start");
+    return [first, service.enabled && action("stop"), action("freeze")];
 }
 
 const servicesCard = (cluster, admin) => card("Services", null, table(["Name", "State", "Node", "Actions"],

@@ -40,7 +40,8 @@ function plan({ all }) {
     return [
         all("problem").length > 0 && notice("warn", "Warning", warnings(all)),
         h("ol.plan", all("plan").map(step => h("li", capital(step.text), hint(`On ${step.machines.join(", ")}`)))),
-        h("details", h("summary", "Commands"), h("pre.output", all("plan").map(step => `# Step ${step.step}\n${step.command}\n\n`))),
+        h("details", h("summary", "Commands"),
+            h("pre.output", all("plan").map(step => `# Step ${step.step}\n${step.command}\n\n`))),
         file && h("details", h("summary", "cluster.toml"), h("pre.output", file)),
     ];
 }
@@ -74,7 +75,8 @@ export const startChoice = () =>
 
 export function repair() {
     const dialog = new Dialog("Update all machines");
-    const about = h("p", "Setup compares each machine with this node's cluster.toml, and plans the steps that are missing.");
+    const about = h("p",
+        "Setup compares each machine with this node's cluster.toml, and plans the steps that are missing.");
     const start = startChoice();
     const next = back => offer(dialog, ["--start", start.value], "Update", { back });
     dialog.ask([about, field("Start missing agents", start)], "Show the plan", next);

@@ -8,12 +8,14 @@ const item = (name, status, ...details) => h("div.item", h("div.spread", h("h3",
 export function quorumDisk({ qdisk, heuristics, status }) {
     if (!qdisk) return card("Quorum disk", null, hint("None. Quorum needs a majority of the nodes' votes."));
     const online = qdisk.counted ? state("good", "Online") : state("warn", "Not counted");
-    const score = heuristics.length ? `${qdisk.score} of ${qdisk.full_score}, ${qdisk.min_score} needed` : "No heuristics";
+    const score = heuristics.length ? `${qdisk.score} of ${qdisk.full_score}, ${qdisk.min_score} needed`
+        : "No heuristics";
     return card("Quorum disk", null,
         item(qdisk.device, qdisk.usable ? online : state("bad", "Not usable"), hint(status.qdisk_trouble),
             facts({ Votes: qdisk.votes, Score: score })),
         heuristics.map(test => item(`${test.kind} ${test.target}`,
-            state({ up: "good", down: "bad" }[test.state] ?? "idle", capital(test.state)), !test.good && hint(test.result))));
+            state({ up: "good", down: "bad" }[test.state] ?? "idle", capital(test.state)),
+            !test.good && hint(test.result))));
 }
 
 function diskState(disk, reservation) {

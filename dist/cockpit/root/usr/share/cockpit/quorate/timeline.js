@@ -50,7 +50,9 @@ function failover(fence, { events, nodes, name }) {
         endMs += tookMs;
     }
     const story = `${name(fence.node)} ${REASONS[fence.why] ?? "was evicted"} at ${clock(beginMs)}`;
-    if (fence.took_ms === null) return [h("p", state("warn", `${story}, and is not fenced yet.`)), track(reached, "Not yet")];
+    if (fence.took_ms === null) {
+        return [h("p", state("warn", `${story}, and is not fenced yet.`)), track(reached, "Not yet")];
+    }
     return [h("p", `Last fail-over: ${story}, and was fenced.`), after.length > 0 && track(reached, "No event")];
 }
 

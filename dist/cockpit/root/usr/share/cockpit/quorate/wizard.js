@@ -19,10 +19,12 @@ export function wizard() {
     dialog.ask([
         steps(0),
         field("Cluster name", name, "It cannot be changed later."),
-        field("Other machines", hosts, "As [user@]host. Root on this machine must reach them with ssh and without a password."),
+        field("Other machines", hosts,
+            "As [user@]host. Root on this machine must reach them with ssh and without a password."),
         field("Package (optional)", deb, "For machines without quorate. By default they get a copy of this machine's."),
     ], "Next", async back => {
-        const given = ["--name", name.value.trim(), ...option("--package", deb.value.trim()), "--", ...words(hosts.value)];
+        const given = ["--name", name.value.trim(), ...option("--package", deb.value.trim()), "--",
+            ...words(hosts.value)];
         const found = await dryRun(given);
         // Other problems may go away with the choices of the next step. The review reports those that remain.
         const reached = found.all("machine").flatMap(machine => [machine.host, machine.name]);
@@ -34,7 +36,8 @@ export function wizard() {
 
 /** The fields about the file system, and a function that returns their options. */
 function fileSystem() {
-    const kind = select([["gfs2", "GFS2, on all nodes at once"], ["service", "For a service, on one node"], ["", "None"]]);
+    const kind = select([["gfs2", "GFS2, on all nodes at once"], ["service", "For a service, on one node"],
+        ["", "None"]]);
     const [directory, service] = [input("/storage"), input("web")];
     const fields = [field("File system", kind), field("Mount point", directory), field("Service name", service)];
     kind.onchange = () => {
@@ -48,7 +51,8 @@ function fileSystem() {
 
 const diskTable = disks => table(["Disk", "Size", "Model", "State"], disks.map(disk => [
     disk.path, size(disk.bytes), disk.model,
-    !disk.shared ? state("idle", "Not shared") : disk.empty ? state("good", "Shared, empty") : state("warn", "Shared, has data"),
+    !disk.shared ? state("idle", "Not shared") : disk.empty ? state("good", "Shared, empty")
+        : state("warn", "Shared, has data"),
 ]));
 
 function storage(dialog, given, { all }, back) {
@@ -56,7 +60,8 @@ function storage(dialog, given, { all }, back) {
     const disks = [["", "Choose a disk"], ...shared.map(disk => [disk.disk, `${disk.path}, ${size(disk.bytes)}`])];
     const proposed = role => shared.find(disk => disk.role === role || disk.role === "both")?.disk;
     const choices = {
-        network: select(all("network").map(({ network }) => [network, network]), all("network").find(it => it.chosen)?.network),
+        network: select(all("network").map(({ network }) => [network, network]),
+            all("network").find(it => it.chosen)?.network),
         data: select(disks, proposed("data")),
         qdisk: select([...disks, ["none", "None"]], proposed("qdisk")),
         start: startChoice(),
