@@ -154,8 +154,9 @@ fn restart(story: &Story, watch: &Watch<'_>, trial: Trial) -> Result<Registratio
     lio.boot()?;
     // The observer's commands wait for its new session, and the first one gets a unit attention.
     wait::until("the observer to reach LIO", BOOT_WITHIN, || Ok(lab.listed_keys().ok()))?;
-    story.saw(format_args!("it has booted, and another initiator lists:\n{}", watch.listing()?));
-    Registrations::read(watch)
+    let found = Registrations::read(watch)?;
+    story.saw(format_args!("it has booted, and another initiator lists {found:x?}"));
+    Ok(found)
 }
 
 /// Lets all nodes log in. Returns when the last member has connected to the data disk.
