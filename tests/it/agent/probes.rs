@@ -231,6 +231,10 @@ fn a_child_that_keeps_the_pipe_open_is_killed() {
 /// The thread that reaps orphans leaves a program's exit status to the thread that waits for it.
 #[test]
 fn reaping_orphans_does_not_steal_an_exit_status() {
+    // In the process of the other tests it would reap their children too.
+    if !inside("true") {
+        return;
+    }
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let theirs = stop.clone();
     let reaper = std::thread::spawn(move || {
