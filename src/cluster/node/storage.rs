@@ -34,8 +34,8 @@ impl Node {
     /// Handles the answer of a data disk.
     pub(super) fn on_disk_answer(&mut self, index: usize, op: Op, outcome: PrOutcome, step: &mut Step<'_>) {
         if index < self.state.disks.len() {
-            let local = commands::local_state(&self.cx, &self.state, index);
-            let consequence = self.state.disks.answered(index, op, outcome, &local, step);
+            let context = commands::disk_context(&self.cx, &self.state, index);
+            let consequence = self.state.disks.answered(index, op, outcome, &context, step);
             if self.state.disks[index].was_read_by(op) {
                 self.notice_returned_keys(index, step);
             }

@@ -71,8 +71,8 @@ mod tests {
     /// Lets a command succeed on the first disk.
     fn answer(cx: &Cx, state: &mut State, command: PrCommand, reply: PrReply) {
         state.disks.first_mut().pretend_sent(command);
-        let local = crate::cluster::rules::commands::local_state(cx, state, 0);
-        Step::of_test(0, |step| state.disks.answered(0, 1, Ok(reply), &local, step));
+        let context = crate::cluster::rules::commands::disk_context(cx, state, 0);
+        Step::of_test(0, |step| state.disks.answered(0, 1, Ok(reply), &context, step));
     }
 
     fn abort(cx: &Cx, incarnation: u32) -> PrCommand {

@@ -1,9 +1,9 @@
-//! The commands that a data disk may be sent, and the local state by which their answers are judged.
+//! The commands that a data disk may be sent, and the context in which their answers are judged.
 
 use super::{register, returned_keys};
 use crate::cluster::cx::Cx;
 use crate::cluster::state::State;
-use crate::cluster::state::disks::{LocalState, Permit, Registration};
+use crate::cluster::state::disks::{DiskContext, Permit, Registration};
 use crate::scsi::PrCommand;
 
 /// The permit for the next command to a disk; `None` if it may get none. `early`: see `register::may_register`.
@@ -25,12 +25,12 @@ pub fn permit(cx: &Cx, state: &State, index: usize, early: bool, proof: Option<P
     })
 }
 
-/// The local state by which the answer of this disk is judged.
-pub fn local_state(cx: &Cx, state: &State, index: usize) -> LocalState {
+/// The context in which the answer of this disk is judged.
+pub fn disk_context(cx: &Cx, state: &State, index: usize) -> DiskContext {
     let members = state.member.committed().into_iter().flat_map(|view| {
         view.members.iter().filter(|node| *node != cx.me() && state.peers.is_member_of(cx, view, *node))
     });
-    LocalState {
+    DiskContext {
         own: cx.identity(),
         starting: cx.is_starting(),
         warm: state.member.is_warm(),

@@ -6,7 +6,7 @@
 mod disk;
 mod drain;
 
-pub use disk::{Consequence, DataDisk, LocalState, Permit, Registration};
+pub use disk::{Consequence, DataDisk, DiskContext, Permit, Registration};
 
 use heapless::Vec;
 
@@ -90,11 +90,11 @@ impl Disks {
         index: usize,
         op: Op,
         outcome: PrOutcome,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Consequence {
-        let consequence = self.all[index].answered(op, outcome, local, step);
-        if local.warm && self.are_registered() && self[index].showed_no_reservation(op) {
+        let consequence = self.all[index].answered(op, outcome, context, step);
+        if context.warm && self.are_registered() && self[index].showed_no_reservation(op) {
             self.drain.note_keyless_writes();
         }
         consequence

@@ -10,7 +10,7 @@
 
 use heapless::Vec;
 
-use super::{Consequence, DataDisk, FOREIGN_MAX, LocalState, Registration};
+use super::{Consequence, DataDisk, DiskContext, FOREIGN_MAX, Registration};
 use crate::base::limits::{KEYS_MAX, REGISTRANTS_MAX};
 use crate::base::{Incarnation, PrKey};
 use crate::cluster::event::{Op, SelfFence, TargetRefusal};
@@ -27,7 +27,7 @@ impl DataDisk {
         &mut self,
         op: Op,
         outcome: Result<PrReply, PrError>,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Consequence {
         let Some((_, command, _)) = self.path.in_flight.filter(|(waiting, _, _)| *waiting == op) else {
@@ -46,21 +46,21 @@ impl DataDisk {
         if let PrCommand::PreemptAbort { own, victim } = command
             && own != victim
         {
-            self.record_abort(victim, outcome.as_ref().err(), local);
+            self.record_abort(victim, outcome.as_ref().err(), context);
         }
         match outcome {
             Ok(reply) => {
                 self.path.error = None;
                 self.path.good_ms = Some(step.now_ms);
-                self.succeeded(op, command, reply, local, step)
+                self.succeeded(op, command, reply, context, step)
             }
-            Err(error) => self.failed(op, command, error, local, step),
+            Err(error) => self.failed(op, command, error, context, step),
         }
     }
 
     /// Records whether the answer to an abort proves that the victim's commands have ended (see `rules::aborts`).
-    fn record_abort(&mut self, victim: PrKey, error: Option<&PrError>, local: &LocalState) {
-        let Some((node, incarnation)) = victim.owner(local.own.cluster) else { return };
+    fn record_abort(&mut self, victim: PrKey, error: Option<&PrError>, context: &DiskContext) {
+        let Some((node, incarnation)) = victim.owner(context.own.cluster) else { return };
         let in_order = self.probe.slow_abort.is_some_and(|slow| slow.in_order);
         let ended = error.is_none_or(|error| *error == PrError::ReservationConflict && in_order);
         // A forged key must not vouch for the incarnations to come.
@@ -78,7 +78,7 @@ impl DataDisk {
         op: Op,
         command: PrCommand,
         reply: PrReply,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Consequence {
         match (command, reply) {
@@ -86,18 +86,18 @@ impl DataDisk {
             (PrCommand::Identify, PrReply::Identity { lio }) => self.probe.lio = Some(lio),
             (PrCommand::ReadKeys, PrReply::Keys { generation, keys }) => {
                 self.generation = generation;
-                return self.take_keys(op, keys, local, step);
+                return self.take_keys(op, keys, context, step);
             }
-            (PrCommand::ReadFullStatus, PrReply::Registrants(all)) => self.take_ports(op, &all, local, step.now_ms),
+            (PrCommand::ReadFullStatus, PrReply::Registrants(all)) => self.take_ports(op, &all, context, step.now_ms),
             (PrCommand::ReadReservation, PrReply::Reservation { generation, held }) => {
                 (self.generation, self.reservation, self.reservation_op) = (generation, held, op);
-                return self.judge_reservation(local, step);
+                return self.judge_reservation(context, step);
             }
             (PrCommand::ReportCapabilities, PrReply::Capabilities(capabilities)) => {
                 self.probe.persist = Some(capabilities.ptpl_capable);
                 self.probe.slow_abort = capabilities.slow_abort;
                 self.question_answered(TargetRefusal::NoPersistence);
-                self.judge_persistence(local, step);
+                self.judge_persistence(context, step);
             }
             (PrCommand::Register { .. }, _) => {
                 if let Some(slow) = self.probe.slow_abort.filter(|_| self.own.was_registered || self.lost_state) {
@@ -106,14 +106,14 @@ impl DataDisk {
                 self.own.registration = Registration::Unverified(op);
                 (self.own.was_registered, self.own.refused_once) = (true, false);
                 // Counted now, because an earlier key may be removed before the keys are read again.
-                self.own.earlier_keys = self.count_earlier_keys(local.own);
+                self.own.earlier_keys = self.count_earlier_keys(context.own);
                 (self.lost_state, self.own.lost_since_ms) = (false, None);
-                self.own.confirm_ms = step.now_ms + local.interval_ms * CONFIRM_INTERVALS;
+                self.own.confirm_ms = step.now_ms + context.interval_ms * CONFIRM_INTERVALS;
                 return Consequence::MayWrite;
             }
             (PrCommand::Confirm { .. }, _) => {
                 (self.own.confirm_ms, self.own.refused_once) =
-                    (step.now_ms + local.interval_ms * CONFIRM_INTERVALS, false);
+                    (step.now_ms + context.interval_ms * CONFIRM_INTERVALS, false);
             }
             (PrCommand::Unregister { .. }, _) => {
                 (self.own.registration, self.own.was_registered) = (Registration::Absent, false);
@@ -138,7 +138,7 @@ impl DataDisk {
                 | PrCommand::ReportCapabilities
                 | PrCommand::ReadFullStatus,
                 _,
-            ) => return self.failed(op, command, PrError::Malformed, local, step),
+            ) => return self.failed(op, command, PrError::Malformed, context, step),
         }
         Consequence::Nothing
     }
@@ -148,10 +148,10 @@ impl DataDisk {
         &mut self,
         op: Op,
         keys: Vec<PrKey, KEYS_MAX>,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Consequence {
-        let LocalState { own, .. } = *local;
+        let DiskContext { own, .. } = *context;
         let new_foreign = |key: &&PrKey| key.owner(own.cluster).is_none() && !self.keys.contains(key);
         if let Some(&key) = keys.iter().find(new_foreign) {
             // Raise an alarm: this key may block the next fence.
@@ -161,14 +161,14 @@ impl DataDisk {
         for (node, incarnation) in keys.iter().filter_map(|key| key.owner(own.cluster)) {
             if (Incarnation(1)..=self.quiesce.aborted.of(node)).contains(&incarnation) {
                 self.quiesce.aborted.0[node.index()] = Incarnation::NONE;
-                self.path.not_before_ms = step.now_ms + local.pause_ms;
+                self.path.not_before_ms = step.now_ms + context.pause_ms;
             }
         }
         (self.keys, self.keys_op, self.keys_ms) = (keys, op, Some(step.now_ms));
-        self.audit_ms = step.now_ms + local.interval_ms;
+        self.audit_ms = step.now_ms + context.interval_ms;
         self.refused.take_if(|why| matches!(why, TargetRefusal::NoReservations(_)));
         self.probe.check_path = false;
-        if let Some(later) = self.later_incarnation(own).filter(|_| !local.starting) {
+        if let Some(later) = self.later_incarnation(own).filter(|_| !context.starting) {
             return Consequence::SelfFence(SelfFence::Overtaken(later));
         }
         let listed = self.keys.contains(&own.key());
@@ -184,7 +184,7 @@ impl DataDisk {
         }
         // No key at all although members had reported theirs: the target has lost them. This must be noted before this
         // node registers, since its key would hide the loss.
-        if self.keys.is_empty() && local.members_registered_op.is_some_and(|registered| registered < op) {
+        if self.keys.is_empty() && context.members_registered_op.is_some_and(|registered| registered < op) {
             self.lost_state = true;
         }
         if self.own.unconfirmed_op.is_some_and(|refused| refused < op) {
@@ -201,16 +201,16 @@ impl DataDisk {
             self.own.earlier_keys = self.own.earlier_keys.max(self.count_earlier_keys(own));
             return Consequence::Nothing;
         }
-        self.judge_missing_key(op, local, step)
+        self.judge_missing_key(op, context, step)
     }
 
     /// READ KEYS `op` did not list this node's key. Decides whether the node was fenced.
-    fn judge_missing_key(&mut self, op: Op, local: &LocalState, step: &mut Step<'_>) -> Consequence {
+    fn judge_missing_key(&mut self, op: Op, context: &DiskContext, step: &mut Step<'_>) -> Consequence {
         let expected = match self.own.registration {
             Registration::Verified => true,
             Registration::Unverified(registered) => registered < op,
             // The key was lost before. Without an order to register again it does not come back.
-            Registration::Absent => self.own.was_registered && !local.ordered,
+            Registration::Absent => self.own.was_registered && !context.ordered,
             Registration::InFlight | Registration::Ordered(_) => false,
         };
         if !expected {
@@ -231,10 +231,10 @@ impl DataDisk {
 
     /// Handles the answer to READ FULL STATUS: the initiator ports of all registrations. New ones are remembered only
     /// while no node has to be fenced.
-    fn take_ports(&mut self, op: Op, all: &Vec<Registrant, REGISTRANTS_MAX>, local: &LocalState, now_ms: u64) {
-        let (cluster, known) = (local.own.cluster, &self.foreign.known);
+    fn take_ports(&mut self, op: Op, all: &Vec<Registrant, REGISTRANTS_MAX>, context: &DiskContext, now_ms: u64) {
+        let (cluster, known) = (context.own.cluster, &self.foreign.known);
         let foreign = || all.iter().filter(|registrant| registrant.key.owner(cluster).is_none());
-        if local.in_active_view {
+        if context.in_active_view {
             for (node, port) in all.iter().filter_map(|one| Some((one.key.owner(cluster)?.0, one.port))) {
                 self.foreign.ports[node.index()] = Some(port);
             }
@@ -251,24 +251,24 @@ impl DataDisk {
         self.foreign.op = op;
     }
 
-    fn judge_reservation(&mut self, local: &LocalState, step: &mut Step<'_>) -> Consequence {
+    fn judge_reservation(&mut self, context: &DiskContext, step: &mut Step<'_>) -> Consequence {
         // A node that will have to register again must not reserve: the reservation would go with its registration.
         let held = self.reservation.map_or(self.own.earlier_keys > 0, |held| held.kind == TYPE_WERO);
         let holder = self.reservation.map(|held| held.key);
         match self.own.registration {
             // Behind an open gate only a reboot brings the access back.
-            Registration::Verified if local.gate_open && holder.is_some() && self.has_lost_access(local.own) => {
+            Registration::Verified if context.gate_open && holder.is_some() && self.has_lost_access(context.own) => {
                 return Consequence::SelfFence(SelfFence::NexusLost { disk: self.index });
             }
             Registration::Unverified(registered) if registered <= self.keys_op && held => {
                 // This node has not reserved, so it can hold the reservation only in place of its earlier key.
-                if self.own.earlier_keys > 0 && holder == Some(local.own.key()) {
+                if self.own.earlier_keys > 0 && holder == Some(context.own.key()) {
                     (self.own.earlier_keys, self.own.keeps_its_nexus) = (0, true);
                 }
                 self.own.registration = Registration::Verified;
                 return Consequence::Registered;
             }
-            Registration::Verified if !held && holder.is_none() && self.keys.contains(&local.own.key()) => {
+            Registration::Verified if !held && holder.is_none() && self.keys.contains(&context.own.key()) => {
                 step.trace(Trace::ReservationLost { disk: self.index });
             }
             _ => {}

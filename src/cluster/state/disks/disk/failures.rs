@@ -1,6 +1,6 @@
 //! Handles the commands to a data disk that fail, and judges what the target can do.
 
-use super::{Consequence, DataDisk, LocalState, Registration};
+use super::{Consequence, DataDisk, DiskContext, Registration};
 use crate::base::PrKey;
 use crate::cluster::event::{Op, SelfFence, TargetRefusal};
 use crate::cluster::step::Step;
@@ -14,8 +14,8 @@ const UNANSWERED_MAX: u8 = 3;
 impl DataDisk {
     // ---- target capabilities ----------------------------------------------------------------------------------------
 
-    pub(super) fn judge_persistence(&mut self, local: &LocalState, step: &mut Step<'_>) {
-        if self.probe.persist == Some(false) && local.fencing.persist == Demand::Required {
+    pub(super) fn judge_persistence(&mut self, context: &DiskContext, step: &mut Step<'_>) {
+        if self.probe.persist == Some(false) && context.fencing.persist == Demand::Required {
             self.refuse(TargetRefusal::NoPersistence, step);
         }
     }
@@ -29,8 +29,8 @@ impl DataDisk {
     /// A capability probe was inconclusive. Some hosts fail unsupported commands with a generic error
     /// (`scsi::target::Personality::Azure`) that looks like a path failure, so READ KEYS tests the path between
     /// retries.
-    fn question_unanswered(&mut self, command: PrCommand, local: &LocalState, step: &mut Step<'_>) {
-        self.path.not_before_ms = step.now_ms + local.pause_ms;
+    fn question_unanswered(&mut self, command: PrCommand, context: &DiskContext, step: &mut Step<'_>) {
+        self.path.not_before_ms = step.now_ms + context.pause_ms;
         self.probe.check_path = true;
         self.probe.unanswered = self.probe.unanswered.saturating_add(1);
         if self.probe.unanswered < UNANSWERED_MAX {
@@ -38,9 +38,9 @@ impl DataDisk {
         }
         let (demand, ability, why) = match command {
             PrCommand::ReportCapabilities => {
-                (local.fencing.persist, &mut self.probe.persist, TargetRefusal::NoPersistence)
+                (context.fencing.persist, &mut self.probe.persist, TargetRefusal::NoPersistence)
             }
-            _ => (local.fencing.abort, &mut self.probe.abort, TargetRefusal::NoPreemptAbort),
+            _ => (context.fencing.abort, &mut self.probe.abort, TargetRefusal::NoPreemptAbort),
         };
         match demand {
             Demand::Preferred => {
@@ -65,12 +65,12 @@ impl DataDisk {
         op: Op,
         command: PrCommand,
         error: PrError,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Consequence {
         let probe = matches!(command, PrCommand::PreemptAbort { own, victim } if own == victim);
         if (probe || command == PrCommand::ReportCapabilities) && error.outcome_unknown() {
-            self.question_unanswered(command, local, step);
+            self.question_unanswered(command, context, step);
             return Consequence::Nothing;
         }
         if error == PrError::SharedHostId {
@@ -80,12 +80,12 @@ impl DataDisk {
             PrCommand::Register { .. } | PrCommand::Unregister { .. } | PrCommand::Confirm { .. } => {
                 self.registration_failed(op, command, error)
             }
-            PrCommand::PreemptAbort { .. } if probe => self.abort_probe_failed(error, local, step),
+            PrCommand::PreemptAbort { .. } if probe => self.abort_probe_failed(error, context, step),
             PrCommand::PreemptAbort { victim, .. } | PrCommand::Preempt { victim, .. } => {
-                return self.preempt_failed(command, victim, error, local, step);
+                return self.preempt_failed(command, victim, error, context, step);
             }
-            PrCommand::Reserve { .. } => self.reserve_failed(op, error, local, step),
-            PrCommand::ReportCapabilities => self.capabilities_failed(error, local, step),
+            PrCommand::Reserve { .. } => self.reserve_failed(op, error, context, step),
+            PrCommand::ReportCapabilities => self.capabilities_failed(error, context, step),
             PrCommand::ReadFullStatus => self.full_status_failed(op, error),
             PrCommand::ReadKeys => {
                 // If READ KEYS has ever succeeded, the disk supports it and this is an ordinary error.
@@ -102,7 +102,7 @@ impl DataDisk {
             PrCommand::TestUnitReady | PrCommand::Identify | PrCommand::ReadReservation => None,
         };
         if verdict.is_none() {
-            self.path_failed(error, local, step);
+            self.path_failed(error, context, step);
         }
         verdict.unwrap_or(Consequence::Nothing)
     }
@@ -130,7 +130,12 @@ impl DataDisk {
     }
 
     /// Handles the failure of the probe for PREEMPT AND ABORT. `None`: the error is due to the path.
-    fn abort_probe_failed(&mut self, error: PrError, local: &LocalState, step: &mut Step<'_>) -> Option<Consequence> {
+    fn abort_probe_failed(
+        &mut self,
+        error: PrError,
+        context: &DiskContext,
+        step: &mut Step<'_>,
+    ) -> Option<Consequence> {
         match error {
             // The expected answer, since this node's key is not registered yet: the target supports the command.
             PrError::ReservationConflict => {
@@ -138,16 +143,16 @@ impl DataDisk {
                 self.path.error = None;
                 self.question_answered(TargetRefusal::NoPreemptAbort);
             }
-            PrError::IllegalRequest { .. } => self.record_missing_abort(local, step),
+            PrError::IllegalRequest { .. } => self.record_missing_abort(context, step),
             _ => return None,
         }
         Some(Consequence::Nothing)
     }
 
     /// Records that the target does not support PREEMPT AND ABORT.
-    fn record_missing_abort(&mut self, local: &LocalState, step: &mut Step<'_>) {
+    fn record_missing_abort(&mut self, context: &DiskContext, step: &mut Step<'_>) {
         self.probe.abort = Some(false);
-        if local.fencing.abort == Demand::Required {
+        if context.fencing.abort == Demand::Required {
             self.refuse(TargetRefusal::NoPreemptAbort, step);
         }
     }
@@ -157,24 +162,24 @@ impl DataDisk {
         command: PrCommand,
         victim: PrKey,
         error: PrError,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Consequence {
         if let (PrCommand::PreemptAbort { .. }, PrError::IllegalRequest { .. }) = (command, error) {
-            self.record_missing_abort(local, step);
+            self.record_missing_abort(context, step);
             return Consequence::Nothing;
         }
         let verdict = Consequence::Preempted { victim, good: false };
-        if local.held_by_earlier_key {
+        if context.held_by_earlier_key {
             // LIO will refuse the next PREEMPT as well.
-            self.path.not_before_ms = step.now_ms + local.pause_ms;
+            self.path.not_before_ms = step.now_ms + context.pause_ms;
         }
         // Either the victim's key is gone, or this node's. The next READ KEYS shows which.
         if error == PrError::ReservationConflict {
             self.own.confirm_ms = step.now_ms;
             return verdict;
         }
-        self.path_failed(error, local, step);
+        self.path_failed(error, context, step);
         verdict
     }
 
@@ -187,14 +192,14 @@ impl DataDisk {
         &mut self,
         op: Op,
         error: PrError,
-        local: &LocalState,
+        context: &DiskContext,
         step: &mut Step<'_>,
     ) -> Option<Consequence> {
         match error {
             PrError::ReservationConflict => {}
             PrError::NotReady { .. } => {
                 self.own.confirm_ms = step.now_ms;
-                self.path.not_before_ms = step.now_ms + local.pause_ms;
+                self.path.not_before_ms = step.now_ms + context.pause_ms;
             }
             _ => return None,
         }
@@ -207,12 +212,17 @@ impl DataDisk {
     }
 
     /// Handles the failure of REPORT CAPABILITIES. `None`: the error is due to the path.
-    fn capabilities_failed(&mut self, error: PrError, local: &LocalState, step: &mut Step<'_>) -> Option<Consequence> {
+    fn capabilities_failed(
+        &mut self,
+        error: PrError,
+        context: &DiskContext,
+        step: &mut Step<'_>,
+    ) -> Option<Consequence> {
         if !matches!(error, PrError::IllegalRequest { .. }) {
             return None;
         }
         self.probe.persist = Some(false);
-        self.judge_persistence(local, step);
+        self.judge_persistence(context, step);
         Some(Consequence::Nothing)
     }
 
@@ -229,7 +239,7 @@ impl DataDisk {
     }
 
     /// Handles an error of the path or of the disk, which is not specific to the command.
-    fn path_failed(&mut self, error: PrError, local: &LocalState, step: &mut Step<'_>) {
+    fn path_failed(&mut self, error: PrError, context: &DiskContext, step: &mut Step<'_>) {
         if error == PrError::Multipath {
             // Keep probing, since the disk may be removed from dm-multipath. A registered node continues to audit its
             // key.
@@ -237,7 +247,7 @@ impl DataDisk {
                 self.probe.persist = None;
                 self.probe.check_path = true;
             }
-            self.path.not_before_ms = step.now_ms + local.pause_ms;
+            self.path.not_before_ms = step.now_ms + context.pause_ms;
             self.refuse(TargetRefusal::Multipath, step);
             return;
         }
@@ -249,7 +259,7 @@ impl DataDisk {
             // The command did not execute, but the disk is healthy: retry at once.
             return;
         }
-        self.path.not_before_ms = step.now_ms + local.pause_ms;
+        self.path.not_before_ms = step.now_ms + context.pause_ms;
         self.keys_ms = None;
         self.probe.unanswered = 0;
         if self.path.error != Some(error) {

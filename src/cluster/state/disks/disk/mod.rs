@@ -178,9 +178,9 @@ pub struct DataDisk {
     foreign: ForeignKeys,
 }
 
-/// The node state needed to interpret a disk's response.
+/// What is needed of the node's state to interpret one response of a disk. It is built anew for each.
 #[derive(Debug, Clone, Copy)]
-pub struct LocalState {
+pub struct DiskContext {
     /// This incarnation.
     pub own: Identity,
     /// The incarnation is still being chosen or announced.
