@@ -29,8 +29,10 @@ pub const HOLD_DOWN_MS: u64 = 15_000;
 /// The last outages of this node's network and of its paths to the quorum disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Outage {
-    /// When this node last had reason to blame the network rather than the silent nodes.
-    grace_from_ms: Option<u64>,
+    /// When the network last showed signs of coming back from an outage.
+    returned_ms: Option<u64>,
+    /// When silent nodes last outvoted this node's partition, unless they have all died or returned since.
+    outvoted_ms: Option<u64>,
     /// Since when the disk's votes have been continuously claimable.
     claimable_since_ms: Option<u64>,
     /// When the votes became unclaimable, if they still are.
@@ -76,10 +78,10 @@ impl Outage {
     /// A peer is alive again. If it is the first one, or an outage has just ended, the network may be coming back port
     /// by port, so the grace period of the other peers restarts.
     pub fn peer_returned(&mut self, cx: &Cx, state: &State) {
-        let outage_end_ms = self.claimable_since_ms.max(self.grace_from_ms);
+        let outage_end_ms = self.claimable_since_ms.max(self.blamed_network_ms());
         let outage_just_ended = outage_end_ms.is_some_and(|at_ms| cx.now_ms < at_ms + cx.suspect_ms());
         if state.member.is_warm() && state.peers.alive().count() == 1 || outage_just_ended {
-            self.grace_from_ms = Some(cx.now_ms);
+            self.returned_ms = Some(cx.now_ms);
         }
     }
 
@@ -92,7 +94,7 @@ impl Outage {
         };
         let alive = state.peers.alive();
         if state.member.is_warm() && silent(from) && !alive.is_empty() && alive.iter().all(silent) {
-            self.grace_from_ms = Some(cx.now_ms);
+            self.returned_ms = Some(cx.now_ms);
         }
     }
 
@@ -101,7 +103,7 @@ impl Outage {
     /// Since when this node has been connected to the quorum disk, or to a node other than `node`.
     pub fn watching_since_ms(&self, cx: &Cx, state: &State, node: NodeId) -> Option<u64> {
         let others = state.peers.alive().intersection(cx.others()).without(NodeSet::of(node));
-        let by_network = (!others.is_empty()).then_some(self.grace_from_ms.unwrap_or(0));
+        let by_network = (!others.is_empty()).then_some(self.grace_from_ms());
         self.usable_since_ms.into_iter().chain(by_network).min()
     }
 
@@ -120,16 +122,21 @@ impl Outage {
         fresh.union(not_back).intersection(cx.settings.nodes).without(state.peers.reachable())
     }
 
-    /// When this node last had reason to blame the network; 0 if never.
+    /// When this node last had reason to blame the network rather than the silent nodes.
+    fn blamed_network_ms(&self) -> Option<u64> {
+        self.returned_ms.max(self.outvoted_ms)
+    }
+
+    /// When the last grace period began; 0 if none has.
     pub(super) fn grace_from_ms(&self) -> u64 {
-        self.grace_from_ms.unwrap_or(0)
+        self.blamed_network_ms().unwrap_or(0)
     }
 
     /// No node is evicted before this time. After an outage of the network or of the quorum disk the nodes come back
     /// one after the other, and each gets time to do so.
     pub(super) fn grace_until_ms(&self, cx: &Cx) -> u64 {
         let disk_ms = self.claimable_since_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms());
-        disk_ms.max(self.grace_from_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
+        disk_ms.max(self.blamed_network_ms().map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
     }
 
     /// Could the fault lie in this node's network rather than in the silent nodes? If so, their eviction is deferred.
@@ -150,7 +157,10 @@ impl Outage {
         let silent_votes = cx.votes(silent.iter().filter(has_network).collect(), false);
         let outvoted = silent_votes > cx.votes(state.peers.reachable(), false) && cx.now_ms < since_ms + HOLD_DOWN_MS;
         if outvoted {
-            self.grace_from_ms = Some(cx.now_ms);
+            self.outvoted_ms = Some(cx.now_ms);
+        } else if silent.is_empty() {
+            // The slot of a node that has died can look alive for a moment longer than its heartbeats.
+            self.outvoted_ms = None;
         }
         unconfirmed || outvoted || doubted_ms().any(|at_ms| self.may_still_recover(cx, state, at_ms))
     }

@@ -265,3 +265,20 @@ pub(super) fn e10_repeated_disk_failures_delay_an_eviction_once() {
         assert!(world.all_in(set(&[1])), "no eviction with failures of {} s", fails_for / S);
     }
 }
+
+/// Two of three nodes die at the same moment, which may be any moment. Once their slots have stopped changing, the
+/// survivor has no reason to blame its network.
+///
+/// F69: The slots still looked alive when the peers were lost, and the grace period that this began ran to its end.
+pub(super) fn e11_dead_majority_gets_no_grace_period() {
+    for seed in 1..=12 {
+        let (mut world, leader, others) = all_in(Options { seed, ..behind_a_switch(3) });
+        world.run_to(world.now() + 10 * S + seed * 43 * MS);
+        let survivor = if seed % 2 == 0 { leader } else { others[0] };
+        (1..=3).map(node).filter(|id| *id != survivor).for_each(|id| world.power_off(id));
+        world.pause_before(survivor, |action| prepares(action) || proposes(action));
+        let within = (TIMING.suspect_ms() + 3 * u64::from(TIMING.disk_interval_ms)) * MS;
+        assert!(world.run_until(within, |world| world.is_paused(survivor)), "node {survivor} waits, seed {seed}");
+        holds(&world);
+    }
+}
