@@ -109,7 +109,7 @@ impl Test {
                 continue;
             };
             let count = (check.run)(self.full).inspect_err(|error| println!("== {name} FAILED: {error:#}"));
-            results.add(name, count.unwrap_or(Count::FAILURE), &start)?;
+            results.add(name, count, &start)?;
         }
         Ok(())
     }

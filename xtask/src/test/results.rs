@@ -36,6 +36,8 @@ impl std::iter::Sum for Count {
 struct Record {
     name: String,
     count: Count,
+    /// The error of a run that has failed.
+    error: Option<String>,
     /// Trials that share a boot have its whole time each.
     seconds: u64,
     commit: String,
@@ -60,12 +62,13 @@ impl Start {
 pub struct Results(pub PathBuf);
 
 impl Results {
-    pub fn add(&self, name: &str, count: Count, start: &Start) -> Result<()> {
+    pub fn add(&self, name: &str, outcome: Result<Count>, start: &Start) -> Result<()> {
+        let (count, error) = outcome.map_or_else(|it| (Count::FAILURE, Some(format!("{it:#}"))), |count| (count, None));
         let (seconds, end) = (start.time.elapsed().as_secs(), Start::now());
         let is_changed = start.is_changed || end.is_changed || start.commit != end.commit;
         let commit = start.commit.clone().unwrap_or("-".into()) + if is_changed { "+" } else { "" };
         let date = String::from_utf8(process::output(Command::new("date").args(["--utc", "+%F"]))?)?.trim().into();
-        let line = serde_json::to_string(&Record { name: name.into(), count, seconds, commit, date })? + "\n";
+        let line = serde_json::to_string(&Record { name: name.into(), count, error, seconds, commit, date })? + "\n";
         Ok(fs::OpenOptions::new().create(true).append(true).open(&self.0)?.write_all(line.as_bytes())?)
     }
 
@@ -104,6 +107,10 @@ impl Results {
             counts.push(*count);
             writeln!(table, "{}", row([name, &result, &seconds.to_string(), commit, date]))?;
         }
+        // The end of a long log is often all that is read of it.
+        for Record { name, error, .. } in records.iter().filter(|record| names.contains(&record.name)) {
+            error.iter().try_for_each(|error| writeln!(table, "\n{name} FAILED: {error}"))?;
+        }
         if unsteady > 0 {
             writeln!(table, "\nTests that passed only after a failure, which needs an explanation: {unsteady}")?;
         }
@@ -139,14 +146,14 @@ mod tests {
     fn the_latest_result_counts_and_earlier_failures_stay_visible() {
         let dir = tempfile::tempdir().unwrap();
         let results = Results(dir.path().join("results"));
-        for (name, count) in [("a", Count::FAILURE), ("b", Count::ONE), ("a", Count::ONE), ("b", Count::FAILURE)] {
-            results.add(name, count, &Start::now()).unwrap();
+        for (name, count) in [("a", None), ("b", Some(Count::ONE)), ("a", Some(Count::ONE)), ("b", None)] {
+            results.add(name, count.context("it broke"), &Start::now()).unwrap();
         }
         assert_eq!(results.passed().unwrap(), ["a", "a"]);
         let (table, count) = results.table(&["a", "b", "c"].map(String::from)).unwrap();
         assert_eq!(count, Count { passed: 1, failed: 2 });
         let rows: Vec<&str> = table.lines().skip(2).take(3).map(|row| row.split('|').nth(2).unwrap().trim()).collect();
         assert_eq!(rows, ["1 passed, but failed in 1 runs", "1 FAILED", "NOT RUN"]);
-        assert!(table.ends_with("explanation: 1\n"), "{table}");
+        assert!(table.contains("a FAILED: it broke") && table.ends_with("explanation: 1\n"), "{table}");
     }
 }

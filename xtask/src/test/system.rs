@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use fs_err as fs;
 use serde::Deserialize;
 
@@ -55,13 +55,12 @@ pub fn run(tests: &[&String], results: &Results, start: &Start) -> Result<()> {
     let log = fs::read_to_string(log.path())?;
     let events: Vec<Event> = log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
     for test in tests {
-        let last = events.iter().rfind(|event| event.name.as_ref() == Some(test));
-        let has_passed = last.is_some_and(|last| last.event == "ok");
-        if !has_passed {
-            let why = last.and_then(|last| last.stdout.clone()).unwrap_or(format!("no result; {status}"));
-            println!("== {test} FAILED: {}", why.trim_end());
-        }
-        results.add(test, if has_passed { Count::ONE } else { Count::FAILURE }, start)?;
+        let outcome = match events.iter().rfind(|event| event.name.as_ref() == Some(test)) {
+            Some(Event { event, .. }) if event == "ok" => Ok(Count::ONE),
+            Some(Event { stdout: Some(why), .. }) => Err(anyhow!("{}", why.trim_end())),
+            _ => Err(anyhow!("no result; {status}")),
+        };
+        results.add(test, outcome.inspect_err(|error| println!("== {test} FAILED: {error}")), start)?;
     }
     Ok(())
 }
