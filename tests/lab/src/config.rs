@@ -56,6 +56,12 @@ impl Config {
         Self::for_lab_with(name, &LAB_TIMING)
     }
 
+    /// Like [`Config::for_lab`], with the timing that users get. Five emulated machines on two busy processors stall
+    /// for more than half a second now and then, so scenarios that every commit runs need its longer pause.
+    pub fn as_shipped(name: &str) -> Result<Self> {
+        Self::for_lab_with(name, &TIMING)
+    }
+
     /// Like [`Config::for_lab`], with the longest pause and the join time of `usual` unless the file sets its own.
     pub fn for_lab_with(name: &str, usual: &Timing) -> Result<Self> {
         let mut config = Self::load(name)?;

@@ -10,8 +10,9 @@ use crate::wait;
 use crate::watch::{Marks, Members, Watch, plain};
 use crate::writes::LastWrite;
 
-/// The budget from a fault to the active view, under emulation.
-const ACTIVE_WITHIN_BUDGET: Duration = Duration::from_secs(4);
+/// The budget from the end of the tolerated pause to the active view, under emulation and without the waits for the
+/// target. With the short pause of the lab that is 4 s from the fault.
+const ACTIVE_WITHIN_BUDGET: Duration = Duration::from_millis(3200);
 /// The timeout for the active view.
 pub const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 
@@ -108,7 +109,8 @@ pub fn evicted(
     ));
     watch.writing(&members)?;
     story.saw("the workloads of all survivors keep writing");
-    let budget = ACTIVE_WITHIN_BUDGET + watch.drain() + watch.lab.abort_within();
+    let pause = Duration::from_millis(watch.cluster.timing.tolerated_pause_ms());
+    let budget = pause + ACTIVE_WITHIN_BUDGET + watch.drain() + watch.lab.abort_within();
     ensure!(took <= budget, "the view was activated after {took:?}, which exceeds {budget:?}");
     Ok(last)
 }

@@ -47,7 +47,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "five",
         what: "steps 1, 2 and 4 to 8 of the acceptance run",
         trials: Vec::new,
-        run: |run, story| first_nodes(run, story, 5, acceptance::five),
+        run: |run, story| suited(run, story, Config::as_shipped("five-node")?, acceptance::five),
     },
     Scenario {
         name: "smoke",

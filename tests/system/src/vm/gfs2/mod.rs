@@ -96,7 +96,7 @@ pub fn run(run: &Run, story: &mut Story) -> Result<()> {
 
 /// Runs trials with a file system directly on the data disk.
 fn on_disk(run: &Run, story: &mut Story, nodes: u8, trials: &[&Trial]) -> Result<()> {
-    let (config, given_up) = run.target.suit(Config::for_lab("gfs2")?.first_nodes(nodes));
+    let (config, given_up) = run.target.suit(Config::as_shipped("gfs2")?.first_nodes(nodes));
     given_up.iter().for_each(|what| println!("with {what}"));
     let cluster = config.cluster()?;
     let mut lab = prepare(run, nodes, config, Extras::default().with_device_mapper()?)?;
