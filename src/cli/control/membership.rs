@@ -6,6 +6,7 @@ use std::time::Instant;
 use argh::{ArgsInfo, FromArgs};
 
 use crate::api::reply::Left;
+use crate::api::report::Status;
 use crate::api::{Client, Exit, Failure, Reply, socket};
 use crate::cli::term::{self, Wait, finish, print_text};
 use crate::ui::query::{Query, SocketQuery};
@@ -134,6 +135,9 @@ pub struct LeaveCommand {
     /// leave even if the others lose quorum, or cannot be asked
     #[argh(switch)]
     pub now: bool,
+    /// refuse if the cluster fences by watchdog, which resets a machine that has left
+    #[argh(switch)]
+    pub no_reset: bool,
     /// seconds to wait (default: until the agent has left or given up)
     #[argh(option)]
     pub timeout: Option<u64>,
@@ -200,6 +204,9 @@ impl FenceCommand {
 }
 
 impl LeaveCommand {
+    const WOULD_RESET: &str = "the watchdog resets a machine that has left. To run it without an agent, remove \
+        /etc/quorate/config, make the initramfs again, and reboot";
+
     /// Sends the request and waits for the result.
     pub fn run(&self) -> Exit {
         self.run_as("quorate leave")
@@ -212,6 +219,10 @@ impl LeaveCommand {
 
     fn leave(&self, agent: Client<'_>, tool: &str) -> Result<Exit, Failure> {
         let request = if self.now { Request::LeaveNow } else { Request::Leave };
+        // Only a node that fences by watchdog has a lease to renew.
+        if self.no_reset && agent.report::<Status>()?.renewed_ms_ago.is_some() {
+            return Err((Exit::No, Self::WOULD_RESET.into()));
+        }
         if self.dry_run {
             return show_consequences(agent, request);
         }

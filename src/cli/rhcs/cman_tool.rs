@@ -186,8 +186,15 @@ fn leave(socket: Option<&str>, options: &Options<'_>) -> ExitCode {
         return ask(socket, if now { "leave now" } else { "leave" });
     }
     waited(
-        LeaveCommand { yes: true, dry_run: false, now, timeout: timeout_s, socket: socket.map(str::to_owned) }
-            .run_as(TOOL),
+        LeaveCommand {
+            yes: true,
+            dry_run: false,
+            now,
+            no_reset: false,
+            timeout: timeout_s,
+            socket: socket.map(str::to_owned),
+        }
+        .run_as(TOOL),
     )
 }
 

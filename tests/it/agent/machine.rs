@@ -5,7 +5,7 @@ use std::process::Command;
 
 use quorate::config::{Cluster, Watchdog};
 
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, tolerate_stalls};
 use crate::support::namespace::inside;
 use crate::support::process::{Agent, wait_until};
 
@@ -106,4 +106,15 @@ fn a_node_without_a_lease_does_not_feed_its_watchdog() {
     fs::write(lab.dir.join("qdisk.img"), "").unwrap();
     drop(agents.pop());
     agents[0].wait_line("self-fence: the emulated watchdog was not fed");
+}
+
+/// The package asks this before it is removed.
+#[test]
+fn leave_can_refuse_what_would_end_in_a_reset() {
+    for (name, edit, exit) in [("keys", tolerate_stalls as fn(&mut Cluster), 0), ("dog", fence_by_watchdog, 1)] {
+        let lab = Lab::new(name, 2, edit);
+        let _agents = lab.start_all();
+        let (code, _, why) = lab.quorate(1, &["leave", "--dry-run", "--no-reset"]);
+        assert_eq!((code, why.contains("watchdog")), (Some(exit), exit == 1), "{why}");
+    }
 }
