@@ -31,8 +31,10 @@ pub const HOLD_DOWN_MS: u64 = 15_000;
 pub struct Outage {
     /// When the network last showed signs of coming back from an outage.
     returned_ms: Option<u64>,
-    /// When silent nodes last outvoted this node's partition, unless they have all died or returned since.
+    /// When silent nodes last outvoted this node's partition.
     outvoted_ms: Option<u64>,
+    /// Some silent node still writes to the quorum disk, so the grace period after `outvoted_ms` may be of use to it.
+    any_may_return: bool,
     /// Since when the disk's votes have been continuously claimable.
     claimable_since_ms: Option<u64>,
     /// When the votes became unclaimable, if they still are.
@@ -127,7 +129,7 @@ impl Outage {
         self.returned_ms.max(self.outvoted_ms)
     }
 
-    /// When the last grace period began; 0 if none has.
+    /// The same, or 0 if never.
     pub(super) fn grace_from_ms(&self) -> u64 {
         self.blamed_network_ms().unwrap_or(0)
     }
@@ -136,15 +138,16 @@ impl Outage {
     /// one after the other, and each gets time to do so.
     pub(super) fn grace_until_ms(&self, cx: &Cx) -> u64 {
         let disk_ms = self.claimable_since_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms());
-        disk_ms.max(self.blamed_network_ms().map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
+        let from_ms = if self.any_may_return { self.blamed_network_ms() } else { self.returned_ms };
+        disk_ms.max(from_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
     }
 
     /// Could the fault lie in this node's network rather than in the silent nodes? If so, their eviction is deferred.
     /// `since_ms`: when they went missing. While this node is outvoted, each call restarts the grace period.
     ///
-    /// A fault of the whole network leaves no majority of the nodes connected, so a majority never waits. A smaller
-    /// partition waits until its heuristics have passed since the silence began. If the silent nodes have more votes
-    /// than the partition, it also waits for `HOLD_DOWN_MS`. Silent nodes whose own heuristics fail are not counted.
+    /// Nodes that are a quorum without the quorum disk never wait. Any other partition waits until its heuristics have
+    /// passed since the silence began. If the silent nodes have more votes than the partition, it also waits for
+    /// `HOLD_DOWN_MS`. Silent nodes whose own heuristics fail are not counted.
     pub(super) fn poll_hold_down(&mut self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {
         if !state.qdisk.is_usable(cx) || quorum::is_quorum_without_qdisk(cx, state) {
             return false;
@@ -158,10 +161,9 @@ impl Outage {
         let outvoted = silent_votes > cx.votes(state.peers.reachable(), false) && cx.now_ms < since_ms + HOLD_DOWN_MS;
         if outvoted {
             self.outvoted_ms = Some(cx.now_ms);
-        } else if silent.is_empty() {
-            // The slot of a node that has died can look alive for a moment longer than its heartbeats.
-            self.outvoted_ms = None;
         }
+        // The slot of a node that has died can look alive for a moment longer than its heartbeats.
+        self.any_may_return = !silent.is_empty();
         unconfirmed || outvoted || doubted_ms().any(|at_ms| self.may_still_recover(cx, state, at_ms))
     }
 

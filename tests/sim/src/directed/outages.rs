@@ -282,3 +282,18 @@ pub(super) fn e11_dead_majority_gets_no_grace_period() {
         holds(&world);
     }
 }
+
+/// Three partitions wait for the network, and two of them die meanwhile. Only the first of the survivors proposes.
+pub(super) fn e12_survivors_take_turns_after_a_wait() {
+    for seed in 1..=4 {
+        let (mut world, leader, others) = all_in(Options { seed, ..behind_a_switch(5) });
+        world.run_to(world.now() + 10 * S + seed * 43 * MS);
+        let (few, many) = (&others[..2], [leader, others[2], others[3]]);
+        world.cut(few, &many, true);
+        world.cut(&many[..1], &many[1..], true);
+        world.run_to(world.now() + 10 * S);
+        many.iter().for_each(|id| world.power_off(*id));
+        check_never(&world, few[1], 20 * S, prepares);
+        reach(&mut world, "the survivors go on", |world| world.all_in(few.iter().copied().collect()));
+    }
+}
