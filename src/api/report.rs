@@ -27,7 +27,7 @@ pub struct Status {
     pub view: Option<String>,
     pub phase: Option<String>,
     pub gate_open: Option<String>,
-    pub renewed_ms_ago: Option<u64>,
+    pub fences_by_watchdog: bool,
     pub uptime_ms: u64,
     pub cpu_ms: u64,
     pub memory: Memory,

@@ -219,8 +219,7 @@ impl LeaveCommand {
 
     fn leave(&self, agent: Client<'_>, tool: &str) -> Result<Exit, Failure> {
         let request = if self.now { Request::LeaveNow } else { Request::Leave };
-        // Only a node that fences by watchdog has a lease to renew.
-        if self.no_reset && agent.report::<Status>()?.renewed_ms_ago.is_some() {
+        if self.no_reset && agent.report::<Status>()?.fences_by_watchdog {
             return Err((Exit::No, Self::WOULD_RESET.into()));
         }
         if self.dry_run {

@@ -111,6 +111,7 @@ pub(super) fn json(snapshot: &Snapshot<'_>, json: &mut Json<'_>) -> fmt::Result 
     json.maybe_text("phase", status.view.as_ref().map(|(_, how_far)| phase(*how_far)))?;
     json.maybe_text("gate_open", status.gate_open)?;
     super::mounts::json(snapshot, json)?;
+    json.flag("fences_by_watchdog", agent.cluster.fencing.watchdog.is_some())?;
     json.maybe_number("renewed_ms_ago", status.renewed_ms_ago)?;
     json.number("longest_silence_ms", status.nodes.iter().map(|node| node.longest_silence_ms).max().unwrap_or(0))?;
     json.number("silence_limit_ms", agent.cluster.timing.silence_ms())?;

@@ -34,8 +34,7 @@ export function reservations({ keys, reservation, status, name }) {
             Keys: disk.keys.map(key => owner(key.node, key.key)).sort().join(", ") || "None",
         }));
     });
-    const byWatchdog = status.renewed_ms_ago !== null;
-    return card("Reservations", null, byWatchdog ? hint("None. Watchdogs fence the nodes.") : disks,
+    return card("Reservations", null, status.fences_by_watchdog ? hint("None. Watchdogs fence the nodes.") : disks,
         status.warnings.map(warning => hint(`${capital(warning)}.`)));
 }
 
