@@ -153,7 +153,7 @@ pub enum Message {
     Greeting {
         /// The highest incarnation of the receiver known to the sender. A receiver that is choosing takes a higher one.
         known_incarnation: Incarnation,
-        /// Time since the sender last seen the receiver, in ms; `None` if never.
+        /// Time since the sender last saw the receiver, in ms; `None` if never.
         seen_ms_ago: Option<u32>,
     },
     /// Tells a node that it is not in the sender's configuration any more.

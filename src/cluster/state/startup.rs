@@ -75,7 +75,7 @@ impl Startup {
         is_first
     }
 
-    /// Records a member's report of how long ago it last seen this node; `None` if never.
+    /// Records a member's report of how long ago it last saw this node; `None` if never.
     pub fn record_greeting(&mut self, cx: &Cx, seen_ms_ago: Option<u32>, step: &mut Step<'_>) {
         let last_seen_ms = seen_ms_ago.and_then(|ago_ms| cx.now_ms.checked_sub(ago_ms.into()));
         match last_seen_ms.filter(|last_seen_ms| *last_seen_ms > cx.started_ms) {

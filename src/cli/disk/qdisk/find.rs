@@ -20,7 +20,7 @@ pub enum FindError {
 }
 
 impl FindError {
-    /// The exit code (`cli::qdisk`).
+    /// The exit code (`cli::disk::qdisk`).
     pub fn exit(&self) -> Exit {
         match self {
             FindError::Absent(..) => Exit::Device,

@@ -100,7 +100,7 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    /// The exit code (`cli::qdisk`).
+    /// The exit code (`cli::disk::qdisk`).
     pub fn exit(&self) -> Exit {
         match self {
             FormatError::Declined => Exit::No,

@@ -1,4 +1,4 @@
-//! The options of the commands in `cli::qdisk`.
+//! The options of the commands in `cli::disk::qdisk`.
 
 use std::path::PathBuf;
 use std::time::Duration;

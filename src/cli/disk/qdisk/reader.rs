@@ -33,7 +33,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// The exit code (`cli::qdisk`).
+    /// The exit code (`cli::disk::qdisk`).
     pub fn exit(&self) -> Exit {
         match self {
             ReadError::Failed(_) => Exit::Device,
