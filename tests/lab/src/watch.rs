@@ -11,8 +11,9 @@ use crate::machines::{ANSWER_WITHIN, BOOT_WITHIN, Machines};
 use crate::vm::lab::Lab;
 use crate::{wait, writes};
 
-/// The timeout for nodes to boot and form a view, on a busy host.
-pub const TOGETHER_WITHIN: Duration = Duration::from_secs(120);
+/// The timeout for nodes to boot and form a view, on a busy host. A node that fails for the fourth time is kept out for
+/// a minute of it.
+pub const TOGETHER_WITHIN: Duration = Duration::from_secs(180);
 
 /// The message that the agent logs before it resets the machine.
 pub const RESETS: &str = "self-fence: ";

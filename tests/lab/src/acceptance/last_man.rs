@@ -37,10 +37,9 @@ pub fn fall(story: &mut Story, watch: &Watch<'_, impl Machines>) -> Result<()> {
         ));
     }
     let last = left[0];
-    let status = watch.status(last)?;
-    ensure!(status.quorate && status.gate_open.is_some(), "the last node has lost its quorum or its gate: {status:?}");
+    ensure!(watch.together(&left)?[&last] == before[&last], "the last node has been reset");
     ensure!(watch.holder()? == last, "the last node does not hold the reservation");
-    story.saw(format_args!("node {last} is alone, has quorum with {} votes, and writes", status.total_votes));
+    story.saw(format_args!("node {last} is alone, has quorum with {} votes, and writes", watch.votes(1)));
     story.figure(format_args!("at most {} ms each", took.iter().max().unwrap_or(&0)));
     Ok(())
 }

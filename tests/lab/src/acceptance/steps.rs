@@ -10,9 +10,6 @@ use crate::wait;
 use crate::watch::{Marks, Members, Watch, plain};
 use crate::writes::LastWrite;
 
-/// The budget from the end of the tolerated pause to the active view, under emulation and without the waits for the
-/// target. With the short pause of the lab that is 4 s from the fault.
-const ACTIVE_WITHIN_BUDGET: Duration = Duration::from_millis(3200);
 /// The timeout for the active view.
 pub const ACTIVE_WITHIN: Duration = Duration::from_secs(60);
 
@@ -109,8 +106,9 @@ pub fn evicted(
     ));
     watch.writing(&members)?;
     story.saw("the workloads of all survivors keep writing");
-    let pause = Duration::from_millis(watch.cluster.timing.tolerated_pause_ms());
-    let budget = pause + ACTIVE_WITHIN_BUDGET + watch.drain() + watch.lab.abort_within();
+    // One suspect time to notice the fault, and one for all the rest under emulation: 4 s with the timing of the lab.
+    let budget =
+        Duration::from_millis(2 * watch.cluster.timing.suspect_ms()) + watch.drain() + watch.lab.abort_within();
     ensure!(took <= budget, "the view was activated after {took:?}, which exceeds {budget:?}");
     Ok(last)
 }
@@ -169,6 +167,7 @@ pub fn resume(story: &mut Story, watch: &Watch<'_, impl Machines>, paused: Pause
 /// Step 6.
 pub fn unplug(story: &mut Story, watch: &Watch<'_, impl Machines>, node: u8) -> Result<()> {
     let before = watch.together(&watch.ids())?;
+    watch.writing(&before)?;
     let (marks, since) = (watch.marks(), Instant::now());
     watch.lab.set_link(node, false)?;
     story.did(format_args!("unplugged the network of node {node}; it still reaches both disks"));

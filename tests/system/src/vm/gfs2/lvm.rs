@@ -23,7 +23,7 @@ const VOLUME: &str = "/dev/my-vg1/my-store1";
 
 /// The workload mounts the file system, because the volume must be activated first.
 pub fn run(run: &Run, story: &mut Story) -> Result<()> {
-    let config = run.target.suit(Config::for_lab("gfs2")?.first_nodes(NODES)).0.without_mounts();
+    let config = run.target.suit(Config::as_shipped("gfs2")?.first_nodes(NODES)).0.without_mounts();
     let cluster = config.cluster()?;
     let mut lab = prepare(run, NODES, config, Extras::default().with_module("gfs2").with_storage_tools()?)?;
     lab.boot_nodes()?;
