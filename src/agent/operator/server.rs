@@ -289,6 +289,7 @@ impl fmt::Write for Out<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
     use super::*;
 
     /// A path unique to one test.
@@ -353,7 +354,13 @@ mod tests {
         assert_eq!(Server::bind(&path, None).map(drop).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         assert!(UnixStream::connect(&path).is_ok(), "the first one still listens");
         drop(first);
-        assert!(UnixStream::connect(&path).is_err() && path.exists());
+        // A child of another test has a copy of the socket until it executes its program.
+        let until = Instant::now() + Duration::from_secs(20);
+        while UnixStream::connect(&path).is_ok() {
+            assert!(Instant::now() < until, "the socket still listens");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        assert!(path.exists());
         let _second = Server::bind(&path, None).unwrap();
         assert!(UnixStream::connect(&path).is_ok());
         remove(&path);

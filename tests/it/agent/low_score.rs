@@ -7,14 +7,15 @@ use quorate::api::Exit;
 use quorate::config::{Heuristic, Probe};
 use serde_json::Value;
 
-use crate::support::lab::Lab;
+use crate::support::lab::{Lab, own_address};
 use crate::support::process::{Agent, wait_for};
 use crate::support::text::unwrapped;
 
 /// Starts node 1 of two. Alone it has quorum only with the quorum disk. Its heuristic tests the port of the returned
 /// listener.
 fn start_alone(name: &str, reboot: bool) -> (Lab, Agent, TcpListener) {
-    let router = TcpListener::bind("127.0.0.1:0").unwrap();
+    // Nothing else has this address, so the port stays free when the router is dropped.
+    let router = TcpListener::bind((own_address(200 + u8::from(reboot)), 0)).unwrap();
     let probe = Probe::Tcp(router.local_addr().unwrap());
     let lab = Lab::new(name, 2, |cluster| {
         let qdisk = cluster.qdisk.as_mut().unwrap();

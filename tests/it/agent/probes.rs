@@ -152,6 +152,10 @@ fn the_owner_of_an_address_is_found() {
 
 #[test]
 fn open_and_closed_ports_are_distinguished() {
+    // A child of another test would keep a closed socket open until it executes its program.
+    if !inside("true") {
+        return;
+    }
     for address in ["127.0.0.1:0", "[::1]:0"] {
         let listener = TcpListener::bind(address).unwrap();
         let address = listener.local_addr().unwrap();

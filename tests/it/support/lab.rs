@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use quorate::base::limits::BLOB_BYTES_MAX;
 use quorate::config::build::Loopback;
@@ -16,8 +16,16 @@ use crate::support::process::Agent;
 
 /// More than the area of a quorum disk. The files are sparse.
 const DISK_BYTES: u64 = 64 << 20;
-/// The last byte of an address is the number of the lab times this, plus the node.
-const NODES_MAX: u8 = 4;
+/// The port of the first lab. Those up to 32767 are never given to outgoing connections.
+const FIRST_PORT: u16 = 1024;
+/// Numbers the labs of this process.
+static LABS: AtomicU16 = AtomicU16::new(0);
+
+/// A loopback address that no other process uses.
+pub fn own_address(last: u8) -> IpAddr {
+    let process = std::process::id();
+    Ipv4Addr::new(127, (1 + process / 256 % 250) as u8, (process % 256) as u8, last).into()
+}
 
 /// For tests that start many processes: on a busy machine these can stall an agent for more than the lab's one second.
 pub fn tolerate_stalls(cluster: &mut Cluster) {
@@ -33,7 +41,6 @@ pub struct Lab {
 impl Lab {
     /// Creates the files; starts no agent. With more than one node there is a quorum disk, unless `edit` removes it.
     pub fn new(name: &str, nodes: u8, edit: impl FnOnce(&mut Cluster)) -> Lab {
-        assert!(nodes <= NODES_MAX);
         let dir = std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
@@ -41,19 +48,15 @@ impl Lab {
             name: "lab",
             id: 0,
             nodes,
-            first_port: 1024,
+            first_port: FIRST_PORT,
             key: [7; 32],
             data: "data.img",
             qdisk: (nodes > 1).then_some("qdisk.img"),
         };
         let mut cluster = plan.cluster().unwrap();
-        // The addresses are unique among all processes, and among the tests of this one.
-        static LABS: AtomicU8 = AtomicU8::new(0);
-        let (process, lab) = (std::process::id(), LABS.fetch_add(1, Ordering::Relaxed));
-        for (number, node) in cluster.nodes.iter_mut().enumerate() {
-            let last = 1 + lab * NODES_MAX + number as u8;
-            let ip = Ipv4Addr::new(127, (1 + process / 256 % 250) as u8, (process % 256) as u8, last);
-            node.addresses[0].ip = IpAddr::V4(ip);
+        let lab = LABS.fetch_add(1, Ordering::Relaxed);
+        for node in &mut cluster.nodes {
+            (node.addresses[0].ip, node.addresses[0].port) = (own_address(node.id.get()), FIRST_PORT + lab);
         }
         edit(&mut cluster);
         let lab = Lab { dir, cluster };
