@@ -196,8 +196,10 @@ impl Node {
         let Node { cx, state, policy, .. } = self;
         for node in cx.others().iter() {
             let foreign = configs::foreign(cx, state, node);
-            if state.peers.set_foreign_config(node, foreign) {
-                foreign.into_iter().for_each(|config| step.trace(Trace::OtherConfig(node, config)));
+            // The last heartbeat of a node that is off says nothing about what it will run.
+            let running = foreign.filter(|_| policy.detector.is_seen(cx, node));
+            if state.peers.set_foreign_config(node, running) {
+                running.into_iter().for_each(|config| step.trace(Trace::OtherConfig(node, config)));
             }
             // A node with a different configuration may count votes differently, so ignore its votes.
             let alive = policy.detector.poll(cx, state, &policy.requests, node) && foreign.is_none();

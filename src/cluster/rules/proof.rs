@@ -8,7 +8,7 @@
 //! activation, unless READ FULL STATUS shows that it was there before the failure, on an initiator port that belongs to
 //! no node, or unless all nodes are members.
 
-use super::{aborts, lease, quorum, register};
+use super::{aborts, configs, lease, quorum, register};
 use crate::base::{Incarnation, NodeId, NodeSet, PrKey, View};
 use crate::cluster::cx::Cx;
 use crate::cluster::requests::RequestRefused;
@@ -209,10 +209,9 @@ pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionR
         return Err(RequestRefused::Unknown);
     }
     if state.qdisk.slot_is_unrecoverable(cx, node) {
-        let peer = state.peers.of(node);
         // The slot may be intact but signed with the key of the peer's configuration.
-        let confirmed = EvictionRequest { node, incarnation: peer.known };
-        return if peer.foreign_config.is_some() { Err(RequestRefused::Runs) } else { Ok(confirmed) };
+        let confirmed = EvictionRequest { node, incarnation: state.peers.of(node).known };
+        return if configs::foreign(cx, state, node).is_some() { Err(RequestRefused::Runs) } else { Ok(confirmed) };
     }
     let Some(view) = quorum::led_view(state) else {
         return Err(RequestRefused::NotCoordinator(state.member.coordinator().filter(|other| *other != cx.me())));

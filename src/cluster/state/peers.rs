@@ -32,7 +32,7 @@ pub struct Peer {
     echo_sent_ms: Option<u64>,
     /// When the peer last became alive.
     pub alive_since_ms: u64,
-    /// The peer's configuration, if it differs from this node's.
+    /// The peer's configuration, if it is heard and that differs from this node's.
     pub foreign_config: Option<ConfigStamp>,
     /// The peer acts on no view older than this committed one.
     pub acked_view: ViewId,

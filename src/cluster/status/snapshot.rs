@@ -83,7 +83,7 @@ fn node_status(cx: &Cx, state: &State, policy: &Policy, node: NodeId, now_ms: u6
         alive,
         config,
         staged,
-        other_config: peer.foreign_config.filter(|_| policy.detector.is_seen(cx, node)),
+        other_config: peer.foreign_config,
         incarnation: state.peers.incarnation_of(cx, node),
         flags: peer.flags(),
         score: peer.heartbeat.map_or(0, |last| last.score),

@@ -48,7 +48,7 @@ fn to_join(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
     let known = configs::removed(cx, state)
         .map(Waiting::Removed)
         .or_else(|| plan::wanted_config(cx, state).map(Waiting::Config))
-        .or_else(|| for_other_config(cx, state, policy))
+        .or_else(|| for_other_config(cx, state))
         .or_else(|| election::living_coordinator(cx, state, policy).map(Waiting::Coordinator));
     if let Some(known) = known {
         return known;
@@ -64,9 +64,8 @@ fn to_join(cx: &Cx, state: &State, policy: &Policy) -> Waiting {
 }
 
 /// The first node that is heard and runs a different configuration.
-fn for_other_config(cx: &Cx, state: &State, policy: &Policy) -> Option<Waiting> {
-    let mut seen = cx.others().iter().filter(|node| policy.detector.is_seen(cx, *node));
-    let (node, theirs) = seen.find_map(|node| Some((node, state.peers.of(node).foreign_config?)))?;
+fn for_other_config(cx: &Cx, state: &State) -> Option<Waiting> {
+    let (node, theirs) = cx.others().iter().find_map(|node| Some((node, state.peers.of(node).foreign_config?)))?;
     Some(Waiting::OtherConfig { node, theirs, ours: cx.config })
 }
 
@@ -90,7 +89,7 @@ fn in_view(cx: &Cx, state: &State, policy: &Policy, view: &View) -> Waiting {
     }
     if !quorum::is_quorate(cx, state) {
         let votes = Waiting::Votes { have: quorum::present_votes(cx, state).0, need: cx.quorum() };
-        return for_other_config(cx, state, policy).or_else(|| for_network(cx, state, policy)).unwrap_or(votes);
+        return for_other_config(cx, state).or_else(|| for_network(cx, state, policy)).unwrap_or(votes);
     }
     match for_network(cx, state, policy) {
         Some(network) if policy.election.stance(cx).delays => network,

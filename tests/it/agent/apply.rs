@@ -76,6 +76,17 @@ fn config_apply_reports_failing_heuristics() {
     assert!(code == Some(0) && printed.contains("is active here."), "{printed}");
 }
 
+#[test]
+fn a_node_that_is_off_raises_no_alarm_about_its_configuration() {
+    let lab = Lab::new("absent", 2, |_| ());
+    let mut agents = lab.start_all();
+    drop(agents.pop());
+    agents[0].wait_line("Fenced my-vm2");
+    assert_eq!(apply(&lab, &Cluster { version: 2, ..lab.cluster.clone() }, "60").0, Some(0));
+    let events = lab.events(1);
+    assert!(!events.iter().any(|event| event.contains("does not vote with it")), "{events:#?}");
+}
+
 /// With its old image the removed node would form a cluster of its own. There is no quorum disk that could tell it of
 /// its removal.
 #[test]
