@@ -214,7 +214,8 @@ pub fn may_confirm_off(cx: &Cx, state: &State, node: NodeId) -> Result<EvictionR
         return if configs::foreign(cx, state, node).is_some() { Err(RequestRefused::Runs) } else { Ok(confirmed) };
     }
     let Some(view) = quorum::led_view(state) else {
-        return Err(RequestRefused::NotCoordinator(state.member.coordinator().filter(|other| *other != cx.me())));
+        let coordinator = state.member.coordinator().filter(|other| state.peers.is_alive(*other));
+        return Err(RequestRefused::NotCoordinator(coordinator));
     };
     let incarnation = view.incarnations.of(node);
     let unprovable = view.victims.intersection(view.reregister).union(aborts::unprovable(state, view));
