@@ -2,13 +2,13 @@
 
 /// std's macros panic on a broken pipe. These discard the output instead, and replace control characters.
 macro_rules! print {
-    ($($text:tt)*) => { $crate::cli::put(&mut std::io::stdout(), format_args!($($text)*)) };
+    ($($text:tt)*) => { $crate::cli::term::put(format_args!($($text)*)) };
 }
 macro_rules! println {
     ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
 }
 macro_rules! eprint {
-    ($($text:tt)*) => { $crate::cli::put(&mut std::io::stderr(), format_args!($($text)*)) };
+    ($($text:tt)*) => { $crate::cli::term::put_error(format_args!($($text)*)) };
 }
 macro_rules! eprintln {
     ($($text:tt)*) => { eprint!("{}\n", format_args!($($text)*)) };
@@ -37,7 +37,6 @@ use argh::{ArgsInfo, FromArgs};
 use crate::api::Exit;
 use crate::base::nearest::nearest;
 use crate::ui::options::AgentCommand;
-use crate::ui::printable::Printable;
 use crate::ui::{Topic, usage};
 use command::{Arguments, Command};
 pub use term::CONFIRMATION;
@@ -57,10 +56,6 @@ Usage: quorate COMMAND
 
 `quorate --help` lists all commands.
 ";
-
-fn put(out: &mut dyn std::io::Write, text: std::fmt::Arguments<'_>) {
-    let _ = write!(out, "{}", Printable(text));
-}
 
 /// True if process 1 with this command line is the init of a machine, and not a command in a container.
 ///
@@ -83,6 +78,13 @@ fn subcommands(group: &str) -> Vec<&'static str> {
 
 /// Parses the command line and runs the command. `agent` runs the agent, which is a layer above this one.
 pub fn main(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
+    let code = run(agent);
+    let Some(error) = term::lost_output() else { return code };
+    eprintln!("quorate: cannot write to standard output: {error}");
+    if code == ExitCode::SUCCESS { Exit::No.into() } else { code }
+}
+
+fn run(agent: impl FnOnce(AgentCommand) -> ExitCode) -> ExitCode {
     let args: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
     let Ok(args) = args else {
         eprintln!("quorate: the command line is not UTF-8; write names in ASCII");

@@ -1,12 +1,14 @@
 //! The terminal: paragraphs within 80 columns, errors, the confirmation of a change, and the progress of a wait.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::{self, Display, Write as _};
 use std::io::{self, IsTerminal, Write as _};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use serde::de::DeserializeOwned;
 
 use crate::api::{Client, Exit, Failure, Reply, State};
+use crate::ui::printable::Printable;
 use crate::ui::wrap::Wrap;
 
 /// The question before every change.
@@ -15,6 +17,34 @@ pub const CONFIRMATION: &str = "Type `yes` to continue: ";
 const POLL: Duration = Duration::from_millis(200);
 /// Interval between progress lines.
 const REPORT: Duration = Duration::from_secs(5);
+
+/// The first error of standard output.
+static LOST: OnceLock<io::Error> = OnceLock::new();
+
+/// Writes to standard output as it is. A closed pipe ends the output, and is not an error.
+pub(super) fn put_raw(text: impl Display) {
+    let mut out = io::stdout();
+    if let Err(error) = write!(out, "{text}").and_then(|()| out.flush())
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        _ = LOST.set(error);
+    }
+}
+
+/// Writes to standard output, without control characters.
+pub(super) fn put(text: fmt::Arguments<'_>) {
+    put_raw(Printable(text));
+}
+
+/// Writes to standard error, without control characters.
+pub(super) fn put_error(text: fmt::Arguments<'_>) {
+    _ = write!(io::stderr(), "{}", Printable(text));
+}
+
+/// Why some of the output did not arrive, on a full disk for example.
+pub(super) fn lost_output() -> Option<&'static io::Error> {
+    LOST.get()
+}
 
 /// Word-wraps the text and appends a newline.
 pub fn wrapped(text: impl Display) -> String {

@@ -897,3 +897,16 @@ fn a_file_system_beyond_the_data_disks_is_an_alarm_that_names_its_device() {
         }
     });
 }
+
+/// A copy of the configuration on a full disk must not look like a backup.
+#[test]
+fn output_that_cannot_be_written_is_a_failure() {
+    let lab = crate::support::lab::Lab::new("full", 1, |_| {});
+    let _agents = lab.start_all();
+    for args in [&["version"][..], &["status", "--socket", &lab.socket(1)]] {
+        let full = std::fs::File::create("/dev/full").unwrap();
+        let output = lab.command().args(args).stdout(full).output().unwrap();
+        let why = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && why.contains("No space left"), "{args:?}: {output:?}");
+    }
+}
