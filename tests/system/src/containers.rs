@@ -70,13 +70,22 @@ pub fn web() -> Result<()> {
 pub fn package() -> Result<()> {
     play(&Config::for_lab("three-node-no-qdisk")?, |story, watch| {
         let nodes = watch.lab;
-        story.step("a removal that would cost the quorum stops nothing", |story| {
+        story.step("a removal that would cost the quorum changes nothing", |story| {
             watch.together(&watch.ids())?;
             nodes.kill(3)?;
             watch.together(&[1, 2])?;
             nodes.shell(1, "systemctl start quorate-active.target")?;
+            nodes.shell(1, "systemctl stop quorate-services")?;
             story.saw(nodes.shell(1, "! dpkg --remove quorate")?);
             nodes.shell(1, "for unit in quorate quorate-active.target; do systemctl is-active $unit || exit; done")?;
+            nodes.shell(1, "! systemctl is-active quorate-services && ! systemctl list-jobs | grep quorate")?;
+            watch.together(&[1, 2]).map(drop)
+        })?;
+        story.step("a stop that would cost the quorum fails, and the units come back", |story| {
+            story.saw(nodes.shell(1, "! systemctl stop quorate")?);
+            wait::until("the units of node 1", BOOT_WITHIN, || {
+                Ok(nodes.shell(1, "systemctl is-active quorate && systemctl is-active quorate-services").ok())
+            })?;
             watch.together(&[1, 2]).map(drop)
         })?;
         story.step("a removal lets the node leave, and warns of /etc/fstab", |story| {
