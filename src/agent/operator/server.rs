@@ -289,8 +289,8 @@ impl fmt::Write for Out<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
     use super::*;
+    use std::time::{Duration, Instant};
 
     /// A path unique to one test.
     fn path(name: &str) -> std::path::PathBuf {

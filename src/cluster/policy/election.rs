@@ -146,8 +146,7 @@ pub fn should_prepare(cx: &Cx, state: &State, policy: &mut Policy, step: &mut St
     // would propose at once. So a node has to track the outage even before its turn.
     let isolated = policy.outage.poll_hold_down(cx, state, &policy.detector, since_ms);
     let Policy { outage, election, detector, .. } = &*policy;
-    let grace_end_ms = if outage::misses_members(state) { outage.grace_until_ms(cx) } else { 0 };
-    let outage_end_ms = grace_end_ms.max(outage.grace_from_ms());
+    let outage_end_ms = if outage::misses_members(state) { outage.grace_until_ms(cx) } else { outage.grace_from_ms() };
     let before = rank + u64::from(coordinator_may_regain_quorum(cx, state, policy, evictions));
     let turn_ms = since_ms.max(outage_end_ms) + before * cx.suspect_ms();
     cx.now_ms >= turn_ms.max(election.backoff_until_ms).max(election.cannot_fence_until_ms)

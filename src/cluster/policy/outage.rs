@@ -29,12 +29,8 @@ pub const HOLD_DOWN_MS: u64 = 15_000;
 /// The last outages of this node's network and of its paths to the quorum disk.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Outage {
-    /// When the network last showed signs of coming back from an outage.
-    returned_ms: Option<u64>,
-    /// When silent nodes last outvoted this node's partition.
-    outvoted_ms: Option<u64>,
-    /// Some silent node still writes to the quorum disk, so the grace period after `outvoted_ms` may be of use to it.
-    any_may_return: bool,
+    /// When this node last had reason to blame the network rather than the silent nodes.
+    grace_from_ms: Option<u64>,
     /// Since when the disk's votes have been continuously claimable.
     claimable_since_ms: Option<u64>,
     /// When the votes became unclaimable, if they still are.
@@ -80,10 +76,10 @@ impl Outage {
     /// A peer is alive again. If it is the first one, or an outage has just ended, the network may be coming back port
     /// by port, so the grace period of the other peers restarts.
     pub fn peer_returned(&mut self, cx: &Cx, state: &State) {
-        let outage_end_ms = self.claimable_since_ms.max(self.blamed_network_ms());
+        let outage_end_ms = self.claimable_since_ms.max(self.grace_from_ms);
         let outage_just_ended = outage_end_ms.is_some_and(|at_ms| cx.now_ms < at_ms + cx.suspect_ms());
         if state.member.is_warm() && state.peers.alive().count() == 1 || outage_just_ended {
-            self.returned_ms = Some(cx.now_ms);
+            self.grace_from_ms = Some(cx.now_ms);
         }
     }
 
@@ -96,7 +92,7 @@ impl Outage {
         };
         let alive = state.peers.alive();
         if state.member.is_warm() && silent(from) && !alive.is_empty() && alive.iter().all(silent) {
-            self.returned_ms = Some(cx.now_ms);
+            self.grace_from_ms = Some(cx.now_ms);
         }
     }
 
@@ -105,7 +101,7 @@ impl Outage {
     /// Since when this node has been connected to the quorum disk, or to a node other than `node`.
     pub fn watching_since_ms(&self, cx: &Cx, state: &State, node: NodeId) -> Option<u64> {
         let others = state.peers.alive().intersection(cx.others()).without(NodeSet::of(node));
-        let by_network = (!others.is_empty()).then_some(self.grace_from_ms());
+        let by_network = (!others.is_empty()).then_some(self.grace_from_ms.unwrap_or(0));
         self.usable_since_ms.into_iter().chain(by_network).min()
     }
 
@@ -124,26 +120,20 @@ impl Outage {
         fresh.union(not_back).intersection(cx.settings.nodes).without(state.peers.reachable())
     }
 
-    /// When this node last had reason to blame the network rather than the silent nodes.
-    fn blamed_network_ms(&self) -> Option<u64> {
-        self.returned_ms.max(self.outvoted_ms)
-    }
-
-    /// The same, or 0 if never.
+    /// When this node last had reason to blame the network; 0 if never.
     pub(super) fn grace_from_ms(&self) -> u64 {
-        self.blamed_network_ms().unwrap_or(0)
+        self.grace_from_ms.unwrap_or(0)
     }
 
     /// No node is evicted before this time. After an outage of the network or of the quorum disk the nodes come back
     /// one after the other, and each gets time to do so.
     pub(super) fn grace_until_ms(&self, cx: &Cx) -> u64 {
         let disk_ms = self.claimable_since_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms());
-        let from_ms = if self.any_may_return { self.blamed_network_ms() } else { self.returned_ms };
-        disk_ms.max(from_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
+        disk_ms.max(self.grace_from_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
     }
 
     /// Could the fault lie in this node's network rather than in the silent nodes? If so, their eviction is deferred.
-    /// `since_ms`: when they went missing. While this node is outvoted, each call restarts the grace period.
+    /// `since_ms`: when they went missing. While living nodes outvote this one, each call restarts the grace period.
     ///
     /// Nodes that are a quorum without the quorum disk never wait. Any other partition waits until its heuristics have
     /// passed since the silence began. If the silent nodes have more votes than the partition, it also waits for
@@ -159,12 +149,19 @@ impl Outage {
             |node: &NodeId| state.qdisk.slots().flags_of(*node).is_some_and(|it| !it.contains(NodeFlags::UNANSWERED));
         let silent_votes = cx.votes(silent.iter().filter(has_network).collect(), false);
         let outvoted = silent_votes > cx.votes(state.peers.reachable(), false) && cx.now_ms < since_ms + HOLD_DOWN_MS;
-        if outvoted {
-            self.outvoted_ms = Some(cx.now_ms);
+        if outvoted && !silent.iter().all(|node| self.may_have_died(cx, state, detector, node)) {
+            self.grace_from_ms = Some(cx.now_ms);
         }
-        // The slot of a node that has died can look alive for a moment longer than its heartbeats.
-        self.any_may_return = !silent.is_empty();
         unconfirmed || outvoted || doubted_ms().any(|at_ms| self.may_still_recover(cx, state, at_ms))
+    }
+
+    /// Did the slot of this silent peer stop changing together with its frames? It then looks alive for a moment longer,
+    /// which is no reason to blame the network. The last write of a dead node is read within two intervals.
+    fn may_have_died(&self, cx: &Cx, state: &State, detector: &Detector, node: NodeId) -> bool {
+        // Across a one-way cut the frames of a lost peer go on.
+        let silent_ms = state.peers.of(node).frame_ms.unwrap_or(0).min(detector.doubted_at_ms(cx, node));
+        let was_watched = self.usable_since_ms.is_some_and(|since_ms| since_ms <= silent_ms);
+        was_watched && !state.qdisk.slots().fresh(silent_ms + 2 * cx.disk_interval_ms(), 0).contains(node)
     }
 
     /// Did a peer that was doubted at this time go silent in an outage that this node had too, and from which this node

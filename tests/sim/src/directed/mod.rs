@@ -316,6 +316,7 @@ macro_rules! each_directed_scenario {
             e10_repeated_disk_failures_delay_an_eviction_once,
             e11_dead_majority_gets_no_grace_period,
             e12_survivors_take_turns_after_a_wait,
+            e13_pause_behind_a_silent_switch_resets_no_node,
             t3_node_without_disks_still_votes,
             o6_keys_that_change_during_the_proof_are_read_again,
             a6_register_with_unknown_result_is_not_repeated,

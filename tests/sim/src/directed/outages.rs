@@ -297,3 +297,22 @@ pub(super) fn e12_survivors_take_turns_after_a_wait() {
         reach(&mut world, "the survivors go on", |world| world.all_in(few.iter().copied().collect()));
     }
 }
+
+/// While the switch is silent, two of three nodes are paused for a time that is tolerated. On the quorum disk they then
+/// look dead for a moment.
+pub(super) fn e13_pause_behind_a_silent_switch_resets_no_node() {
+    for seed in 1..=8 {
+        let (mut world, _, others) = all_in(Options { seed, heuristics: false, ..behind_a_switch(3) });
+        world.run_to(world.now() + 10 * S + seed * 61 * MS);
+        world.silence_switch(false);
+        world.run_to(world.now() + 5 * S + seed * 67 * MS);
+        others.iter().for_each(|id| world.pause(*id, true));
+        world.run_to(world.now() + TIMING.tolerated_pause_ms() * MS);
+        others.iter().for_each(|id| world.resume(*id));
+        world.run_to(world.now() + 2 * S);
+        world.end_silence(0);
+        world.run_to(world.now() + 10 * S);
+        assert!(world.counters.self_fences.is_empty(), "a node was reset, seed {seed}");
+        check_recovery(world);
+    }
+}
