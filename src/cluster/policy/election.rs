@@ -247,7 +247,9 @@ pub(super) fn may_evict_now(cx: &Cx, state: &State, policy: &mut Policy, step: &
 /// does not promise is evicted, so that is the full suspect time for which it may stay silent.
 fn promises_overdue_ms(cx: &Cx, state: &State, policy: &Policy, tally: &Tally) -> Option<u64> {
     let unanswered = state.peers.alive().without(tally.votes.nodes());
-    let waited_ms = unanswered.iter().map(|node| policy.detector.answer_overdue_ms(cx, node, tally.since_ms)).min();
+    // No peer could answer while the network was away.
+    let asked_ms = tally.since_ms.max(policy.outage.grace_from_ms());
+    let waited_ms = unanswered.iter().map(|node| policy.detector.answer_overdue_ms(cx, node, asked_ms)).min();
     let delay_ms = cx.suspect_ms() + state.qdisk.slot_lag_ms(cx);
     waited_ms.unwrap_or(cx.now_ms - tally.since_ms).checked_sub(delay_ms)
 }
@@ -261,7 +263,7 @@ pub fn has_enough_promises(cx: &Cx, state: &State, policy: &mut Policy, tally: &
     let isolated = policy.outage.poll_hold_down(cx, state, &policy.detector, since_ms);
     let qdisk_answered = tally.votes.qdisk || !quorum::may_claim_qdisk(cx, state);
     let all_promised = qdisk_answered && state.peers.alive().is_subset(tally.votes.nodes());
-    !isolated && (all_promised || may_go_on_without)
+    !isolated && !policy.outage.awaits_members(cx, state) && (all_promised || may_go_on_without)
 }
 
 /// Has this node waited long enough for a quorum of promises?

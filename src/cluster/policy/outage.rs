@@ -132,6 +132,11 @@ impl Outage {
         disk_ms.max(self.grace_from_ms.map_or(0, |back_ms| back_ms + cx.suspect_ms().max(RETURN_MS)))
     }
 
+    /// Is a member missing during a grace period?
+    pub(super) fn awaits_members(&self, cx: &Cx, state: &State) -> bool {
+        misses_members(state) && cx.now_ms < self.grace_until_ms(cx)
+    }
+
     /// Could the fault lie in this node's network rather than in the silent nodes? If so, their eviction is deferred.
     /// `since_ms`: when they went missing. While living nodes outvote this one, each call restarts the grace period.
     ///
@@ -195,7 +200,7 @@ impl Outage {
     ///
     /// After an outage of the network or of the quorum disk, members are not evicted before `grace_until_ms`.
     pub(super) fn expects_more_losses(&self, cx: &Cx, state: &State, detector: &Detector, since_ms: u64) -> bool {
-        if misses_members(state) && cx.now_ms < self.grace_until_ms(cx) {
+        if self.awaits_members(cx, state) {
             return true;
         }
         let is_awaited = |node| cx.now_ms < since_ms + cx.suspect_ms().max(detector.tolerated_for_ms(cx, node));

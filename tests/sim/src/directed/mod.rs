@@ -317,6 +317,7 @@ macro_rules! each_directed_scenario {
             e11_dead_majority_gets_no_grace_period,
             e12_survivors_take_turns_after_a_wait,
             e13_pause_behind_a_silent_switch_resets_no_node,
+            e14_candidate_waits_for_returning_nodes,
             t3_node_without_disks_still_votes,
             o6_keys_that_change_during_the_proof_are_read_again,
             a6_register_with_unknown_result_is_not_repeated,

@@ -316,3 +316,25 @@ pub(super) fn e13_pause_behind_a_silent_switch_resets_no_node() {
         check_recovery(world);
     }
 }
+
+/// A node has begun to take over when it finds that the others are alive behind a cut network. When that returns, at
+/// once or link by link, they get the time to answer.
+pub(super) fn e14_candidate_waits_for_returning_nodes() {
+    for (seed, apart) in (1..=6).flat_map(|seed| [(seed, 0), (seed, S)]) {
+        let (mut world, leader, others) = all_in(Options { seed, heuristics: false, ..behind_a_switch(3) });
+        world.run_to(world.now() + 10 * S);
+        let (candidate, paused) = (others[0], [others[1], leader]);
+        world.cut_network(0, true);
+        paused.iter().for_each(|id| world.pause(*id, true));
+        pause_at(&mut world, candidate, prepares);
+        world.hang_qdisk(candidate, world.now() + S);
+        [candidate, leader, others[1]].iter().for_each(|id| world.resume(*id));
+        world.run_to(world.now() + (2 + seed) * S + seed * 31 * MS);
+        world.cut(&[candidate], &paused[..1], false);
+        world.run_to(world.now() + apart);
+        world.cut_network(0, false);
+        world.run_to(world.now() + 15 * S);
+        assert!(world.counters.self_fences.is_empty(), "a node was reset, seed {seed}, links {apart} us apart");
+        check_recovery(world);
+    }
+}
