@@ -120,7 +120,9 @@ const FIXED: &[Fixed] = &[
     Fixed(16384 - 10, b"SWAPSPACE2", Signature::Swap),
     Fixed(32768 - 10, b"SWAPSPACE2", Signature::Swap),
     Fixed(65536 - 10, b"SWAPSPACE2", Signature::Swap),
-    Fixed(4096 - 10, b"SWAP-LOCKSPACE", Signature::Swap),
+    Fixed(4096 - 10, b"SWAP-SPACE", Signature::Swap),
+    // Swap space with the image of a hibernated system (kernel/power/swap.c).
+    Fixed(4096 - 10, b"S1SUSPEND", Signature::Swap),
     Fixed(0, b"LUKS\xba\xbe", Signature::Luks),
     // The second LUKS2 header, which survives if only the first was wiped.
     Fixed(16384, b"SKUL\xba\xbe", Signature::Luks),

@@ -138,6 +138,8 @@ fn known_signatures_are_refused_without_force() {
         (82, b"FAT32   ".to_vec(), Signature::Fat),
         (32769, b"CD001".to_vec(), Signature::Iso9660),
         (4086, b"SWAPSPACE2".to_vec(), Signature::Swap),
+        (4086, b"SWAP-SPACE".to_vec(), Signature::Swap),
+        (4086, b"S1SUSPEND".to_vec(), Signature::Swap),
         (0, b"LUKS\xba\xbe".to_vec(), Signature::Luks),
         (512, b"LABELONE".to_vec(), Signature::Lvm2),
         (4096, md.to_vec(), Signature::MdRaid),
