@@ -229,6 +229,28 @@ fn a_quorum_disk_in_use_is_refused_with_the_names_of_its_nodes() {
 }
 
 #[test]
+fn a_disk_that_comes_into_use_during_the_question_is_refused() {
+    let disk = Disk::new("meanwhile", DISK_BYTES);
+    let mut wanted = disk.wanted(512);
+    let error = format(&wanted, |_| {
+        disk.put(4086, b"SWAPSPACE2");
+        true
+    });
+    assert!(matches!(error, Err(FormatError::Occupied(..))), "{error:?}");
+    (wanted.force, wanted.header.adopted) = (true, true);
+    format(&wanted, |_| true).unwrap();
+    let error = format(&wanted, |_| disk.driver(512, nodes(&[2])).write_slot(&slot(2, 1)).is_ok());
+    assert!(matches!(error, Err(FormatError::LivingAdopt(..))), "{error:?}");
+}
+
+#[test]
+fn unknown_data_is_reported_also_without_a_question() {
+    let disk = Disk::holding("unknown", 0, &[0x5a; 8192]);
+    let formatted = format(&disk.wanted(512), |_| true).unwrap().to_string();
+    assert!(formatted.ends_with("overwritten: unknown data"), "{formatted}");
+}
+
+#[test]
 fn unsuitable_disks_are_refused() {
     let small = Disk::new("small", 129 * 1024 - 512);
     let error = format(&small.wanted(512), |_| true).unwrap_err();

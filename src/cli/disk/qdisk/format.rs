@@ -53,6 +53,7 @@ pub struct Formatted {
     wanted: Wanted,
     /// The data that was overwritten.
     overwritten: Vec<Signature>,
+    had_unknown_data: bool,
 }
 
 impl fmt::Display for Formatted {
@@ -64,7 +65,7 @@ impl fmt::Display for Formatted {
         for signature in &self.overwritten {
             write!(f, "\noverwritten: {signature}")?;
         }
-        Ok(())
+        if self.had_unknown_data { f.write_str("\noverwritten: unknown data") } else { Ok(()) }
     }
 }
 
@@ -219,26 +220,46 @@ pub fn format(wanted: &Wanted, ask: impl FnOnce(&str) -> bool) -> Result<Formatt
             },
         )?;
     let unit = file.unit().map_err(|error| FormatError::Unfit(wanted.device.clone(), error))?;
-    let (mut found, in_tail) = signatures(&file).map_err(disk)?;
-    let area = Area::read_ours(&file).map_err(disk)?;
-    let mut nodes = NodeSet::EMPTY;
-    if area.is_ours() {
-        nodes = watch(&file, unit, &area).map_err(disk)?;
-        if !found.contains(&Signature::Quorate) {
+    let first = Contents::read(&file).map_err(disk)?;
+    let nodes = if first.area.is_ours() { watch(&file, unit, &first.area).map_err(disk)? } else { NodeSet::EMPTY };
+    refuse(wanted, &first.found, &describe(nodes, &first.area, unit))?;
+    if !ask(&question(wanted, &file, &first, nodes)) {
+        return Err(FormatError::Declined);
+    }
+    // The answer may have taken hours, in which other machines could use the disk.
+    let last = Contents::read(&file).map_err(disk)?;
+    let nodes = if last.area.is_ours() { first.area.changed(&last.area) } else { NodeSet::EMPTY };
+    refuse(wanted, &last.found, &describe(nodes, &last.area, unit))?;
+    write(wanted, &file, unit, last.in_tail).map_err(disk)?;
+    verify(wanted, &file, unit)?;
+    Ok(Formatted { wanted: wanted.clone(), had_unknown_data: last.is_unknown(), overwritten: last.found })
+}
+
+/// What a disk holds at one moment.
+struct Contents {
+    found: Vec<Signature>,
+    /// A signature is at the end of the disk, which formatting would otherwise leave intact.
+    in_tail: bool,
+    area: Area,
+}
+
+impl Contents {
+    fn read(file: &BlockFile) -> Result<Contents, BlockError> {
+        let ((mut found, in_tail), area) = (signatures(file)?, Area::read_ours(file)?);
+        if area.is_ours() && !found.contains(&Signature::Quorate) {
             // The header was wiped, but the promises in the slots may still be needed.
             found.push(Signature::Quorate);
         }
+        Ok(Contents { found, in_tail, area })
     }
-    refuse(wanted, &found, &describe(nodes, &area, unit))?;
-    if !ask(&question(wanted, &file, &found, nodes, &area)) {
-        return Err(FormatError::Declined);
+
+    /// Is it neither blank nor recognized?
+    fn is_unknown(&self) -> bool {
+        self.found.is_empty() && self.area.records.iter().any(|&byte| byte != 0)
     }
-    write(wanted, &file, unit, in_tail).map_err(disk)?;
-    verify(wanted, &file, unit)?;
-    Ok(Formatted { wanted: wanted.clone(), overwritten: found })
 }
 
-/// The signatures found on the disk, and whether any is at its end, which formatting would otherwise leave intact.
+/// The signatures found on the disk, and whether any is at its end.
 fn signatures(file: &BlockFile) -> Result<(Vec<Signature>, bool), BlockError> {
     let mut probe = AlignedBuf::zeroed(PROBE_BYTES);
     // The disk is large enough, since `unit()` succeeded.
@@ -313,7 +334,7 @@ fn refuse(wanted: &Wanted, found: &[Signature], living: &[String]) -> Result<(),
     Ok(())
 }
 
-fn question(wanted: &Wanted, file: &BlockFile, found: &[Signature], nodes: NodeSet, area: &Area) -> String {
+fn question(wanted: &Wanted, file: &BlockFile, contents: &Contents, nodes: NodeSet) -> String {
     let mut text = format!(
         "{}: {} MiB will become the quorum disk `{}` of cluster {}.\n",
         wanted.device.display(),
@@ -321,10 +342,10 @@ fn question(wanted: &Wanted, file: &BlockFile, found: &[Signature], nodes: NodeS
         wanted.header.label,
         wanted.header.cluster_name
     );
-    for signature in found {
+    for signature in &contents.found {
         text += &format!("It holds {signature}, which will be destroyed.\n");
     }
-    if found.is_empty() && area.records.iter().any(|&byte| byte != 0) {
+    if contents.is_unknown() {
         text += "It is not empty: unknown data will be destroyed.\n";
     }
     if !nodes.is_empty() {
