@@ -245,8 +245,10 @@ impl LeaveCommand {
 }
 
 fn name(word: &str) -> Result<NodeName, Failure> {
-    let why = || format!("`{word}` is too long for a node's name; `quorate nodes` lists them");
-    NodeName::of(word).ok_or_else(|| (Exit::Usage, why()))
+    let why = || format!("`{word}` cannot be a node's name; `quorate nodes` lists them");
+    // The request is a line of words.
+    let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
+    NodeName::of(word).filter(|_| is_word).ok_or_else(|| (Exit::Usage, why()))
 }
 
 /// Sends the request, after the operator has confirmed it unless that `is_confirmed` already.
