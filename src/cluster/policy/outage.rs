@@ -108,8 +108,9 @@ impl Outage {
     /// Nodes that write to the quorum disk but are not heard on the network. After an outage of the disk, nodes regain
     /// access one by one. So nodes that wrote before the outage are included for `HOLD_DOWN_MS` after its end.
     pub fn alive_on_disk_only(&self, cx: &Cx, state: &State) -> NodeSet {
-        // A stall of this length does not cause an eviction, so a slot up to this old counts as alive.
-        let (slots, alive_ms) = (state.qdisk.slots(), cx.fresh_ms().max(cx.settings.timing.tolerated_pause_ms()));
+        // A tolerated pause may begin just before a write is due, and the next write may be read an interval late.
+        let paused_ms = cx.settings.timing.tolerated_pause_ms() + 2 * cx.disk_interval_ms();
+        let (slots, alive_ms) = (state.qdisk.slots(), cx.fresh_ms().max(paused_ms));
         let fresh = slots.fresh(cx.now_ms, alive_ms);
         let back_ms = self.usable_since_ms.filter(|back_ms| cx.now_ms < back_ms + HOLD_DOWN_MS);
         let not_back = back_ms.zip(self.outage_since_ms).map_or(NodeSet::EMPTY, |(back_ms, away_ms)| {

@@ -298,21 +298,21 @@ pub(super) fn e12_survivors_take_turns_after_a_wait() {
     }
 }
 
-/// While the switch is silent, two of three nodes are paused for a time that is tolerated. On the quorum disk they then
-/// look dead for a moment.
+/// While the switch is silent, two of three nodes are paused for a time that is tolerated: from about the beginning of
+/// the silence, or later. Their slots then do not change for longer than that time.
 pub(super) fn e13_pause_behind_a_silent_switch_resets_no_node() {
-    for seed in 1..=8 {
+    for (seed, after) in (1..=12).flat_map(|seed| [(seed, 0), (seed, 5 * S)]) {
         let (mut world, _, others) = all_in(Options { seed, heuristics: false, ..behind_a_switch(3) });
         world.run_to(world.now() + 10 * S + seed * 61 * MS);
         world.silence_switch(false);
-        world.run_to(world.now() + 5 * S + seed * 67 * MS);
+        world.run_to(world.now() + after + seed * 83 * MS);
         others.iter().for_each(|id| world.pause(*id, true));
         world.run_to(world.now() + TIMING.tolerated_pause_ms() * MS);
         others.iter().for_each(|id| world.resume(*id));
         world.run_to(world.now() + 2 * S);
         world.end_silence(0);
         world.run_to(world.now() + 10 * S);
-        assert!(world.counters.self_fences.is_empty(), "a node was reset, seed {seed}");
+        assert!(world.counters.self_fences.is_empty(), "a node was reset, seed {seed}, pause after {after} us");
         check_recovery(world);
     }
 }
