@@ -236,11 +236,11 @@ fn a_disk_that_comes_into_use_during_the_question_is_refused() {
         disk.put(4086, b"SWAPSPACE2");
         true
     });
-    assert!(matches!(error, Err(FormatError::Occupied(..))), "{error:?}");
-    (wanted.force, wanted.header.adopted) = (true, true);
+    assert!(matches!(error, Err(FormatError::Changed(..))), "{error:?}");
+    wanted.force = true;
     format(&wanted, |_| true).unwrap();
     let error = format(&wanted, |_| disk.driver(512, nodes(&[2])).write_slot(&slot(2, 1)).is_ok());
-    assert!(matches!(error, Err(FormatError::LivingAdopt(..))), "{error:?}");
+    assert!(matches!(error, Err(FormatError::Changed(..))), "{error:?}");
 }
 
 #[test]

@@ -88,6 +88,8 @@ pub enum FormatError {
     Unfit(PathBuf, BlockError),
     /// It overlaps this data disk of the configuration.
     DataDisk(PathBuf, String),
+    /// It no longer holds what the question described.
+    Changed(PathBuf),
     /// There is data on it.
     Occupied(PathBuf, Vec<Signature>),
     /// The device is a quorum disk that these nodes are using.
@@ -114,6 +116,7 @@ impl FormatError {
             | FormatError::Verify(..)
             | FormatError::Unfit(..)
             | FormatError::DataDisk(..)
+            | FormatError::Changed(..)
             | FormatError::Occupied(..)
             | FormatError::Living(..)
             | FormatError::LivingAdopt(..) => Exit::Device,
@@ -157,6 +160,9 @@ impl fmt::Display for FormatError {
             FormatError::LivingAdopt(path, nodes) => {
                 write!(f, "{}: --adopt means that no node is running, but {} ", path.display(), nodes.join(", "))?;
                 f.write_str("wrote to it just now; nothing was written. Stop them, or omit --adopt")
+            }
+            FormatError::Changed(path) => {
+                write!(f, "{}: something has written to it since it was examined; nothing was written", path.display())
             }
             FormatError::Declined => f.write_str("nothing was written"),
             FormatError::Verify(path, what) => {
@@ -228,8 +234,10 @@ pub fn format(wanted: &Wanted, ask: impl FnOnce(&str) -> bool) -> Result<Formatt
     }
     // The answer may have taken hours, in which other machines could use the disk.
     let last = Contents::read(&file).map_err(disk)?;
-    let nodes = if last.area.is_ours() { first.area.changed(&last.area) } else { NodeSet::EMPTY };
-    refuse(wanted, &last.found, &describe(nodes, &last.area, unit))?;
+    let writers = if last.area.is_ours() { first.area.changed(&last.area) } else { NodeSet::EMPTY };
+    if last.found != first.found || last.is_unknown() != first.is_unknown() || !writers.is_subset(nodes) {
+        return Err(FormatError::Changed(wanted.device.clone()));
+    }
     write(wanted, &file, unit, last.in_tail).map_err(disk)?;
     verify(wanted, &file, unit)?;
     Ok(Formatted { wanted: wanted.clone(), had_unknown_data: last.is_unknown(), overwritten: last.found })
