@@ -161,7 +161,7 @@ impl Outage {
         unconfirmed || outvoted || doubted_ms().any(|at_ms| self.may_still_recover(cx, state, at_ms))
     }
 
-    /// Did the slot of this silent peer stop changing together with its frames? It then looks alive for a moment longer,
+    /// Did the slot of this silent peer stop changing together with its frames? It then looks alive a moment longer,
     /// which is no reason to blame the network. The last write of a dead node is read within two intervals.
     fn may_have_died(&self, cx: &Cx, state: &State, detector: &Detector, node: NodeId) -> bool {
         // Across a one-way cut the frames of a lost peer go on.

@@ -544,9 +544,11 @@ fn help_has_a_line_for_each_command() {
 }
 
 #[test]
-fn an_overlong_request_is_not_sent() {
-    let (code, out, err) = quorate(&["fence", "--yes", "--socket", "nobody-listens-here", &"x".repeat(300)]);
-    assert!(code == Some(2) && out.is_empty() && err.contains("is too long"), "{err}");
+fn a_request_that_is_not_one_short_line_is_not_sent() {
+    for name in [&"x".repeat(300), "", "n3\nn4"] {
+        let (code, out, err) = quorate(&["fence", "--yes", "--socket", "nobody-listens-here", name]);
+        assert!(code == Some(2) && out.is_empty() && err.contains("cannot be a node's name"), "{err}");
+    }
     let (code, out, err) = quorate(&["cman_tool", "--socket", "nobody-listens-here", "kill", "-n", &"x".repeat(300)]);
     assert!(code == Some(1) && out.is_empty() && err.contains("the request is too long"), "{err}");
 }
