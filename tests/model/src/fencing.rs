@@ -40,6 +40,8 @@ impl Steps<'_> {
             (0..self.model.nodes)
                 .for_each(|peer| s.nodes[node].ordered_keys_read |= self.ordered_key(node, disk, peer));
             if s.nodes[node].ordered_keys_read != n.ordered_keys_read {
+                // The proof is about the latest keys that were read, and these include the victim's.
+                s.nodes[node].proven &= (1 << disk) - 1;
                 self.emit("reads the key of a victim that was ordered to register; disk", node, disk, 0, s);
             }
         }
