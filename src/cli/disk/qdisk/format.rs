@@ -243,7 +243,7 @@ pub fn format(wanted: &Wanted, ask: impl FnOnce(&str) -> bool) -> Result<Formatt
     Ok(Formatted { wanted: wanted.clone(), had_unknown_data: last.is_unknown(), overwritten: last.found })
 }
 
-/// What a disk holds at one moment.
+/// The contents of a disk at one moment.
 struct Contents {
     found: Vec<Signature>,
     /// A signature is at the end of the disk, which formatting would otherwise leave intact.

@@ -178,7 +178,7 @@ pub struct DataDisk {
     foreign: ForeignKeys,
 }
 
-/// What is needed of the node's state to interpret one response of a disk. It is built anew for each.
+/// The parts of the node's state that are needed to interpret a disk's response. Built anew for each response.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskContext {
     /// This incarnation.
