@@ -1,7 +1,7 @@
 //! Commands to the disks: the qdisk cycle, registration and audit (`qdisk::cycle`, `disk::commands`).
 
 use crate::model::{NOBODY, Steps};
-use crate::proposals::{id, mask};
+use crate::proposals::{Entry, id, mask};
 use crate::rules::{Property, Rule};
 use crate::state::{P, State, cycle, fate, is_refused, lead, phase, plan, reg};
 
@@ -326,17 +326,19 @@ impl Steps<'_> {
         if !self.reads_qdisk(node) {
             return;
         }
+        let excludes =
+            |view: &Entry| view.evicts(node, n.incarnation) || (n.warm != 0 && !view.has(node, n.incarnation));
         for peer in (0..self.model.nodes).filter(|peer| *peer != node) {
             let mut slot = self.s.slots[peer];
-            if self.model.has(Rule::Abandoned) && slot.accepted != 0 && slot.phase == phase::ABANDONED {
+            let is_base = self.model.has(Rule::Abandoned) && slot.accepted != 0 && slot.phase == phase::ABANDONED;
+            if is_base {
                 (slot.accepted, slot.phase) = (self.proposals.get(slot.accepted).base, phase::ACCEPTED);
             }
             if slot.accepted == 0 || slot.phase > phase::ACCEPTED {
                 continue;
             }
             let entry = self.proposals.get(slot.accepted);
-            let excluded = entry.evicts(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation));
-            if !excluded || entry.name <= self.proposals.name(n.committed) {
+            if !excludes(entry) || entry.name <= self.proposals.name(n.committed) {
                 continue;
             }
             let proposer = entry.leader();
@@ -362,13 +364,23 @@ impl Steps<'_> {
             let other = self.s.history.into_iter().zip(self.s.fates).any(|(p, fate)| {
                 p != 0 && fate != fate::ABANDONED && {
                     let entry = self.proposals.get(p);
-                    entry.name > self.proposals.name(n.committed)
-                        && (entry.evicts(node, n.incarnation) || (n.warm != 0 && !entry.has(node, n.incarnation)))
+                    entry.name > self.proposals.name(n.committed) && excludes(entry)
                 }
             });
-            let broken = (abandoned && !other).then_some(Property::ResetByAbandoned);
+            // A slot does not show that a base was abandoned. That harms no node which the next view must exclude.
+            let is_binding = is_base && self.next_base().is_some_and(excludes);
+            let broken = (abandoned && !other && !is_binding).then_some(Property::ResetByAbandoned);
             self.emit_with("is excluded, and resets:", node, NOBODY, slot.accepted, s, broken);
         }
+    }
+
+    /// The view on which a coordinator that reads the qdisk now has to build (`paxos::highest_view`).
+    fn next_base(&mut self) -> Option<&'static Entry> {
+        let highest = self.s.slots.into_iter().fold(0, |highest, slot| {
+            let shown = self.effective(slot.accepted, slot.phase);
+            self.higher(highest, shown)
+        });
+        (highest != 0).then(|| self.proposals.get(highest))
     }
 }
 

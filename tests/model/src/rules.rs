@@ -124,7 +124,7 @@ pub enum Property {
     AllStopped,
     /// I8: a node is reset without a permitted reason.
     NeedlessReset,
-    /// C4: a node is reset by a view that its proposer has abandoned.
+    /// C4: a node is reset by a view that its proposer has abandoned, although the next view could keep it.
     ResetByAbandoned,
     /// C3: the key of a member of a newer committed view is preempted although the preempting view does not evict it.
     ForeignPreempted,
