@@ -368,7 +368,7 @@ impl Steps<'_> {
                 }
             });
             // A slot does not show that a base was abandoned. That harms no node which the next view must exclude.
-            let is_binding = is_base && self.next_base().is_some_and(excludes);
+            let is_binding = is_base && self.next_base().is_some_and(|next| !next.may_admit(node, n.incarnation));
             let broken = (abandoned && !other && !is_binding).then_some(Property::ResetByAbandoned);
             self.emit_with("is excluded, and resets:", node, NOBODY, slot.accepted, s, broken);
         }
@@ -376,8 +376,11 @@ impl Steps<'_> {
 
     /// The view on which a coordinator that reads the qdisk now has to build (`paxos::highest_view`).
     fn next_base(&mut self) -> Option<&'static Entry> {
-        let highest = self.s.slots.into_iter().fold(0, |highest, slot| {
-            let shown = self.effective(slot.accepted, slot.phase);
+        let slots = self.s.slots;
+        let is_abandoned = |p| slots.iter().any(|slot| slot.accepted == p && slot.phase == phase::ABANDONED);
+        let highest = slots.into_iter().fold(0, |highest, slot| {
+            let phase = if is_abandoned(slot.accepted) { phase::ABANDONED } else { slot.phase };
+            let shown = self.effective(slot.accepted, phase);
             self.higher(highest, shown)
         });
         (highest != 0).then(|| self.proposals.get(highest))
