@@ -108,8 +108,9 @@ impl Outage {
     /// Nodes that write to the quorum disk but are not heard on the network. After an outage of the disk, nodes regain
     /// access one by one. So nodes that wrote before the outage are included for `HOLD_DOWN_MS` after its end.
     pub fn alive_on_disk_only(&self, cx: &Cx, state: &State) -> NodeSet {
-        // A tolerated pause may begin just before a write is due, and the next write may be read an interval late.
-        let paused_ms = cx.settings.timing.tolerated_pause_ms() + 2 * cx.disk_interval_ms();
+        // A tolerated pause may begin an interval after a write. The next write may take an interval, and be read
+        // another one later.
+        let paused_ms = cx.settings.timing.tolerated_pause_ms() + 3 * cx.disk_interval_ms();
         let (slots, alive_ms) = (state.qdisk.slots(), cx.fresh_ms().max(paused_ms));
         let fresh = slots.fresh(cx.now_ms, alive_ms);
         let back_ms = self.usable_since_ms.filter(|back_ms| cx.now_ms < back_ms + HOLD_DOWN_MS);

@@ -277,7 +277,7 @@ pub(super) fn e11_dead_majority_gets_no_grace_period() {
         let survivor = if seed % 2 == 0 { leader } else { others[0] };
         (1..=3).map(node).filter(|id| *id != survivor).for_each(|id| world.power_off(id));
         world.pause_before(survivor, |action| prepares(action) || proposes(action));
-        let within = (TIMING.suspect_ms() + 3 * u64::from(TIMING.disk_interval_ms)) * MS;
+        let within = (TIMING.suspect_ms() + 4 * u64::from(TIMING.disk_interval_ms)) * MS;
         assert!(world.run_until(within, |world| world.is_paused(survivor)), "node {survivor} waits, seed {seed}");
         holds(&world);
     }
@@ -299,15 +299,17 @@ pub(super) fn e12_survivors_take_turns_after_a_wait() {
 }
 
 /// While the switch is silent, two of three nodes are paused for a time that is tolerated: from about the beginning of
-/// the silence, or later. Their slots then do not change for longer than that time.
+/// the silence, or later. Their slots then do not change for longer than that time, and their next write is slow.
 pub(super) fn e13_pause_behind_a_silent_switch_resets_no_node() {
-    for (seed, after) in (1..=12).flat_map(|seed| [(seed, 0), (seed, 5 * S)]) {
+    // About one in fifty phases of pause, write and read is the worst one.
+    for (seed, after) in (1..=12).map(|seed| (seed, 5 * S)).chain((1..=70).map(|seed| (seed, 0))) {
         let (mut world, _, others) = all_in(Options { seed, heuristics: false, ..behind_a_switch(3) });
-        world.run_to(world.now() + 10 * S + seed * 61 * MS);
+        world.run_to(world.now() + 10 * S + seed * 61 % 1000 * MS);
         world.silence_switch(false);
-        world.run_to(world.now() + after + seed * 83 * MS);
+        world.run_to(world.now() + after + seed * 83 % 1000 * MS);
         others.iter().for_each(|id| world.pause(*id, true));
         world.run_to(world.now() + TIMING.tolerated_pause_ms() * MS);
+        others.iter().for_each(|id| world.hang_qdisk(*id, world.now() + 400 * MS));
         others.iter().for_each(|id| world.resume(*id));
         world.run_to(world.now() + 2 * S);
         world.end_silence(0);
