@@ -10,7 +10,8 @@
 //! ```text
 //!  0 s    the switch goes silent
 //!  2.1 s  half the suspect time: the heuristics run at once
-//!  3.3 s  the peers are lost; if their slots have stopped changing too, they are evicted
+//!  3.3 s  the peers are lost
+//!  4.5 s  if their slots have not changed for this long either, they are dead, and are evicted
 //! 18.3 s  `HOLD_DOWN_MS` is over, and the grace period begins
 //! 22.5 s  they are evicted if the heuristics have passed, after a fencing delay for any stronger partition
 //! ```
