@@ -7,6 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::drv::os::process;
+use crate::drv::sys;
 
 /// Stack size in bytes. Decoding needs little; a list of 256 keys needs a few 2 KiB copies.
 pub const WORKER_STACK_BYTES: usize = 128 * 1024;
@@ -62,6 +63,10 @@ impl<Job: Send + 'static, Done: Send + 'static> Worker<Job, Done> {
             if urgent {
                 // If this fails, the main thread has already logged the same error.
                 let _ = process::raise_priority();
+                // The I/O of a real-time thread would be real-time too. If a path fails under such a write with FUA,
+                // mq-deadline of Linux 6.1 counts it as queued for good, and from then on holds every ordinary request
+                // to that disk for 10 s (block/mq-deadline.c, dd_dispatch_request). Any thread may choose this class.
+                let _ = sys::io_best_effort();
             }
             while let Some(job) = next_job(&theirs) {
                 let done = work(job);

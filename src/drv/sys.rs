@@ -286,6 +286,16 @@ pub fn sched_round_robin(priority: i32, inherit: bool) -> io::Result<()> {
     set_scheduler(policy, priority)
 }
 
+/// Gives the I/O of the calling thread the highest priority of the best-effort class (linux/ioprio.h).
+pub fn io_best_effort() -> io::Result<()> {
+    const WHO_PROCESS: libc::c_long = 1;
+    const BEST_EFFORT_0: libc::c_long = 2 << 13;
+    // JUSTIFICATION: neither rustix nor the C library has ioprio_set.
+    // SAFETY: the system call takes three integers.
+    let result = unsafe { libc::syscall(libc::SYS_ioprio_set, WHO_PROCESS, 0 as libc::c_long, BEST_EFFORT_0) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Switches the calling thread to the default policy.
 pub fn sched_normal() -> io::Result<()> {
     set_scheduler(libc::SCHED_OTHER, 0)

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::process::Command;
 
 use crate::support::lab::Lab;
 
@@ -42,4 +43,15 @@ fn threads_for_heartbeats_and_disks_have_real_time_priority() {
         of("zone", ORDINARY),
     ]);
     assert_eq!(found, wanted);
+}
+
+/// src/agent/worker.rs has the reason.
+#[test]
+fn the_quorum_disk_gets_no_real_time_io() {
+    let lab = Lab::new("io-priority", 2, |_| ());
+    let agents = lab.start_all();
+    let mut tasks = fs::read_dir(format!("/proc/{}/task", agents[0].child.id())).unwrap().flatten();
+    let thread = tasks.find(|task| fs::read(task.path().join("comm")).unwrap() == b"qdisk\n").unwrap();
+    let shown = Command::new("ionice").arg("-p").arg(thread.file_name()).env("LC_ALL", "C").output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&shown.stdout), "best-effort: prio 0\n");
 }

@@ -123,7 +123,8 @@ fn rounds(story: &mut Story, hosts: &[Host; 2], rounds: u32, layout: Layout) -> 
 /// Ends all faults, and waits until all paths carry writes.
 fn mend(hosts: &[Host; 2]) -> Result<()> {
     hosts.iter().flat_map(|host| &host.relays).for_each(|relay| relay.set(WORKS));
-    hosts.iter().try_for_each(|host| host.await_writes(&BOTH).and_then(|()| host.await_paths(2)))
+    hosts.iter().try_for_each(|host| host.await_writes(&BOTH).and_then(|()| host.await_paths(2)))?;
+    hosts.iter().try_for_each(|host| host.run("no_real_time_io").map(drop))
 }
 
 /// Tests udev rule and blacklist alone. Both agents are stopped, so that neither evicts the other.

@@ -48,6 +48,12 @@ log_out() { iscsiadm -m node -T "$target" -p "10.0.2.2:$1" --logout; }
 await_paths() {
     until [ "$(dmsetup status --target multipath | grep -o ':[0-9]* A' | wc -l)" = "$1" ]; do sleep 0.5; done
 }
+# Fails if mq-deadline counts a real-time request on a path. It would hold all other requests back.
+no_real_time_io() {
+    grep -q debugfs /proc/mounts || mount -t debugfs none /sys/kernel/debug
+    grep -v '^0 ' /sys/kernel/debug/block/sd*/sched/queued
+    [ $? = 1 ]
+}
 start_agent() {
     WRITER_LOG=/dev/ttyS1 \
     quorate agent --node "$node" --self-fence exit --pid-file /run/agent >/dev/ttyS1 2>&1 &
