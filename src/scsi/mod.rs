@@ -8,6 +8,7 @@ pub mod cdb;
 pub mod identity;
 pub mod nvme;
 pub mod paths;
+pub mod quirks;
 pub mod reply;
 mod request;
 pub mod sense;

@@ -49,6 +49,13 @@ pub enum Request {
     },
 }
 
+impl Request {
+    /// The command whose answer has the same form. Only those of the agent return data.
+    pub const fn answered_like(self) -> PrCommand {
+        if let Request::Pr(command) = self { command } else { PrCommand::TestUnitReady }
+    }
+}
+
 impl From<PrCommand> for Request {
     fn from(command: PrCommand) -> Request {
         Request::Pr(command)

@@ -34,7 +34,7 @@ const LOGICAL_UNIT_NOT_SUPPORTED: u8 = 0x25;
 const DID_OK: u16 = 0;
 /// Linux driver byte `DRIVER_SENSE`: there are sense data. Kernels from 5.14 on derive it from the sense data. The
 /// upper four bits were suggestions and are ignored.
-const DRIVER_SENSE: u16 = 0x08;
+pub(super) const DRIVER_SENSE: u16 = 0x08;
 
 /// The relevant fields of sense data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -27,7 +27,7 @@ use rustix::fs::OFlags;
 use crate::drv::sys::{self, Transfer};
 use crate::scsi::cdb::{ANSWER_BYTES_MAX, Cdb, Data};
 use crate::scsi::target::Request;
-use crate::scsi::{PrCommand, PrError, PrOutcome, identity, outcome};
+use crate::scsi::{PrCommand, PrError, PrOutcome, identity, outcome, quirks};
 
 /// An open disk.
 #[derive(Debug)]
@@ -46,14 +46,14 @@ impl SgDisk {
         Ok(SgDisk { file })
     }
 
-    /// Sends one command and waits for the result. This takes at most `timeout_ms` plus the time of the kernel's error
-    /// handling.
+    /// Sends one command and waits for the result. The kernel begins its error handling after `timeout_ms`, but
+    /// hv_storvsc waits for its host as long as that takes.
     ///
     /// Needs CAP_SYS_RAWIO. A failed ioctl is `Transport`, "may have been executed", even if the errno means that the
     /// kernel refused it. That is harmless, because such a disk has refused the preceding TEST UNIT READY already. The
     /// kernel does not retry passed-through commands, so one call is at most one execution.
     pub fn execute(&self, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
-        self.send(&Cdb::new(command), command, timeout_ms)
+        quirks::execute(*command, &mut |request| self.send(&request, timeout_ms))
     }
 
     /// Does this device lead to the logical unit with this WWID? `None` if it does not answer.
@@ -67,8 +67,11 @@ impl SgDisk {
 
     /// Sends an operator request. Data are returned only for commands that the agent also uses.
     pub fn ask(&self, request: &Request, timeout_ms: u32) -> PrOutcome {
-        let read_as = if let Request::Pr(command) = request { command } else { &PrCommand::TestUnitReady };
-        self.send(&Cdb::of(request), read_as, timeout_ms)
+        if let Request::Pr(command) = request {
+            self.execute(command, timeout_ms)
+        } else {
+            self.send(request, timeout_ms)
+        }
     }
 
     /// READ FULL STATUS with its raw data, from which the initiator names can be displayed.
@@ -76,8 +79,8 @@ impl SgDisk {
         self.send_into(room, &Cdb::new(&PrCommand::ReadFullStatus), &PrCommand::ReadFullStatus, timeout_ms)
     }
 
-    fn send(&self, cdb: &Cdb, command: &PrCommand, timeout_ms: u32) -> PrOutcome {
-        self.send_into(&mut [0; ANSWER_BYTES_MAX], cdb, command, timeout_ms)
+    fn send(&self, request: &Request, timeout_ms: u32) -> PrOutcome {
+        self.send_into(&mut [0; ANSWER_BYTES_MAX], &Cdb::of(request), &request.answered_like(), timeout_ms)
     }
 
     fn send_into(

@@ -212,6 +212,10 @@ impl Target {
                 if all.next().is_some() { Err(PrError::Overflow) } else { Ok(PrReply::Registrants(listed)) }
             }
             PrCommand::ReadFullStatus => illegal(code::INVALID_FIELD_IN_CDB),
+            PrCommand::Register { key, aptpl } if self.personality == Personality::Paravisor && key.0 != 0 => {
+                let same = self.key_of(nexus).filter(|present| *present == key);
+                self.register(nexus, Some(same.unwrap_or(PrKey(0))), key, aptpl)
+            }
             PrCommand::Register { key, aptpl } => self.register(nexus, None, key, aptpl),
             PrCommand::Confirm { key, aptpl } => self.register(nexus, Some(key), key, aptpl),
             PrCommand::Unregister { key, aptpl } => self.register(nexus, Some(key), PrKey(0), aptpl),

@@ -11,8 +11,9 @@ use core::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::{Request, Target};
-use crate::scsi::sense::{self, key, status};
-use crate::scsi::{Capabilities, PrCommand, PrError, PrOutcome};
+use crate::scsi::cdb::REPLY_HEADER_BYTES;
+use crate::scsi::sense::{self, DRIVER_SENSE, key, status};
+use crate::scsi::{Capabilities, PrCommand, PrError, PrOutcome, quirks};
 
 /// `DID_ERROR` of include/scsi/scsi_status.h.
 const DID_ERROR: u16 = 0x07;
@@ -39,11 +40,19 @@ pub enum Personality {
     Nvme,
     /// The Linux kernel's NVMe target (Linux 7.3, measured): no persistence through power loss.
     Nvmet,
+    /// An array behind the virtual Fibre Channel of Hyper-V: every PERSISTENT RESERVE IN succeeds, if need be with
+    /// zeros. From the source of hv_storvsc; never measured.
+    VirtualFc,
+    /// NVMe that the paravisor OpenHCL shows as SCSI: REGISTER AND IGNORE EXISTING KEY conflicts with an existing key.
+    /// From its source; never measured.
+    Paravisor,
+    /// Google's Hyperdisk as documented: NVMe without Preempt and Abort. Never measured.
+    Hyperdisk,
 }
 
 impl Personality {
     /// All personalities.
-    pub const ALL: [Personality; 7] = [
+    pub const ALL: [Personality; 10] = [
         Personality::Spc4,
         Personality::Lio,
         Personality::Hyperv,
@@ -51,6 +60,9 @@ impl Personality {
         Personality::Tgt,
         Personality::Nvme,
         Personality::Nvmet,
+        Personality::VirtualFc,
+        Personality::Paravisor,
+        Personality::Hyperdisk,
     ];
 
     /// The name used in commands and in the text form of a target.
@@ -63,6 +75,9 @@ impl Personality {
             Personality::Tgt => "tgt",
             Personality::Nvme => "nvme",
             Personality::Nvmet => "nvmet",
+            Personality::VirtualFc => "virtual-fc",
+            Personality::Paravisor => "paravisor",
+            Personality::Hyperdisk => "hyperdisk",
         }
     }
 
@@ -73,7 +88,12 @@ impl Personality {
 
     /// True if the target takes the commands of NVMe.
     pub const fn is_nvme(self) -> bool {
-        matches!(self, Personality::Nvme | Personality::Nvmet)
+        matches!(self, Personality::Nvme | Personality::Nvmet | Personality::Hyperdisk)
+    }
+
+    /// True if the driver is hv_storvsc, which never lets a command time out (`storvsc_eh_timed_out`).
+    pub const fn is_storvsc(self) -> bool {
+        matches!(self, Personality::Hyperv | Personality::Azure | Personality::VirtualFc | Personality::Paravisor)
     }
 
     /// A target of this platform after its first power on.
@@ -87,26 +107,30 @@ impl Personality {
         let (abort, capabilities) = match self {
             Personality::Spc4 | Personality::Lio | Personality::Hyperv | Personality::Nvme => (true, Some(persists)),
             Personality::Nvmet => (true, Some(Capabilities { ptpl_capable: false, ..persists })),
+            Personality::VirtualFc | Personality::Paravisor => (true, Some(persists)),
+            Personality::Hyperdisk => (false, Some(persists)),
             Personality::Azure => (false, None),
             Personality::Tgt => (false, Some(Capabilities { ptpl_capable: false, ..persists })),
         };
         Target::new(abort, capabilities).on(self)
     }
 
-    /// The answer as returned by SG_IO: SCSI status, host byte and remaining sense data.
+    /// The target's answer as it passes the driver, decoded by the product.
     ///
     /// `storvsc_handle_error` (drivers/scsi/storvsc_drv.c, Linux 6.1) sets DID_ERROR in addition to any status that the
     /// host reports as an error without sense data, including RESERVATION CONFLICT. If the host itself rejects a
     /// request, there is no status at all.
-    pub fn driver(self, status: u8, sense: &[u8]) -> (u8, u16, &[u8]) {
+    pub fn driver(self, command: &PrCommand, status: u8, sense: &[u8], data: &[u8]) -> PrOutcome {
         let illegal = sense::Sense::parse(sense).is_some_and(|sense| sense.key == key::ILLEGAL_REQUEST);
-        match self {
-            Personality::Azure if illegal => (status::GOOD, DID_ERROR, &[]),
-            Personality::Hyperv | Personality::Azure if status != status::GOOD && sense.is_empty() => {
-                (status, DID_ERROR, sense)
-            }
-            _ => (status, 0, sense),
-        }
+        let is_pr_in = !command.is_out() && !matches!(command, PrCommand::TestUnitReady | PrCommand::Identify);
+        let (status, host, sense, data): (_, _, &[u8], &[u8]) = match self {
+            _ if status == status::GOOD => (status, 0, sense, data),
+            Personality::VirtualFc if is_pr_in => (status::GOOD, 0, &[], &[0; REPLY_HEADER_BYTES]),
+            Personality::Azure if illegal => (status::GOOD, DID_ERROR, &[], data),
+            _ if self.is_storvsc() && sense.is_empty() => (status, DID_ERROR, sense, data),
+            _ => (status, 0, sense, data),
+        };
+        sense::outcome(command, status, host, if sense.is_empty() { 0 } else { DRIVER_SENSE }, sense, data)
     }
 }
 
@@ -151,19 +175,21 @@ impl Target {
     /// Executes one command like [`Target::execute`], and returns its result as decoded by the product on this
     /// platform.
     pub fn ask(&mut self, nexus: u32, request: impl Into<Request>) -> PrOutcome {
-        let request = request.into();
-        if self.personality.is_nvme() {
-            return self.ask_nvme(nexus, request);
+        match request.into() {
+            request if self.personality.is_nvme() => self.ask_nvme(nexus, request),
+            Request::Pr(command) => quirks::execute(command, &mut |request| self.ask_scsi(nexus, request)),
+            request => self.ask_scsi(nexus, request),
         }
+    }
+
+    fn ask_scsi(&mut self, nexus: u32, request: Request) -> PrOutcome {
         let error = match self.execute(nexus, request) {
             Err(error) => error,
             good => return good,
         };
         let (status, bytes) = refusal(error);
         let sense = if status == status::CHECK_CONDITION { &bytes[..] } else { &[] };
-        let (status, host, sense) = self.personality.driver(status, sense);
-        let command = if let Request::Pr(command) = request { command } else { PrCommand::TestUnitReady };
-        sense::outcome(&command, status, host, 0, sense, &[])
+        self.personality.driver(&request.answered_like(), status, sense, &[])
     }
 }
 

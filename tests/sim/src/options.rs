@@ -210,8 +210,8 @@ impl Options {
 
     /// These options on another platform, with the abilities that it really has.
     pub fn on(self, personality: Personality) -> Options {
-        let target_aborts = !matches!(personality, Personality::Tgt | Personality::Azure);
-        let target_persists = target_aborts && personality != Personality::Nvmet;
+        let target_aborts = !matches!(personality, Personality::Tgt | Personality::Azure | Personality::Hyperdisk);
+        let target_persists = !matches!(personality, Personality::Tgt | Personality::Azure | Personality::Nvmet);
         Options { personality, target_aborts, target_persists, ..self }
     }
 
@@ -309,6 +309,10 @@ impl Options {
         match rng.below(16) {
             0 => *self = self.clone().on(Personality::Tgt),
             1 => *self = self.clone().on(Personality::Nvme),
+            2 => {
+                *self =
+                    self.clone().on(rng.pick(&[Personality::VirtualFc, Personality::Paravisor, Personality::Hyperdisk]))
+            }
             _ => {}
         }
         let is_small = self.nodes <= 7;

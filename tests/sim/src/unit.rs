@@ -4,7 +4,7 @@
 use quorate::base::PrKey;
 use quorate::scsi::cdb::{Cdb, Data};
 use quorate::scsi::target::{Access, Attention, Personality, Request};
-use quorate::scsi::{Capabilities, Held, PrCommand, PrError, PrOutcome, PrReply, Target, outcome};
+use quorate::scsi::{Capabilities, Held, PrCommand, PrError, PrOutcome, PrReply, Target, outcome, quirks};
 
 use crate::device_server::{encode, serve};
 
@@ -130,7 +130,11 @@ impl Unit {
         let changes = command.is_out();
         let before: Vec<(Nexus, PrKey)> = if changes { self.registrations().collect() } else { Vec::new() };
         let nvme = self.make.personality.is_nvme();
-        let outcome = if nvme { self.model.ask(nexus, *command) } else { self.execute_scsi(nexus, command) };
+        let outcome = if nvme {
+            self.model.ask(nexus, *command)
+        } else {
+            quirks::execute(*command, &mut |request| self.execute_scsi(nexus, request))
+        };
         if changes {
             let gone = |entry: &&(Nexus, PrKey)| entry.0 != nexus && self.key_of(entry.0) != Some(entry.1);
             effects.removed = before.iter().filter(gone).copied().collect();
@@ -141,16 +145,14 @@ impl Unit {
         outcome
     }
 
-    fn execute_scsi(&mut self, nexus: Nexus, command: &PrCommand) -> PrOutcome {
-        let cdb = Cdb::new(command);
+    fn execute_scsi(&mut self, nexus: Nexus, request: Request) -> PrOutcome {
+        let cdb = Cdb::of(&request);
         let list = match &cdb.data {
             Data::Out(list) => &list[..],
             Data::None | Data::In(_) => &[],
         };
         let answer = serve(&mut self.model, nexus, cdb.bytes(), list, self.make.descriptor_sense);
-        let (status, host, sense) = self.make.personality.driver(answer.status, &answer.sense);
-        let sense_there = if sense.is_empty() { 0 } else { 0x08 };
-        outcome(command, status, host, sense_there, sense, &answer.data)
+        self.make.personality.driver(&request.answered_like(), answer.status, &answer.sense, &answer.data)
     }
 
     /// The status BUSY (08h) or TASK SET FULL (28h), returned without looking at the command.

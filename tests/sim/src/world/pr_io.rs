@@ -107,7 +107,7 @@ impl World {
         let latency = self.way_to(Device::Data(disk), node);
         self.queue.push(self.now + latency, Due::PrLand(ticket));
         // The timeout of SG_IO. It does not apply to a held command, whose issuer keeps waiting.
-        if !held {
+        if !held && !self.options.personality.is_storvsc() {
             let waits_for_aborts = self.options.personality.is_nvme() && command.is_out();
             let patience_ms =
                 if waits_for_aborts { SlowAbort::new(0, false).within_ms } else { self.settings.timing.io_timeout_ms };

@@ -1,0 +1,101 @@
+//! Gives a SCSI command its meaning of SPC-4 on two platforms that deviate from it. Both are known from their source
+//! code only. On any other platform the further commands change no result.
+
+use super::request::Request;
+use super::{PrCommand, PrError, PrOutcome, PrReply};
+use crate::base::PrKey;
+
+/// Sends one command to the disk.
+pub type Sender<'a> = &'a mut dyn FnMut(Request) -> PrOutcome;
+
+/// Executes a command. It may take several, of which at most one changes anything.
+pub fn execute(command: PrCommand, send: Sender<'_>) -> PrOutcome {
+    match (command, send(command.into())) {
+        (PrCommand::Register { key, aptpl }, Err(PrError::ReservationConflict)) => replace(key, aptpl, send),
+        (_, Ok(reply)) if is_all_zeros(&reply) => read_again(command, send),
+        (_, outcome) => outcome,
+    }
+}
+
+/// The paravisor OpenHCL turns REGISTER AND IGNORE EXISTING KEY into the plain Register of NVMe, which conflicts with
+/// the key of an earlier boot. The target accepts a replacement only for this machine's key. That of a peer is never
+/// tried: if two nodes were one host, the peer would count as fenced although it can write.
+fn replace(key: PrKey, aptpl: bool, send: Sender<'_>) -> PrOutcome {
+    // Nothing has changed so far, so a failure must not read as an unknown result.
+    let Ok(PrReply::Keys { keys, .. }) = execute(PrCommand::ReadKeys, send) else { return Err(PrError::Busy) };
+    let conflict = Err(PrError::ReservationConflict);
+    let candidates = keys.into_iter().filter(|existing| !existing.is_of_peer(key) && !key.is_earlier_than(*existing));
+    let mut outcomes = candidates.map(|existing| send(Request::Register { existing, new: key, aptpl }));
+    outcomes.find(|outcome| *outcome != conflict).unwrap_or(conflict)
+}
+
+fn is_all_zeros(reply: &PrReply) -> bool {
+    match reply {
+        PrReply::Keys { generation: 0, keys } => keys.is_empty(),
+        PrReply::Reservation { generation: 0, held } => held.is_none(),
+        PrReply::Registrants(all) => all.is_empty(),
+        _ => false,
+    }
+}
+
+/// On virtual Fibre Channel, hv_storvsc reports every failure of PERSISTENT RESERVE IN as a success, and leaves the
+/// buffer untouched (drivers/scsi/storvsc_drv.c, since April 2026). It does report a failure of TEST UNIT READY.
+fn read_again(command: PrCommand, send: Sender<'_>) -> PrOutcome {
+    match send(PrCommand::TestUnitReady.into()) {
+        // A port in ALUA's state standby is not ready, and yet answers for the reservations.
+        Ok(_) | Err(PrError::NotReady { asc: 0x04, ascq: 0x0b } | PrError::ReservationConflict) => {}
+        Err(error) => return Err(error),
+    }
+    let reply = send(command.into())?;
+    // Registrations that are not listed mean that the target does not know this service action.
+    if matches!(&reply, PrReply::Registrants(all) if all.is_empty())
+        && matches!(execute(PrCommand::ReadKeys, send)?, PrReply::Keys { keys, .. } if !keys.is_empty())
+    {
+        return Err(PrError::IllegalRequest { asc: 0x24, ascq: 0 });
+    }
+    Ok(reply)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scsi::target::Personality;
+
+    /// The key of a node of cluster 7.
+    const fn key(node: u64, incarnation: u64) -> PrKey {
+        PrKey(incarnation << 32 | 7 << 16 | node)
+    }
+
+    const fn register(key: PrKey) -> PrCommand {
+        PrCommand::Register { key, aptpl: true }
+    }
+
+    #[test]
+    fn under_a_paravisor_the_key_of_an_earlier_boot_is_replaced_but_never_that_of_a_peer() {
+        let mut target = Personality::Paravisor.target();
+        target.ask(1, register(key(1, 1))).unwrap();
+        assert_eq!(target.execute(1, register(key(1, 2))), Err(PrError::ReservationConflict));
+        assert_eq!(target.ask(1, register(key(1, 2))), Ok(PrReply::Good));
+        assert_eq!(target.ask(1, register(key(2, 3))), Err(PrError::ReservationConflict));
+        assert_eq!(target.ask(1, register(key(1, 1))), Err(PrError::ReservationConflict), "a later key stays");
+        assert_eq!(target.key_of(1), Some(key(1, 2)));
+    }
+
+    #[test]
+    fn on_virtual_fibre_channel_a_failure_is_no_empty_list() {
+        let mut target = Personality::VirtualFc.target();
+        target.ask(1, register(key(1, 1))).unwrap();
+        target.ask(1, PrCommand::Reserve { key: key(1, 1) }).unwrap();
+        for command in [PrCommand::ReadKeys, PrCommand::ReadReservation, PrCommand::ReadFullStatus] {
+            let truth = target.execute(1, command);
+            // The next command fails with a unit attention.
+            target.reset();
+            assert_eq!(target.ask(1, command), truth);
+        }
+        let mut dead_path = |request| match request {
+            Request::Pr(PrCommand::ReadKeys) => crate::scsi::reply::keys(&[0; 8]),
+            _ => Err(PrError::Transport),
+        };
+        assert_eq!(execute(PrCommand::ReadKeys, &mut dead_path), Err(PrError::Transport));
+    }
+}
