@@ -22,6 +22,19 @@ pub fn number(path: &Path) -> Option<String> {
     Some(format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device)))
 }
 
+/// The name under which mount(8) would mount a device. `lvextend --resizefs` refuses a volume that has another one.
+pub fn mount_name(path: &Path) -> PathBuf {
+    let name = number(path).and_then(|number| fs::read_to_string(format!("/sys/dev/block/{number}/dm/name")).ok());
+    let link = name.map(|name| Path::new("/dev/mapper").join(name.trim_end()));
+    link.filter(|link| number(link) == number(path)).unwrap_or(path.into())
+}
+
+/// The kernel's own node for the source of a mount with this `major:minor`. A link in /dev/mapper may be gone.
+pub fn mounted_node(source: &Path, number: &str) -> PathBuf {
+    let dir = source.starts_with("/dev/mapper").then(|| fs::read_link(format!("/sys/dev/block/{number}")).ok());
+    dir.flatten().and_then(|dir| Some(Path::new("/dev").join(dir.file_name()?))).unwrap_or(source.into())
+}
+
 fn in_sysfs(number: u64) -> PathBuf {
     format!("/sys/dev/block/{}:{}", rustix::fs::major(number), rustix::fs::minor(number)).into()
 }

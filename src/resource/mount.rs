@@ -75,7 +75,7 @@ impl Mount<'_> {
         let mut outside: Vec<String> = Vec::new();
         let listed = MountTable::open().and_then(|table| {
             table.each(&mut |line| {
-                let (source, directory) = (line.source, line.directory());
+                let (source, directory) = (&*device::mounted_node(line.source, line.number), line.directory());
                 let is_ours = Some(line.number) == wanted.as_deref()
                     || (source.starts_with("/dev")
                         && match (&wanted, device::number(source)) {
@@ -140,7 +140,8 @@ impl Mount<'_> {
         let directory = self.create_directory(cx)?;
         let target = mount_point::path_of(&directory);
         let (flags, data) = mount::split(kind, self.options);
-        rustix::mount::mount(path, target.as_str(), kind, flags, data.as_deref()).map_err(|errno| match errno {
+        let source = device::mount_name(path);
+        rustix::mount::mount(&source, target.as_str(), kind, flags, data.as_deref()).map_err(|errno| match errno {
             Errno::NODEV => cx.fault(Fault::NotInstalled, format_args!("the kernel has no driver for {kind}")),
             Errno::INVAL => cx.fault(Fault::Misconfigured, format_args!("wrong `type` or `options`; see dmesg")),
             Errno::UCLEAN | Errno::BADMSG => Fault::Damaged,
